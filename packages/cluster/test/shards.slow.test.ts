@@ -213,11 +213,11 @@ describe("the members of a cluster of four shards", () => {
     const group = cluster.hosts
       .map(({ node }) => node?.metadataGroup)
       .find((each) => each?.inspect().role === "leader");
-    const { voters } = group?.inspect().configuration ?? { voters: [] };
+    const { voters, learners } = group?.inspect().configuration ?? { voters: [], learners: [] };
     await Promise.race([
       group?.changeMembers(
         voters.filter((member) => member !== leaving),
-        [],
+        learners,
       ),
       cluster.run(5_000),
     ]);

@@ -43,7 +43,7 @@ export {
 } from "./peer/peer-hub.ts";
 export { RpcClient } from "./rpc/client.ts";
 export type { IndependentCalls, OrderedStream } from "./rpc/mode.ts";
-export { type Declined, RpcServer } from "./rpc/server.ts";
+export { RpcServer } from "./rpc/server.ts";
 export { groupEngines, type GroupEngines, startTicks, type TickSettings } from "./engines/group/engine.ts";
 export type { NewGroup } from "./engines/group/options.ts";
 export type { GroupEnginesOptions } from "./engines/group/options.ts";

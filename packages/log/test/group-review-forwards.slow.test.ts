@@ -28,7 +28,9 @@ describe.each(bothEngines)("%s:", (engine) => {
     const { group } = cluster.group(leader);
     const { term } = cluster.group(leader).inspect();
     const records = [bytesOf("late")];
-    hub.send(leader, { type: "forward", group, term, stream: 77, sequence: 1, operation: { kind: "append", records } });
+    const call = { kind: "call", ticket: 77, sequence: 1, body: { kind: "append", records } } as const;
+    for (const rpc of [{ kind: "open", nonce: 77 } as const, call])
+      hub.send(leader, { type: "forward", group, term, rpc });
     await cluster.forMs(20);
     expect(await cluster.until(code(log.append([bytesOf("b")])), 1000)).toBe("ok");
   });
@@ -38,7 +40,8 @@ describe.each(bothEngines)("%s:", (engine) => {
     const { log, hub } = cluster.node(follower);
     const kept: PeerMessage[] = [];
     const send = hub.send.bind(hub);
-    hub.send = (to, message) => (message.type === "forward" ? void kept.push(message) : send(to, message));
+    hub.send = (to, message) =>
+      message.type === "forward" && message.rpc.kind === "call" ? void kept.push(message) : send(to, message);
     expect(await cluster.until(code(log.append([bytesOf("a")])))).toBe("LOG_APPEND_UNKNOWN");
     hub.send = send;
     expect(await cluster.until(code(log.append([bytesOf("b")])))).toBe("ok");
@@ -59,8 +62,9 @@ describe.each(bothEngines)("%s:", (engine) => {
     let bytes = 0;
     const send = hub.send.bind(hub);
     hub.send = (to, message) => {
-      if (message.type !== "forward" || message.operation.kind === "seal") send(to, message);
-      else for (const record of message.operation.records) bytes += record.length;
+      if (message.type !== "forward" || message.rpc.kind !== "call" || message.rpc.body.kind === "seal")
+        send(to, message);
+      else for (const record of message.rpc.body.records) bytes += record.length;
     };
     const appends = Array.from({ length: 60 }, () => code(log.append([new Uint8Array(60_000)])));
     expect(bytes).toBeLessThanOrEqual(1024 * 1024 + 60_000);

@@ -30,17 +30,18 @@ async function expectServing(cluster: TestCluster): Promise<void> {
 describe.each(bothEngines)("%s: a peer that keeps to no limit", (engine) => {
   test("a forward of more than an append may have is not proposed", async () => {
     const { cluster, leader, follower } = await openCluster(engine, 1);
-    const { last, term: now } = cluster.group(leader).inspect();
-    cluster.node(follower).hub.send(leader, {
-      type: "forward",
-      group: cluster.group(leader).group,
-      term: now,
-      stream: 77,
-      sequence: 1,
-      operation: { kind: "append", records: [big] },
-    });
+    const { last } = cluster.group(leader).inspect();
+    const { hub, log } = cluster.node(follower);
+    const send = hub.send.bind(hub);
+    hub.send = (to, message) => {
+      if (message.type !== "forward" || message.rpc.kind !== "call") send(to, message);
+      else send(to, { ...message, rpc: { ...message.rpc, body: { kind: "append", records: [big] } } });
+    };
+    const appended = log.append([bytesOf("small")]);
     await cluster.forMs(200);
     expect(cluster.group(leader).inspect().last).toBe(last);
+    hub.send = send;
+    await cluster.until(appended);
     await expectServing(cluster);
   });
 

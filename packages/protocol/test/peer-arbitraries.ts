@@ -239,10 +239,8 @@ const outcomes = fc.oneof(
     })),
   fc.record({
     kind: fc.constant("refused" as const),
-    reason: fc.constantFrom("dropped", "sealed", "overloaded", "refused"),
-    leader: maybeMember,
+    reason: fc.constantFrom("sealed", "overloaded", "refused"),
   }),
-  fc.record({ kind: fc.constant("outOfOrder" as const), expected: positive }),
 );
 
 const snapshotRequest = fc
@@ -293,14 +291,14 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
     type: fc.constant("forward"),
     group: u32,
     term,
-    stream: randomId,
-    sequence: positive,
-    operation: fc.oneof(
-      fc.record({ kind: fc.constant("append" as const), records: fc.array(data, { minLength: 1, maxLength: 12 }) }),
-      fc.constant({ kind: "seal" as const }),
+    rpc: rpcRequest(
+      fc.oneof(
+        fc.record({ kind: fc.constant("append" as const), records: fc.array(data, { minLength: 1, maxLength: 12 }) }),
+        fc.constant({ kind: "seal" as const }),
+      ),
     ),
   }),
-  fc.record({ type: fc.constant("forwardReply"), group: u32, stream: randomId, sequence: positive, outcome: outcomes }),
+  fc.record({ type: fc.constant("forwardReply"), group: u32, rpc: rpcResponse(outcomes) }),
   fc.record({ type: fc.constant("barrier"), group: u32, request: natural, stream: randomId }),
   fc.record({
     type: fc.constant("barrierReply"),

@@ -226,17 +226,17 @@ describe("hostile lengths", () => {
   });
 
   test.each(counts)("%d records in a few bytes", (count) => {
-    const body = [...group, 5, ...stream, 1, 0, ...varint(count), 0, 0];
+    const body = [...group, 5, 1, ...stream, 1, 0, ...varint(count), 0, 0];
     expect(decodePeerFrame(forged(32, Uint8Array.from(body)))).toBeUndefined();
   });
 
   test.each(counts)("a record of %d bytes in a few", (count) => {
-    const body = [...group, 5, ...stream, 1, 0, 1, ...varint(count), 0, 0];
+    const body = [...group, 5, 1, ...stream, 1, 0, 1, ...varint(count), 0, 0];
     expect(decodePeerFrame(forged(32, Uint8Array.from(body)))).toBeUndefined();
   });
 
   test("more entries than the limit, all there", () => {
-    const empty: readonly number[] = [...group, 5, ...stream, 1, 0, ...varint(peerEntriesMax + 1)];
+    const empty: readonly number[] = [...group, 5, 1, ...stream, 1, 0, ...varint(peerEntriesMax + 1)];
     const body = new Uint8Array(empty.length + peerEntriesMax + 1);
     body.set(empty);
     expect(decodePeerFrame(forged(32, body))).toBeUndefined();
@@ -350,14 +350,8 @@ describe("limits of the encoder", () => {
     offset: 0,
     data: nothing,
   } as const;
-  const forward = {
-    type: "forward",
-    group: 0,
-    term: 3 as Term,
-    stream: 0,
-    sequence: 1,
-    operation: { kind: "seal" },
-  } as const;
+  const call = { kind: "call", ticket: 0, sequence: 1, body: { kind: "seal" } } as const;
+  const forward = { type: "forward", group: 0, term: 3 as Term, rpc: call } as const;
   const hashes = { type: "stateHash", shard: 0, incarnation: 1, featureLevelMax: 1, hashes: [] } as const;
   const hashesFrom = (first: number, count: number): readonly StateHash[] =>
     Array.from({ length: count }, (_, i) => ({ position: first + i, hash: "0123456789abcdef" }));
@@ -378,10 +372,10 @@ describe("limits of the encoder", () => {
     ["from nobody", { ...framed(forward), from: id(0) }],
     ["to nobody", { ...framed(forward), to: id(2 ** 32) }],
     ["group", framed({ ...forward, group: 2 ** 32 })],
-    ["stream", framed({ ...forward, stream: 2 ** 48 })],
-    ["sequence 0", framed({ ...forward, sequence: 0 })],
-    ["sequence, broken", framed({ ...forward, sequence: 1.5 })],
-    ["an append without records", framed({ ...forward, operation: { kind: "append", records: [] } })],
+    ["ticket", framed({ ...forward, rpc: { ...call, ticket: 2 ** 48 } })],
+    ["sequence 0", framed({ ...forward, rpc: { ...call, sequence: 0 } })],
+    ["sequence, broken", framed({ ...forward, rpc: { ...call, sequence: 1.5 } })],
+    ["an append without records", framed({ ...forward, rpc: { ...call, body: { kind: "append", records: [] } } })],
     ["log start", framed({ ...chunk, logStart: new Uint8Array(logStartBytesMax + 1) })],
     ["chunk", framed({ ...chunk, data: new Uint8Array(snapshotChunkBytesMax + 1) })],
     ["end of a chunk", framed({ ...chunk, offset: peerFrameBytesMax, data: new Uint8Array(1) })],

@@ -122,6 +122,7 @@ export class RpcClient<Call, Request, Reply> {
   /** Gives up the calls whose time is over, and repeats the others. Call it periodically while there are calls. */
   tick(): void {
     this.#hasFilledGap = false;
+    if (this.#pending.length === 0) return;
     const { mode, onLost } = this.#options;
     const nowMs = this.#options.nowMs();
     const firstLate = (): number => this.#pending.findIndex(({ deadlineMs }) => deadlineMs <= nowMs);

@@ -23,8 +23,8 @@ import {
   stateHashesMax,
 } from "./peer-limits.ts";
 import type {
-  Forward,
-  ForwardReply,
+  ForwardedOperation,
+  ForwardOutcome,
   GroupMade,
   PaxosPeerMessage,
   PeerMessage,
@@ -55,13 +55,13 @@ const records = checked(
   ({ length }) => length === 0 && "an append without records",
 );
 
-const forwardedOperation = codec.union<Forward["operation"], "kind">("kind", {
+const forwardedOperation = codec.union<ForwardedOperation, "kind">("kind", {
   append: [0, { records }],
   seal: [1, {}],
 });
 
 /** `last` is written as its distance from `first`. */
-const proposed: Codec<Extract<ForwardReply["outcome"], { readonly kind: "proposed" }>> = {
+const proposed: Codec<Extract<ForwardOutcome, { readonly kind: "proposed" }>> = {
   bytesMin: 3,
   write(writer, outcome) {
     writer.varint(outcome.term);
@@ -77,10 +77,9 @@ const proposed: Codec<Extract<ForwardReply["outcome"], { readonly kind: "propose
   },
 };
 
-const forwardOutcome = codec.union<ForwardReply["outcome"], "kind">("kind", {
+const forwardOutcome = codec.union<ForwardOutcome, "kind">("kind", {
   proposed: [0, proposed],
-  refused: [1, { reason: oneOf(["dropped", "sealed", "overloaded", "refused"]), leader: maybeMember }],
-  outOfOrder: [2, { expected: positive }],
+  refused: [1, { reason: oneOf(["sealed", "overloaded", "refused"]) }],
 });
 
 const serviceOutcome = checked(
@@ -166,8 +165,8 @@ const diskAge = { starts: positive, tag: randomId, frames: varint };
 
 /** The tags are frame types, from 32 on. */
 export const nodeCodec: codec.Union<NodeMessage> = codec.union<NodeMessage>("type", {
-  forward: [32, { group: u32, term, stream: randomId, sequence: positive, operation: forwardedOperation }],
-  forwardReply: [33, { group: u32, stream: randomId, sequence: positive, outcome: forwardOutcome }],
+  forward: [32, { group: u32, term, rpc: rpcRequest(forwardedOperation) }],
+  forwardReply: [33, { group: u32, rpc: rpcResponse(forwardOutcome) }],
   barrier: [34, { group: u32, request: varint, stream: randomId }],
   barrierReply: [
     35,

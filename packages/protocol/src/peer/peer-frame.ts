@@ -47,8 +47,8 @@ function frameBytesBound(message: PeerMessage): number {
     const { message: inner } = message;
     if (inner.type !== "accept" && inner.type !== "promised") return bytes;
     for (const entry of inner.entries) bytes += entryBytesBound(entry) + 8;
-  } else if (message.type === "forward" && message.operation.kind === "append") {
-    for (const record of message.operation.records) bytes += record.length + 8;
+  } else if (message.type === "forward" && message.rpc.kind === "call" && message.rpc.body.kind === "append") {
+    for (const record of message.rpc.body.records) bytes += record.length + 8;
   } else if (message.type === "serviceAppend" && message.rpc.kind === "call") {
     for (const record of message.rpc.body) bytes += record.length + 8;
   } else if (message.type === "snapshotChunk") {

@@ -50,7 +50,7 @@ export interface PaxosPeerMessage {
   readonly message: PaxosMessage;
 }
 
-/** An append or seal of the sender's own replica, which the leader proposes in the order of `sequence`. */
+/** An append or seal of the sender's own replica, which the leader proposes. */
 export interface Forward {
   readonly type: "forward";
   readonly group: number;
@@ -58,29 +58,24 @@ export interface Forward {
    * Valid only for the leader of this term, so that a late message is not proposed in a later term, after newer ones.
    */
   readonly term: Term;
-  /**
-   * The id of the sender's stream of forwards, below 2^48. The upper 32 bits are random for each incarnation of the
-   * sender. The lower 16 bits are a counter: each time the sender switches to a leader, it begins a new stream and
-   * abandons the earlier ones.
-   */
-  readonly stream: number;
-  /** From 1 within the stream, without gaps. */
-  readonly sequence: number;
-  /** At least one record, or a request to seal the log. */
-  readonly operation: { readonly kind: "append"; readonly records: readonly Uint8Array[] } | { readonly kind: "seal" };
+  /** An ordered stream. */
+  readonly rpc: RpcRequest<ForwardedOperation>;
 }
+
+/** At least one record, or a request to seal the log. */
+export type ForwardedOperation =
+  | { readonly kind: "append"; readonly records: readonly Uint8Array[] }
+  | { readonly kind: "seal" };
 
 export interface ForwardReply {
   readonly type: "forwardReply";
   readonly group: number;
-  readonly stream: number;
-  readonly sequence: number;
-  readonly outcome:
-    | { readonly kind: "proposed"; readonly term: Term; readonly first: LogIndex; readonly last: LogIndex }
-    | { readonly kind: "refused"; readonly reason: ReplyReason; readonly leader: MemberId | undefined }
-    /** Not accepted: `expected` is the next sequence number. */
-    | { readonly kind: "outOfOrder"; readonly expected: number };
+  readonly rpc: RpcResponse<ForwardOutcome>;
 }
+
+export type ForwardOutcome =
+  | { readonly kind: "proposed"; readonly term: Term; readonly first: LogIndex; readonly last: LogIndex }
+  | { readonly kind: "refused"; readonly reason: Exclude<ReplyReason, "dropped"> };
 
 /** Asks the leader for a read barrier. */
 export interface Barrier {

@@ -7,15 +7,18 @@
  */
 import type { LogIndex, MemberId, Term } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import { type ForwardReply, peerEntriesMax } from "@quipu/protocol";
+import { type ForwardedOperation, type ForwardOutcome, type ForwardReply, peerEntriesMax } from "@quipu/protocol";
 import type { Appended } from "../../loglet.ts";
+import { RpcClient } from "../../rpc/client.ts";
 import type { Delivery } from "./delivery.ts";
-import { Forwarder, type ForwarderHooks, Streams } from "./forwarder.ts";
+import { forwardStream } from "./forward-receiver.ts";
 import type { Answer, GroupHost } from "./group-host.ts";
 import {
   appendedAt,
+  inputOf,
   noLeaderError,
   type Operation,
+  outcomeOf,
   type Place,
   refusedError,
   sealedError,
@@ -26,13 +29,21 @@ interface Placed extends Place {
   readonly operation: Operation;
 }
 
+/** The ordered stream of this member's operations to the leader of one term. */
+interface Forwarder {
+  readonly term: Term;
+  readonly client: RpcClient<Operation, ForwardedOperation, ForwardOutcome>;
+  readonly leader: MemberId;
+}
+
 export class Appends {
   readonly #host: GroupHost;
   readonly #delivery: Delivery;
   /** Operations not given to any leader yet, in call order. */
   #waiting: Operation[] = [];
   #forwarder: Forwarder | undefined;
-  readonly #streams: Streams;
+  /** The last term whose leader has answered that it has stepped down. */
+  #deposedTerm: Term | undefined;
   /** Operations in the log of some leader. A later leader may still replace them. */
   #placed: Placed[] = [];
   /** Seals that did not succeed and will be proposed again. */
@@ -43,20 +54,10 @@ export class Appends {
   /** The tick in which this leader last refused proposals because it is transferring its leadership. */
   #blockedTicks = -1;
   #isClosed = false;
-  readonly #hooks: ForwarderHooks;
 
   constructor(host: GroupHost, delivery: Delivery) {
     this.#host = host;
     this.#delivery = delivery;
-    this.#streams = new Streams(host.random);
-    this.#hooks = {
-      placed: (operation, place) => this.#place(operation, place),
-      refused: (operation, reason) => this.#refuse(operation, reason),
-      returned: (operations) => {
-        this.#waiting = [...operations, ...this.#waiting];
-      },
-      lost: (operation, why) => this.#lose(operation, why),
-    };
   }
 
   get isIdle(): boolean {
@@ -81,7 +82,7 @@ export class Appends {
   pump(): void {
     const { role, term, leader } = this.#host.leadership;
     if (this.#forwarder !== undefined && this.#forwarder.term !== term) {
-      this.#forwarder.end("the leader changed");
+      this.#forwarder.client.end("changed");
       this.#forwarder = undefined;
     }
     const { sealedAt } = this.#delivery;
@@ -92,7 +93,7 @@ export class Appends {
   }
 
   onReply(from: MemberId, reply: ForwardReply): void {
-    this.#forwarder?.onReply(from, reply);
+    if (from === this.#forwarder?.leader) this.#forwarder.client.receive(reply.rpc);
     this.pump();
   }
 
@@ -115,7 +116,7 @@ export class Appends {
   tick(): void {
     const { nowTicks } = this.#host;
     const late = ({ deadlineTicks }: Operation): boolean => deadlineTicks <= nowTicks;
-    this.#forwarder?.tick();
+    this.#forwarder?.client.tick();
     for (const placed of this.#placed.filter(({ operation }) => late(operation))) {
       this.#placed.splice(this.#placed.indexOf(placed), 1);
       this.#end(placed.operation).reject(unknownError("it was not committed in time"));
@@ -138,7 +139,7 @@ export class Appends {
 
   close(): void {
     this.#isClosed = true;
-    this.#forwarder?.end("the log is closed");
+    this.#forwarder?.client.end("has not answered yet");
     for (const operation of [...this.#waiting.splice(0), ...this.#sealsAgain.splice(0)]) {
       this.#end(operation).reject(closedError("definite"));
     }
@@ -183,10 +184,8 @@ export class Appends {
     while (this.#host.leadership.role === "leader" && this.#blockedTicks !== this.#host.nowTicks) {
       const operation = this.#waiting[0];
       if (operation === undefined) return;
-      const { content } = operation;
       this.#host.ask(
-        (request) =>
-          content.kind === "seal" ? { type: "seal", request } : { type: "propose", request, records: content.records },
+        (request) => inputOf(operation.content, request),
         (answer) => this.#onAnswer(operation, answer),
       );
       if (this.#waiting[0] === operation) return;
@@ -194,25 +193,51 @@ export class Appends {
   }
 
   #onAnswer(operation: Operation, answer: Answer): void {
-    if (answer.type === "reply" && answer.reason === "dropped") {
+    const outcome = outcomeOf(answer);
+    if (outcome === undefined) {
       this.#blockedTicks = this.#host.nowTicks;
       return;
     }
     this.#waiting.shift();
-    if (answer.type === "proposed") this.#place(operation, answer);
-    else this.#refuse(operation, answer.type === "reply" && answer.reason !== "dropped" ? answer.reason : "refused");
+    if (outcome.kind === "proposed") this.#place(operation, outcome);
+    else this.#refuse(operation, outcome.reason);
   }
 
   #forwardWaiting(leader: MemberId): void {
-    const { term } = this.#host.leadership;
+    const { leadership, nowTicks, settings } = this.#host;
+    const { term } = leadership;
     // A term has only one leader. Wait for the next one to announce itself.
-    if (this.#forwarder?.isDeposed === true) return;
-    if (this.#forwarder === undefined || this.#forwarder.hasEnded) {
-      this.#forwarder = new Forwarder(this.#host, this.#hooks, term, leader, this.#streams.next());
+    if (term === this.#deposedTerm) return;
+    if (this.#forwarder === undefined || this.#forwarder.client.hasEnded)
+      this.#forwarder = this.#forwardTo(leader, term);
+    const { client } = this.#forwarder;
+    while (this.#waiting.length > 0 && client.hasRoom) {
+      const operation = this.#waiting.shift() as Operation;
+      client.call(operation, operation.content, (operation.deadlineTicks - nowTicks) * settings.tickMs);
     }
-    while (this.#waiting.length > 0 && this.#forwarder.hasRoom) {
-      this.#forwarder.send(this.#waiting.shift() as Operation);
-    }
+  }
+
+  #forwardTo(leader: MemberId, term: Term): Forwarder {
+    const { hub, group, settings, random } = this.#host;
+    const client: Forwarder["client"] = new RpcClient({
+      mode: forwardStream(settings),
+      random,
+      nowMs: () => this.#host.nowTicks * settings.tickMs,
+      send: (rpc) => hub.send(leader, { type: "forward", group, term, rpc }),
+      onReply: (operation, outcome) => {
+        if (outcome.kind === "refused") this.#refuse(operation, outcome.reason);
+        else if (outcome.term === term && fits(operation, outcome)) this.#place(operation, outcome);
+        else this.#lose(operation, "the leader's answer does not fit it");
+      },
+      onLost: (operation, why) => this.#lose(operation, `the leader ${why}`),
+      // The leader has stepped down and never proposed these operations. They go to the next leader first.
+      onRefused: (operations) => {
+        this.#deposedTerm = term;
+        this.#waiting = [...operations, ...this.#waiting];
+        client.end("changed");
+      },
+    });
+    return { term, leader, client };
   }
 
   #place(operation: Operation, { term, first, last }: Place): void {
@@ -285,6 +310,10 @@ export class Appends {
       else ended.resolve(appendedAt({ first: sealedAt, last: sealedAt }));
     }
   }
+}
+
+function fits({ content }: Operation, { first, last }: Place): boolean {
+  return last - first + 1 === (content.kind === "seal" ? 1 : content.records.length);
 }
 
 function closedError(outcome: "definite" | "unknown"): QuipuError {

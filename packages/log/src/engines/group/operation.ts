@@ -1,11 +1,12 @@
 /** One append or seal of this node's own replica, from the call to its outcome. */
-import type { LogIndex, Term } from "@quipu/consensus";
+import type { LogIndex, RequestId, Term } from "@quipu/consensus";
 import { lsn, QuipuError } from "@quipu/core";
-import type { Forward } from "@quipu/protocol";
+import type { ForwardedOperation, ForwardOutcome } from "@quipu/protocol";
 import type { Appended } from "../../loglet.ts";
+import type { Answer, LocalInput } from "./group-host.ts";
 
 export interface Operation {
-  readonly content: Forward["operation"];
+  readonly content: ForwardedOperation;
   readonly bytes: number;
   readonly deadlineTicks: number;
   readonly resolve: (appended: Appended) => void;
@@ -17,6 +18,19 @@ export interface Place {
   readonly term: Term;
   readonly first: LogIndex;
   readonly last: LogIndex;
+}
+
+/** Returns the input with which a leader's core proposes an operation. */
+export function inputOf(content: ForwardedOperation, request: RequestId): LocalInput {
+  return content.kind === "seal" ? { type: "seal", request } : { type: "propose", request, records: content.records };
+}
+
+/** Converts a core's answer to a proposal. Returns undefined if the core has dropped it, so that it may be repeated. */
+export function outcomeOf(answer: Answer): ForwardOutcome | undefined {
+  if (answer.type === "proposed")
+    return { kind: "proposed", term: answer.term, first: answer.first, last: answer.last };
+  const reason = answer.type === "reply" ? answer.reason : "refused";
+  return reason === "dropped" ? undefined : { kind: "refused", reason };
 }
 
 export function appendedAt({ first, last }: Pick<Place, "first" | "last">): Appended {
