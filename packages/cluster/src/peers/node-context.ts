@@ -3,7 +3,7 @@ import type { Clock, Logger, PeerAddress, PeerLinks, PeerLinksOptions, Random } 
 import { Controller, type ControllerContext, type ControllerMonitor } from "@quipu/shard";
 import type { ClusterFailpoints } from "../node/cluster-node-options.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
-import type { PlannerDriverOptions } from "../planning/planner-driver.ts";
+import type { PlannerSettings } from "../planner/planner-settings.ts";
 import type { ProcessUsage } from "./node-report.ts";
 
 /** The cluster settings that a process was started with. */
@@ -58,7 +58,11 @@ export interface SharedSettingsPort {
 /** Tests only: shorter waits, so that the control plane acts within a short simulated run. */
 export interface ControlPaces {
   readonly reportMs: number;
-  readonly planner: Pick<PlannerDriverOptions, "settings" | "listenMs" | "checkIntervalMs">;
+  readonly planner: {
+    readonly settings?: PlannerSettings;
+    readonly listenMs?: number;
+    readonly checkIntervalMs?: number;
+  };
 }
 
 /** The interval between two reports of a node, and between its checks of the node registry. It determines how fresh a status is. */
