@@ -62,6 +62,8 @@ export class Recovery {
    * again.
    */
   readonly #resting = new Map<string, Resting>();
+  /** By shard: the result of the last {@link #lagsOf}, unless it was empty. */
+  readonly #lags = new Map<number, ReadonlyMap<string, number>>();
 
   constructor(options: RecoveryOptions) {
     this.#options = options;
@@ -92,14 +94,16 @@ export class Recovery {
     const handler = steps.handlerOfShard(shard);
     const { machine } = handler;
     // A node may have hundreds of shards without transactions. Other nodes recover the shards without a replica here.
-    if (machine?.hasTransactions !== true) return;
+    if (machine?.hasTransactions !== true) return void this.#lags.delete(shard);
+    const lags = this.#lagsOf(shard, machine.transactions, handler.stampNowMs());
     const overdueMs = handler.stampNowMs() - graceMs - rankOf(shard) * staggerMs;
     let left = share - (this.#inProgress.get(shard)?.size ?? 0);
     // Start with the transactions that were not tried yet.
     for (const isRetry of this.#resting.size === 0 ? [false] : [false, true]) {
       for (const entry of machine.transactions) {
         if (left <= 0) return;
-        if (entry.deadlineMs > overdueMs) continue;
+        const lagMs = lags?.get(transactionText(entry.transaction)) ?? 0;
+        if (entry.deadlineMs - lagMs > overdueMs) continue;
         const name = `${shard}:${transactionText(entry.transaction)}`;
         const resting = this.#resting.get(name);
         if ((resting !== undefined) !== isRetry || nowMs < (resting?.untilMs ?? 0)) continue;
@@ -110,6 +114,26 @@ export class Recovery {
         void this.#carryOn(shard, entry).finally(() => this.#tried(shard, name));
       }
     }
+  }
+
+  /**
+   * Finds the transactions that began, by their own times, after this node first saw them, and returns that difference for
+   * each. Their times come from a shard whose log time is ahead, as after jumps of clocks. Their keys must not stay
+   * reserved until this shard has caught up, and it is safe to end a transaction before its deadline.
+   */
+  #lagsOf(
+    shard: number,
+    entries: Iterable<TransactionInProgress>,
+    logTimeMs: number,
+  ): ReadonlyMap<string, number> | undefined {
+    const [known, lags] = [this.#lags.get(shard), new Map<string, number>()];
+    for (const { transaction, startedAtMs } of entries) {
+      const lagMs = known?.get(transactionText(transaction)) ?? startedAtMs - logTimeMs;
+      if (lagMs > 0) lags.set(transactionText(transaction), lagMs);
+    }
+    if (lags.size === 0) this.#lags.delete(shard);
+    else this.#lags.set(shard, lags);
+    return this.#lags.get(shard);
   }
 
   /** Sets the pause before the next try, in case the transaction is still not complete. */

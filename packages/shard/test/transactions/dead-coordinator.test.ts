@@ -31,8 +31,7 @@ function dyingAfter(shards: TestShards, steps: number): ShardSet {
 }
 
 /** Starts three coordinators. The first begins a transaction, and dies after `steps` commands. */
-function begin(protocol: CommitProtocol, steps: number): TestShards {
-  const shards = testShards(keys.length);
+function begin(protocol: CommitProtocol, steps: number, shards = testShards(keys.length)): TestShards {
   const [first] = Array.from({ length: nodes }, (_, node) => {
     return new Coordinator({
       shards: node === 0 ? dyingAfter(shards, steps) : shards,
@@ -74,6 +73,16 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
       ends.add(values(shards));
     }
     expect(ends).toEqual(new Set(allOrNothing));
+  });
+
+  test.each([0, 1])("reservations also end soon if the log time of shard %i is ten minutes ahead", async (ahead) => {
+    for (let steps = 1; steps <= 6; steps++) {
+      const shards = testShards(keys.length);
+      Object.assign(shards.machines[ahead] ?? {}, { aheadMs: 600_000 });
+      await pass(begin(protocol, steps, shards), 6_000);
+      expect(prepared(shards), `after ${steps} steps`).toEqual([]);
+      expect(allOrNothing).toContain(values(shards));
+    }
   });
 
   test("if the primary shard is unavailable after the votes, three-phase transactions are decided without it", async () => {
