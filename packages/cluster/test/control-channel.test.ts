@@ -1,5 +1,6 @@
 /** Tests requests between nodes when the receiver may die before it answers. */
-import { type PeerStatus, type QuipuError, SeededRandom } from "@quipu/core";
+import { type PeerStatus, QuipuError, SeededRandom } from "@quipu/core";
+import { encodeControl } from "@quipu/protocol";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
 import { ControlChannel } from "../src/peers/control-channel.ts";
@@ -150,4 +151,23 @@ test("a restarted node does not execute a request again, and the sender stops wa
   await pass(1);
   expect(await answer).toMatchObject({ code: "INDOUBT", outcome: "unknown" });
   expect(executed).toBe(1);
+});
+
+test("a request or an answer of any size ends with a result or an error, and never reaches the transport too large", async () => {
+  const channels = ["n1", "n2"].map((name) => new ControlChannel(name, { clock: idleClock, random }));
+  const [one, two] = channels as [ControlChannel, ControlChannel];
+  for (const [at, channel] of channels.entries()) {
+    const sendControl = (_to: string, message: unknown): void => {
+      expect(encodeControl(message)).toBeDefined();
+      channels[1 - at]?.receive(`n${at + 1}`, message);
+    };
+    channel.attach({ peers: () => [], sendControl });
+  }
+  const large = "x".repeat(16_380);
+  two.onRequest = (_from, request) =>
+    request === "fail" ? Promise.reject(new QuipuError("INVALID_ARGUMENT", large)) : Promise.resolve(large);
+  await expect(one.request("n2", large)).rejects.toMatchObject({ code: "VALUE_TOO_LARGE", outcome: "definite" });
+  await expect(one.request("n2", "fail")).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+  await expect(one.request("n2", "answer")).rejects.toMatchObject({ code: "INDOUBT" });
+  one.sendBootstrap("n2", large);
 });

@@ -1,4 +1,5 @@
 /** Replicas on some nodes of a cluster, which move while clients write. */
+import { decodePeerFrame } from "@quipu/protocol";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { isMoving } from "../src/topology/placement.ts";
@@ -71,4 +72,24 @@ test("a cluster knows from its bootstrap how many replicas a shard is to have", 
   for (const { number } of cluster.hosts) void cluster.start(number, false, { replicas: 1 });
   await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
   expect(cluster.host(1).up.topology?.replicas).toBe(5);
+});
+
+test("a node soon stops forwarding to a replica that answers, but is cut off from the other replicas", async () => {
+  const cluster = new PlacedCluster(5, { shards: 2 });
+  await cluster.startAll();
+  await cluster.place(1, [1, 2, 3]);
+  await cluster.untilMoved(1, [1, 2, 3]);
+  const key = cluster.keyOf(1);
+  const isForwarding = (frame: Uint8Array): boolean =>
+    decodePeerFrame(frame)?.message.type.startsWith("shardRe") === true;
+  let service = 0;
+  cluster.passes = (from, to, frame) => {
+    if (from === 5 && isForwarding(frame)) service = to;
+    return true;
+  };
+  await cluster.count(5, key);
+  cluster.passes = (from, to, frame) => (from !== service && to !== service) || isForwarding(frame);
+  const cutMs = cluster.clock.monotonicMs();
+  expect(await cluster.count(5, key)).toBe("1:2");
+  expect(cluster.clock.monotonicMs() - cutMs).toBeLessThan(4_000);
 });

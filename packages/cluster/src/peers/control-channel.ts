@@ -59,6 +59,10 @@ const repeatMs = 1_000;
 const requestsOpenMax = 64;
 /** The maximum number of answers that are kept for repeated requests. Operators send only a few per minute. */
 const answersKeptMax = 1_024;
+/** The longest text of an error. It fits into a message even if JSON needs six bytes for each character. */
+const errorLengthMax = 2_500;
+/** Takes the room that the fields of a call and of a relay need around a request or a result. */
+const envelope = " ".repeat(512);
 
 /**
  * Each request has its own client, which repeats it at every tick. So no request fails because of a ticket from before
@@ -129,10 +133,9 @@ export class ControlChannel {
   }
 
   sendReport(to: string, report: NodeReport): void {
-    const message = { kind: "report", report } as const;
     // With very many shards and nodes the report may be too large. It fits without loads and links.
-    const isTooLarge = encodeControl(message) === undefined;
-    this.#send(to, isTooLarge ? { kind: "report", report: { ...report, loads: [], links: [] } } : message);
+    if (this.#send(to, { kind: "report", report })) return;
+    this.#send(to, { kind: "report", report: { ...report, loads: [], links: [] } });
   }
 
   /**
@@ -142,6 +145,8 @@ export class ControlChannel {
     if (this.#open.size >= requestsOpenMax) {
       return Promise.reject(new QuipuError("OVERLOADED", `${this.#open.size} requests to other nodes are open`));
     }
+    if (!fits(request))
+      return Promise.reject(new QuipuError("VALUE_TOO_LARGE", `the request is too large to pass on to ${to}`));
     const id = this.#nextRequest++;
     return new Promise((resolve, reject) => {
       const client = new RpcClient<number, unknown, Answer>({
@@ -220,24 +225,30 @@ export class ControlChannel {
     this.#executing++;
     try {
       if (this.#executing > requestsOpenMax) throw new QuipuError("OVERLOADED", "too many requests at the same time");
-      return { kind: "result", result: await this.onRequest(from, request) };
+      const result = await this.onRequest(from, request);
+      if (fits(result)) return { kind: "result", result };
+      throw new QuipuError("INDOUBT", `the answer is too large to pass on; ask ${this.#name}`);
     } catch (error) {
       const { code, message, outcome } = asQuipuError(error);
-      return { kind: "error", code, text: message, outcome };
+      return { kind: "error", code, text: message.slice(0, errorLengthMax), outcome };
     } finally {
       this.#executing--;
     }
   }
 
-  #send(to: string, message: ControlMessage): void {
+  /** Returns false, and sends nothing, if the message is too large. */
+  #send(to: string, message: ControlMessage): boolean {
     const { through } = this.#peer(to) ?? {};
-    if (through === undefined) this.#transport?.sendControl(to, message);
-    else this.#sendOnward(through, { kind: "onward", from: this.#name, to, message });
+    return this.#transmit(
+      through ?? to,
+      through === undefined ? message : { kind: "onward", from: this.#name, to, message },
+    );
   }
 
-  #sendOnward(to: string, onward: Onward): void {
-    // A message that barely fits may be too large once it is wrapped for the relay.
-    if (encodeControl(onward) !== undefined) this.#transport?.sendControl(to, onward);
+  #transmit(to: string, message: ControlMessage): boolean {
+    if (encodeControl(message) === undefined) return false;
+    this.#transport?.sendControl(to, message);
+    return true;
   }
 
   /**
@@ -250,9 +261,13 @@ export class ControlChannel {
       if (parsed.success && parsed.data.kind !== "onward") this.#take(onward.from, parsed.data);
     } else if (onward.from === from) {
       const isLinked = this.#transport?.peers().some(({ name, reachable }) => name === onward.to && reachable) === true;
-      if (isLinked) this.#sendOnward(onward.to, onward);
+      if (isLinked) this.#transmit(onward.to, onward);
     }
   }
+}
+
+function fits(body: unknown): boolean {
+  return encodeControl([envelope, body]) !== undefined;
 }
 
 function errorOf({ code, text, outcome }: Extract<Answer, { kind: "error" }>): QuipuError {

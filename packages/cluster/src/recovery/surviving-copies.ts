@@ -62,10 +62,12 @@ function joined(own: SurvivingLogs, other: SurvivingLogs, node: number): Survivi
     const present = best.get(left.shard);
     if (present === undefined || isAhead(left, present)) best.set(left.shard, left);
   }
+  // As in an election, the later term counts first: a deposed leader may have a longer log.
+  const isNewer = (other.lastEntry.term - own.lastEntry.term || other.lastEntry.index - own.lastEntry.index) > 0;
   // A newer registry is of no use if this node has been removed from it.
   const isListed = other.inherited.registry?.nodes.some((each) => each.node === node) === true;
   return {
-    ...(isListed && other.metadataPosition > own.metadataPosition ? other : own),
+    ...(isListed && isNewer ? other : own),
     voters: own.voters,
     shards: [...best.values()].toSorted((left, right) => left.shard - right.shard),
     elsewhere: own.elsewhere.filter(({ shard }) => other.elsewhere.some((each) => each.shard === shard)),

@@ -85,9 +85,9 @@ export interface SurvivingLogs {
   readonly elsewhere: readonly ShardElsewhere[];
   /** The voters of the old cluster. */
   readonly voters: readonly MemberId[];
-  /** The topology for the new cluster, as of `metadataPosition` in the log of the old metadata group. */
+  /** The topology for the new cluster, as of the last entry in the log of the old metadata group. */
   readonly inherited: InitialTopology;
-  readonly metadataPosition: number;
+  readonly lastEntry: { readonly term: number; readonly index: number };
 }
 
 /** Returns a function that gives each shard its part of the state store. A single shard has the whole store. */
@@ -348,15 +348,14 @@ async function readStoredMetadata(metadata: MetadataStore, present: ClusterIdent
 async function inheritedFrom(
   wal: WriteAheadLog,
   stored: MetadataState,
-): Promise<Pick<SurvivingLogs, "inherited" | "metadataPosition">> {
+): Promise<Pick<SurvivingLogs, "inherited" | "lastEntry">> {
   const registers = new Map(stored.registers);
-  let metadataPosition = stored.position;
-  for (const entry of (await restoreGroup(wal, metadataGroup)).entries) {
+  const { start, entries } = await restoreGroup(wal, metadataGroup);
+  for (const entry of entries) {
     if (entry.kind !== "record" || entry.index <= stored.position) continue;
     applyCommand(registers, decodeCommand(entry.index, entry.data));
-    metadataPosition = entry.index;
   }
-  return { inherited: topologyOf(registers).inherited, metadataPosition };
+  return { inherited: topologyOf(registers).inherited, lastEntry: entries.at(-1) ?? start };
 }
 
 function topologyOf(registers: MetadataState["registers"]): Topology {

@@ -52,7 +52,7 @@ interface Call {
 }
 
 interface SentCall {
-  /** Undefined for the probe with which the link begins to use a service. */
+  /** Undefined for a probe, which asks whether a service is serving and has a leader. */
   readonly call: Call | undefined;
   readonly sentMs: number;
   parts?: ReplyParts;
@@ -242,7 +242,8 @@ export class ServiceLink {
 
   #probed(from: MemberId, answer: ForwardedAnswer): void {
     if (answer.type !== "serving") return this.avoid(from);
-    (this.#service as ChosenService).isServing = true;
+    if (this.#service?.member !== from) return;
+    this.#service.isServing = true;
     this.#unservedSinceMs = undefined;
   }
 
@@ -285,8 +286,14 @@ export class ServiceLink {
     // An election ends soon, but a node that is cut off from the others stays without a leader.
     const isCutOff = nowMs - (service?.leaderlessSinceMs ?? nowMs) >= limits.serviceSilentMsMax;
     if (service !== undefined && (isCutOff || this.#isSilent(service, nowMs))) this.avoid(service.member);
-    // The response to a ping shows that the service is alive and merely has no outcome yet.
-    else if (service?.isServing === true && nowMs - service.heardMs >= limits.pingMs) service.client.ping();
+    // The answer to a probe shows whether the service merely has no outcome yet, or is cut off.
+    else if (service?.isServing === true && nowMs - service.heardMs >= limits.pingMs) {
+      service.client.call(
+        { call: undefined, sentMs: nowMs },
+        encodeRequest({ type: "probe" }),
+        2 * limits.serviceSilentMsMax,
+      );
+    }
     for (const { client } of this.#services) client.tick();
     if (this.#unservedSinceMs === undefined || nowMs - this.#unservedSinceMs < limits.unservedMsMax) return;
     this.#unservedSinceMs = undefined;

@@ -7,6 +7,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { recoverCluster, type RecoveryReport, type SurvivingShard } from "../src/mod.ts";
+import { register } from "./leader-admin.ts";
 
 const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
 
@@ -107,6 +108,23 @@ test("a recovery keeps a change of the topology that the survivor has only in it
   expect(new TextDecoder().decode(survivor.disk.durable("metadata/metadata")).match(/cluster-metadata/g)).toHaveLength(
     1,
   );
+});
+
+test("the topology of a later leader wins over the longer log of a deposed one", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  await register(cluster);
+  await cluster.add(1, "key");
+  await cluster.run(2_000);
+  const deposed = cluster.host(cluster.leader);
+  const other = cluster.hosts.find((host) => host !== deposed) as TestHost;
+  deposed.isCut = true;
+  for (const key of "abcde") deposed.up.metadata?.compareAndSet(key, 0, Uint8Array.of(1)).catch(() => undefined);
+  await cluster.run(3_000);
+  await cluster.result(other.up.topology?.setReplicas(5));
+  for (const { number } of cluster.hosts) cluster.crash(number);
+  expect(await recover(cluster, other, false, deposed)).toMatchObject({ inherited: { replicas: 5 } });
+  expect(await recover(cluster, deposed, false, other)).toMatchObject({ inherited: { replicas: 5 } });
 });
 
 test("a recovery that fails while it replaces a shard by the newer copy of another node can be repeated", async () => {
