@@ -1,5 +1,5 @@
 /** Dates and times on the command line. */
-import { isBeyondMonth } from "quipudb/rules/rule-words";
+import { isBeyondMonth } from "quipudb/rules/durations";
 
 /** The accepted form of a time. Date.parse alone would guess: it reads 01.12.2026 as January 12, and 18 as a year. */
 const momentPattern = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|[+-]\d\d:?\d\d)?)?$/;

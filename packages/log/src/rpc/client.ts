@@ -79,11 +79,11 @@ export class RpcClient<Call, Request, Reply> {
     this.#pending.push(pending);
     this.#pendingBytes += bytes;
     if (this.#ticket !== undefined) this.#transmit(this.#ticket, pending);
-    else if (pending.sequence === 1) this.ping();
+    else if (pending.sequence === 1) this.#open();
   }
 
   /** Asks for a ticket. A live server always responds at once, and the client keeps the first ticket that it gets. */
-  ping(): void {
+  #open(): void {
     this.#options.send({ kind: "open", nonce: this.#nonce });
   }
 
@@ -132,7 +132,7 @@ export class RpcClient<Call, Request, Reply> {
       for (const call of this.#take(at, 1)) onLost(call, "did not answer in time");
     }
     if (this.#ticket !== undefined) this.#resend(this.#ticket, nowMs);
-    else if (this.#pending.length > 0) this.ping();
+    else if (this.#pending.length > 0) this.#open();
   }
 
   /** Takes no more calls, and reports the unanswered ones as lost. */

@@ -1,6 +1,6 @@
 /**
  * Durations as users write them: `7d`, `24h`, `90m`, `30s`, `250ms`. Never without a unit, because `7` could mean days
- * or milliseconds.
+ * or milliseconds. Also checks the dates that users write.
  */
 
 const unitsMs: readonly (readonly [unit: string, ms: number])[] = [
@@ -23,4 +23,14 @@ export function parseDuration(text: string): number | undefined {
 export function formatDuration(ms: number): string {
   const [unit, unitMs] = unitsMs.find(([, each]) => ms % each === 0) ?? ["ms", 1];
   return `${ms / unitMs}${unit}`;
+}
+
+/**
+ * True if the text begins with a date whose day does not exist in its month, such as 2027-02-30. Date.parse would turn
+ * that into March 2.
+ */
+export function isBeyondMonth(text: string): boolean {
+  const [, year, month, day] = /^(\d{4})-(\d\d?)-(\d\d?)(?!\d)/.exec(text) ?? [];
+  const lastDay = new Date(Date.UTC(Number(year), Number(month), 0)).getUTCDate();
+  return Number(day) > lastDay;
 }

@@ -9,7 +9,7 @@ import {
   type ZoneOffset,
 } from "@quipu/state";
 import { type CommandArguments, int64At, keywordAt, Refusal, requireOptionValue, textAt } from "@quipu/state/redis";
-import { formatDuration, parseDuration } from "./durations.ts";
+import { formatDuration, isBeyondMonth, parseDuration } from "./durations.ts";
 
 const warningSyntax = "[WARN BELOW|ABOVE limit|percent%|NONE]";
 
@@ -303,16 +303,6 @@ export function renewedWindow(window: Window, nowMs: number): Window | undefined
   if (window.knownUntilMs > nowMs + knownAheadMs / 2) return undefined;
   const knownUntilMs = nowMs + knownAheadMs;
   return { ...window, offsets: zoneOffsets(window.zone, nowMs - knownBehindMs, knownUntilMs), knownUntilMs };
-}
-
-/**
- * True if the text begins with a date whose day does not exist in its month, such as 2027-02-30. Date.parse would turn
- * that into March 2.
- */
-export function isBeyondMonth(text: string): boolean {
-  const [, year, month, day] = /^(\d{4})-(\d\d?)-(\d\d?)(?!\d)/.exec(text) ?? [];
-  const lastDay = new Date(Date.UTC(Number(year), Number(month), 0)).getUTCDate();
-  return Number(day) > lastDay;
 }
 
 // Reads the offsets of time zones from the tables of Node.js. Rules store the result, so that all replicas use the same
