@@ -13,6 +13,7 @@ import {
 import { type Clock, invariant, lsn, type Network, SeededRandom } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
 import { SimulatedDisk } from "@quipu/simulator";
+import { EventClock } from "@quipu/simulator/testing";
 import {
   type LogDelivery,
   type Loglet,
@@ -34,8 +35,6 @@ export interface ClusterOptions {
   readonly lossPercent?: number;
   readonly repeatPercent?: number;
   readonly delayMsMax?: number;
-  /** The percentage of frames that arrive very late: by up to 4 s. */
-  readonly latePercent?: number;
   readonly settings?: Partial<GroupSettings>;
   readonly core?: Partial<RaftSettings>;
   readonly failpoint?: GroupFailpoint;
@@ -45,13 +44,6 @@ export interface ClusterOptions {
   readonly engine?: GroupEngine;
   /** Initial members, by node number. */
   readonly initialMembers?: readonly number[];
-}
-
-interface Event {
-  readonly atMs: number;
-  readonly order: number;
-  readonly incarnation: { alive: boolean } | undefined;
-  action: (() => void) | undefined;
 }
 
 export interface ClusterNode {
@@ -84,9 +76,7 @@ export class TestCluster {
   readonly #handlers: Map<number, (from: number, frame: Uint8Array) => void> = new Map();
   /** Pairs that do not hear each other, as "from>to". */
   readonly #cuts: Set<string> = new Set();
-  #events: Event[] = [];
-  #orders = 0;
-  nowMs = 0;
+  readonly #time = new EventClock();
   /** Numbers of groups that were given out. */
   planned = 1;
   /** The initial voters of groups that are prepared. Default: those of the first group. */
@@ -99,6 +89,7 @@ export class TestCluster {
 
   constructor(options: ClusterOptions = {}) {
     this.#options = options;
+    this.#time.nowMs = 0;
     this.engine = options.engine ?? "raft";
     this.random = new SeededRandom(options.seed ?? 1);
     this.lossPercent = options.lossPercent ?? 0;
@@ -109,6 +100,10 @@ export class TestCluster {
     const cluster = new TestCluster(options);
     for (const member of cluster.initialMembers) await cluster.start(member);
     return cluster;
+  }
+
+  get nowMs(): number {
+    return this.#time.nowMs;
   }
 
   node(member: MemberId): ClusterNode {
@@ -242,13 +237,9 @@ export class TestCluster {
   }
 
   schedule(delayMs: number, incarnation: { alive: boolean } | undefined, action: () => void): () => void {
-    const event: Event = { atMs: this.nowMs + delayMs, order: this.#orders++, incarnation, action };
-    let at = this.#events.length;
-    while (at > 0 && (this.#events[at - 1] as Event).atMs > event.atMs) at--;
-    this.#events.splice(at, 0, event);
-    return () => {
-      event.action = undefined;
-    };
+    return this.#time.setTimer(delayMs, () => {
+      if (incarnation?.alive !== false) action();
+    });
   }
 
   /** Lets time pass until `what` is true, or has settled. */
@@ -276,11 +267,7 @@ export class TestCluster {
 
   /** One event, and all that follows from it at once. */
   async step(): Promise<void> {
-    const event = this.#events.shift();
-    if (event !== undefined) {
-      this.nowMs = Math.max(this.nowMs, event.atMs);
-      if (event.incarnation?.alive !== false) event.action?.();
-    }
+    this.#time.step();
     await new Promise((resolve) => setImmediate(resolve));
   }
 
@@ -325,9 +312,8 @@ export class TestCluster {
 
   #deliver(from: number, to: number, frame: Uint8Array): void {
     if (this.random.chance(this.lossPercent, 100)) return;
-    const { delayMsMax = 3, latePercent = 0 } = this.#options;
-    const isLate = latePercent > 0 && this.random.chance(latePercent, 100);
-    this.schedule(1 + this.random.below(isLate ? 4000 : delayMsMax), undefined, () => {
+    const { delayMsMax = 3 } = this.#options;
+    this.schedule(1 + this.random.below(delayMsMax), undefined, () => {
       if (!this.#cuts.has(`${from}>${to}`)) this.#handlers.get(to)?.(from, frame);
     });
   }

@@ -1,33 +1,22 @@
 /**
- * Replicas of one shard on a common log in memory, and remote shards that reach them over a network that loses, repeats
- * and reorders messages. A seed decides all faults, and time passes only when the test says so.
+ * Replicas of one shard on a common log in memory, and remote shards that reach them with messages that a test can
+ * filter. Time passes only when the test says so.
  */
 import { memberId, type MemberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import { decodePeerFrame, encodePeerFrame, type PeerMessage } from "@quipu/protocol";
 import { CounterMachine } from "@quipu/state";
-import type { ReplicaLimits } from "../../src/common/limits.ts";
-import type { RemoteShardFailpoint, ForwardingFailpoint } from "../../src/common/failpoint.ts";
+import type { RemoteShardFailpoint } from "../../src/common/failpoint.ts";
 import { RemoteShard } from "../../src/forwarding/remote-shard.ts";
 import { ForwardingService } from "../../src/forwarding/forwarding-service.ts";
 import { Replica, type SnapshotLink } from "../../src/mod.ts";
-import type { RemoteShardLimits, ForwardingLimits } from "../../src/replica/forwarding-limits.ts";
+import type { ForwardingLimits } from "../../src/replica/forwarding-limits.ts";
 import type { ShardHandler } from "../../src/requests/caller.ts";
 import { ManualClock } from "../../src/testing/manual-clock.ts";
 import { ClusterLog, CommonLog } from "../cluster-log.ts";
 
 export interface ForwardingWorldOptions {
-  readonly seed?: number;
-  readonly hosts?: number;
-  /** The percentage of messages that are lost. */
-  readonly lost?: number;
-  readonly repeated?: number;
-  /** Longest delay of a message: those that take longer are overtaken. */
-  readonly delayMsMax?: number;
-  readonly limits?: Partial<ReplicaLimits>;
-  readonly remoteShardLimits?: Partial<RemoteShardLimits>;
   readonly forwardingLimits?: Partial<ForwardingLimits>;
-  readonly forwardingFailpoint?: ForwardingFailpoint;
   readonly remoteShardFailpoint?: RemoteShardFailpoint;
 }
 
@@ -66,12 +55,12 @@ export class ForwardingWorld {
 
   private constructor(options: ForwardingWorldOptions) {
     this.#options = options;
-    this.random = new SeededRandom(options.seed ?? 1);
+    this.random = new SeededRandom(1);
   }
 
   static async open(options: ForwardingWorldOptions = {}): Promise<ForwardingWorld> {
     const world = new ForwardingWorld(options);
-    for (let number = 1; number <= (options.hosts ?? 3); number++) {
+    for (let number = 1; number <= 3; number++) {
       const host = { member: memberId(number), log: new ClusterLog(world.common), replica: undefined, incarnation: 0 };
       world.hosts.push(host);
       world.#serve(host);
@@ -82,7 +71,7 @@ export class ForwardingWorld {
 
   /** Starts the node's forwarding service, which outlives the incarnations of its replica. */
   #serve(node: HostNode): void {
-    const { forwardingLimits, forwardingFailpoint } = this.#options;
+    const { forwardingLimits } = this.#options;
     const options = {
       shard,
       link: this.link(node.member),
@@ -94,7 +83,6 @@ export class ForwardingWorld {
       },
       leaderOf: () => this.leader,
       ...(forwardingLimits === undefined ? {} : { forwardingLimits }),
-      ...(forwardingFailpoint === undefined ? {} : { forwardingFailpoint }),
     };
     const host = new ForwardingService(options, handlerOf(node), () => node.replica?.remembered);
     this.#hosts.set(node.member, host);
@@ -104,7 +92,7 @@ export class ForwardingWorld {
 
   /** Starts a new process, which reads the whole log. */
   async start(node: HostNode): Promise<void> {
-    const { forwardingFailpoint, forwardingLimits, limits } = this.#options;
+    const { forwardingLimits } = this.#options;
     node.log.connected = true;
     const replica = new Replica({
       log: node.log,
@@ -113,8 +101,6 @@ export class ForwardingWorld {
       identity: { node: node.member, incarnation: ++node.incarnation },
       isShared: true,
       forwardingLimits,
-      forwardingFailpoint,
-      ...(limits === undefined ? {} : { limits }),
       onFatal: (error) => this.fatal.push(error),
     });
     replica.remembered.listener = this.#hosts.get(node.member);
@@ -141,7 +127,7 @@ export class ForwardingWorld {
 
   remoteShard(number = 0, incarnation = 1): RemoteShard {
     const member = memberId(firstForwarder + number);
-    const { limits, remoteShardLimits, remoteShardFailpoint } = this.#options;
+    const { remoteShardFailpoint } = this.#options;
     return new RemoteShard({
       shard,
       link: this.link(member),
@@ -153,8 +139,6 @@ export class ForwardingWorld {
       epoch: () => this.epoch,
       onSentBack: (epoch) => this.epochsRefused.push(epoch),
       onReplaced: () => this.fatal.push(new Error(`guest ${member} was replaced`)),
-      limits,
-      remoteShardLimits,
       failpoint: remoteShardFailpoint,
     });
   }
@@ -172,16 +156,10 @@ export class ForwardingWorld {
   }
 
   #send(from: MemberId, to: MemberId, message: PeerMessage): void {
-    const { lost = 0, repeated = 0, delayMsMax = 0 } = this.#options;
     this.sent.push(`${from} to ${to}: ${message.type}`);
     if (this.#down.has(from) || !this.filter(from, to, message)) return;
     const bytes = encodePeerFrame({ cluster: 1, from, to, message });
-    const copies = this.random.chance(lost, 100) ? 0 : this.random.chance(repeated, 100) ? 2 : 1;
-    for (let copy = 0; copy < copies; copy++) {
-      const delayMs = delayMsMax === 0 ? 0 : this.random.uint32() % delayMsMax;
-      // A repeated message may come much later.
-      this.clock.setTimer(copy === 0 ? delayMs : delayMs * 20, () => this.#deliver(bytes));
-    }
+    this.clock.setTimer(0, () => this.#deliver(bytes));
   }
 
   #deliver(bytes: Uint8Array): void {
