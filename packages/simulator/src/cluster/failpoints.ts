@@ -271,7 +271,7 @@ const forwarded: Favours = {
 const forwarding: Readonly<Record<ForwardingFailpoint, Trap>> = {
   "forwarded-outcomes-without-number": ["reply-differs", forwarded],
   "forwarded-request-handled-twice": [
-    "reply-differs",
+    "applied-too-often",
     { ...forwarded, frameRepeated: 6_000, frameLost: 0, forwardingLimits: { appendingBytesMax: 0 } },
   ],
   "service-reads-without-tail": ["read-stale", { ...forwarded, workloads: ["tallies"], deliveryDelayUsMax: 200_000 }],
