@@ -8,7 +8,6 @@
  */
 import {
   type Configuration,
-  type CoreView,
   emptyConfiguration,
   isJoint,
   logIndex,
@@ -239,7 +238,7 @@ class ClusterChain {
   /** Undefined until {@link attach}. Only the metadata group runs before that. */
   #stores: Pick<OpeningChain, "metadata" | "topology"> | undefined;
   readonly #shards: Map<number, ShardChain> = new Map();
-  #lastView: CoreView | undefined;
+  #lastMembers: Configuration = emptyConfiguration;
   /** The last configuration of the cluster that was found committed. */
   #settled: { readonly configuration: Configuration; readonly members: ReadonlySet<MemberId> } | undefined;
   readonly #fromServices: WeakSet<QuipuError> = new WeakSet();
@@ -279,7 +278,7 @@ class ClusterChain {
       multiPaxosFailpoint: failpoints?.multiPaxos,
       observe: observeGroup,
     });
-    const writer = new OneWriter({ hub, clock, random, leader: () => this.#metadataView().leader });
+    const writer = new OneWriter({ hub, clock, random, leader: () => this.#leader });
     this.#services = Object.fromEntries(
       Object.entries(options.engines ?? {}).map(([name, engine]) => [name, writer.over(this.#wrapService(engine))]),
     );
@@ -290,7 +289,6 @@ class ClusterChain {
   /** Sets the stores that were opened on the metadata group. */
   attach(metadata: ClusterMetadata, topology: Topology): void {
     this.#stores = { metadata, topology };
-    this.#metadataView();
   }
 
   get #attached(): Pick<OpeningChain, "metadata" | "topology"> {
@@ -298,18 +296,13 @@ class ClusterChain {
     return this.#stores;
   }
 
+  /** The members of the cluster. After a disk error has closed the group, the last ones that were seen. */
   get configuration(): Configuration {
-    return (this.engines.group(metadataGroup) ?? this.#metadataView()).configuration;
+    return (this.#lastMembers = this.engines.group(metadataGroup)?.configuration ?? this.#lastMembers);
   }
 
-  /**
-   * Returns the state of the metadata group. After the group is closed, returns its last state, because other timers
-   * may still ask.
-   */
-  #metadataView(): CoreView {
-    this.#lastView = this.engines.group(metadataGroup)?.inspect() ?? this.#lastView;
-    invariant(this.#lastView !== undefined, "the metadata group was never open");
-    return this.#lastView;
+  get #leader(): MemberId | undefined {
+    return this.engines.group(metadataGroup)?.leadership.leader;
   }
 
   /**
@@ -362,9 +355,10 @@ class ClusterChain {
    * hundreds of groups ask repeatedly.
    */
   #settledMembers(): ReadonlySet<MemberId> {
-    const present = this.engines.group(metadataGroup)?.configuration;
-    if (present !== undefined && present === this.#settled?.configuration) return this.#settled.members;
-    const { configuration, configurationIndex, committed } = this.#metadataView();
+    const group = this.engines.group(metadataGroup);
+    if (group === undefined) return new Set();
+    if (group.configuration === this.#settled?.configuration) return this.#settled.members;
+    const { configuration, configurationIndex, committed } = group.inspect();
     if (isJoint(configuration) || configurationIndex > committed) return new Set();
     this.#settled = { configuration, members: new Set(membersOf(configuration)) };
     return this.#settled.members;
@@ -451,7 +445,7 @@ class ClusterChain {
       ...this.#numbers,
       identity,
       onlyVoter,
-      clusterLeader: () => this.engines.group(metadataGroup)?.leadership.leader,
+      clusterLeader: () => this.#leader,
       mayDrop: (upTo) => this.#options.mayDrop?.(shard, upTo) ?? true,
       initialEngine,
       onFatal,
