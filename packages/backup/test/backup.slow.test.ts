@@ -6,7 +6,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import type { Command, Operation } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { backUp, restoreInto } from "./memory-backup.ts";
+import { backUp, during, restoreInto, sourceOf } from "./memory-backup.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const dayMs = 24 * 3_600_000;
@@ -177,4 +177,15 @@ describe("a backup of four shards", () => {
     expect(await new Bank(other, [1], seed).sum()).toBe(total);
     expect(other.host(1).fatal).toEqual([]);
   });
+});
+
+test("a backup says so if a shard is far behind the time of the cut, and does not flood its log", async () => {
+  const cluster = new TestCluster(3);
+  await cluster.startAll();
+  await cluster.add(1, "key");
+  const { machine } = cluster.host(1).up;
+  const before = machine.appliedLsn;
+  const reading = sourceOf(cluster, 1).readLog(0, before, machine.logTimeMs + 600_000);
+  await expect(during(cluster, reading.next())).rejects.toThrow(/the log time of shard 0 is 59\d s behind/);
+  expect(machine.appliedLsn - before).toBeLessThan(10);
 });

@@ -1,6 +1,6 @@
 /** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
 import { type NodeShards, toStoredMap } from "@quipu/cluster";
-import { type Clock, lsn, type Lsn, QuipuError, sleep } from "@quipu/core";
+import { type Clock, lsn, type Lsn, QuipuError, sleep, waitUntil } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { notYet, type Replica, replicaStopped } from "@quipu/shard";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
@@ -11,6 +11,8 @@ import { ancestorsOf, ChunkBuilder, type FollowedCluster, type OpenedState } fro
 const checkIntervalMs = 10;
 /** The timeout for a log that makes no progress. It is longer than an election. */
 const timeoutMs = 10_000;
+/** The interval of the ticks in a shard whose time is far behind. They only ask the other nodes for their time. */
+const laggingTickMs = 5_000;
 /** The maximum size of the records that are buffered for a reader that is slower than the log. */
 const aheadBytesMax = 4 * 1024 * 1024;
 
@@ -79,11 +81,7 @@ export class NodeBackupSource implements FollowedCluster {
   }
 
   async *readLog(shard: number, after: number, pastMs: number): AsyncIterableIterator<Uint8Array> {
-    await this.#until(
-      shard,
-      ({ machine }) => machine.logTimeMs > pastMs,
-      (replica) => replica.moveTime(),
-    );
+    await this.#passTime(shard, pastMs);
     const end = await this.#appliedTail(shard);
     yield* this.#records(shard, after, end, (trimmedUpTo) => {
       const text = `the log was trimmed up to position ${trimmedUpTo} before the backup had read it; start it again`;
@@ -139,18 +137,28 @@ export class NodeBackupSource implements FollowedCluster {
    */
   async #appliedTail(shard: number): Promise<Lsn> {
     const { tail } = await this.#options.logOf(shard).tail();
-    await this.#until(shard, ({ nextPosition }) => nextPosition >= tail);
+    const hasAll = (): boolean => this.#replica(shard).nextPosition >= tail;
+    if (!(await waitUntil(this.#options.clock, { timeoutMs, pollMs: checkIntervalMs }, hasAll))) throw stalled(shard);
     return this.#replica(shard).machine.appliedLsn;
   }
 
-  async #until(shard: number, holds: (replica: Replica) => boolean, push?: (replica: Replica) => void): Promise<void> {
+  /** Writes ticks until the shard's log time is after `pastMs`. Rejects with OVERLOADED if that takes too long. */
+  async #passTime(shard: number, pastMs: number): Promise<void> {
     const { clock } = this.#options;
-    const sinceMs = clock.monotonicMs();
-    for (let replica = this.#replica(shard); !holds(replica); replica = this.#replica(shard)) {
-      if (clock.monotonicMs() - sinceMs > timeoutMs) throw stalled(shard);
-      push?.(replica);
-      await sleep(clock, checkIntervalMs);
-    }
+    let [tickedMs, behindMs] = [-Infinity, 0];
+    const hasPassed = await waitUntil(clock, { timeoutMs, pollMs: checkIntervalMs }, () => {
+      const replica = this.#replica(shard);
+      if (replica.machine.logTimeMs > pastMs) return true;
+      behindMs = pastMs - replica.stampNowMs();
+      if (behindMs > laggingTickMs && clock.monotonicMs() - tickedMs < laggingTickMs) return false;
+      tickedMs = clock.monotonicMs();
+      replica.moveTime();
+      return false;
+    });
+    if (hasPassed) return;
+    if (behindMs <= 0) throw stalled(shard);
+    const what = `the log time of shard ${shard} is ${Math.ceil(behindMs / 1_000)} s behind that of another shard`;
+    throw new QuipuError("OVERLOADED", `${what}, after a start or a wrong clock. It catches up by itself; retry`);
   }
 }
 
