@@ -88,16 +88,17 @@ class FileMetadataStore implements MetadataStore {
       throw new QuipuError("VALUE_TOO_LARGE", `${this.#path} would have ${bytes.length} bytes`);
     }
     const temporary = `${this.#path}.new`;
-    let file: DiskFile | undefined;
     try {
       if (await this.#disk.exists(temporary)) await this.#disk.remove(temporary);
-      file = await this.#disk.open(temporary, { create: "new" });
-      await writeAllAndSync(file, temporary, bytes, 0);
-      await file.close();
+      const file = await this.#disk.open(temporary, { create: "new" });
+      try {
+        await writeAllAndSync(file, temporary, bytes, 0);
+      } finally {
+        await file.close();
+      }
       await this.#disk.rename(temporary, this.#path);
       await this.#disk.syncDirectory(this.#directory);
     } catch (error) {
-      await file?.close();
       if (isDiskFull(error))
         throw new QuipuError("DISK_FULL", `the disk is full: no room to replace ${this.#path}. Free space`, {
           cause: error,
