@@ -154,7 +154,7 @@ export async function holdDataDirectory(directory: string, damagedStore?: Damage
 function makeDirectories(directory: string): void {
   if (statSync(directory, { throwIfNoEntry: false })?.isDirectory() === true) return;
   const parent = path.dirname(directory);
-  if (parent !== directory) makeDirectories(parent);
+  if (parent !== directory && !existsSync(parent)) makeDirectories(parent);
   try {
     mkdirSync(directory, { mode: 0o700 });
   } catch (error) {

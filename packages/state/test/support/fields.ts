@@ -8,7 +8,7 @@ import { type Int64, int64FromBigInt, int64Max, int64Min, lsn } from "@quipu/cor
 import type { Position } from "@quipu/tables/common/keys";
 
 export const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
-export const textOf = (bytes: Uint8Array): string => new TextDecoder("latin1").decode(bytes);
+export const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
 
 const canonical = (value: bigint): Int64 => int64FromBigInt(value) as Int64;
 
