@@ -39,11 +39,6 @@ export type ArchiveAccess = Omit<NodeArchiveOptions, "source" | "isLeading" | "e
 const times = { intervalMs: 300, gapMs: 25_000, handOverMs: 20_000 };
 /** The delay before a failed base backup is made again. */
 const retryMs = 1_000;
-/**
- * No backup is expected if the log times of two shards differ this much, which only wrong clocks cause. It has to wait until
- * they meet (docs/design/state-machine.md#in-a-cluster), and that takes longer than a run.
- */
-const apartMs = 300_000;
 const latencyMsMax = 30;
 const outageUsMax = 2_000_000;
 /** One request in this many starts an outage. */
@@ -113,9 +108,7 @@ export class SimulatedArchive {
 
   /** True if the nodes report that they have nothing more to store, and have made a base backup. */
   get isSettled(): boolean {
-    const timesMs = this.#options.histories.map(({ logTimeMs }) => logTimeMs).filter((timeMs) => timeMs > 0);
-    const mayBackUp = Math.max(...timesMs) - Math.min(...timesMs) < apartMs;
-    if (mayBackUp && ![...this.files.keys()].some((name) => name.startsWith("backups/"))) return false;
+    if (![...this.files.keys()].some((name) => name.startsWith("backups/"))) return false;
     return this.#options.histories.every(({ lastLsn }, shard) => {
       const said = [...this.#reaches.values()].flatMap((reach) => (reach.shard === shard ? (reach.ranges ?? []) : []));
       return firstMissing(mergeRanges(said), 0).after >= lastLsn;
