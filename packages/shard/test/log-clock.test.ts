@@ -233,3 +233,16 @@ describe("in a cluster whose log has no records for two seconds", () => {
     expect(Math.abs(behindMs())).toBeLessThan(secondMs);
   });
 });
+
+test("a shard follows another shard of its node that has trusted a clock", () => {
+  const clock = new ManualClock();
+  const options = { clock, latest: { logTimeMs: 0 } };
+  const settled = LogClock.of(options, 0, minuteMs);
+  run(clock, settled, 2 * minuteMs);
+  const started = LogClock.of(options, settled.nowMs(), minuteMs);
+  clock.wallOffsetMs += hourMs;
+  run(clock, started, 2 * minuteMs);
+  expect(started.nowMs() - settled.nowMs()).toBeGreaterThan(hourMs / 2);
+  started.publish(started.nowMs());
+  expect(settled.nowMs()).toBe(started.nowMs());
+});

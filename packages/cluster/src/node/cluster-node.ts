@@ -200,6 +200,7 @@ export class ClusterNode {
         clock,
         random,
         votersClocks,
+        latest: { logTimeMs: 0 },
         nextIdentity: (above) => backend.nextIdentity(above),
         onFatal,
         isAlone: backend.isAlone,

@@ -429,6 +429,7 @@ export class Shard {
       ...{
         limits,
         votersClocks,
+        latest: this.#options.latest,
         writeTimes,
         gate,
         groupCommit,

@@ -38,6 +38,9 @@ const disagreementMsMax = 500;
  */
 const slowerMsMax = 2500;
 
+/** A shard whose time is behind that of another by more than this catches up at once. */
+const shardsApartMsMax = 2000;
+
 /** The monotonic clocks of two nodes may drift apart by one part in this many of the time since the last record. */
 const driftDivisor = 1000;
 
@@ -83,7 +86,13 @@ export interface VotersClocks {
   medianOffsetMs(presentMs: number, ownMs: number): number;
 }
 
+/** The highest log time of any replica of a node. They share one such object, and each of them raises it. */
+export interface LatestLogTime {
+  logTimeMs: number;
+}
+
 export interface LogClockOptions {
+  readonly latest?: LatestLogTime | undefined;
   readonly clock: Clock;
   readonly votersClocks?: VotersClocks | undefined;
   readonly failpoint?: ReplicaFailpoint | undefined;
@@ -95,6 +104,7 @@ export type StampClock = Pick<LogClock, "nowMs" | "clockMs" | "isClockHeard">;
 export class LogClock {
   readonly #clock: Clock;
   readonly #voters: VotersClocks | undefined;
+  #latest: LatestLogTime = { logTimeMs: 0 };
   readonly #floorMs: number;
   readonly #probationMs: number;
   readonly #trustsWallClock: boolean;
@@ -161,7 +171,14 @@ export class LogClock {
   /** Creates the clock of a replica with these options. */
   static of(options: LogClockOptions, floorMs: number, probationMs: number): LogClock {
     const { clock, votersClocks, failpoint } = options;
-    return new LogClock(clock, floorMs, probationMs, votersClocks, failpoint === "wall-clock-believed");
+    const logClock = new LogClock(clock, floorMs, probationMs, votersClocks, failpoint === "wall-clock-believed");
+    logClock.#latest = options.latest ?? logClock.#latest;
+    return logClock;
+  }
+
+  /** Tells the clocks of the node's other replicas that this log has reached `logTimeMs`. */
+  publish(logTimeMs: number): void {
+    this.#latest.logTimeMs = Math.max(this.#latest.logTimeMs, logTimeMs);
   }
 
   /**
@@ -229,7 +246,12 @@ export class LogClock {
     const elapsedMs = monotonicMs - this.#lastMonotonicMs;
     if (elapsedMs >= 1000) this.#follow(monotonicMs, elapsedMs);
     const ownMs = this.#offsetMs + monotonicMs;
-    const nowMs = Math.floor(this.#cluster === undefined ? ownMs : this.#agreed(ownMs, monotonicMs));
+    let nowMs = Math.floor(this.#cluster === undefined ? ownMs : this.#agreed(ownMs, monotonicMs));
+    // Another shard has trusted a clock that this one has not. Backups and transactions need one time for all shards.
+    if (this.#latest.logTimeMs > nowMs + shardsApartMsMax) {
+      nowMs = this.#latest.logTimeMs;
+      this.#jumpTo(nowMs, monotonicMs);
+    }
     this.#lastStampMs = Math.max(this.#lastStampMs, nowMs);
     return this.#lastStampMs;
   }
@@ -313,7 +335,7 @@ export class LogClock {
       this.#offsetMs += Math.max(aheadMs, -elapsedMs / slewDivisor);
     } else if (this.#agrees(wallMs, monotonicMs)) this.#offsetMs = this.#wallOffsetMs;
     else if (!this.#hasSettled) {
-      if (isProven && !this.#isOutvoted) this.#putRight(wallMs, monotonicMs);
+      if (isProven && !this.#isOutvoted) this.#jumpTo(wallMs, monotonicMs);
     } else {
       // If the clock was just set, count only the time since that was noticed.
       this.#offsetMs += Math.min(aheadMs, this.#sleptMs() + Math.min(elapsedMs, evenMs) / slewDivisor);
@@ -336,10 +358,10 @@ export class LogClock {
     if (this.#cluster !== undefined) this.#cluster.offsetMs += byMs;
   }
 
-  #putRight(wallMs: number, monotonicMs: number): void {
-    this.#offsetMs = this.#wallOffsetMs;
+  #jumpTo(timeMs: number, monotonicMs: number): void {
+    this.#offsetMs = timeMs - monotonicMs;
     if (this.#cluster === undefined) return;
-    this.#cluster = { logTimeMs: Math.floor(wallMs), seenMs: monotonicMs, offsetMs: this.#wallOffsetMs };
+    this.#cluster = { logTimeMs: Math.floor(timeMs), seenMs: monotonicMs, offsetMs: this.#offsetMs };
   }
 
   /**

@@ -2,13 +2,13 @@
 import type { Clock, Lsn } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ApplyFailure, CounterMachine } from "@quipu/state";
-import type { ReplicaLimits } from "../common/limits.ts";
 import type { ForwardingFailpoint, ReplicaFailpoint } from "../common/failpoint.ts";
+import type { ReplicaLimits } from "../common/limits.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import type { ForwardingLimits } from "./forwarding-limits.ts";
 import type { GroupCommit } from "./group-commit.ts";
-import type { ClockDoubt, VotersClocks } from "./log-clock.ts";
+import type { ClockDoubt, LatestLogTime, VotersClocks } from "./log-clock.ts";
 import type { SplitApplied } from "./taken-back.ts";
 
 export interface WriterIdentity {
@@ -56,6 +56,7 @@ export interface ReplicaOptions {
   readonly isShared?: boolean;
   /** The wall clocks of the other nodes. If absent, log time follows this node's own clock. */
   readonly votersClocks?: VotersClocks | undefined;
+  readonly latest?: LatestLogTime | undefined;
   /**
    * If true, commands that older versions do not support are refused until {@link Replica.raiseFeatureLevel} says that
    * all members support them. If absent, no other node reads the log, and the first record raises the level.

@@ -8,6 +8,7 @@
  *
  * Parts do not end by themselves: see `HoldParts`.
  */
+import { slotCount } from "@quipu/routing";
 import {
   defaultLimits,
   holdFingerprint,
@@ -17,9 +18,8 @@ import {
   type ReadOperation,
   sharesOfHold,
 } from "@quipu/state";
-import { slotCount } from "@quipu/routing";
-import type { Shares } from "./reply-plan.ts";
 import { itemsOf, numberOf } from "./outcome-parts.ts";
+import type { Shares } from "./reply-plan.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
 
@@ -167,7 +167,7 @@ export function lastingHold(head: OutcomeValue | undefined, nowMs: number): Know
 }
 
 /** Returns the operation that reads the head of a hold. */
-export function askHold({ database, key }: KeyName): ReadOperation {
+export function askHold({ database, key }: KeyName): ReadOperation & KeyName {
   return { type: "holdHead", database, key };
 }
 

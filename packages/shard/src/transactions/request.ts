@@ -223,7 +223,7 @@ export class Request {
     const { steps } = this.#options;
     const slot = keySlot(command.key);
     const known = this.#attempt === undefined ? steps.handlerOf(slot).machine?.read(askHold(command)) : undefined;
-    return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(slot, askHold(command)) : known;
+    return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(askHold(command)) : known;
   }
 
   /** Builds the operations for the next attempt, from the findings of the last one and the present shards. */

@@ -1,8 +1,9 @@
 /** Sends the steps of transactions to their shards, and returns the answers. */
 import { type Clock, type Int64, InternalError, QuipuError, sleep } from "@quipu/core";
-import type { ShardMap } from "@quipu/routing";
+import { keySlot, type ShardMap } from "@quipu/routing";
 import {
   decodeStepAnswer,
+  type KeyName,
   type Operation,
   type OutcomeValue,
   type StepAnswer,
@@ -12,6 +13,7 @@ import {
 import { type Caller, SentBack, type ShardHandler, summaryOf } from "../requests/caller.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 import type { CoordinatorLimits } from "./limits.ts";
+import { itemsOf } from "./outcome-parts.ts";
 
 export type StepResult =
   | StepAnswer
@@ -176,20 +178,54 @@ export class Steps {
     this.#isTakingTurns = false;
   }
 
-  /** Sends a command to the shard of `slot`. Resolves to undefined if it gets no answer. */
-  ask(slot: number, command: Operation | TransactionCommand): Promise<OutcomeValue | undefined> {
+  /**
+   * Sends each operation to the shard that has its key now, with one command for each shard. Returns the outcomes in
+   * the order of the operations, with undefined for those that got no answer.
+   */
+  async askEach(operations: readonly (Operation & KeyName)[]): Promise<readonly (OutcomeValue | undefined)[]> {
+    const outcomes = new Map<Operation, OutcomeValue | undefined>();
+    const asked = this.byShardOf(operations, ({ key }) => keySlot(key)).map(async (own) => {
+      const command: TransactionCommand = {
+        type: "transaction",
+        watches: [],
+        conditions: [],
+        atomicity: "each",
+        operations: own,
+      };
+      const items = itemsOf(await this.#ask(own[0].key, command));
+      for (const [at, operation] of own.entries()) outcomes.set(operation, items[at]);
+    });
+    await Promise.all(asked);
+    return operations.map((operation) => outcomes.get(operation));
+  }
+
+  /** Sends an operation to the shard of its key. Resolves to undefined if it gets no answer. */
+  ask(operation: Operation & KeyName): Promise<OutcomeValue | undefined> {
+    return this.#ask(operation.key, operation);
+  }
+
+  #ask(key: Uint8Array, command: Operation | TransactionCommand): Promise<OutcomeValue | undefined> {
     return new Promise((resolve) => {
-      this.handlerOf(slot).submit(new StepCaller(resolve, () => resolve(undefined)), 0, { type: "write", command });
+      this.handlerOf(keySlot(key)).submit(new StepCaller(resolve, () => resolve(undefined)), 0, {
+        type: "write",
+        command,
+      });
     });
   }
 
   /** Groups slots by their shard. */
   byShard(slots: readonly number[]): readonly (readonly [first: number, ...others: number[]])[] {
-    const groups = new Map<number, [number, ...number[]]>();
-    for (const slot of slots) {
-      const group = groups.get(this.shardOf(slot));
-      if (group === undefined) groups.set(this.shardOf(slot), [slot]);
-      else group.push(slot);
+    return this.byShardOf(slots, (slot) => slot);
+  }
+
+  /** Groups items by the shard of their slot. A split can change the groups, so they are valid until the next await. */
+  byShardOf<Item>(items: readonly Item[], slotOf: (item: Item) => number): readonly (readonly [Item, ...Item[]])[] {
+    const groups = new Map<number, [Item, ...Item[]]>();
+    for (const item of items) {
+      const shard = this.shardOf(slotOf(item));
+      const group = groups.get(shard);
+      if (group === undefined) groups.set(shard, [item]);
+      else group.push(item);
     }
     return [...groups.values()];
   }

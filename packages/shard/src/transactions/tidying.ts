@@ -51,7 +51,7 @@ export class Tidying {
     const all = this.#finished;
     this.#finished = [];
     this.#outcomes = 0;
-    for (const ofPrimary of groupBy(all, ({ transaction }) => this.#steps.shardOf(transaction.primarySlot))) {
+    for (const ofPrimary of this.#steps.byShardOf(all, ({ transaction }) => transaction.primarySlot)) {
       void this.#complete(ofPrimary);
     }
   }
@@ -71,9 +71,9 @@ export class Tidying {
       remembering.map((slot) => ({ slot, transaction })),
     );
     const primary = this.#steps.shardOf(first.transaction.primarySlot);
-    for (const ofShard of groupBy(remembered, ({ slot }) => this.#steps.shardOf(slot))) {
-      const slot = ofShard[0]?.slot;
-      if (slot === undefined || this.#steps.shardOf(slot) === primary) continue;
+    for (const ofShard of this.#steps.byShardOf(remembered, ({ slot }) => slot)) {
+      const [{ slot }] = ofShard;
+      if (this.#steps.shardOf(slot) === primary) continue;
       const transactions = [...new Set(ofShard.map(({ transaction }) => transaction))];
       void this.#steps.send(slot, { type: "forget", transactions });
     }
@@ -83,14 +83,4 @@ export class Tidying {
 /** Counts the outcomes in a reply. A KiB counts as one too, so that long replies do not pile up in one command. */
 function weightOf(reply: OutcomeValue): number {
   return (reply.type === "array" ? reply.items.length : 1) + (outcomeBytes(reply) >> 10);
-}
-
-function groupBy<Item>(items: readonly Item[], groupOf: (item: Item) => number): Iterable<readonly Item[]> {
-  const groups = new Map<number, Item[]>();
-  for (const item of items) {
-    const group = groups.get(groupOf(item));
-    if (group === undefined) groups.set(groupOf(item), [item]);
-    else group.push(item);
-  }
-  return groups.values();
 }

@@ -1,0 +1,86 @@
+/**
+ * Ends the parts of holds over several shards (hold-shares.ts). Only the log time of the primary shard ends a hold. So
+ * when a part is due, its shard asks the primary shard: either the hold has ended, or the part asks again later. Every
+ * node with a replica of the shard does this, its leader first. It is harmless if several do.
+ */
+import { keySlot } from "@quipu/routing";
+import type { KeyName, Operation } from "@quipu/state";
+import { Controller } from "../common/controller.ts";
+import { askHold, knownHoldOf } from "./hold-shares.ts";
+import type { RecoveryOptions } from "./recovery.ts";
+import type { Steps } from "./steps.ts";
+
+/**
+ * The interval between checks. The amounts of a part can stay held for this long, plus two rounds of the log, after
+ * those of the primary shard.
+ */
+const checkIntervalMs = 300;
+/** The maximum number of parts of one shard in one record. The next check handles the rest. */
+const partsMax = 2_000;
+/** The number of checks for which a node waits per rank, so that nodes of lower rank go first. */
+const checksPerRank = 4;
+
+interface OverduePart {
+  readonly name: KeyName;
+  readonly primary: KeyName;
+}
+
+export class HoldParts {
+  readonly #options: RecoveryOptions;
+  readonly #loop: Controller;
+  /** By shard: the number of consecutive checks that found overdue parts. */
+  readonly #seen = new Map<number, number>();
+
+  constructor(options: RecoveryOptions) {
+    this.#options = options;
+    this.#loop = new Controller(options, {
+      name: "holds over shards",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
+  }
+
+  close(): Promise<void> {
+    return this.#loop.close();
+  }
+
+  async #reconcile(): Promise<void> {
+    const { steps, rankOf } = this.#options;
+    const asked: Promise<void>[] = [];
+    for (const shard of steps.map.shards) {
+      const parts = overdueOf(steps, shard);
+      const seen = parts.length === 0 ? 0 : (this.#seen.get(shard) ?? 0) + 1;
+      this.#seen.set(shard, seen);
+      if (seen > rankOf(shard) * checksPerRank) asked.push(this.#follow(parts));
+    }
+    await Promise.all(asked);
+  }
+
+  /** Asks the primary shards about their holds, and passes the answers to the parts. */
+  async #follow(parts: readonly OverduePart[]): Promise<void> {
+    const { steps } = this.#options;
+    // A primary shard that does not answer must not delay the parts of the others.
+    const followed = steps
+      .byShardOf(parts, ({ primary }) => keySlot(primary.key))
+      .map(async (together) => {
+        // The reads go through the log, so that they wait while another transaction settles the hold.
+        const heads = await steps.askEach(together.map(({ primary }) => askHold(primary)));
+        const answers = together.flatMap(({ name }, at): (Operation & KeyName)[] => {
+          const head = heads[at];
+          if (head === undefined || head.type === "error") return [];
+          const hold = knownHoldOf(head);
+          return [{ type: "followPrimary", ...name, isOpen: hold?.isOpen ?? false, endsAtMs: hold?.endsAtMs ?? 0 }];
+        });
+        await steps.askEach(answers);
+      });
+    await Promise.all(followed);
+  }
+}
+
+function overdueOf(steps: Steps, shard: number): readonly OverduePart[] {
+  const parts: OverduePart[] = [];
+  for (const part of steps.handlerOfShard(shard).machine?.overdueHoldParts ?? []) {
+    if (parts.push(part) === partsMax) break;
+  }
+  return parts;
+}
