@@ -29,6 +29,7 @@ const { metafile } = await build({
   entryPoints: {
     main: path.join(server, "../cli/dist/main.js"),
     library: path.join(server, "dist/mod.js"),
+    "store-worker": path.join(server, "../platform/dist/ports/store-worker.js"),
     healthcheck: path.join(server, "dist/healthcheck.js"),
   },
   outdir: output,

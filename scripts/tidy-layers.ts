@@ -20,7 +20,7 @@ const checksumOnly: readonly string[] = ["node:zlib"];
 
 const belowServer: readonly string[] = [
   ...["core", "routing", "state", "consensus", "protocol", "log", "log-etcd", "log-postgresql", "log-zookeeper"],
-  ...["shard", "cluster", "backup", "client", "page", "platform"],
+  ...["store", "shard", "cluster", "backup", "client", "page", "platform"],
 ];
 /** Tests of any layer may run on the simulator's faulty disk, clock and store, or start real servers. */
 const forAllTests: readonly string[] = ["simulator", "processes", "connectors", "testkit"];
@@ -38,10 +38,14 @@ export const layers: Readonly<Record<string, Layer>> = {
   consensus: { packages: ["core"], node: pure },
   protocol: { packages: ["core", "consensus"], node: checksumOnly },
   log: { packages: ["core", "consensus", "protocol"], node: checksumOnly },
-  shard: { packages: ["core", "routing", "state", "consensus", "protocol", "log"], node: checksumOnly },
-  cluster: { packages: ["core", "routing", "state", "consensus", "protocol", "log", "shard"], node: checksumOnly },
+  store: { packages: ["core", "routing", "tables", "state"], node: ["node:crypto", "node:zlib"] },
+  shard: { packages: ["core", "routing", "state", "consensus", "protocol", "log", "store"], node: checksumOnly },
+  cluster: {
+    packages: ["core", "routing", "state", "consensus", "protocol", "log", "store", "shard"],
+    node: checksumOnly,
+  },
   backup: {
-    packages: ["core", "routing", "state", "consensus", "protocol", "log", "shard", "cluster"],
+    packages: ["core", "routing", "state", "consensus", "protocol", "log", "store", "shard", "cluster"],
     // Hashes, ciphers and decompression are pure functions. Random bytes come from the port.
     node: ["node:crypto", "node:zlib"],
   },
@@ -52,7 +56,7 @@ export const layers: Readonly<Record<string, Layer>> = {
   "log-zookeeper": { packages: ["core", "log"], node: "all" },
   // Runs in browsers. Servers only use its types.
   page: { packages: [], node: pure },
-  platform: { packages: ["core", "state", "protocol", "log", "shard", "page"], node: "all" },
+  platform: { packages: ["core", "state", "protocol", "log", "store", "shard", "page"], node: "all" },
   server: { packages: belowServer, node: "all" },
   connectors: { packages: [...belowServer, "processes", "server"], node: "all" },
   cli: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },

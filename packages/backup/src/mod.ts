@@ -28,7 +28,6 @@ export {
   type BackupSource,
   ChunkBuilder,
   type Chunks,
-  entriesOf,
   type FollowedCluster,
   type LaterBackup,
   type OpenedState,

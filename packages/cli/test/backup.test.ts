@@ -1,7 +1,7 @@
 /** Backup over HTTP and restore, with a node in this process. backup.deep.test.ts tests the commands themselves. */
 import path from "node:path";
 import { BackupFiles, createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
-import { holdDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
+import { takeDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
@@ -17,7 +17,7 @@ const root = temporaryDirectory();
 const files = new BackupFiles(placeOf(path.join(root, "backups")));
 
 async function restore(id: string, data: string): Promise<RestoreReport> {
-  const directory = await holdDataDirectory(data);
+  const directory = await takeDataDirectory(data);
   const { clock, openDisk } = nodePorts(() => undefined);
   try {
     restoreBegun(directory);
@@ -62,7 +62,7 @@ test("a server goes on from a backup, with more shards; invoice numbers jump ahe
 
 test("no server starts on a directory whose restore was interrupted", async () => {
   const data = path.join(root, "interrupted");
-  const directory = await holdDataDirectory(data);
+  const directory = await takeDataDirectory(data);
   restoreBegun(directory);
   await directory.release();
   await expect(openNodeIn(data)).rejects.toThrow("quipu restore was interrupted");

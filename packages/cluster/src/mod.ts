@@ -30,7 +30,6 @@ export type { ClusterOptions, ControlPaces, MachinePort, SharedSettingsPort } fr
 export { type NodeReport, type ProcessUsage, type StoppedReplica, stoppedReplicas } from "./peers/node-report.ts";
 export { isLogBeginning } from "./logs/log-beginning.ts";
 export { clusterWalDirectory, isUsed } from "./logs/node-wal.ts";
-export { mayRefetch } from "./logs/only-voter.ts";
 export { logStartAbove } from "./logs/stored-state.ts";
 export {
   type BootstrapLink,

@@ -2,11 +2,12 @@
  * Helpers for tests of power failures: a cluster whose logs are trimmed at once, and a node whose power fails when the
  * test says so.
  */
-import type { Clock, KeyValueBatch, KeyValueStore } from "@quipu/core";
+import type { Clock, KeyValueBatch } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { loadMachine } from "@quipu/shard";
 import type { TestCluster, TestHost } from "@quipu/simulator/testing";
 import { CounterMachine } from "@quipu/state";
+import type { StateStore } from "@quipu/store";
 import { expect } from "vitest";
 
 /**
@@ -59,7 +60,7 @@ export class Power {
   }
 
   /** The node's store, which fails with the power. */
-  get store(): KeyValueStore {
+  get store(): StateStore {
     const { store } = this.#host;
     const batch = (): KeyValueBatch => {
       const inner = store.batch();

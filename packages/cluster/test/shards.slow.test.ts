@@ -1,9 +1,10 @@
 /** Clusters with several shards: bootstrap, restarts, snapshots, damage, members, engines. */
 import { nodeOf } from "@quipu/consensus";
-import { type KeyValueStore, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
+import type { StateStore } from "@quipu/store";
 import { describe, expect, test } from "vitest";
 
 const shardCount = 4;
@@ -159,7 +160,7 @@ describe("one shard of several", () => {
       if (isDamaged && from[1] === 0xff && from[3] === 2) throw corrupt;
       return entries(from, to);
     };
-    const renewed: KeyValueStore = Object.assign(store, {
+    const renewed: StateStore = Object.assign(store, {
       renew: async (): Promise<void> => {
         isDamaged = false;
         const batch = store.batch();

@@ -19,6 +19,8 @@ const int64Wide = 1;
 const twoTo32 = 0x1_0000_0000;
 /** Below this size a loop is faster than `Uint8Array.prototype.set`. */
 const loopCopyMax = 24;
+/** The same for a loop that copies four bytes at a time. */
+const wordCopyMax = 160;
 /** Larger than any buffer that is ever needed: stops an endless loop before memory runs out. */
 const writerLengthMax = 1024 * 1024 * 1024;
 
@@ -48,6 +50,18 @@ export class ByteWriter {
   /** Bytes written so far. */
   get length(): number {
     return this.#length;
+  }
+
+  /** The whole buffer, without a new view. Its first {@link ByteWriter.length} bytes are valid until the next write. */
+  get buffer(): Uint8Array<ArrayBuffer> {
+    return this.#buffer;
+  }
+
+  /** Adds `count` bytes that the caller fills in through {@link ByteWriter.buffer}. Returns their offset. */
+  extend(count: number): number {
+    this.#reserve(count);
+    this.#length += count;
+    return this.#length - count;
   }
 
   /** Discards everything written; keeps the buffer. */
@@ -153,6 +167,22 @@ export class ByteWriter {
       buffer.set(count === source.length ? source : source.subarray(start, end), to);
     }
     this.#length += count;
+  }
+
+  /** Like {@link ByteWriter.raw}, but about three times as fast for a few dozen bytes. */
+  rawFrom(source: DataView, start: number, end: number): void {
+    const count = end - start;
+    if (count < 4 || count > wordCopyMax)
+      return this.raw(new Uint8Array(source.buffer, source.byteOffset + start, count));
+    const shift = this.extend(count) - start;
+    const view = this.#view;
+    for (let at = start; at < end - 4; at += 4) view.setInt32(at + shift, source.getInt32(at, true), true);
+    view.setInt32(end - 4 + shift, source.getInt32(end - 4, true), true);
+  }
+
+  /** Appends all that another writer has. */
+  append(other: ByteWriter): void {
+    this.rawFrom(other.#view, 0, other.#length);
   }
 
   /** The bytes from offset `start` on, without a copy: valid until the next write or reset. */

@@ -29,6 +29,8 @@ export interface DiskFile {
    * file.
    */
   read(into: Uint8Array, position: number): Promise<number>;
+  /** Like {@link DiskFile.read}, but blocks the thread. The state machine uses it, because it cannot wait. */
+  readNow(into: Uint8Array, position: number): number;
   /** Writes `bytes` at `position`; resolves to the number of bytes written, which may be smaller (a short write). */
   write(bytes: Uint8Array, position: number): Promise<number>;
   /** Makes every completed write of this file durable (fdatasync, including the file size). */
@@ -66,55 +68,6 @@ export class DiskError extends Error {
     this.code = code;
     this.path = path;
   }
-}
-
-/** A batch that is being built, so that a large one can be filled in short steps. */
-export interface KeyValueBatch {
-  put(key: Uint8Array, value: Uint8Array): void;
-  delete(key: Uint8Array): void;
-  /**
-   * Applies all changes or none; with `sync`, they are durable when it resolves. A crash may lose unsynced batches, but
-   * only the latest ones.
-   */
-  write(options: { readonly sync: boolean }): Promise<void>;
-  /** Discards the batch without writing it. */
-  abandon(): Promise<void>;
-}
-
-/** The content of a store at one moment. Later batches do not change it. */
-export interface KeyValueView {
-  /**
-   * Like {@link KeyValueStore.entries}. Rejects if the store was reopened since, or the view is closed. `pageLength`
-   * returns the number of entries that the reader wants in the next page; a store may ignore it.
-   */
-  entries(
-    from: Uint8Array,
-    to: Uint8Array,
-    pageLength?: () => number,
-  ): AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>;
-  /** Releases the view. It must be called, because the store keeps everything that the view shows until then. */
-  close(): Promise<void>;
-}
-
-/** A store of ordered keys and values (LevelDB in production). Keys compare as unsigned bytes. */
-export interface KeyValueStore {
-  get(key: Uint8Array): Promise<Uint8Array | undefined>;
-  batch(): KeyValueBatch;
-  /** Entries with `from <= key < to` in order, in pages. */
-  entries(from: Uint8Array, to: Uint8Array): AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>;
-  /** Returns a view of the store's current content. */
-  view(): KeyValueView;
-  /**
-   * Makes the store accept batches again after one failed with DISK_FULL. The failed batch is then either applied
-   * completely or not at all. Rejects with DISK_FULL while there is no space. Absent if the store does not need this.
-   */
-  reopen?(): Promise<void>;
-  /**
-   * For a damaged store whose content also exists elsewhere: sets its files aside for inspection, and continues with an
-   * empty store. Active readers get an error.
-   */
-  renew?(): Promise<void>;
-  close(): Promise<void>;
 }
 
 /**

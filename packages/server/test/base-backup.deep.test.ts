@@ -2,7 +2,7 @@
 import { cpSync, rmSync } from "node:fs";
 import path from "node:path";
 import { BackupFiles, RestoreChoice, StandbyFiles } from "@quipu/backup";
-import { holdDataDirectory, restoreBegun } from "@quipu/platform/data-directory/data-directory";
+import { takeDataDirectory, restoreBegun } from "@quipu/platform/data-directory/data-directory";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
@@ -220,7 +220,7 @@ test("a replica that is stopped while it takes over goes on with that, and never
   await first.close();
   await expect(openNodeIn(data)).rejects.toThrow("start the server with --standby-of as before");
   await new StandbyFiles(standbyDirectoryAt(data)).markPromotion();
-  const directory = await holdDataDirectory(data);
+  const directory = await takeDataDirectory(data);
   restoreBegun(directory);
   await directory.release();
   await expect(openNodeIn(data)).rejects.toThrow("It was being promoted");

@@ -1,7 +1,7 @@
 /** Lock and permissions of the data directory. */
 import { chmodSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import path from "node:path";
-import { holdDataDirectory, takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
+import { takeDataDirectory, takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 
@@ -9,11 +9,11 @@ const root = temporaryDirectory();
 
 test("the directory stays locked while the store is closed, and is free after release", async () => {
   const directory = path.join(root, "held");
-  const first = await holdDataDirectory(directory);
+  const first = await takeDataDirectory(directory);
   await first.store.close();
-  await expect(holdDataDirectory(directory)).rejects.toMatchObject({ code: "DATA_DIRECTORY_IN_USE" });
+  await expect(takeDataDirectory(directory)).rejects.toMatchObject({ code: "DATA_DIRECTORY_IN_USE" });
   await first.release();
-  const second = await holdDataDirectory(directory);
+  const second = await takeDataDirectory(directory);
   await second.release();
 });
 
@@ -27,7 +27,7 @@ test("new files in an existing directory are private, and the permissions of old
   const directory = path.join(root, "open");
   mkdirSync(directory);
   chmodSync(directory, 0o755);
-  const first = await holdDataDirectory(directory);
+  const first = await takeDataDirectory(directory);
   // The umask allows others to read LevelDB's own files, but no other user can enter their directory.
   for (const name of readdirSync(directory)) expect(statSync(path.join(directory, name)).mode & 0o077, name).toBe(0);
   await first.release();
@@ -38,7 +38,7 @@ test("new files in an existing directory are private, and the permissions of old
   // The umask of `quipu start`.
   const umask = process.umask(0o077);
   try {
-    await (await holdDataDirectory(directory)).release();
+    await (await takeDataDirectory(directory)).release();
   } finally {
     process.umask(umask);
   }
@@ -53,5 +53,5 @@ test("a directory is locked before its state store is open, and can be released 
   const opening = taken.open();
   await taken.release();
   await opening;
-  await (await holdDataDirectory(directory)).release();
+  await (await takeDataDirectory(directory)).release();
 });

@@ -5,7 +5,7 @@
 import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
-import { type DataDirectory, holdDataDirectory } from "@quipu/platform/data-directory/data-directory";
+import { type DataDirectory, takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { silentLog } from "@quipu/platform/process/log";
@@ -26,11 +26,11 @@ interface Opened {
 /** A directory with an open log, metadata and a table in the store, and a simulated clock. */
 async function open(): Promise<Opened> {
   const directory = path.join(root, String(++directories));
-  const filled = await holdDataDirectory(directory);
+  const filled = await takeDataDirectory(directory);
   await put(filled, "before");
   await filled.release();
   // Opening LevelDB moves the content of its log into a table.
-  const data = await holdDataDirectory(directory);
+  const data = await takeDataDirectory(directory);
   const disk = new NodeDisk(directory);
   await disk.makeDirectory("wal");
   await disk.makeDirectory("metadata");

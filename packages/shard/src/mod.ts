@@ -1,18 +1,6 @@
 /** The data plane: replicas of shards, their checkpoints and snapshots, and the routing of requests to shards. */
 export type { DivergenceReport } from "./agreement/agreement.ts";
-export { Checkpointer, type CheckpointSettings, type ViewedState } from "./checkpoint/checkpointer.ts";
-export { loadLogStart, putLogStart, putStateHash, stateRange } from "./checkpoint/state-keys.ts";
-export { ShardStores } from "./checkpoint/shard-stores.ts";
-export { type SnapshotBytes, SnapshotReader } from "./checkpoint/snapshot-format.ts";
-export {
-  copyState,
-  hasState,
-  hasStateHash,
-  isStateRejected,
-  isStateStored,
-  loadMachine,
-  removeState,
-} from "./checkpoint/state-store.ts";
+export { Checkpointer, type CheckpointSettings } from "./checkpoint/checkpointer.ts";
 export { defaultReplicaLimits, type ReplicaLimits } from "./common/limits.ts";
 export {
   isBeyondRetry,
@@ -86,13 +74,12 @@ export { Router } from "./router/router.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
 export { changeRules, finishRules, missingRules, readRules, type RulesPort, searchHere } from "./rules/change-rules.ts";
 export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";
-export { installSnapshot, loadSnapshot, restoreLogStart } from "./snapshot/install.ts";
+export { installSnapshot, restoreLogStart } from "./snapshot/install.ts";
 export { type PublisherSettings, SnapshotPublisher } from "./snapshot/publisher.ts";
-export { ReceivedChunks } from "./snapshot/received-chunks.ts";
 export { RepositoryLink } from "./snapshot/repository-link.ts";
 export { SnapshotRepository } from "./snapshot/repository.ts";
 export { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } from "./snapshot/settings.ts";
 export { type OfferedSnapshot, SnapshotSource } from "./snapshot/source.ts";
-export { ViewedSnapshot } from "./snapshot/make.ts";
+export { type SnapshotBytes, snapshotOf, SnapshotReceiver } from "./snapshot/stream.ts";
 export { Coordinator, type CoordinatorOptions, type TransactionRunner } from "./transactions/coordinator.ts";
 export type { ListedTransaction } from "./transactions/recovery.ts";

@@ -2,12 +2,12 @@ import {
   DiskError,
   InvariantViolation,
   type KeyValueBatch,
-  type KeyValueStore,
   type KeyValueView,
   type Lsn,
   QuipuError,
 } from "@quipu/core";
 import { CounterMachine, RecordBuilder } from "@quipu/state";
+import type { StateStore } from "@quipu/store";
 import { expect, test } from "vitest";
 import { Checkpointer, loadMachine } from "../src/mod.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
@@ -16,7 +16,7 @@ import { ScriptedLog } from "./scripted-log.ts";
 const diskFull = (): QuipuError => new QuipuError("DISK_FULL", "no space");
 
 /** Like LevelDB: after a failed batch, it accepts no more until it is reopened. */
-class BrittleStore implements KeyValueStore {
+class BrittleStore implements StateStore {
   readonly entriesByKey = new Map<string, Uint8Array>();
   /** The errors of the next batch and of the next reopening. */
   failure: Error | undefined;

@@ -1,7 +1,8 @@
 /** Snapshots for members that disconnected, and from a store that was reopened. */
-import { type KeyValueStore, QuipuError, SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import { SimulatedKeyValueStore } from "@quipu/simulator";
 import { CounterMachine } from "@quipu/state";
+import type { StateStore } from "@quipu/store";
 import { expect, test } from "vitest";
 import { Checkpointer, defaultSnapshotSettings, SnapshotSource } from "../src/mod.ts";
 import { applyBusy } from "../src/testing/busy-machine.ts";
@@ -75,7 +76,7 @@ test("reopening the store after a full disk ends a read of the state, not the pr
   });
   let timesOpened = 1;
   /** Like LevelDB: views from before the reopening fail. */
-  const store: KeyValueStore = {
+  const store: StateStore = {
     get: (key) => inner.get(key),
     batch: () => inner.batch(),
     entries: (from, to) => inner.entries(from, to),

@@ -1,6 +1,7 @@
 /** Helpers for tests of snapshot transfers: snapshots without a machine, members, a request. */
 import type { MemberId } from "@quipu/consensus";
-import { type KeyValueStore, type KeyValueView, lsn, SeededRandom } from "@quipu/core";
+import { type KeyValueView, lsn, SeededRandom } from "@quipu/core";
+import type { StateStore } from "@quipu/store";
 import { type OfferedSnapshot, ReceivedChunks, type SnapshotBytes, ViewedSnapshot } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 
@@ -43,7 +44,7 @@ export async function offered(position: number, bytes: number, seed: number): Pr
 }
 
 /** Stores a snapshot as a fetcher does, in chunks of this size. */
-export async function storeChunks(store: KeyValueStore, bytes: Uint8Array, chunkBytes: number): Promise<number> {
+export async function storeChunks(store: StateStore, bytes: Uint8Array, chunkBytes: number): Promise<number> {
   const sink = new ReceivedChunks(store).begin();
   let chunks = 0;
   for (let at = 0; at < bytes.length; at += chunkBytes) await sink.write(chunks++, [bytes.slice(at, at + chunkBytes)]);

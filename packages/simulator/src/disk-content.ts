@@ -49,6 +49,11 @@ export class DiskDirectory {
     return after;
   }
 
+  /** Returns the entry that a crash is certain to keep under this name. */
+  durable(name: string): DiskNode | undefined {
+    return this.#durable.get(name);
+  }
+
   clone(): DiskDirectory {
     const copies = new Map<DiskNode, DiskNode>();
     const copyOf = (node: DiskNode): DiskNode => {

@@ -108,10 +108,8 @@ export class SimulatedDisk implements Disk {
   durable(path: string): Uint8Array | undefined {
     const parts = partsOf(path);
     const name = parts.pop() ?? "";
-    const node = this.#directoryIfThere(parts.join("/"))
-      ?.afterCrash(() => false, this.#options.random)
-      .get(name);
-    return node instanceof FileContent ? node.bytes() : undefined;
+    const node = this.#directoryIfThere(parts.join("/"))?.durable(name);
+    return node instanceof FileContent ? node.afterCrash(() => false, this.#options.random).bytes() : undefined;
   }
 
   paths(): readonly string[] {
@@ -300,6 +298,11 @@ class SimulatedFile implements DiskFile {
 
   read(into: Uint8Array, position: number): Promise<number> {
     return this.#operate("read", position, into.length, () => this.#content.read(into, position));
+  }
+
+  readNow(into: Uint8Array, position: number): number {
+    invariant(!this.#closed, `read on the closed file ${this.#path}`);
+    return this.#content.read(into, position);
   }
 
   write(bytes: Uint8Array, position: number): Promise<number> {

@@ -1,7 +1,7 @@
-/** Draws the faults of the disk and the store before each operation, at the rates of the swarm. */
-import { DiskError, type Random } from "@quipu/core";
-import { sectorBytes } from "./file-content.ts";
+/** Draws the faults of the disk before each operation, at the rates of the swarm. */
+import type { Random } from "@quipu/core";
 import type { DiskFault, DiskOperation } from "./disk.ts";
+import { sectorBytes } from "./file-content.ts";
 
 /** The chances of faults per 10,000 operations of each kind; 0 turns a fault off. */
 export interface FaultRates {
@@ -11,9 +11,9 @@ export interface FaultRates {
   readonly diskFull: number;
   readonly syncErrors: number;
   readonly slowIo: number;
-  /** The chance that the power fails during an operation of the disk or the store. */
+  /** The chance that the power fails during an operation of the disk. */
   readonly crashAtEffect: number;
-  /** The chance that a batch of the state store fails and changes nothing. */
+  /** The chance that a rename in the state store fails and changes nothing. */
   readonly storeErrors: number;
 }
 
@@ -33,7 +33,7 @@ export interface FaultOptions {
 /** The longest stall of a slow operation, as on an overloaded or dying disk. */
 const stallUsMax = 2_000_000;
 const perTenThousand = 10_000;
-/** Part of the name of the only file that grows. All others are preallocated and cannot get ENOSPC. */
+/** Part of the name of the files that grow. All others are preallocated and cannot get ENOSPC. */
 const growingFile = "unfinished";
 
 export class Faults {
@@ -54,24 +54,13 @@ export class Faults {
     this.#maybeCrash(operation.type);
     const draw = random.below(perTenThousand);
     if (operation.type === "write") return this.#onWrite(draw, operation);
-    if (operation.type === "sync" && draw < swarm.syncErrors) {
-      met("EIO on sync");
+    const isStoreRename = operation.type === "rename" && operation.path.startsWith("store/");
+    if (operation.type === "sync" ? draw < swarm.syncErrors : isStoreRename && draw < swarm.storeErrors) {
+      met(`EIO on ${operation.type}`);
       this.failed = true;
       return { type: "error", code: "EIO" };
     }
     return undefined;
-  }
-
-  onStore(operation: string): Error | undefined {
-    const { random, swarm, faulty, met } = this.#options;
-    if (!faulty()) return undefined;
-    this.#maybeCrash(`store ${operation}`);
-    if (operation !== "write" || swarm.storeErrors === 0 || random.below(perTenThousand) >= swarm.storeErrors) {
-      return undefined;
-    }
-    met("EIO on store write");
-    this.failed = true;
-    return new DiskError("EIO", "the state store", "write");
   }
 
   latencyUs(): number {

@@ -6,11 +6,7 @@ export {
   SimulatedDisk,
   type SimulatedDiskOptions,
 } from "./disk.ts";
-export {
-  type KeyValueCrashKeeps,
-  SimulatedKeyValueStore,
-  type SimulatedKeyValueStoreOptions,
-} from "./key-value-store.ts";
+export { storeOn } from "./state-store.ts";
 export { type CheckName, SimulationFailure } from "./failure.ts";
 export { Scheduler } from "./scheduler.ts";
 export { Trace } from "./trace.ts";

@@ -8,11 +8,13 @@ import { firstFeatureLevel } from "./common/feature-level.ts";
 import { ContentHash } from "./common/hash.ts";
 import { slotSetCodec } from "./common/split-command.ts";
 import { makeStoreKey } from "./common/store-key.ts";
+import type { RetainedMeta } from "./retained/retained-table.ts";
 
 export interface Meta {
   logTimeMs: number;
   /** See `State.keyLagMs`. */
   keyLagMs: number;
+  readonly retained: { readonly meta: RetainedMeta };
   expiredKeys: number;
   featureLevel: number;
   /** The epoch of the shard's slots. Records of another epoch are void (docs/design/sharding.md#splits). */
@@ -27,7 +29,7 @@ const featureLevelEnd = 0xffff;
 /** First byte of the key. */
 export const metaPrefix = 0x6d; // m
 /** First byte of the value. */
-const storeFormat = 4;
+const storeFormat = 5;
 
 export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Array; readonly value: Uint8Array } {
   const writer = new ByteWriter(64);
@@ -36,6 +38,12 @@ export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Ar
   writer.varint(meta.logTimeMs);
   codec.flag.write(writer, meta.keyLagMs !== Infinity);
   if (meta.keyLagMs !== Infinity) writer.varint(meta.keyLagMs);
+  const retained = meta.retained.meta;
+  writer.varint(retained.postponedMs);
+  writer.varint(retained.floorMs);
+  writer.varint(retained.added);
+  writer.u32(retained.sumLow);
+  writer.u32(retained.sumHigh);
   writer.varint(meta.expiredKeys);
   writer.varint(meta.featureLevel);
   writer.varint(meta.epoch);
@@ -52,6 +60,12 @@ export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   const position = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
   meta.logTimeMs = reader.varint();
   meta.keyLagMs = codec.flag.read(reader) ? reader.varint() : Infinity;
+  const retained = meta.retained.meta;
+  retained.postponedMs = reader.varint();
+  retained.floorMs = reader.varint();
+  retained.added = reader.varint();
+  retained.sumLow = reader.u32() | 0;
+  retained.sumHigh = reader.u32() | 0;
   meta.expiredKeys = reader.varint();
   meta.featureLevel = readLevel(reader);
   meta.epoch = reader.varint();
@@ -81,7 +95,8 @@ function checkOf(meta: Meta, position: number): number {
 }
 
 /** Adds the fields that replicas compare to `hash`. */
-export function hashMeta(hash: ContentHash, { logTimeMs, keyLagMs, featureLevel, epoch, slots }: Meta): void {
+export function hashMeta(hash: ContentHash, { logTimeMs, keyLagMs, featureLevel, epoch, slots, retained }: Meta): void {
+  for (const value of Object.values(retained.meta)) hash.double(value as number);
   hash.double(logTimeMs);
   if (keyLagMs !== Infinity) hash.double(keyLagMs);
   hash.word(featureLevel);

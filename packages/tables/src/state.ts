@@ -15,6 +15,7 @@ import { HoldStore } from "./holds/hold-store.ts";
 import { FencingTokens } from "./locks/fencing-tokens.ts";
 import { LockStore } from "./locks/lock-store.ts";
 import type { Meta } from "./meta-entry.ts";
+import { RetainedTable } from "./retained/retained-table.ts";
 import { ScriptStore } from "./scripts/script-store.ts";
 import { IdempotencyStore } from "./sessions/idempotency-store.ts";
 import { SessionStore } from "./sessions/session-store.ts";
@@ -42,6 +43,7 @@ export class State implements EndContext, Meta {
   /** Hash of all entries. Log time is added when the state hash is computed. */
   readonly sum: HashSum = new HashSum();
   readonly counters: CounterStore;
+  readonly retained: RetainedTable;
   readonly idempotency: IdempotencyStore;
   readonly sessions: SessionStore;
   readonly holds: HoldStore;
@@ -57,7 +59,7 @@ export class State implements EndContext, Meta {
   readonly decisions: DecisionStore;
   readonly pendingReplies: PendingReplies;
   readonly waitQueue: WaitQueue;
-  /** All tables. With log time and position, they are everything that is stored. */
+  /** All tables in memory. With the meta entry and the retained entries, they are everything that is stored. */
   readonly tables: readonly StateTable[];
   readonly endings: readonly Ending[];
   /** The log time in ms. Never decreases. */
@@ -117,7 +119,8 @@ export class State implements EndContext, Meta {
     this.counters.fields.leftoverCame = () => this.noteOverdue();
     store(this.counters.removals);
     store(this.counters.rules);
-    this.idempotency = store(new IdempotencyStore(seed, writer, this.sum));
+    this.retained = new RetainedTable(this, seed);
+    this.idempotency = new IdempotencyStore(this.retained, writer);
     this.sessions = store(new SessionStore(seed, writer, this.sum));
     this.holds = store(
       new HoldStore(this.counters, { seed, retentionMs: limits.holdRetentionMs, failpoint }, writer, this.sum),
@@ -162,8 +165,8 @@ export class State implements EndContext, Meta {
 
   /** The size that {@link MachineLimits.storedBytesMax} limits. Session ids have their own limits, together 25 MB. */
   get storedBytes(): number {
-    const { counters, idempotency, holds, locks } = this;
-    return counters.storedBytes + idempotency.idBytes + holds.storedBytes + locks.storedBytes;
+    const { counters, holds, locks } = this;
+    return counters.storedBytes + holds.storedBytes + locks.storedBytes;
   }
 
   isExhausted(resource: StateResource): boolean {

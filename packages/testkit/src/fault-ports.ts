@@ -118,6 +118,10 @@ class FaultFile implements DiskFile {
     return this.#inner.read(into, position);
   }
 
+  readNow(into: Uint8Array, position: number): number {
+    return this.#inner.readNow(into, position);
+  }
+
   async write(bytes: Uint8Array, position: number): Promise<number> {
     await this.#requireRoom(bytes, position);
     return this.#inner.write(bytes, position);

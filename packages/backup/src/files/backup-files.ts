@@ -4,14 +4,24 @@
  *     backups/ID              the manifest, which describes the backup and lists its parts. It is written last
  *     parts/ID/NAME/000000 …  the data
  *
+ * A state file is stored once. Later backups list its parts under the id of the backup that wrote them, and the parts stay
+ * until no manifest lists them.
+ *
  * A backup exists only once its manifest does. An id begins with the date on the machine that made the backup. That
  * date is only for people: backups are ordered by their log positions.
  */
 import { isStoredMap } from "@quipu/cluster";
 import { type ErrorCode, QuipuError } from "@quipu/core";
+import { checkpointSchema, filesOf } from "@quipu/store";
 import { z } from "zod";
 import { type BackupPlace, parseTime, randomBytes, timeText } from "../common/context.ts";
-import type { BackupDescription, BackupSink, Chunks, StoredBackup } from "../format/backup.ts";
+import {
+  type BackupDescription,
+  type BackupSink,
+  type Chunks,
+  stateName,
+  type StoredBackup,
+} from "../format/backup.ts";
 import { chunksOfPart, damaged, isEncrypted, jsonOf, PartWriter, putPart } from "../format/part-format.ts";
 
 /** The size at which a part is closed. A whole part is in memory while it is written or read. */
@@ -23,6 +33,9 @@ const manifestsAtOnce = 16;
 const manifests = "backups/";
 const idPattern = /^\d{8}T\d{6}Z-[0-9a-f]{6}$/;
 const partPattern = /^parts\/([^/]+)(?:\/[a-z0-9-]+)+$/;
+const statePartPattern = /^parts\/[0-9TZa-f-]+\/state\/[0-9a-f]{64}\/\d+$/;
+/** The most files of a shard that a backup takes over, the largest first. Their names must fit into a URL. */
+const reusedMax = 128;
 
 /** One data file of a backup. It exceeds {@link partBytesMax} by at most one chunk. */
 interface Part {
@@ -52,7 +65,7 @@ const manifestSchema: z.ZodType<BackupManifest> = z.object({
     ancestors: z.array(clusterId).optional(),
     cutMs: count.max(dateMsMax),
     map: z.custom<BackupDescription["map"]>(isStoredMap),
-    shards: z.array(z.object({ shard: count, position: count, stateHash: z.string(), keys: count.optional() })),
+    shards: z.array(checkpointSchema.and(z.object({ shard: count, keys: count.optional() }))),
   }),
   parts: z.array(z.object({ name: z.string(), bytes: count })),
 });
@@ -169,7 +182,9 @@ export class BackupFiles {
     const manifest = manifestSchema.safeParse(jsonOf(chunks));
     if (!manifest.success) throw damaged(name, "it does not describe a backup");
     // Without a key, anyone with write access to the store can forge a manifest.
-    const foreign = manifest.data.parts.find((part) => partPattern.exec(part.name)?.[1] !== id);
+    const foreign = manifest.data.parts.find(
+      (part) => partPattern.exec(part.name)?.[1] !== id && !statePartPattern.test(part.name),
+    );
     if (foreign !== undefined)
       throw damaged(name, `it names ${JSON.stringify(foreign.name)}, which is no part of this backup`);
     return manifest.data;
@@ -182,21 +197,7 @@ export class BackupFiles {
 
   async open(id: string): Promise<StoredBackup & Pick<BackupManifest, "createdAt">> {
     const { createdAt, description, parts } = await this.manifest(id);
-    const read = (name: string): Chunks => {
-      const prefix = `${partsOf(id, name)}/`;
-      return this.#read(parts.filter((part) => part.name.startsWith(prefix)));
-    };
-    return { createdAt, description, files: parts, read };
-  }
-
-  async *#read(parts: readonly Part[]): Chunks {
-    const { blobs, key, onRead } = this.#place;
-    for (const { name, bytes } of parts) {
-      const part = await blobs.get(name);
-      if (part === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
-      if (part.length !== bytes) throw damaged(name, `it has ${part.length} bytes instead of ${bytes}`);
-      yield* chunksOfPart(name, part, key, { isKeyRight: true, onRead });
-    }
+    return { createdAt, description, files: parts, read: (name) => readParts(this.#place, partsNamed(parts, name)) };
   }
 
   /**
@@ -204,14 +205,23 @@ export class BackupFiles {
    * Resolves to the number of parts removed.
    */
   async removeIncomplete(beforeMs: number): Promise<number> {
-    const { blobs } = this.#place;
     const complete = new Set(await this.ids());
-    const left = (await blobs.list("parts/")).filter((name) => {
+    const left = (await this.#place.blobs.list("parts/")).filter((name) => {
       const id = name.split("/")[1] ?? "";
       return idPattern.test(id) && !complete.has(id) && timeOf(id) < beforeMs;
     });
-    for (const name of left) await blobs.remove(name);
-    return left.length;
+    return await this.#removeUnlisted(left);
+  }
+
+  /** Removes those of the parts that no backup lists, and resolves to their number. */
+  async #removeUnlisted(names: readonly string[]): Promise<number> {
+    if (names.length === 0) return 0;
+    const { clusters, unreadable } = await this.catalog();
+    const listed = new Set([...clusters.values()].flat().flatMap(({ parts }) => parts.map(({ name }) => name)));
+    // A manifest that is unreadable here, as with another key, may list state files.
+    const unused = names.filter((name) => !listed.has(name) && !(unreadable.size > 0 && statePartPattern.test(name)));
+    for (const name of unused) await this.#place.blobs.remove(name);
+    return unused.length;
   }
 
   /** Reads all parts of a backup, and returns a description of each damaged one. */
@@ -220,8 +230,7 @@ export class BackupFiles {
     const found: string[] = [];
     for (const part of parts) {
       try {
-        const chunks = this.#read([part])[Symbol.asyncIterator]();
-        while ((await chunks.next()).done !== true);
+        await drain(readParts(this.#place, [part]));
       } catch (error) {
         if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
         found.push(error.message);
@@ -233,13 +242,31 @@ export class BackupFiles {
   /** Removes a backup. The manifest is removed first, so that nobody starts reading a half-deleted backup. */
   async remove(id: string): Promise<void> {
     const { blobs } = this.#place;
+    const manifest = await this.manifest(id).catch((error: unknown) => {
+      if (!isUnreadable(error)) throw error;
+    });
     await blobs.remove(manifests + id);
-    for (const name of await blobs.list(`parts/${id}/`)) await blobs.remove(name);
+    const listed = manifest?.parts.map(({ name }) => name) ?? [];
+    await this.#removeUnlisted([...new Set([...(await blobs.list(`parts/${id}/`)), ...listed])]);
   }
 }
 
-function partsOf(id: string, name: string): string {
-  return `parts/${id}/${name}`;
+function partsNamed(parts: readonly Part[], name: string): readonly Part[] {
+  return parts.filter((part) => part.name.startsWith(`/${name}/`, part.name.indexOf("/", "parts/".length)));
+}
+
+async function* readParts({ blobs, key, onRead }: BackupPlace, parts: readonly Part[], isOnlyChecked = false): Chunks {
+  for (const { name, bytes } of parts) {
+    const part = await blobs.get(name);
+    if (part === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
+    if (part.length !== bytes) throw damaged(name, `it has ${part.length} bytes instead of ${bytes}`);
+    yield* chunksOfPart(name, part, key, { isKeyRight: true, onRead, isOnlyChecked });
+  }
+}
+
+/** Reads chunks to their end, for the checks on the way. */
+export async function drain(chunks: Chunks): Promise<void> {
+  for (const each = chunks[Symbol.asyncIterator](); (await each.next()).done !== true;);
 }
 
 /** Writes the parts of a new backup, and then its manifest. */
@@ -249,6 +276,11 @@ export class BackupWriter implements BackupSink {
   /** The time at which the backup began. */
   readonly createdAt: string;
   readonly #parts: Part[] = [];
+  /** The intact parts of state files in the previous backup, by the name under which they are read. */
+  readonly #earlier = new Map<string, readonly Part[]>();
+  /** True once the manifest may exist, so that a later backup may list the parts. */
+  #isPublished = false;
+  #catalog: Promise<Catalog> | undefined;
 
   constructor(place: BackupPlace, createdAt: string) {
     this.#place = place;
@@ -256,12 +288,44 @@ export class BackupWriter implements BackupSink {
     this.id = `${createdAt.replaceAll(/[-:]|\.\d+/g, "")}-${randomBytes(place.random, 3).toString("hex")}`;
   }
 
+  /** The bytes that were written, without those of files that earlier backups have. */
   get byteLength(): number {
     return this.#parts.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
+  /** Offers only files of the newest backup, which retention never removes. It reads them, or damage would be passed on. */
+  async reusable(cluster: string, shard: number): Promise<readonly string[]> {
+    const newest = (await (this.#catalog ??= new BackupFiles(this.#place).catalog())).clusters.get(cluster)?.at(-1);
+    const state = newest?.description.shards.find((each) => each.shard === shard);
+    if (newest === undefined || state === undefined) return [];
+    const names: string[] = [];
+    for (const file of filesOf(state)
+      .toSorted((left, right) => right.bytes - left.bytes)
+      .slice(0, reusedMax)) {
+      const parts = partsNamed(newest.parts, stateName(file));
+      if (parts.length === 0) continue;
+      try {
+        await drain(readParts(this.#place, parts, true));
+        this.#earlier.set(stateName(file), parts);
+        names.push(file.name);
+      } catch (error) {
+        if (!isUnreadable(error)) throw error;
+      }
+    }
+    return names;
+  }
+
+  /** Removes what was written. Call it if the backup has failed. */
+  async discard(): Promise<void> {
+    const { blobs } = this.#place;
+    if (this.#isPublished) return await new BackupFiles(this.#place).remove(this.id);
+    for (const name of await blobs.list(`parts/${this.id}/`)) await blobs.remove(name);
+  }
+
   async write(name: string, chunks: Chunks): Promise<void> {
-    const prefix = partsOf(this.id, name);
+    // The halves of a split share files for a while.
+    if (this.#earlier.has(name) || partsNamed(this.#parts, name).length > 0) return await drain(chunks);
+    const prefix = `parts/${this.id}/${name}`;
     let part: PartWriter | undefined;
     let parts = 0;
     for await (const chunk of chunks) {
@@ -281,15 +345,34 @@ export class BackupWriter implements BackupSink {
   }
 
   async finish(description: BackupDescription): Promise<void> {
-    // If this machine's date is far behind, a backup schedule may have removed the parts as old leftovers.
-    const stored = new Set(await this.#place.blobs.list(`parts/${this.id}/`));
-    const lost = this.#parts.find(({ name }) => !stored.has(name));
-    if (lost !== undefined) {
-      const text = `${lost.name} was removed before the backup was complete; check the date of this machine, and start again`;
-      throw new QuipuError("BACKUP_CORRUPT", text);
-    }
-    const { version } = this.#place;
-    const manifest: BackupManifest = { version, createdAt: this.createdAt, description, parts: this.#parts };
+    const names = new Set(description.shards.flatMap((shard) => filesOf(shard).map(stateName)));
+    const parts = [...this.#parts, ...[...names].flatMap((name) => this.#earlier.get(name) ?? [])];
+    await this.#requireStored(parts);
+    const manifest: BackupManifest = { version: this.#place.version, createdAt: this.createdAt, description, parts };
+    this.#isPublished = true;
     await putPart(this.#place, manifests + this.id, [Buffer.from(JSON.stringify(manifest))]);
+    if (parts.length === this.#parts.length) return;
+    // A removal deletes its manifest before it reads the others. So either it sees this one, or it is noticed here.
+    const previous = (await this.#catalog)?.clusters.get(description.cluster)?.at(-1)?.id;
+    if ((await this.#place.blobs.get(manifests + String(previous))) === undefined) throw earlierRemoved();
   }
+
+  async #requireStored(parts: readonly Part[]): Promise<void> {
+    const stored = new Set(
+      await this.#place.blobs.list(parts.length > this.#parts.length ? "parts/" : `parts/${this.id}/`),
+    );
+    const lost = parts.find(({ name }) => !stored.has(name));
+    if (lost === undefined) return;
+    if (!this.#parts.includes(lost)) throw earlierRemoved();
+    // If this machine's date is far behind, a backup schedule may have removed the parts as old leftovers.
+    const text = `${lost.name} was removed before the backup was complete; check the date of this machine, and start again`;
+    throw new QuipuError("BACKUP_CORRUPT", text);
+  }
+}
+
+function earlierRemoved(): QuipuError {
+  return new QuipuError(
+    "CONFLICT",
+    "the previous backup was removed while this one took over its files; make another one",
+  );
 }

@@ -2,16 +2,13 @@
 import type { StoredMap } from "@quipu/cluster";
 import { ByteReader, ByteWriter, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";
 import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
+import type { Checkpoint, StateFile } from "@quipu/store";
 
 /**
  * One shard of a backup: a state, and the log above it up to a moment after the cut ({@link BackupDescription.cutMs}).
  */
-export interface BackupShard {
+export interface BackupShard extends Checkpoint {
   readonly shard: number;
-  /** The log position of the state. */
-  readonly position: number;
-  /** The hash of the state, as {@link CounterMachine.stateHash} computes it. */
-  readonly stateHash: string;
   /** The approximate number of keys. It helps operators to tell clusters apart. */
   readonly keys?: number | undefined;
 }
@@ -31,7 +28,7 @@ export interface BackupDescription {
   readonly shards: readonly BackupShard[];
 }
 
-/** A stream of chunks, each with whole items (docs/design/backup-format.md). */
+/** A stream of chunks: pieces of a state file, or whole records of a log (docs/design/backup-format.md). */
 export type Chunks = AsyncIterable<Uint8Array>;
 
 /** A consistent snapshot of a shard's state, ready to be read for a backup. */
@@ -40,17 +37,20 @@ export interface OpenedState extends Omit<BackupShard, "shard"> {
   readonly logTimeMs: number;
   /** The shard's epoch when the state was opened. Each split of the shard increases it. */
   readonly epoch: number;
-  /** The approximate number of entries in the chunks, for progress bars. Absent if the node does not report it. */
-  readonly entries?: number;
-  /** The entries of the state. The caller must read them to the end or close the iterator. */
+  /** The files that are sent: those of the state that the caller does not have. */
+  readonly sent: readonly StateFile[];
+  /** The bytes of these files. No chunk has bytes of two. The caller must read to the end or close the iterator. */
   readonly chunks: AsyncIterableIterator<Uint8Array>;
 }
 
 /** A running cluster from which a backup is read while clients write. */
 export interface BackupSource {
   cluster(): Promise<Pick<BackupDescription, "cluster" | "ancestors" | "map">>;
-  /** Opens a state of the shard that has everything acknowledged before the call. */
-  openState(shard: number): Promise<OpenedState>;
+  /**
+   * Opens a state of the shard that has everything acknowledged before the call. `known` are the names of files that the
+   * caller has.
+   */
+  openState(shard: number, known: readonly string[]): Promise<OpenedState>;
   /**
    * Reads the records above position `after`, until the shard's log time has passed `pastMs` and everything
    * acknowledged before the call is included. Rejects with OVERLOADED if these records were trimmed.
@@ -69,6 +69,11 @@ export interface FollowedCluster extends BackupSource {
 
 /** The destination of a backup. */
 export interface BackupSink {
+  /**
+   * Returns the names of state files of a shard that earlier backups have, and that were just found to be intact. The
+   * new backup may name them without writing them.
+   */
+  reusable(cluster: string, shard: number): Promise<readonly string[]>;
   /** Stores chunks under a new name. */
   write(name: string, chunks: Chunks): Promise<void>;
   /** Marks the backup as complete. An unfinished backup is ignored. */
@@ -109,8 +114,8 @@ export interface LaterBackup extends StoredBackup {
   onFailure?(error: unknown): void;
 }
 
-export function stateName(shard: number): string {
-  return `shard-${shard}/state`;
+export function stateName({ name }: Pick<StateFile, "name">): string {
+  return `state/${name}`;
 }
 
 export function logName(shard: number, piece: number): string {
@@ -147,8 +152,7 @@ export function addAncestor(machine: CounterMachine, parent: string): Command {
   return { type: "set", ...name, value, condition: "always", returnPrevious: false, expiry: { type: "clear" } };
 }
 
-// The format of a backup's chunks (docs/design/backup-format.md). A chunk has whole items: entries of a state, as key and
-// value, or records of a log, as position and bytes.
+// The format of the chunks of a log (docs/design/backup-format.md): whole records, each as position and bytes.
 
 /** A chunk is complete when it has this size. The last item may make it larger. */
 const chunkBytes = 256 * 1024;
@@ -165,11 +169,6 @@ export class ChunkBuilder {
     return this.#writer.length === 0;
   }
 
-  entry(key: Uint8Array, value: Uint8Array): void {
-    this.#writer.bytesWithLength(key);
-    this.#writer.bytesWithLength(value);
-  }
-
   record(position: Lsn, record: Uint8Array): void {
     this.#writer.varint(position);
     this.#writer.bytesWithLength(record);
@@ -181,13 +180,6 @@ export class ChunkBuilder {
     this.#writer.reset();
     return chunk;
   }
-}
-
-/** Yields the state entries of a chunk, as views into it. Throws BACKUP_CORRUPT. */
-export function* entriesOf(chunk: Uint8Array): Generator<readonly [key: Uint8Array, value: Uint8Array], void> {
-  const reader = new ByteReader();
-  reader.reset(chunk);
-  while (reader.remaining > 0) yield decoding(() => [reader.bytes(), reader.bytes()] as const);
 }
 
 /** Yields the log records of a chunk, as views into it. Throws BACKUP_CORRUPT. */
@@ -211,14 +203,6 @@ export function lastPositionOf(chunk: Uint8Array): number {
   let last = 0;
   for (const [position] of recordsOf(chunk)) last = position;
   return last;
-}
-
-function decoding<Item>(read: () => Item): Item {
-  try {
-    return read();
-  } catch (cause) {
-    throw undecodable(cause);
-  }
 }
 
 function undecodable(cause: unknown): unknown {

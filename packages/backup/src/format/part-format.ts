@@ -138,6 +138,8 @@ export interface PartReading {
    * is damaged.
    */
   readonly isKeyRight?: boolean;
+  /** True if the chunks are only checked, and not decompressed or yielded. */
+  readonly isOnlyChecked?: boolean;
   /** Called after each chunk, with the number of bytes of the part read so far. */
   readonly onRead?: OnRead | undefined;
 }
@@ -153,7 +155,7 @@ export function* chunksOfPart(
   name: string,
   bytes: Uint8Array,
   key: BackupKey | undefined,
-  { isKeyRight = false, onRead }: PartReading = {},
+  { isKeyRight = false, isOnlyChecked = false, onRead }: PartReading = {},
 ): Generator<Uint8Array, void> {
   const file = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   requireHead(name, file, key, isKeyRight);
@@ -173,7 +175,7 @@ export function* chunksOfPart(
     // Inflate into one buffer; by default, Node.js joins pieces of 16 KiB. The extra byte keeps it from allocating a
     // second buffer.
     const chunkSize = Math.max(chunkSizeMin, fullLength + 1);
-    yield inflated(name, body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
+    if (!isOnlyChecked) yield inflated(name, body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
     onRead?.(name, at);
   }
 }

@@ -3,19 +3,12 @@ import { fromStoredMap } from "@quipu/cluster";
 import { type Int64, lsn, QuipuError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/state";
+import { filesFrom, readCheckpoint } from "@quipu/store";
 import type { BackupPlace } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup } from "../files/backup-files.ts";
 import { backupsOfCluster } from "../files/cluster-choice.ts";
-import {
-  type Chunks,
-  entriesOf,
-  logName,
-  logPieces,
-  recordsOf,
-  stateName,
-  type StoredBackup,
-} from "../format/backup.ts";
+import { type Chunks, logName, logPieces, recordsOf, stateName, type StoredBackup } from "../format/backup.ts";
 
 export interface HistoryPlace extends BackupPlace {
   /** The directory or bucket, as the operator wrote it. */
@@ -219,9 +212,9 @@ class KeySearch {
     const before = this.#history;
     const shard = fromStoredMap(map).shardOf(keySlot(this.#query.key));
     const history = this.#begin();
-    for await (const chunk of backup.read(stateName(shard))) {
-      for (const [key, value] of entriesOf(chunk)) history.loadEntry(key, value);
-    }
+    const state = backup.description.shards.find((each) => each.shard === shard);
+    const source = filesFrom((file) => backup.read(stateName(file)));
+    if (state !== undefined) await readCheckpoint(source, state, (entry) => history.load(entry));
     history.finishLoad();
     [this.#cluster, this.#shard, this.#history] = [cluster, shard, history];
     const { machine, value, held } = history;

@@ -217,7 +217,7 @@ export class BaseBackup {
       this.#found(writer.id);
       log.info({ backup: writer.id, bytes: writer.byteLength }, "made a backup, with which the archive begins");
     } catch (error) {
-      await this.#files.remove(writer.id).catch(() => undefined);
+      await writer.discard().catch(() => undefined);
       throw error;
     }
   }
@@ -237,6 +237,7 @@ export class BaseBackup {
         check();
         await writer.write(name, checked(chunks));
       },
+      reusable: (cluster, shard) => writer.reusable(cluster, shard),
       finish: (description) => writer.finish(description),
     };
   }

@@ -106,7 +106,7 @@ function ownShardsFirst(node: NodeBackupSource, others: BackupSource): BackupSou
   const sourceOf = (shard: number): BackupSource => (node.has(shard) ? node : others);
   return {
     cluster: () => node.cluster(),
-    openState: (shard) => sourceOf(shard).openState(shard),
+    openState: (shard, known) => sourceOf(shard).openState(shard, known),
     readLog: (shard, after, pastMs) => sourceOf(shard).readLog(shard, after, pastMs),
   };
 }

@@ -14,24 +14,23 @@ import {
   type RecoveredShards,
   toStoredMap,
 } from "@quipu/cluster";
-import { type MemberId, memberOf } from "@quipu/consensus";
-import { type Clock, type Disk, type KeyValueStore, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { memberOf } from "@quipu/consensus";
+import { type Clock, type Disk, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
-import { hasState, putLogStart, putStateHash, ShardStores, splitState } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
+import { type StateStore, Workspace } from "@quipu/store";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
 import {
+  divided,
   givenOutBy,
   type LateByClock,
+  type ReplayOptions,
   type RestoredMachinesOptions,
   restoreMachines,
   RestoreWriter,
   type Skipped,
 } from "./restored-machine.ts";
-
-/** The number of entries in one write batch: a few megabytes. */
-const batchEntries = 20_000;
 
 /** The number of the restored node: the first node of any cluster is 1. */
 const node = 1;
@@ -40,7 +39,7 @@ export interface RestoreBackupOptions extends Pick<RestoredMachinesOptions, "kee
   readonly backup: StoredBackup;
   /** The disk of an empty data directory, which this process has locked. */
   readonly disk: Disk;
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   readonly clock: Clock;
   readonly random: Random;
   /** The amount by which counters with an ONLYUP rule jump ahead. */
@@ -71,13 +70,17 @@ export interface RestoreReport {
  * with BACKUP_CORRUPT if the backup is damaged.
  */
 export async function restoreBackup(options: RestoreBackupOptions): Promise<RestoreReport> {
+  const workspace = new Workspace(options.store, options.clock);
+  return await restoreIn(workspace, options).finally(() => workspace.close());
+}
+
+async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): Promise<RestoreReport> {
   const { backup, disk, store, clock, random, skip, shardCount } = options;
   const { cutMs, map: storedMap, shards } = backup.description;
   await requireEmpty(disk, store);
   const before = fromStoredMap(storedMap);
   const plan = splitsFor(before, shardCount ?? before.shards.length);
   let { map } = plan;
-  const stores = new ShardStores(store);
   const generation = newGeneration(random, undefined);
   const initialMember = memberOf(node, generation);
   const nowMs = Math.floor(clock.wallMs());
@@ -86,10 +89,10 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   const skipped: Skipped[] = [];
   const lateByClock: LateByClock[] = [];
   // This is needed even if the backup has no ONLYUP rule, because one may have been added later.
-  const later = await givenOutBy(options.later ?? [], clock);
+  const later = await givenOutBy(options.later ?? [], { clock, workspace });
   let keys = 0;
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
-    await writeState(stores.of(shard), machine, shard, initialMember);
+    await workspace.saveAs(machine, shard, logStartAbove(shard, initialMember, machine.appliedLsn));
     if (shard === 0) options.onSystemState?.(machine);
     positions.set(shard, machine.appliedLsn);
     for (const database of machine.databases) keys += database.keys;
@@ -99,6 +102,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
       backup,
       shard,
       clock,
+      workspace,
       initialMember,
       ageMs,
       nowMs,
@@ -112,7 +116,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
       for (const each of restored.skipped) skipped.push(each);
       if (restored.lateByClock !== undefined) lateByClock.push(restored.lateByClock);
       if (split !== undefined) map = withSplit(map, split, plan);
-      await divideShard(restored.shard, machine, writer, { plan, initialMember, clock, done });
+      await divideShard(restored.shard, machine, writer, { plan, initialMember, clock, workspace, done });
     }
   }
   const others = [...positions].filter(([shard]) => shard !== 0);
@@ -146,36 +150,13 @@ async function found(disk: Disk, identity: Parameters<IdentityRegister["store"]>
   }
 }
 
-async function requireEmpty(disk: Disk, store: KeyValueStore): Promise<void> {
+async function requireEmpty(disk: Disk, store: StateStore): Promise<void> {
   const isEmpty =
     !(await isUsed(disk, clusterMetadataDirectory)) &&
     !(await isUsed(disk, clusterWalDirectory)) &&
-    !(await hasState(store));
+    !(await store.has(0));
   if (isEmpty) return;
   throw new QuipuError("INVALID_CONFIGURATION", "the data directory is not empty; restore into a new one");
-}
-
-/**
- * Writes a shard's state to the store. It need not be one atomic batch, because the directory is unused until the
- * identity is written.
- */
-async function writeState(
-  store: KeyValueStore,
-  machine: CounterMachine,
-  shard: number,
-  initialMember: MemberId,
-): Promise<void> {
-  const frozen = machine.freezeChanges();
-  for (let more = true; more;) {
-    const batch = store.batch();
-    more = frozen.next(batchEntries, batch);
-    await batch.write({ sync: false });
-  }
-  frozen.release();
-  const batch = store.batch();
-  putStateHash(batch, machine.appliedLsn, machine.stateHash());
-  putLogStart(batch, initialMember, logStartAbove(shard, initialMember, machine.appliedLsn));
-  await batch.write({ sync: true });
 }
 
 // Splits restored shards into more shards, in the same way as a running cluster does (docs/design/sharding.md#splits).
@@ -255,14 +236,13 @@ async function divideShard(
   shard: number,
   machine: CounterMachine,
   writer: RestoreWriter,
-  options: {
+  options: ReplayOptions & {
     readonly plan: MoreShards;
     readonly initialMember: number;
-    readonly clock: Pick<Clock, "endOfTurn">;
     readonly done: (shard: number, machine: CounterMachine) => Promise<void>;
   },
 ): Promise<void> {
-  const { plan, initialMember, clock, done } = options;
+  const { plan, initialMember, done } = options;
   for (const { child, epoch, leaving } of plan.splits.filter((split) => split.shard === shard)) {
     const staying = (machine.slots ?? everySlotOf(plan, shard)).without(leaving);
     const base = lsn(machine.appliedLsn + 2); // After the split record.
@@ -271,9 +251,9 @@ async function divideShard(
       const text = `shard ${shard} cannot be split: a transaction on a hold was open at that moment; restore without --shards`;
       throw new QuipuError("CONFLICT", text);
     }
-    const divided = (await splitState(machine, clock, () => false)) as CounterMachine;
-    const childWriter = new RestoreWriter(divided, initialMember, machine.logTimeMs);
-    await divideShard(child, divided, childWriter, options);
+    const { machine: half } = await divided(shard, machine, options);
+    const childWriter = new RestoreWriter(half, initialMember, machine.logTimeMs);
+    await divideShard(child, half, childWriter, options);
   }
   await done(shard, machine);
 }

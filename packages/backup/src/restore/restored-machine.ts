@@ -5,7 +5,7 @@
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, int64FromBigInt, lsn, type Lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
-import { type BackupFailpoint, splitState, recordNotUnderstood } from "@quipu/shard";
+import { type BackupFailpoint, recordNotUnderstood, splitState } from "@quipu/shard";
 import {
   type Command,
   CounterMachine,
@@ -17,11 +17,11 @@ import {
   readRecordId,
   RecordBuilder,
 } from "@quipu/state";
+import { filesFrom, loadIntoMemory, type StateFile, type Workspace } from "@quipu/store";
 import {
   addAncestor,
   type BackupShard,
   type Chunks,
-  entriesOf,
   type LaterBackup,
   logName,
   logPieces,
@@ -29,9 +29,6 @@ import {
   stateName,
   type StoredBackup,
 } from "../format/backup.ts";
-
-/** The number of loaded entries that are hashed in one turn of the event loop: about a millisecond of work. */
-const hashSlice = 10_000;
 
 /** An ONLYUP counter that the restore has moved ahead. */
 export interface Skipped extends KeyName {
@@ -53,10 +50,15 @@ export interface GivenOut {
   readonly token: number;
 }
 
-export interface RestoredMachinesOptions {
+export interface ReplayOptions {
+  readonly clock: Pick<Clock, "endOfTurn">;
+  /** Has the files of the machines until the caller drops them. If absent, retained entries stay in memory. */
+  readonly workspace?: Workspace | undefined;
+}
+
+export interface RestoredMachinesOptions extends ReplayOptions {
   readonly backup: StoredBackup;
   readonly shard: BackupShard;
-  readonly clock: Pick<Clock, "endOfTurn">;
   /** The member id of the new cluster's only node. */
   readonly initialMember: number;
   /** The time that has passed since the cut. */
@@ -144,6 +146,7 @@ async function noteGivenOut(
   for await (const { machine } of replayed(shard, Infinity)) {
     for (const counter of onlyUpCounters(machine)) noteNumber(numbers, counter);
     token = Math.max(token, machine.highestToken);
+    await shard.workspace?.drop(machine);
   }
   return token;
 }
@@ -160,14 +163,14 @@ function hasOnlyUpRule(machine: CounterMachine, { database, key }: KeyName): boo
 }
 
 /** Collects the numbers and fencing tokens that were issued in these backups. */
-export async function givenOutBy(backups: readonly LaterBackup[], clock: Pick<Clock, "endOfTurn">): Promise<GivenOut> {
+export async function givenOutBy(backups: readonly LaterBackup[], options: ReplayOptions): Promise<GivenOut> {
   const [numbers, unrelatedNumbers] = [new Map<string, OnlyUpCounter>(), new Map<string, OnlyUpCounter>()];
   let token = 0;
   for (const backup of backups) {
     const noted = backup.isUnrelated === true ? unrelatedNumbers : numbers;
     try {
       for (const shard of backup.description.shards) {
-        token = Math.max(token, await noteGivenOut(noted, { backup, shard, clock }));
+        token = Math.max(token, await noteGivenOut(noted, { ...options, backup, shard }));
       }
     } catch (error) {
       backup.onFailure?.(error);
@@ -181,10 +184,10 @@ export async function givenOutBy(backups: readonly LaterBackup[], clock: Pick<Cl
  * Returns the state of the first shard, which has the system database, at the end of its log. Rejects with
  * BACKUP_CORRUPT.
  */
-export async function lastSystemState(backup: LaterBackup, clock: Pick<Clock, "endOfTurn">): Promise<CounterMachine> {
+export async function lastSystemState(backup: LaterBackup, options: ReplayOptions): Promise<CounterMachine> {
   try {
     const shard = backup.description.shards.find((each) => each.shard === 0);
-    const first = shard && (await replayed({ backup, shard, clock }, Infinity).next()).value;
+    const first = shard && (await replayed({ ...options, backup, shard }, Infinity).next()).value;
     if (first === undefined) throw damaged("it lacks the first shard");
     return first.machine;
   } catch (error) {
@@ -205,10 +208,10 @@ export interface ReplayedShard {
  * BACKUP_CORRUPT.
  */
 export async function* replayed(
-  { backup, shard, clock }: Pick<RestoredMachinesOptions, "backup" | "shard" | "clock">,
+  { backup, shard, ...options }: ReplayOptions & Pick<RestoredMachinesOptions, "backup" | "shard">,
   cutMs: number,
 ): AsyncGenerator<ReplayedShard & Replayed, void> {
-  const machine = await loadState(backup.read(stateName(shard.shard)), shard, clock);
+  const machine = await loadState(backup, shard, options.workspace);
   const pending: ReplayedShard[] = [{ shard: shard.shard, split: undefined, machine }];
   for (let next = pending.shift(); next !== undefined; next = pending.shift()) {
     const after = next.split === undefined ? undefined : backup.beginsAfter?.(next.shard);
@@ -217,7 +220,7 @@ export async function* replayed(
         `the archive lacks the first changes of shard ${next.shard}, which was split from shard ${shard.shard}`,
       );
     }
-    yield { ...next, ...(await replay(backup, next, cutMs, clock, pending)) };
+    yield { ...next, ...(await replay(backup, next, cutMs, options, pending)) };
   }
 }
 
@@ -233,30 +236,21 @@ function nameOf({ database, key }: KeyName): string {
   return `${database}:${new TextDecoder("latin1").decode(key)}`;
 }
 
-/** Loads a shard's state from its chunks. Rejects with BACKUP_CORRUPT if its hash or position is wrong. */
+/** Loads a shard's state. Rejects with BACKUP_CORRUPT if a file is damaged, or the hash or the position is wrong. */
 async function loadState(
-  chunks: Chunks,
-  { shard, position, stateHash }: BackupShard,
-  clock: Pick<Clock, "endOfTurn">,
+  backup: StoredBackup,
+  shard: BackupShard,
+  workspace: Workspace | undefined,
 ): Promise<CounterMachine> {
   const machine = new CounterMachine();
+  const chunksOf = (file: StateFile): Chunks => backup.read(stateName(file));
   try {
-    for await (const chunk of chunks) for (const [key, value] of entriesOf(chunk)) machine.loadEntry(key, value);
-    machine.finishLoad("snapshot");
+    await (workspace?.load(machine, shard, chunksOf) ?? loadIntoMemory(filesFrom(chunksOf), shard, machine));
+    return machine;
   } catch (cause) {
     if (!(cause instanceof QuipuError) || cause.code !== "STORE_CORRUPT") throw cause;
-    throw new QuipuError("BACKUP_CORRUPT", `shard ${shard} of the backup: ${cause.message}`, { cause });
+    throw damaged(`the state of shard ${shard.shard}: ${cause.message}`);
   }
-  while (machine.hasBacklog) {
-    machine.workOffBacklog(hashSlice);
-    await new Promise<void>((resolve) => clock.endOfTurn(resolve));
-  }
-  const found = machine.stateHash();
-  if (machine.appliedLsn !== position || found !== stateHash) {
-    const what = `has hash ${found} at position ${machine.appliedLsn}, not ${stateHash} at ${position}`;
-    throw damaged(`the state of shard ${shard} ${what}`);
-  }
-  return machine;
 }
 
 interface Replayed {
@@ -272,7 +266,7 @@ async function replay(
   backup: StoredBackup,
   { shard, machine }: ReplayedShard,
   cutMs: number,
-  clock: Pick<Clock, "endOfTurn">,
+  options: ReplayOptions,
   pending: ReplayedShard[],
 ): Promise<Replayed> {
   const late: FinishCommand[] = [];
@@ -296,8 +290,9 @@ async function replay(
           late.push(...finishes);
           hasLateRule ||= bringsOnlyUp;
         }
-        if (machine.stateSplit !== undefined) pending.push(await divided(shard, machine, clock));
+        if (machine.stateSplit !== undefined) pending.push(await divided(shard, machine, options));
       }
+      await options.workspace?.maintain(machine);
     }
   }
   const hasRule = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
@@ -309,10 +304,11 @@ async function replay(
 export async function divided(
   shard: number,
   machine: CounterMachine,
-  clock: Pick<Clock, "endOfTurn">,
+  { clock, workspace }: ReplayOptions,
 ): Promise<ReplayedShard> {
   const { child, epoch, leaving } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
   const state = (await splitState(machine, clock, () => false)) as CounterMachine;
+  workspace?.add(state);
   return { shard: child, split: { shard, child, epoch, leaving }, machine: state };
 }
 

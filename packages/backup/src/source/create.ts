@@ -3,9 +3,11 @@
  *
  *   open the states of all shards → cut: the highest log time → logs up to the cut → logs once more → states
  */
+import { createHash } from "node:crypto";
 import { fromStoredMap } from "@quipu/cluster";
 import { type Lsn, QuipuError } from "@quipu/core";
 import { hasSplit } from "@quipu/state";
+import { checkpointOf, type StateFile } from "@quipu/store";
 import {
   type BackupDescription,
   type BackupSink,
@@ -31,8 +33,14 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
   const known = fromStoredMap(map);
   const shards = known.shards.toSorted((left, right) => left - right);
   const states = new Map<number, OpenedState>();
+  const reusable = new Map<number, readonly string[]>();
+  for (const shard of shards) reusable.set(shard, await sink.reusable(cluster, shard));
   try {
-    await atMost(openingMax, shards, async (shard) => void states.set(shard, await source.openState(shard)));
+    await atMost(
+      openingMax,
+      shards,
+      async (shard) => void states.set(shard, await source.openState(shard, reusable.get(shard) ?? [])),
+    );
     for (const [shard, { epoch }] of states) if (epoch !== known.epochOf(shard)) throw splitMeanwhile();
     const cutMs = Math.max(...[...states.values()].map(({ logTimeMs }) => logTimeMs));
     await writeLogs(source, sink, states, cutMs);
@@ -44,16 +52,36 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
       cutMs,
       map,
       shards: shards.map((shard) => {
-        const { position, stateHash, keys } = states.get(shard) as OpenedState;
-        return { shard, position, stateHash, keys };
+        const state = states.get(shard) as OpenedState;
+        return { shard, ...checkpointOf(state), keys: state.keys };
       }),
     };
-    for (const shard of shards) await sink.write(stateName(shard), (states.get(shard) as OpenedState).chunks);
+    for (const shard of shards) {
+      const { sent, chunks } = states.get(shard) as OpenedState;
+      for (const file of sent) await sink.write(stateName(file), chunksOfFile(shard, file, chunks));
+      await chunks.next();
+    }
     await sink.finish(description);
     return description;
   } finally {
     for (const { chunks } of states.values()) await chunks.return?.();
   }
+}
+
+/** Yields the next file of a state. Throws STORE_CORRUPT if it does not have the hash that is its name. */
+async function* chunksOfFile(shard: number, { name, bytes }: StateFile, chunks: OpenedState["chunks"]): Chunks {
+  const hash = createHash("sha256");
+  for (let left = bytes; left > 0;) {
+    const next = await chunks.next();
+    if (next.done === true)
+      throw new QuipuError("CONNECTION_LOST", `the node stopped sending the state of shard ${shard}`);
+    hash.update(next.value);
+    left -= next.value.length;
+    yield next.value;
+  }
+  if (hash.digest("hex") === name) return;
+  const next = "The node checks its files within ten minutes, and repairs them if it can; make the backup again then";
+  throw new QuipuError("STORE_CORRUPT", `store/${name} of shard ${shard} is damaged on the node that sent it. ${next}`);
 }
 
 /**

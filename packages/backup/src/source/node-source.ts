@@ -1,8 +1,9 @@
 /** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
 import { type NodeShards, toStoredMap } from "@quipu/cluster";
-import { type Clock, lsn, type Lsn, QuipuError, sleep, waitUntil } from "@quipu/core";
+import { type Clock, lsn, type Lsn, QuipuError, waitUntil } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { notYet, type Replica, replicaStopped } from "@quipu/shard";
+import { checkpointOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { readSome } from "../archive/log-reader.ts";
 import { ancestorsOf, ChunkBuilder, type FollowedCluster, type OpenedState } from "../format/backup.ts";
@@ -56,24 +57,23 @@ export class NodeBackupSource implements FollowedCluster {
     return Promise.resolve({ cluster, ancestors: ancestorsOf(shards.of(0).machine), map: toStoredMap(shards.map) });
   }
 
-  async openState(shard: number): Promise<OpenedState> {
-    const { shards, clock } = this.#options;
+  async openState(shard: number, known: readonly string[]): Promise<OpenedState> {
+    const { shards } = this.#options;
     await this.#appliedTail(shard);
     const replica = this.#replica(shard);
     const { checkpointer } = shards.of(shard).parts;
     if (checkpointer === undefined) throw notYet();
     const release = shards.keepLog(shard, checkpointer.statistics.checkpointedUpTo, "backup");
-    // Count the commands of all shards, because they share one event loop.
-    const pace = new Pace(clock, () => [...shards.commandsAnswered.values()].reduce((sum, count) => sum + count, 0));
     try {
-      const { position, stateHash, pages } = await checkpointer.openState(() => pace.pageLength);
-      const chunks = chunksOf(pages, pace, release);
-      const { logTimeMs, epoch, statistics } = replica.machine;
-      // The other tables are small.
-      const entries =
-        statistics.keys + statistics.idempotencyEntries + statistics.sessions + statistics.openHolds + statistics.locks;
-      const keys = replica.machine.databases.reduce((sum, database) => sum + database.keys, 0);
-      return { position, stateHash, keys, logTimeMs, epoch, entries, chunks };
+      const pinned = await checkpointer.pinState();
+      const sent = filesOf(pinned.manifest).filter(({ name }) => !known.includes(name));
+      const chunks = chunksOf(pinned.store, sent, () => {
+        release();
+        pinned.release();
+      });
+      const { logTimeMs, epoch, databases } = replica.machine;
+      const keys = databases.reduce((sum, database) => sum + database.keys, 0);
+      return { ...checkpointOf(pinned.manifest), keys, logTimeMs, epoch, sent, chunks };
     } catch (error) {
       release();
       throw error;
@@ -166,89 +166,23 @@ function stalled(shard: number): QuipuError {
   return new QuipuError("OVERLOADED", `the log of shard ${shard} makes no progress; retry`);
 }
 
-type Pages = AsyncIterableIterator<readonly (readonly [Uint8Array, Uint8Array])[]>;
-
 /**
- * Turns pages into chunks, and calls `done` when they are read to the end or closed. A plain generator would not notice
- * that it is closed before its first read.
+ * Reads files, and calls `done` when they are read to the end or closed. A plain generator would not notice that it is
+ * closed before its first read.
  */
-function chunksOf(pages: Pages, pace: Pace, done: () => void): AsyncIterableIterator<Uint8Array> {
-  const chunks = inChunks(pages, pace);
-  const close = async (): Promise<{ readonly done: true; readonly value: undefined }> => {
-    done();
-    await pages.return?.();
-    return { done: true, value: undefined };
-  };
-  return {
-    next: async () => {
-      const next = await chunks.next();
-      return next.done === true ? await close() : next;
-    },
-    return: close,
-    [Symbol.asyncIterator]() {
-      return this;
-    },
-  };
-}
-
-async function* inChunks(pages: Pages, pace: Pace): AsyncIterableIterator<Uint8Array> {
-  const chunk = new ChunkBuilder();
-  for await (const page of pages) {
-    for (const [key, value] of page) {
-      chunk.entry(key, value);
-      if (chunk.isFull) yield chunk.take();
+function chunksOf(store: StateStore, files: readonly StateFile[], done: () => void): AsyncIterableIterator<Uint8Array> {
+  async function* read(): AsyncGenerator<Uint8Array, void> {
+    try {
+      for (const file of files) yield* store.chunksOf(file);
+    } finally {
+      done();
     }
-    await pace.afterPage();
   }
-  if (!chunk.isEmpty) yield chunk.take();
-}
-
-/** The number of entries in a page while clients are active. An entry takes 2 to 6 µs of the event loop. */
-const busyPageLength = 32;
-const idlePageLength = 500;
-const pauseMs = 3;
-/**
- * A node is idle if it has answered at most this many commands in `idleMs`. The threshold is low because long pages
- * slow clients down, which could make a busy node look idle. Also, a whole batch of the SDK counts as one command.
- */
-const idleCommandsMax = 10;
-const idleMs = 500;
-
-/**
- * Throttles a node's reading of its state for a backup. Each page blocks clients, so while they send commands, pages
- * are short and have pauses between them.
- *
- * Both depend on how busy the node is.
- */
-export class Pace {
-  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly #commandsAnswered: () => number;
-  /** The number of commands that were answered up to `#sinceMs`. */
-  #answered: number;
-  #sinceMs: number;
-  #isBusy = true;
-
-  /** `commandsAnswered` returns the number of commands that the node has answered so far. */
-  constructor(clock: Pick<Clock, "setTimer" | "monotonicMs">, commandsAnswered: () => number) {
-    this.#clock = clock;
-    this.#commandsAnswered = commandsAnswered;
-    this.#answered = commandsAnswered();
-    this.#sinceMs = clock.monotonicMs();
-  }
-
-  get pageLength(): number {
-    return this.#isBusy ? busyPageLength : idlePageLength;
-  }
-
-  async afterPage(): Promise<void> {
-    const nowMs = this.#clock.monotonicMs();
-    const answered = this.#commandsAnswered();
-    const hasMany = answered - this.#answered > idleCommandsMax;
-    if (hasMany || nowMs - this.#sinceMs >= idleMs) {
-      this.#isBusy = hasMany;
-      this.#answered = answered;
-      this.#sinceMs = nowMs;
-    }
-    if (this.#isBusy) await sleep(this.#clock, pauseMs);
-  }
+  const inner = read();
+  const chunks: AsyncIterableIterator<Uint8Array> = {
+    next: () => inner.next(),
+    return: () => inner.return().finally(done),
+    [Symbol.asyncIterator]: () => chunks,
+  };
+  return chunks;
 }

@@ -5,15 +5,17 @@
  *     standby/backups, standby/parts, standby/log   see files/
  *     standby/id                                    distinguishes this standby from others of the same cluster
  *     standby/taking-over                           a promotion is in progress, or was interrupted
+ *     standby/store                                 files of the state that serves reads; no start needs them
  *     took-over                                     the promotion is complete, and this is an independent cluster
  */
 import { clusterMetadataDirectory } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { filesOf, type StateStore } from "@quipu/store";
 import type { ArchiveSink } from "../archive/archiver.ts";
 import { type BackupPlace, randomBytes } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
-import { BackupFiles } from "../files/backup-files.ts";
+import { BackupFiles, drain } from "../files/backup-files.ts";
 import {
   type BackupDescription,
   type BackupSource,
@@ -40,6 +42,8 @@ export interface StandbyDirectory {
   readonly blobs: BlobStore;
   /** The files in {@link standbyDirectory}. */
   readonly place: BackupPlace;
+  /** Returns the store for the retained entries of the running standby. It is empty at each start. */
+  scratchStore(): StateStore;
   /** True if there is a file or directory at this path inside the data directory. */
   exists(name: string): boolean;
   /**
@@ -101,7 +105,7 @@ export class StandbyFiles {
       const sink = this.sink(copied.cluster);
       for (const { shard, position } of copied.shards) await this.#bridge(writer.id, shard, position, sink);
     } catch (error) {
-      await this.#files.remove(writer.id).catch(() => undefined);
+      await writer.discard().catch(() => undefined);
       throw error;
     }
     // From here on, keep the new copy even after a failure, since the old one may be gone.
@@ -119,10 +123,8 @@ export class StandbyFiles {
     const logs = [...new Set([...known, ...archived])].flatMap((shard) =>
       Array.from({ length: logPieces }, (_, piece) => logName(shard, piece)),
     );
-    for (const name of [...known.map(stateName), ...logs]) {
-      const chunks = stored.read(name)[Symbol.asyncIterator]();
-      while ((await chunks.next()).done !== true);
-    }
+    const states = stored.description.shards.flatMap((shard) => filesOf(shard).map(stateName));
+    for (const name of [...states, ...logs]) await drain(stored.read(name));
   }
 
   /** Advice for the operator in case a file is damaged. */

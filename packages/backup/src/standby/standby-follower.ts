@@ -24,6 +24,7 @@ import {
   type TakenBack,
 } from "@quipu/shard";
 import { type CounterMachine, isRead } from "@quipu/state";
+import { type StateStore, Workspace } from "@quipu/store";
 import type { ArchivedPiece, ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import { type Chunks, type FollowedCluster, lastPositionOf, recordsOf, type StoredBackup } from "../format/backup.ts";
 import { withSplit } from "../restore/restore.ts";
@@ -46,6 +47,8 @@ const fetchedBytesMax = 8 * 1024 * 1024;
 export interface StandbyFollowerOptions {
   readonly source: FollowedCluster;
   readonly sink: ArchiveSink;
+  /** The store for the files of the machines. If absent, retained entries stay in memory. */
+  readonly store?: StateStore;
   readonly clock: Clock;
   readonly random: Random;
   /** Returns the error for clients that try to write. */
@@ -69,6 +72,7 @@ export interface StandbyFollowerOptions {
 export class StandbyFollower implements ShardSet {
   readonly #options: StandbyFollowerOptions;
   readonly #shards = new Map<number, StandbyShard>();
+  readonly #workspace: Workspace | undefined;
   readonly #fetched: FetchedLogs;
   /** The fetch in progress, by shard. Each shard has one at a time. */
   readonly #fetching = new Map<number, Promise<void>>();
@@ -90,6 +94,7 @@ export class StandbyFollower implements ShardSet {
 
   private constructor(options: StandbyFollowerOptions, { description }: StoredBackup) {
     this.#options = options;
+    this.#workspace = options.store && new Workspace(options.store, options.clock);
     this.#fetched = new FetchedLogs(options.sink);
     this.#map = fromStoredMap(description.map);
     this.#completeMs = description.cutMs;
@@ -102,7 +107,8 @@ export class StandbyFollower implements ShardSet {
     // The primary cluster kept running while this process was down.
     const upToDateMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - backup.description.cutMs);
     for (const shard of backup.description.shards) {
-      for await (const pending of replayed({ backup, shard, clock }, Infinity)) follower.#add(pending, upToDateMs);
+      for await (const pending of replayed({ backup, shard, clock, workspace: follower.#workspace }, Infinity))
+        follower.#add(pending, upToDateMs);
     }
     return follower;
   }
@@ -129,6 +135,7 @@ export class StandbyFollower implements ShardSet {
   async close(error: QuipuError): Promise<void> {
     await this.stop().finally(() => {
       for (const shard of this.#shards.values()) shard.close(error);
+      return this.#workspace?.close();
     });
   }
 
@@ -307,6 +314,7 @@ export class StandbyFollower implements ShardSet {
           await this.#divide(shard);
           return true;
         }
+        await this.#workspace?.maintain(shard.machine);
       } catch (error) {
         // Unlike an error of the source, this one would come again at each attempt.
         this.#fail(error);
@@ -321,7 +329,7 @@ export class StandbyFollower implements ShardSet {
     const { clock, onHandler } = this.#options;
     const slots = this.#map.slotsOf(shard.shard);
     shard.beginSplit();
-    const pending = await divided(shard.shard, shard.machine, clock);
+    const pending = await divided(shard.shard, shard.machine, { clock, workspace: this.#workspace });
     this.#add(pending, this.#upToDateOf(shard));
     // Later records of both shards may have the same log time as this one.
     this.#completeMs = Math.min(this.#completeMs, shard.machine.logTimeMs - 1);
@@ -550,8 +558,6 @@ class StandbyShard implements ReplicaHandler {
     }
     if (!machine.isSplitting) this.#applier.owed.releaseReads();
     this.#reads.advance(machine.appliedLsn + 1);
-    // A standby writes no checkpoints. This costs no extra memory: each entry is marked as changed only once, and a
-    // removed entry is dropped immediately.
     if (machine.hasBacklog) machine.workOffBacklog(backlogPerChunk);
   }
 

@@ -172,7 +172,7 @@ export class Standby {
     const { cluster } = stored.description;
     const follower: StandbyFollower = await StandbyFollower.load(stored, {
       ...{ source: link.ofCluster(cluster), sink: this.#files.sink(cluster), clock, random },
-      ...{ monitor, failpoint },
+      ...{ monitor, failpoint, store: directory.scratchStore() },
       readOnly: () => this.readOnly(),
       onHandler: serve,
       onAway: (error) => this.#reportUnreachable(error),

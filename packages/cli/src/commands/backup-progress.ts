@@ -1,6 +1,7 @@
 /** Progress bars for `quipu backup create`, `quipu backup verify` and `quipu restore`. */
-import { type BackupSource, entriesOf, type OnRead, type OpenedState, type StoredBackup } from "@quipu/backup";
+import type { BackupSource, OnRead, OpenedState, StoredBackup } from "@quipu/backup";
 import { Progress, type ProgressOptions } from "@quipu/platform/terminal/progress";
+import { bytesOf } from "@quipu/store";
 
 type Screen = Pick<ProgressOptions, "output" | "nowMs">;
 
@@ -33,7 +34,7 @@ class Bar {
 }
 
 /**
- * Shows how many state entries a backup has stored. A backup opens all states before it reads the first, so the total
+ * Shows how much of the state files a backup has stored. A backup opens all states before it reads the first, so the total
  * is known by then.
  */
 export class CreateProgress {
@@ -42,33 +43,33 @@ export class CreateProgress {
   readonly #shards = new Map<number, { done: number; readonly total: number }>();
 
   constructor(screen: Screen = standardError) {
-    this.#bar = new Bar("entries stored", screen);
+    this.#bar = new Bar("MiB stored", screen);
   }
 
   /** Wraps `source` so that reading from it advances the bar. */
   counting(source: BackupSource): BackupSource {
     return {
       cluster: () => source.cluster(),
-      openState: async (shard) => this.#counted(shard, await source.openState(shard)),
+      openState: async (shard, known) => this.#counted(shard, await source.openState(shard, known)),
       readLog: (shard, after, pastMs) => source.readLog(shard, after, pastMs),
     };
   }
 
   finish(): void {
-    this.#bar.finish(this.#sum("done"));
+    this.#bar.finish(Math.round(this.#sum("done")));
   }
 
   /** Wraps the chunks in a hand-written iterator, because a generator would not close a state that was never read. */
   #counted(shard: number, state: OpenedState): OpenedState {
-    const counts = { done: 0, total: state.entries ?? Number.NaN };
+    const counts = { done: 0, total: bytesOf(state.sent) / 2 ** 20 };
     this.#shards.set(shard, counts);
     const chunks: OpenedState["chunks"] = {
       next: async () => {
         const next = await state.chunks.next();
         if (next.done === true) return next;
-        for (const entries = entriesOf(next.value); entries.next().done !== true;) counts.done++;
+        counts.done += next.value.length / 2 ** 20;
         const done = this.#sum("done");
-        this.#bar.update(done, done / this.#sum("total"));
+        this.#bar.update(Math.round(done), done / this.#sum("total"));
         return next;
       },
       return: async () => (await state.chunks.return?.()) ?? { done: true, value: undefined },

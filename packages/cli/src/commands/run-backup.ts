@@ -18,7 +18,7 @@ import {
   timeOf,
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { withWorkspace } from "@quipu/platform/ports/threaded-store";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
@@ -74,7 +74,7 @@ export interface Created extends Pick<BackupWriter, "id" | "createdAt" | "byteLe
  */
 export async function create(files: BackupFiles, source: BackupSource, attempt: number = 1): Promise<Created> {
   const writer = files.create();
-  const remove = (): Promise<void> => files.remove(writer.id).catch(() => undefined);
+  const remove = (): Promise<void> => writer.discard().catch(() => undefined);
   try {
     const { shards } = await undoneIfInterrupted(() => createBackup(source, writer), remove);
     const { id, createdAt, byteLength } = writer;
@@ -238,19 +238,20 @@ async function loadedWithArchive(
 }
 
 /**
- * Loads a backup as a restore would, but writes nothing. If the backup is damaged, the error names all damaged files.
+ * Loads a backup as a restore would, with its files in a temporary directory. If the backup is damaged, the error names all damaged files.
  */
 async function loaded(files: BackupFiles, id: string, backup: StoredBackup, progress: ReadProgress): Promise<Loaded> {
   progress.begin([backup]);
   const { shards } = backup.description;
-  const clock = new NodeClock();
   let keys = 0;
   try {
     for (const shard of shards) {
-      const options = { backup, shard, clock, initialMember: 1, ageMs: 0, skip: 0 };
-      for await (const { machine } of restoreMachines(options)) {
-        for (const database of machine.databases) keys += database.keys;
-      }
+      await withWorkspace(async (replay) => {
+        const options = { ...replay, backup, shard, initialMember: 1, ageMs: 0, skip: 0 };
+        for await (const { machine } of restoreMachines(options)) {
+          for (const database of machine.databases) keys += database.keys;
+        }
+      });
     }
     return { shards: shards.length, keys };
   } catch (cause) {

@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { clusterMetadataDirectory, recoverCluster, type RecoveryReport } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import { holdDataDirectory } from "@quipu/platform/data-directory/data-directory";
+import { takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import path from "node:path";
@@ -54,9 +54,9 @@ export async function recoverDirectory(
 ): Promise<RecoveryAnswer> {
   for (const each of [directory, ...also]) requireDataDirectory(each);
   const ports = nodePorts(() => undefined);
-  const held: Awaited<ReturnType<typeof holdDataDirectory>>[] = [];
+  const held: Awaited<ReturnType<typeof takeDataDirectory>>[] = [];
   try {
-    for (const each of [directory, ...also]) held.push(await holdDataDirectory(each));
+    for (const each of [directory, ...also]) held.push(await takeDataDirectory(each));
     const [data, ...others] = held as [(typeof held)[number], ...typeof held];
     let failure: unknown;
     const report = await recoverCluster({

@@ -1,6 +1,5 @@
 /** Implements `quipu restore`. */
 import { existsSync, readdirSync, rmSync } from "node:fs";
-import path from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import {
   type Chosen,
@@ -12,7 +11,7 @@ import {
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { volumeEntries } from "@quipu/platform/data-directory/data-directory";
-import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { withWorkspace } from "@quipu/platform/ports/threaded-store";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
@@ -22,6 +21,7 @@ import { ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { printResult } from "./output.ts";
 import type { PlaceOptions } from "./run-backup.ts";
+import path from "node:path";
 
 interface RestoreOptions extends PlaceOptions, RestoreSelector {
   readonly data: string;
@@ -89,7 +89,7 @@ async function restoreChosen(
   if (options.at !== undefined && options.logTime !== true) requireNothingLater(report, options.at);
   const laterUsers: (readonly UserAccess[])[] = [];
   for (const state of users.length > 0 ? successors : []) {
-    laterUsers.push(usersIn(await lastSystemState(state, new NodeClock())));
+    laterUsers.push(usersIn(await withWorkspace((replay) => lastSystemState(state, replay))));
   }
   const unrelated = read
     .filter(({ isUnrelated }) => isUnrelated === true && report.skipped.length > 0)

@@ -2,9 +2,9 @@
  * The data directory of an external-log node. An external service stores the node's log, chain and number, so any
  * number of nodes can share one log. The directory has only a copy of the state and the node's identity.
  */
-import { type KeyValueStore, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
-import { stateRange } from "@quipu/shard";
+import type { StateStore } from "@quipu/store";
 import { OwnRegister } from "../metadata/own-register.ts";
 
 /** Identifies the external service of an external-log node. Endpoints are not part of it, because they may change. */
@@ -46,13 +46,12 @@ export function describeExternalLog({ engine, prefix }: ExternalLogBackend): str
  */
 export async function requireSameService(
   metadata: MetadataStore,
-  store: KeyValueStore,
+  store: StateStore,
   backend: ExternalLogBackend,
 ): Promise<void> {
   const identity = await new ExternalLogRegister(metadata).load();
   if (identity === undefined) {
-    for await (const page of store.entries(...stateRange)) {
-      if (page.length === 0) continue;
+    if (await store.has(0)) {
       const what = "the state store holds counts, but metadata/ has no identity of the node: was it removed?";
       throw new QuipuError("LOG_CORRUPT", `${what} Restore the data directory as a whole.`);
     }

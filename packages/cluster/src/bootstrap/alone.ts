@@ -2,8 +2,9 @@
  * Prepares the data directory of a single-node cluster. The first start creates the cluster without a node name and
  * without contacting other nodes, so that it can later be opened to others under any name ({@link PeerCheck}).
  */
-import { type Disk, type KeyValueStore, QuipuError, type Random } from "@quipu/core";
+import { type Disk, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
+import type { StateStore } from "@quipu/store";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { OnlyVoterRegister } from "../logs/only-voter.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
@@ -17,7 +18,7 @@ import { BootstrapRegister } from "./register.ts";
 export interface PrepareAloneOptions {
   /** The disk, rooted in the data directory, which this process has locked. */
   readonly disk: Disk;
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   readonly random: Random;
   /** Called if the disk fails. The owner must end the process. */
   readonly onFatal: (error: unknown) => void;

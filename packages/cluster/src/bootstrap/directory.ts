@@ -1,7 +1,7 @@
 /** Classifies a data directory before a node bootstraps or joins a cluster. */
-import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
+import { type Disk, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
-import { loadLogStart, stateRange } from "@quipu/shard";
+import type { StateStore } from "@quipu/store";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import {
   describeExternalLog,
@@ -22,7 +22,7 @@ export type DirectoryKind = "empty" | "damaged";
  */
 export async function kindOfDirectory(
   disk: Disk,
-  store: KeyValueStore,
+  store: StateStore,
   metadata: MetadataStore,
   metadataDamage: string | undefined,
 ): Promise<DirectoryKind> {
@@ -30,10 +30,13 @@ export async function kindOfDirectory(
   if (externalLog !== undefined) {
     throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(externalLog)}`);
   }
-  const hasState = await holdsState(store);
+  const hasState = await store.has(0);
+  // A damaged manifest is never loaded.
+  const manifest = await store.manifest(0).catch(() => undefined);
   // A cluster's state records where its log continues. A state without that record would be mistaken for data of
   // whichever cluster the node joins.
-  if (hasState && (await loadLogStart(store)) === undefined) throw withoutIdentity("the state store holds counts");
+  if (manifest !== undefined && manifest.position > 0 && manifest.logStart === undefined)
+    throw withoutIdentity("the state store holds counts");
   const hasLog = await isUsed(disk, clusterWalDirectory);
   return hasState || hasLog || metadataDamage !== undefined ? "damaged" : "empty";
 }
@@ -45,11 +48,6 @@ export async function kindOfDirectory(
 export function withoutIdentity(what: string): QuipuError {
   const text = `${what}, but ${clusterMetadataDirectory}/ has no identity of the node: was it removed?`;
   return new QuipuError("LOG_CORRUPT", `${text} Restore the data directory as a whole.`);
-}
-
-async function holdsState(store: KeyValueStore): Promise<boolean> {
-  for await (const page of store.entries(...stateRange)) if (page.length > 0) return true;
-  return false;
 }
 
 /**
@@ -74,7 +72,7 @@ export async function requireExternalLog(metadata: MetadataStore): Promise<void>
  */
 export async function openExternalLogDirectory(
   disk: Disk,
-  store: KeyValueStore,
+  store: StateStore,
   backend: ExternalLogBackend,
   onFatal: (error: unknown) => void,
 ): Promise<MetadataStore> {

@@ -2,8 +2,9 @@
  * Determines a node's cluster at each start: from its disk if that has an identity, otherwise by bootstrapping a
  * cluster or joining one.
  */
-import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
+import type { Clock, Disk, Random } from "@quipu/core";
 import type { BootstrapFailpoint } from "@quipu/shard";
+import type { StateStore } from "@quipu/store";
 import { openMetadata } from "../backends/node-log.ts";
 import { type BootstrapLink, checkNames, type Proposal } from "../metadata/bootstrap-messages.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
@@ -19,7 +20,7 @@ import { BootstrapRegister } from "./register.ts";
 export interface PrepareClusterOptions {
   /** The disk, rooted in the data directory, which this process has locked. */
   readonly disk: Disk;
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   readonly clock: Clock;
   readonly random: Random;
   readonly link: BootstrapLink;

@@ -138,8 +138,8 @@ export class ReplicaController {
 
   async #addReplica(shard: number, chain: ShardChain): Promise<void> {
     const { shards, logs } = this.#options;
-    // Delete an incomplete state left by an earlier replica. A complete state of the same log can be reused.
-    if (chain.hasRenounced || (await shards.isStateRejected(shard))) await shards.removeState(shard);
+    // Finish an interrupted removal of an earlier replica. Any other state of the same log can be reused.
+    if (chain.hasRenounced) await shards.removeState(shard);
     await chain.discardRenounced();
     this.#cleared.delete(shard);
     const log = await chain.reopen(true);

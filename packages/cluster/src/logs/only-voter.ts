@@ -16,7 +16,7 @@ import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { onlyMemberOf } from "../metadata/group-numbers.ts";
-import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import type { ClusterIdentity } from "../metadata/identity.ts";
 import { OwnRegister } from "../metadata/own-register.ts";
 import { chainsIn, metadataKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
@@ -70,17 +70,6 @@ export class OnlyVoterRegister extends OwnRegister<StoredVoter> {
       if (this.#wanted === wanted) this.#wanted = undefined;
     });
   }
-}
-
-/**
- * Resolves to true if a damaged state store may be discarded, because the node can fetch the state from other members.
- */
-export async function mayRefetch(metadata: MetadataStore): Promise<boolean> {
-  const identity = await new IdentityRegister(metadata).load();
-  if (identity?.state !== "member") return false;
-  const register = new OnlyVoterRegister(metadata);
-  await register.load();
-  return !register.isOnlyVoter(identity) && !(await hasOnlyCopy(metadata, identity));
 }
 
 /** Returns the error for a damaged log that must not be moved aside, because no other node has its data. */

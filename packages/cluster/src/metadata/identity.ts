@@ -50,7 +50,7 @@ export function startOf({ startsAfter, shards }: ClusterIdentity, shard: number)
 }
 
 /** Raise it when a stored name or layout changes. A node would otherwise take the old data for damaged or absent. */
-const format = 2;
+const format = 3;
 const incarnationMax = 0xffff_ffff;
 
 export class IdentityRegister extends OwnRegister<ClusterIdentity> {

@@ -3,7 +3,7 @@
  * them.
  */
 import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
-import type { Clock, Disk, KeyValueStore, Network, QuipuError, Random } from "@quipu/core";
+import type { Clock, Disk, Network, QuipuError, Random } from "@quipu/core";
 import type {
   ConsensusGroup,
   GroupFailpoint,
@@ -22,8 +22,8 @@ import type {
   ClusterFailpoint,
   ControllerMonitor,
   DivergenceReport,
-  PublisherSettings,
   ForwardingFailpoint,
+  PublisherSettings,
   RemoteShardFailpoint,
   ReplicaFailpoint,
   ReplicaLimits,
@@ -33,6 +33,7 @@ import type {
   WriteTimes,
 } from "@quipu/shard";
 import type { ApplyFailure, CounterFailpoint, MachineOptions } from "@quipu/state";
+import type { StateStore } from "@quipu/store";
 import type { ClusterBootstrap, ServiceOf } from "../backends/node-log.ts";
 import { type ServiceBackendOptions, serviceReplicaLimits } from "../backends/service-backend.ts";
 
@@ -94,7 +95,7 @@ export type ClusterNodeOptions = NodeOptions & (ClusterMember | ServiceMember);
 
 /** The options that all kinds of nodes have. */
 export interface NodeOptions {
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   readonly clock: Clock;
   readonly random: Random;
   readonly settings?: ClusterNodeSettings;

@@ -17,12 +17,12 @@ import { type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore, setAside } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
-import { copyState, loadMachine } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
+import { loadMachine, retainedFilesOf, writeCheckpoint } from "@quipu/store";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { drawCluster } from "../bootstrap/protocol.ts";
 import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
-import { storeState } from "../logs/stored-state.ts";
+import { logStartAbove } from "../logs/stored-state.ts";
 import {
   type ClusterIdentity,
   IdentityRegister,
@@ -39,7 +39,6 @@ import {
   replaySurvivingLogs,
   type ShardElsewhere,
   storeLacks,
-  storesOf,
   type SurvivingLogs,
   type SurvivingLogsOptions,
   type SurvivingShard,
@@ -131,16 +130,23 @@ async function finish(
   const { cluster, generation } = recovery;
   const copied = new Set(recovery.copied);
   const initialMember = memberOf(present.node, generation);
-  const storeOf = storesOf(options.store, map);
+  const { store } = options;
   // Store split children first. A child may exist only in the replay of its parent's log, and once the parent is
   // stored, a recovery that is repeated after a crash no longer replays the split.
-  for (const { shard, machine, storedPosition: storedUpTo, store: from, isOwn } of shards.toReversed()) {
-    const store = storeOf(shard);
+  for (const { shard, machine, store: from, isOwn } of shards.toReversed()) {
+    const pins = store.pin();
     if (!isOwn) {
       await register.store({ ...recovery, copied: [...copied.add(shard)] });
-      await copyState(from, store);
+      await store.import(
+        retainedFilesOf(machine).map(({ file }) => file),
+        (file) => from.chunksOf(file),
+        pins,
+      );
+      machine.markUnstored();
     }
-    await storeState({ ...options, shard, store, machine, storedUpTo, initialMember });
+    // The old log stays until the store is complete.
+    await writeCheckpoint(store, shard, machine, { logStart: logStartAbove(shard, initialMember, machine.appliedLsn) });
+    pins.release();
   }
   const { node, incarnation } = present;
   const fresh = { state: "new", attempt: present.attempt + 1, initialMembers: [node] } as const;
@@ -162,20 +168,18 @@ function startsOf(map: ShardMap, shards: readonly SurvivingShard[]): Pick<Cluste
 
 /** Handles a repeated call, or a crash after the new identity was stored. */
 async function alreadyRecovered(
-  { disk, store, clock, isConfirmed }: RecoverClusterOptions,
+  { disk, store, isConfirmed }: RecoverClusterOptions,
   present: ClusterIdentity,
   { from }: Recovery,
 ): Promise<RecoveryReport> {
   const map = present.shards === undefined ? ShardMap.even(1) : fromStoredMap(present.shards.map);
-  const storeOf = storesOf(store, map);
   const shards: SurvivingShard[] = [];
   for (const shard of map.shards) {
     const machine = new CounterMachine({});
-    await loadMachine(storeOf(shard), machine, clock);
+    await loadMachine(store, shard, machine);
     const { appliedLsn: position } = machine;
     const start = startOf(present, shard);
     if (position !== start) throw storeLacks(position, start);
-    const store = storeOf(shard);
     const rest = { keptRecords: 0, missing: undefined, isOwn: true } as const;
     shards.push({ shard, storedPosition: position, position, machine, store, ...rest });
   }

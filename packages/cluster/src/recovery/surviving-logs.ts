@@ -3,11 +3,12 @@
  * write-ahead log above it, committed or not.
  */
 import { emptyConfiguration, type LogIndex, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, type Disk, type KeyValueStore, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, type Disk, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { type MetadataStore, type Register, restoreGroup, WriteAheadLog, type WriteAheadLogLimits } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
-import { loadMachine, recordNotUnderstood, ShardStores, VoidedCommands } from "@quipu/shard";
+import { recordNotUnderstood, VoidedCommands } from "@quipu/shard";
 import { CounterMachine, readRecordId } from "@quipu/state";
+import { loadMachine, type StateStore } from "@quipu/store";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { clusterWal, clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
@@ -22,7 +23,7 @@ import { type InitialTopology, Topology } from "../topology/topology.ts";
 export interface SurvivingLogsOptions {
   /** The disk, rooted in the data directory. This process has locked it, so no node runs on it. */
   readonly disk: Disk;
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   readonly clock: Clock;
   readonly random: Random;
   readonly wal?: Partial<WriteAheadLogLimits>;
@@ -56,7 +57,7 @@ export interface SurvivingShard {
   /** The state at `position`. */
   readonly machine: CounterMachine;
   /** The store with the shard's last checkpoint. */
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   /** True if this copy is in the data directory that is being recovered. */
   readonly isOwn: boolean;
 }
@@ -90,13 +91,6 @@ export interface SurvivingLogs {
   readonly lastEntry: { readonly term: number; readonly index: number };
 }
 
-/** Returns a function that gives each shard its part of the state store. A single shard has the whole store. */
-export function storesOf(store: KeyValueStore, { shards }: ShardMap): (shard: number) => KeyValueStore {
-  if (shards.length === 1 && shards[0] === 0) return () => store;
-  const stores = new ShardStores(store);
-  return (shard) => stores.of(shard);
-}
-
 /**
  * Replays all shards of a stopped node in memory. Rejects with INVALID_CONFIGURATION if there is nothing to recover
  * from this node, and with LOG_CORRUPT or STORE_CORRUPT if its data is damaged. `interrupted` is an earlier attempt on
@@ -116,16 +110,15 @@ export async function replaySurvivingLogs(
     const { voters, isMember, isAlone } = await votersOf(wal, present);
     if (!isMember) throw notAMember(voters);
     let map = interrupted === undefined ? (topology.map ?? ShardMap.even(1)) : fromStoredMap(interrupted.map);
-    const stores = new ShardStores(options.store);
     const splitChildren = new Map<number, CounterMachine>();
     const shards: ShardCopy[] = [];
     const elsewhere: ShardElsewhere[] = [];
     const replay = async (shard: number): Promise<ShardCopy> => {
       const segments = options.failpoint === "recovery-without-log" ? [] : segmentsOf(shard);
       if (segments === undefined) throw damaged(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
-      const store = stores.of(shard);
+      const { store } = options;
       let machine = new CounterMachine({ seed: options.random.uint32() });
-      await loadMachine(store, machine, options.clock);
+      await loadMachine(store, shard, machine);
       const storedPosition = machine.appliedLsn;
       if (storedPosition === 0) machine = splitChildren.get(shard) ?? machine;
       const stateSplits: StateSplit[] = [];

@@ -5,8 +5,9 @@
  *     startMode.begin → start → enter → new ClusterNode
  */
 import { membersOf } from "@quipu/consensus";
-import { type Disk, type KeyValueStore, type PeerAddress, QuipuError } from "@quipu/core";
+import { type Disk, type PeerAddress, QuipuError } from "@quipu/core";
 import type { Controller, WriteGate } from "@quipu/shard";
+import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
@@ -94,7 +95,7 @@ export class ControlPlane {
    * Bootstraps or joins the cluster, or resumes the membership, and resolves to the options with which the node opens
    * its log. It may wait for other nodes. Rejects with SHUTTING_DOWN after {@link close}.
    */
-  async enter(disk: Disk, store: KeyValueStore): Promise<ClusterMember> {
+  async enter(disk: Disk, store: StateStore): Promise<ClusterMember> {
     const membership = await this.#startMode.enter(disk, store);
     if (this.#signal.isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
     const { cluster, node, origin, bootstrap } = membership;

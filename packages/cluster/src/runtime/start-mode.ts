@@ -7,16 +7,9 @@
  *     --join                         joins the cluster of the node at that address
  *     only the cluster secret        bootstraps a cluster of one node, which others can join
  */
-import {
-  type Disk,
-  formatAddress,
-  isLoopback,
-  type KeyValueStore,
-  newJoiningName,
-  type PeerAddress,
-  QuipuError,
-} from "@quipu/core";
+import { type Disk, formatAddress, isLoopback, newJoiningName, type PeerAddress, QuipuError } from "@quipu/core";
 import { featureLevelMax } from "@quipu/state";
+import type { StateStore } from "@quipu/store";
 import { prepareAlone } from "../bootstrap/alone.ts";
 import { joinCluster, type JoinClusterOptions, requireSameCluster } from "../bootstrap/join.ts";
 import type { JoiningLink } from "../bootstrap/joining.ts";
@@ -84,7 +77,7 @@ export class StartMode {
   }
 
   /** Bootstraps, joins or resumes the membership, and resolves when the node may start. It may wait for other nodes. */
-  async enter(disk: Disk, store: KeyValueStore): Promise<ClusterMembership> {
+  async enter(disk: Disk, store: StateStore): Promise<ClusterMembership> {
     const { cluster, clock, random, onFatal, onWaiting, signal, failpoints } = this.#options;
     const common = { disk, store, random, onFatal };
     if (cluster === undefined) return await prepareAlone(common);

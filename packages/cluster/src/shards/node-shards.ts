@@ -2,7 +2,7 @@
  * The shards of a node: one replica of each shard that is placed here. All share one state store and one writer id.
  * Replicas are added and removed while the node runs.
  */
-import { type Clock, invariant, type KeyValueStore, QuipuError } from "@quipu/core";
+import { type Clock, invariant, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import {
@@ -11,22 +11,17 @@ import {
   type ClusterFailpoint,
   defaultSnapshotSettings,
   GroupCommit,
-  hasState,
-  isStateRejected,
-  isStateStored,
   KeySampler,
-  removeState,
   Shard,
   type ShardHandler,
   type ShardOptions,
   type ShardSet,
-  ShardStores,
   SlotSampler,
   type SnapshotLink,
-  stopping,
   type TakenBack,
   type WatchedShards,
 } from "@quipu/shard";
+import type { StateStore } from "@quipu/store";
 import { NodeSplits, type SendAgain } from "./node-splits.ts";
 import type { RemoteShards } from "./remote-shards.ts";
 
@@ -34,7 +29,7 @@ export interface NodeShardsOptions {
   readonly map: ShardMap;
   /** The logs of the shards that have a replica here, by shard. */
   readonly logs: ReadonlyMap<number, VirtualLog>;
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   readonly linkOf: (shard: number) => SnapshotLink;
   /** The options that all shards share. */
   readonly common: Omit<ShardOptions, "shard" | "log" | "store" | "link" | "groupCommit" | "trimLimit">;
@@ -60,7 +55,6 @@ const archiverMsMax = 60_000;
 export class NodeShards implements ShardSet {
   readonly #options: NodeShardsOptions;
   readonly #groupCommit: GroupCommit;
-  readonly #stores: ShardStores;
   readonly #sampler: SlotSampler;
   readonly #keySampler: KeySampler;
   readonly #splits: NodeSplits;
@@ -82,13 +76,12 @@ export class NodeShards implements ShardSet {
   constructor(options: NodeShardsOptions) {
     this.#options = options;
     const { map, logs, store, common } = options;
-    this.#stores = new ShardStores(store);
     this.#splits = new NodeSplits({
       map,
       clock: common.clock,
       remoteShards: options.remoteShards,
       shardOf: (shard) => this.#shards.get(shard),
-      hasState: (shard) => isStateStored(this.#storeOf(shard)),
+      hasState: (shard) => store.has(shard),
       elsewhere: this.#elsewhere,
       takesPart: options.takesPart,
       serveHere: (shard) => this.serveHere(shard),
@@ -101,9 +94,6 @@ export class NodeShards implements ShardSet {
       this.#shards.set(shard, this.#newShard(shard, log));
       if (options.isElsewhere(shard)) this.#elsewhere.add(shard);
     }
-    this.#stores.onLost = (damaged): void => {
-      for (const [number, shard] of this.#shards) if (number !== damaged) shard.storeLost();
-    };
   }
 
   /**
@@ -206,24 +196,15 @@ export class NodeShards implements ShardSet {
     await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} has moved to other nodes`));
   }
 
-  /**
-   * Deletes the state of a shard that has no replica here. Rejects with SHUTTING_DOWN if the node stops before all of
-   * it is deleted.
-   */
+  /** Deletes the state of a shard that has no replica here. */
   async removeState(shard: number): Promise<void> {
     invariant(!this.#shards.has(shard), `the state of shard ${shard} is in use`);
-    const isRemoved = await removeState(this.#storeOf(shard), () => this.#isStopped);
-    if (!isRemoved) throw stopping();
+    await this.#options.store.remove(shard);
   }
 
-  /** Resolves to true if the shard's stored state is marked as unusable, because a part of it may be gone. */
-  isStateRejected(shard: number): Promise<boolean> {
-    return isStateRejected(this.#storeOf(shard));
-  }
-
-  /** Resolves to true if the store has a state of the shard, or a part of one. */
+  /** Resolves to true if the store has a state of the shard. */
   hasState(shard: number): Promise<boolean> {
-    return hasState(this.#storeOf(shard));
+    return this.#options.store.has(shard);
   }
 
   // Splits
@@ -403,10 +384,6 @@ export class NodeShards implements ShardSet {
     return this.#shards.get(shard)?.applied?.recordBytes ?? 0;
   }
 
-  #storeOf(shard: number): KeyValueStore {
-    return this.#stores.of(shard);
-  }
-
   #newShard(shard: number, log: VirtualLog): Shard {
     const { common, observeLog, linkOf, trimLimitOf } = this.#options;
     return new Shard({
@@ -414,7 +391,7 @@ export class NodeShards implements ShardSet {
       groupCommit: this.#groupCommit,
       shard,
       log: observeLog === undefined ? log : observeLog(log, shard),
-      store: this.#storeOf(shard),
+      store: this.#options.store,
       link: linkOf(shard),
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard))),
       splits: this.#splits.ofShard(shard),

@@ -8,7 +8,7 @@ import { createReadStream, existsSync } from "node:fs";
 import { appendFile, mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { createInterface } from "node:readline";
 import { QuipuError } from "@quipu/core";
-import { LevelStore } from "@quipu/platform/ports/level-store";
+import { type DirectoryLock, lockDirectory } from "@quipu/platform/data-directory/directory-lock";
 import { EntryWriter, readPart, replaceFile, replacePart, type Taken } from "./entry-file.ts";
 import { namedMax } from "./limits.ts";
 import type { Report } from "./report.ts";
@@ -78,10 +78,10 @@ const progressName = "import.json";
 
 export class ImportDirectory {
   readonly #directory: string;
-  readonly #guard: LevelStore;
+  readonly #guard: DirectoryLock;
   progress: Progress;
 
-  private constructor(directory: string, guard: LevelStore, progress: Progress) {
+  private constructor(directory: string, guard: DirectoryLock, progress: Progress) {
     this.#directory = directory;
     this.#guard = guard;
     this.progress = progress;
@@ -89,8 +89,7 @@ export class ImportDirectory {
 
   /** Opens the directory. Only one process can use it at a time. */
   static async open(directory: string, names: ImportNames): Promise<ImportDirectory> {
-    // An empty LevelDB serves as a lock, which the operating system releases when the process dies (data-directory.ts).
-    const guard = await LevelStore.open(path.join(directory, "guard")).catch((cause: unknown) => {
+    const guard = await lockDirectory(directory).catch((cause: unknown) => {
       if (!(cause instanceof QuipuError) || cause.code !== "DATA_DIRECTORY_IN_USE") throw cause;
       throw new QuipuError("DATA_DIRECTORY_IN_USE", `another import is using the directory ${directory}`, { cause });
     });

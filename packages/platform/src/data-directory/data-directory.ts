@@ -1,10 +1,8 @@
 /**
  * The data directory, and its lock.
  *
- *     guard/     an empty LevelDB whose LOCK file is the real lock. The operating system releases it when the process
- *                dies, so there are no stale locks. Node.js has no other way to get such a lock.
- *     store/     LevelDB with the last checkpoint. Its own lock is not enough: it is free for a moment when the store
- *                is reopened after a full disk.
+ *     guard/     the real lock (directory-lock.ts)
+ *     store/     the files of the last checkpoints
  *     wal/       the write-ahead log
  *     metadata/  the chains of the logs, and the identity of the node
  *     marks/     the last known positions of logs in PostgreSQL
@@ -26,16 +24,14 @@ import {
 } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
-import path from "node:path";
 import { QuipuError } from "@quipu/core";
-import { hasStateHash } from "@quipu/shard";
+import type { StateStore } from "@quipu/store";
 import { undefinedIfMissing } from "../ports/known-files.ts";
-import { isOfManifest, LevelStore, repairStore, setStoreAside } from "../ports/level-store.ts";
+import { ThreadedStore } from "../ports/threaded-store.ts";
 import { fileProblem } from "../process/file-problem.ts";
-import type { Log } from "../process/log.ts";
+import { type DirectoryLock, lockDirectory } from "./directory-lock.ts";
+import path from "node:path";
 
-const guardDirectory = "guard";
-const storeDirectory = "store";
 const holderFile = "lock";
 const restoringFile = "restoring";
 
@@ -47,7 +43,7 @@ interface Holder {
 
 export interface DataDirectory {
   readonly path: string;
-  readonly store: LevelStore;
+  readonly store: StateStore;
   /**
    * Returns a description of a part that another process removed, moved, replaced or locked, or undefined. Covers
    * everything except the log and the metadata, which the {@link WatchedDisk} checks.
@@ -57,33 +53,12 @@ export interface DataDirectory {
   release(): Promise<void>;
 }
 
-/** The policy for a state store that LevelDB cannot open because its files are damaged. */
-export interface DamagedStore {
-  /** Returns true if the state can be restored from elsewhere. Called while the directory is locked. */
-  readonly isReplaceable: (directory: string) => Promise<boolean>;
-  readonly onSetAside: (setAside: string, error: QuipuError) => void;
-  /** Called after a successful repair. `kept` is the directory with the old files. */
-  readonly onRepaired: (kept: string, error: QuipuError) => void;
-}
-
-/** A locked directory whose state store is not open yet, because opening takes seconds after large checkpoints. */
-export interface TakenDirectory {
-  readonly path: string;
-  /**
-   * Opens the state store; call it once. Rejects with STORE_CORRUPT if the store is damaged, unless `damagedStore` says
-   * that it can be replaced. Then the old store is set aside and a new one is created.
-   */
-  open(damagedStore?: DamagedStore): Promise<DataDirectory>;
-  /** Closes everything that is open and releases the lock. */
-  release(): Promise<void>;
-}
-
 /**
  * Creates the directory if needed and locks it. Rejects with DATA_DIRECTORY_IN_USE, whose message names the process
  * that uses it. With `restoresAgain`, the remains of an interrupted restore are accepted, and the caller must remove
  * them.
  */
-export async function takeDataDirectory(directory: string, restoresAgain: boolean = false): Promise<TakenDirectory> {
+export async function takeDataDirectory(directory: string, restoresAgain: boolean = false): Promise<DataDirectory> {
   const absolute = path.resolve(directory);
   try {
     makeDirectories(absolute);
@@ -103,22 +78,16 @@ export async function takeDataDirectory(directory: string, restoresAgain: boolea
     await guard.close();
     throw unusable(absolute, error);
   }
-  let opening: Promise<LevelStore> | undefined;
+  const store = new ThreadedStore(absolute);
   const release = async (): Promise<void> => {
-    const store = await opening?.catch(() => undefined);
     // Remove the description before releasing the lock, because the next process writes its own.
     rmSync(path.join(absolute, holderFile), { force: true });
-    await store?.close();
+    await store.close();
     await guard.close();
   };
-  const open = async (damagedStore?: DamagedStore): Promise<DataDirectory> => {
-    opening = openStore(absolute, damagedStore);
-    const store = await opening;
-    const findLost = async (): Promise<string | undefined> =>
-      (await guard.findLost()) ?? (await otherHolder(absolute, holder)) ?? (await store.findLost());
-    return { path: absolute, store, findLost, release };
-  };
-  return { path: absolute, open, release };
+  const findLost = async (): Promise<string | undefined> =>
+    (await guard.findLost()) ?? (await otherHolder(absolute, holder)) ?? (await store.findLost());
+  return { path: absolute, store, findLost, release };
 }
 
 /**
@@ -133,17 +102,6 @@ export function restoreBegun({ path: directory }: DataDirectory): void {
 export function restoreEnded({ path: directory }: DataDirectory): void {
   rmSync(path.join(directory, restoringFile));
   syncNames(directory);
-}
-
-/** Locks the directory and opens its state store; see {@link takeDataDirectory}. */
-export async function holdDataDirectory(directory: string, damagedStore?: DamagedStore): Promise<DataDirectory> {
-  const taken = await takeDataDirectory(directory);
-  try {
-    return await taken.open(damagedStore);
-  } catch (error) {
-    await taken.release();
-    throw error;
-  }
 }
 
 /**
@@ -174,31 +132,6 @@ function syncNames(parent: string): void {
   }
 }
 
-async function openStore(directory: string, damagedStore: DamagedStore | undefined): Promise<LevelStore> {
-  const store = path.join(directory, storeDirectory);
-  try {
-    return await LevelStore.open(store);
-  } catch (error) {
-    if (!(error instanceof QuipuError) || error.code !== "STORE_CORRUPT") throw error;
-    if (damagedStore === undefined || !(await damagedStore.isReplaceable(directory))) {
-      return repaired(store, error, damagedStore);
-    }
-    damagedStore.onSetAside(await setStoreAside(store), error);
-    return LevelStore.open(store);
-  }
-}
-
-/** Logs what happens to a damaged state store. */
-export function tellDamagedStore(log: Log, isReplaceable: DamagedStore["isReplaceable"], source: string): DamagedStore {
-  return {
-    isReplaceable,
-    onSetAside: (setAside, error) =>
-      log.warn({ error: error.message, setAside }, `the state store is damaged and is rebuilt from ${source}`),
-    onRepaired: (kept, error) =>
-      log.warn({ error: error.message, kept }, "the state store was damaged and has been repaired from its tables"),
-  };
-}
-
 /** Adds advice to errors about damage that a single node cannot repair. Other errors stay as they are. */
 export function withAdvice(error: unknown): unknown {
   if (!(error instanceof QuipuError) || (error.code !== "LOG_CORRUPT" && error.code !== "STORE_CORRUPT")) return error;
@@ -208,37 +141,9 @@ export function withAdvice(error: unknown): unknown {
   return new QuipuError(error.code, `${error.message}. ${advice}.`, { cause: error });
 }
 
-/**
- * Repairs the only copy of the state. Uses the result only if LevelDB can repair it and the state has the expected
- * hash.
- */
-async function repaired(
-  directory: string,
-  damage: QuipuError,
-  damagedStore: DamagedStore | undefined,
-): Promise<LevelStore> {
-  const refusal = withAdvice(damage);
-  // A damaged table has lost data, so a repair cannot help.
-  if (!isOfManifest(damage)) throw refusal;
-  const kept = await repairStore(directory);
-  const store = await LevelStore.open(directory);
-  if (!(await hasStateHash(store))) {
-    await store.close();
-    throw refusal;
-  }
-  damagedStore?.onRepaired(kept, damage);
-  return store;
-}
-
-async function openGuard(directory: string): Promise<LevelStore> {
-  const guard = path.join(directory, guardDirectory);
+async function openGuard(directory: string): Promise<DirectoryLock> {
   try {
-    return await LevelStore.open(guard).catch((error: unknown) => {
-      if (!(error instanceof QuipuError) || error.code !== "STORE_CORRUPT") throw error;
-      // The guard contains nothing except its lock file. Keep that file: another process may hold the lock.
-      for (const name of readdirSync(guard)) if (name !== "LOCK") rmSync(path.join(guard, name), { recursive: true });
-      return LevelStore.open(guard);
-    });
+    return await lockDirectory(directory);
   } catch (error) {
     if (!(error instanceof QuipuError) || error.code !== "DATA_DIRECTORY_IN_USE") throw error;
     const holder = readHolder(directory);

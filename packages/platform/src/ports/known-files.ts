@@ -47,6 +47,7 @@ export class KnownFiles {
     const isFile = this.#isKnown(from);
     this.removing(from);
     this.#names.delete(from);
+    for (const file of this.#open) if (file.name === to) this.#open.delete(file);
     return () => {
       if (isFile) this.#add(to);
     };

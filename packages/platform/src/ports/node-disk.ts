@@ -81,6 +81,15 @@ class NodeDiskFile implements DiskFile {
     return filled;
   }
 
+  readNow(into: Uint8Array, position: number): number {
+    for (let filled = 0; ;) {
+      const at = filled;
+      const count = this.#now("read", () => fs.readSync(this.#open("read"), into, at, into.length - at, position + at));
+      filled += count;
+      if (count === 0 || filled === into.length) return filled;
+    }
+  }
+
   write(bytes: Uint8Array, position: number): Promise<number> {
     return settle<number>(this.#name, "write", (done) =>
       fs.write(this.#open("write"), bytes, 0, bytes.length, position, done),

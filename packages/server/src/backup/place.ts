@@ -35,7 +35,8 @@ export async function openPlace(place: string, keyFile?: string): Promise<Backup
 /** Returns the place of backups in a blob store or a directory, with the real clock and randomness. */
 export function placeOf(store: BlobStore | string, key?: BackupKey): BackupPlace {
   const blobs = typeof store === "string" ? new DirectoryStore(store) : store;
-  const deflate = (bytes: Uint8Array): Promise<Uint8Array> => compress(bytes, { level: compressionLevel });
+  const deflate = (bytes: Uint8Array): Promise<Uint8Array> =>
+    compress(bytes, { level: compressionLevel, chunkSize: Math.max(16_384, bytes.length) });
   return { blobs, key, version, clock: new NodeClock(), random: new CryptoRandom(), deflate };
 }
 

@@ -61,8 +61,8 @@ export class RemoteSource implements FollowedCluster {
     return askCluster(address, { type: "retire", cluster, by }, this.#environment);
   }
 
-  async openState(shard: number): Promise<OpenedState> {
-    const frames = this.#frames(shard, "state");
+  async openState(shard: number, known: readonly string[]): Promise<OpenedState> {
+    const frames = this.#frames(shard, `state?known=${known.join()}`);
     const { value: head } = await frames.next();
     if (head === undefined) throw new QuipuError("CONNECTION_LOST", `nothing of shard ${shard} was sent`);
     return { ...(JSON.parse(Buffer.from(head).toString()) as Omit<OpenedState, "chunks">), chunks: frames };

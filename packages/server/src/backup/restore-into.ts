@@ -1,6 +1,6 @@
 /** Restores a backup into an empty data directory. */
 import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/backup";
-import { holdDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
+import { takeDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import type { CounterMachine } from "@quipu/state";
@@ -22,7 +22,7 @@ export async function restoreInto(
   later: readonly LaterBackup[] = [],
 ): Promise<RestoreReport> {
   const ports = nodePorts(() => undefined);
-  const directory = await holdDataDirectory(data);
+  const directory = await takeDataDirectory(data);
   try {
     const random = new CryptoRandom();
     const disk = ports.openDisk(directory.path);

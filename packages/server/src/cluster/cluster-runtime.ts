@@ -11,18 +11,15 @@ import {
   type ClusterAnswer,
   ClusterHandler,
   type ClusterMember,
-  clusterMetadataDirectory,
   ClusterNode,
   type ClusterPeers,
   type ClusterRequest,
   type ClusterStatus,
   clusterStatus,
   ControlPlane,
-  ExternalLogRegister,
   leaderlessText,
   leadershipOf,
   type MachinePort,
-  mayRefetch,
   type NodeEndpoints,
   type NodeOptions,
   presentEngine,
@@ -42,13 +39,7 @@ import {
   type PeerStatus,
   QuipuError,
 } from "@quipu/core";
-import { fileMetadataStore } from "@quipu/log";
-import {
-  type DataDirectory,
-  takeDataDirectory,
-  tellDamagedStore,
-  withAdvice,
-} from "@quipu/platform/data-directory/data-directory";
+import { type DataDirectory, takeDataDirectory, withAdvice } from "@quipu/platform/data-directory/data-directory";
 import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
 import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
@@ -147,14 +138,8 @@ class ClusterRuntime implements NodeRuntime {
    * resolves.
    */
   async open(): Promise<void> {
-    const { configuration, ports, log, closers, watch } = this.#options;
-    // Take the directory first: LevelDB's lock keeps a second process away from everything else in it.
-    const isReplaceable = (directory: string): Promise<boolean> => isStoreReplaceable(ports.openDisk(directory));
-    const damaged = tellDamagedStore(
-      log,
-      isReplaceable,
-      this.#externalLog === undefined ? "log and peers" : "the service",
-    );
+    const { configuration, ports, closers, watch } = this.#options;
+    // Take the directory first: its lock keeps a second process away from everything else in it.
     const taken = await takeDataDirectory(configuration.dataDirectory);
     this.dataDirectory = taken.path;
     closers.add("the data directory", () => taken.release());
@@ -163,7 +148,7 @@ class ClusterRuntime implements NodeRuntime {
     closers.add("the links to other nodes", () => this.#control.closeLinks());
     closers.add("the node", () => this.#close());
     // This handles only failures of the start. Once the node serves, it reports failures as fatal itself.
-    this.#run(taken.open(damaged)).catch((error: unknown) => this.#start.fail(this.#withAdvice(error)));
+    this.#run(taken).catch((error: unknown) => this.#start.fail(this.#withAdvice(error)));
     this.#control.start();
   }
 
@@ -310,10 +295,8 @@ class ClusterRuntime implements NodeRuntime {
    * Runs the start-up. `opening` can take seconds after a large checkpoint, and health probes must be answered
    * meanwhile.
    */
-  async #run(opening: Promise<DataDirectory>): Promise<void> {
+  async #run(data: DataDirectory): Promise<void> {
     const { ports, configuration, watch } = this.#options;
-    const data = await opening;
-    if (this.#isClosed) return;
     const disk = ports.openDisk(data.path);
     watch.start({ data, disk, onChange: (lost) => this.#onDirectory(lost) });
     const backend = await (this.#externalLog === undefined
@@ -467,19 +450,6 @@ class ClusterRuntime implements NodeRuntime {
     const text = "the log of this node was damaged or is too old, and was put aside: it comes back as a new member";
     this.#options.log.warn({ damage }, text);
     this.#wait(`its cluster to let it in anew: its log was put aside (wal.damaged-*), because ${damage}`);
-  }
-}
-
-/**
- * True if the state can be fetched from elsewhere: on a member that is not the only voter, and on an external-log node.
- */
-async function isStoreReplaceable(disk: Disk): Promise<boolean> {
-  if (!(await disk.exists(clusterMetadataDirectory))) return false;
-  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
-  try {
-    return (await new ExternalLogRegister(metadata).load()) !== undefined || (await mayRefetch(metadata));
-  } finally {
-    await metadata.close?.();
   }
 }
 

@@ -3,8 +3,9 @@
  * directory, and connects to the service.
  */
 import { openExternalLogDirectory, type ServiceMember } from "@quipu/cluster";
-import { type Disk, isServiceEngine, type KeyValueStore, type ServiceEngineName } from "@quipu/core";
+import { type Disk, isServiceEngine, type ServiceEngineName } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
+import type { StateStore } from "@quipu/store";
 import type { Configuration } from "../config/settings.ts";
 import { type ServiceEngines, servicePrefix } from "./service-engines.ts";
 
@@ -36,7 +37,7 @@ export class ExternalLogBackend {
    */
   async open(
     disk: Disk,
-    store: KeyValueStore,
+    store: StateStore,
     services: ServiceEngines,
     onFatal: (error: unknown) => void,
   ): Promise<ServiceMember> {

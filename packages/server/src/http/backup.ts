@@ -33,9 +33,12 @@ export function registerBackup(application: HttpApplication, present: () => Node
   application.get("/v1/backup", { schema: { hide: true } }, () => source().cluster());
   application.get(
     "/v1/backup/shards/:shard/state",
-    { schema: { hide: true, params: shard, querystring: z.object({ cluster }) } },
+    { schema: { hide: true, params: shard, querystring: z.object({ cluster, known: z.string().default("") }) } },
     async (request, reply) => {
-      const { chunks, ...head } = await source(request.query.cluster).openState(request.params.shard);
+      const { chunks, ...head } = await source(request.query.cluster).openState(
+        request.params.shard,
+        request.query.known.split(","),
+      );
       const first = Buffer.from(JSON.stringify(head));
       return await send(reply, first, chunks);
     },

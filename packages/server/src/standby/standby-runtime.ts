@@ -4,7 +4,6 @@
  */
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
-import path from "node:path";
 import {
   type NoticeOptions,
   notifyReplaced,
@@ -16,10 +15,12 @@ import {
 import { type ClusterAnswer, type ClusterRequest, type NodeEndpoints, shardStatus } from "@quipu/cluster";
 import { type PeerStatus, QuipuError } from "@quipu/core";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
-import { takeDataDirectory, type TakenDirectory, volumeEntries } from "@quipu/platform/data-directory/data-directory";
+import { type DataDirectory, takeDataDirectory, volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
+import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { Closers } from "@quipu/platform/process/closers";
 import type { RequestHandler } from "@quipu/shard";
+import { storeDirectory } from "@quipu/store";
 import { placeOf } from "../backup/place.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
@@ -28,6 +29,7 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import { type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
+import path from "node:path";
 
 const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
 
@@ -37,7 +39,7 @@ const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => unde
  */
 export async function openStandbyRuntime(options: RuntimeOptions, endpoints: readonly string[]): Promise<NodeRuntime> {
   const { configuration, ports, log, monitor, closers } = options;
-  let taken: TakenDirectory | undefined;
+  let taken: DataDirectory | undefined;
   const release = async (): Promise<void> => {
     await taken?.release();
     taken = undefined;
@@ -83,7 +85,12 @@ export function requireNoStandby(dataDirectory: string): void {
 export function standbyDirectoryAt(dataDirectory: string, release?: () => Promise<void>): StandbyDirectory {
   const data = path.resolve(dataDirectory);
   const copy = path.join(data, standbyDirectory);
+  let scratch: ThreadedStore | undefined;
   return {
+    scratchStore: () => {
+      if (scratch === undefined) rmSync(path.join(copy, storeDirectory), { recursive: true, force: true });
+      return (scratch ??= new ThreadedStore(copy));
+    },
     path: data,
     blobs: new DirectoryStore(data),
     place: placeOf(copy),

@@ -1,31 +1,29 @@
 /**
- * Writes checkpoints. The changes since the last checkpoint go to the state store in one atomic batch, together with
- * their log position. Then the log is trimmed up to that position.
- *
- * The set of changed entries is frozen in one step. The batch is filled in short slices, between which the replica
- * keeps working (a later change of a frozen entry copies it first). A hot counter is written once per checkpoint.
+ * Decides when a shard writes a checkpoint, trims the log up to it, and keeps the files of the store merged.
  *
  * A full disk does not end the process here: the checkpoint is given up, its entries stay dirty, the log is not
  * trimmed, and the next checkpoint comes an interval later. Any other failure of the store or the log is fatal.
  */
-import {
-  type Clock,
-  type KeyValueBatch,
-  type KeyValueStore,
-  type KeyValueView,
-  lsn,
-  type Lsn,
-  QuipuError,
-  sleep,
-} from "@quipu/core";
+import { type Clock, lsn, type Lsn, QuipuError, sleep } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import type { CounterMachine, FrozenChanges } from "@quipu/state";
+import type { CounterMachine } from "@quipu/state";
+import {
+  Compactor,
+  horizonOf,
+  type Manifest,
+  pausesOf,
+  type Pins,
+  retainedFilesOf,
+  type StateFile,
+  type StateStore,
+  writeCheckpoint,
+} from "@quipu/store";
 import type { CheckpointerFailpoint } from "../common/failpoint.ts";
-import { isForOperator, isTemporary } from "../common/log-errors.ts";
-import { putLogStart, putStateHash, stateRange } from "./state-keys.ts";
+import { isDamage, isForOperator, isTemporary } from "../common/log-errors.ts";
 
 export interface CheckpointerOptions {
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
+  readonly shard: number;
   readonly machine: CounterMachine;
   readonly log: Pick<VirtualLog, "trim">;
   readonly clock: Clock;
@@ -37,17 +35,16 @@ export interface CheckpointerOptions {
   readonly isStoreMissing?: (() => boolean) | undefined;
   /** Returns true while no newer state may be written: after a split, until the split child is in the store. */
   readonly isHeld?: (() => boolean) | undefined;
-  /**
-   * Called when a checkpoint is given up because the disk is full or the data directory is lost. The next one tries
-   * again.
-   */
+  /** Called when a checkpoint or a merge is given up for a reason that may pass, such as a full disk. */
   readonly onGivenUp?: ((error: QuipuError) => void) | undefined;
+  /** Called if a file of retained entries is damaged. Only another replica has them. */
+  readonly onDamage?: ((error: QuipuError) => void) | undefined;
   readonly settings?: Partial<CheckpointSettings> | undefined;
   /** The position of the state in the store. Default: the machine's applied position. */
   readonly storedUpTo?: Lsn;
   /** Returns the highest position to which the log may be trimmed at present, even if the checkpoint is further. */
   readonly trimLimit?: () => number;
-  /** For a replicated log: the log start (state-keys.ts), which is written beside each state. */
+  /** For a replicated log: the log start, which is written beside each state. */
   readonly logStart?:
     | {
         readonly member: number;
@@ -63,10 +60,7 @@ export interface CheckpointerOptions {
 export interface CheckpointSettings {
   /** The pause between two checkpoints while the state changes. It bounds the log that a restart replays. */
   readonly intervalMs: number;
-  /**
-   * The number of dirty entries that starts a checkpoint at once. It keeps batches small: LevelDB grows a batch by
-   * doubling, and copying the 10 MB of some 200,000 entries is a pause of 6 to 10 ms (measured).
-   */
+  /** The number of dirty entries that starts a checkpoint at once. It bounds the memory of new retained entries. */
   readonly dirtyEntriesSoon: number;
   /** The longest time for which one slice of a checkpoint may block the event loop. */
   readonly sliceMs: number;
@@ -74,39 +68,30 @@ export interface CheckpointSettings {
    * Replaces `sliceMs` while the newly dirty entries are at least half of {@link CheckpointSettings.dirtyEntriesSoon}.
    */
   readonly hurriedSliceMs: number;
-  /** Pause between slices: the share of the loop that a checkpoint takes is slice / (slice + pause). */
-  readonly pauseMs: number;
 }
 
 export const defaultCheckpointSettings: CheckpointSettings = {
   intervalMs: 5_000,
   dirtyEntriesSoon: 120_000,
-  sliceMs: 2,
-  hurriedSliceMs: 6,
-  pauseMs: 2,
+  sliceMs: 0.25,
+  hurriedSliceMs: 2,
 };
 
-/** A readable view of the state in the store, at one position. */
-export interface ViewedState {
-  readonly position: Lsn;
-  /** The state hash at that position. */
-  readonly stateHash: string;
-  /** The data that the log needs to continue after that position. Undefined if the log provided none. */
-  readonly logStart: Uint8Array | undefined;
-  /** A view of the store at that position, unaffected by later checkpoints. The caller closes it. */
-  readonly view: KeyValueView;
-}
-
-/** Like {@link ViewedState}, but read once from start to end. */
-export interface StoredState extends Omit<ViewedState, "view"> {
-  /** All entries of the state, in key order. The caller must read to the end, or call `return()`. */
-  readonly pages: AsyncIterableIterator<Page>;
+/** The state in the store at one position. Its files stay until `release` is called. */
+export interface PinnedState {
+  readonly store: StateStore;
+  readonly manifest: Manifest;
+  readonly release: () => void;
 }
 
 /** Error codes after which a checkpoint is tried again later. The cause may pass, and the log still has all changes. */
 const forLater: ReadonlySet<string> = new Set(["DISK_FULL", "DATA_DIRECTORY_LOST"]);
-/** The number of entries put into the batch between two checks of the clock: about a tenth of a millisecond. */
-const entriesPerClockCheck = 64;
+/**
+ * The most checkpoints that the quiet shards of a node write in one interval, because each takes four syncs. A shard is
+ * quiet while a start would replay its new records in a moment.
+ */
+const quietCheckpointsMax = 16;
+const quietRecordsMax = 1_000;
 /**
  * The interval between checks for a due checkpoint. A shard without changes uses {@link idleCheckIntervalMs}, because
  * there may be hundreds of them.
@@ -117,6 +102,8 @@ const heldPauseMs = 10;
 const idleCheckIntervalMs = 1_000;
 /** The number of entries hashed in one slice: about a millisecond. */
 const backlogEntriesPerSlice = 10_000;
+/** The number of entries hashed between two checks of the clock. */
+const entriesPerStep = 256;
 
 export class Checkpointer {
   readonly #options: CheckpointerOptions;
@@ -129,12 +116,14 @@ export class Checkpointer {
   #cancelTimer: (() => void) | undefined;
   #stopped = false;
   #isRetired = false;
-  #isAbandoned = false;
+  readonly #abandoned = new AbortController();
+  readonly #compactor: Compactor;
+  /** The files that a split child shares with its parent, until it has a manifest. */
+  readonly #inherited: Pins;
+  /** True if a file is damaged whose entries are all in memory. The next checkpoint writes them again. */
+  #mustRewrite = false;
   #checkpointedUpTo: Lsn;
   #trimmedUpTo: Lsn;
-  /** True if the last batch failed. The store must be reopened before it accepts another. */
-  #storeFailed = false;
-  #timesReopened = 0;
   #longestSliceMs = 0;
   #checkpoints = 0;
   /** The wall-clock time at which the last checkpoint ended. */
@@ -157,6 +146,16 @@ export class Checkpointer {
     this.#lastMs = options.clock.monotonicMs();
     this.#checkpointedUpTo = options.storedUpTo ?? options.machine.appliedLsn;
     this.#trimmedUpTo = this.#checkpointedUpTo;
+    const { store, shard, machine, clock } = options;
+    this.#compactor = new Compactor({
+      ...{ store, shard, machine, clock },
+      isHeld: () => this.#isHeld(),
+      onDamage: (file, error) => this.#damaged(file, error),
+      onFailure: (error) => (isDamage(error) ? options.onGivenUp?.(error as QuipuError) : this.#failed(error)),
+    });
+    const isStored = this.#checkpointedUpTo === machine.appliedLsn;
+    this.#inherited = store.pin(isStored ? [] : retainedFilesOf(machine).map(({ file }) => file));
+    if (isStored) this.#compactor.stored(horizonOf(machine));
   }
 
   get statistics(): {
@@ -178,7 +177,8 @@ export class Checkpointer {
     const isIdle = this.#machine.dirtyCount === 0 && !this.#machine.hasBacklog;
     this.#cancelTimer = this.#options.clock.setTimer(isIdle ? idleCheckIntervalMs : checkIntervalMs, () => {
       if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerSlice);
-      if (this.#isDue()) this.#runInBackground();
+      if (this.#isDue()) this.#run().catch((error: unknown) => this.#failed(error));
+      if (this.#options.isStoreMissing?.() !== true) this.#compactor.poll();
       if (!this.#stopped) this.start();
     });
   }
@@ -202,39 +202,29 @@ export class Checkpointer {
     if (!this.#isHeld()) await this.checkpoint();
   }
 
-  /**
-   * Writes a checkpoint of the present state and opens it for reading. Snapshots are made this way, without a second
-   * copy of the state and without blocking the machine. For `pageLength`, see {@link KeyValueView.entries}.
-   */
-  async openState(pageLength?: () => number): Promise<StoredState> {
-    const { view, ...state } = await this.viewState();
-    return { ...state, pages: pagesOf(view, pageLength) };
-  }
-
-  /** Like {@link Checkpointer.openState}, for a caller that reads parts of the state more than once. */
-  async viewState(): Promise<ViewedState> {
+  /** Writes a checkpoint of the present state, and pins its files. Snapshots and backups begin this way. */
+  async pinState(): Promise<PinnedState> {
+    const { store, shard, onFatal } = this.#options;
+    const pins = store.pin();
+    const release = (): void => {
+      pins.release();
+      this.#compactor.scrubSoon();
+    };
     try {
-      return await this.#viewState();
+      while (this.#running !== undefined) await this.#running;
+      return await this.#exclusively(async () => {
+        if (!(await store.has(shard)) || !this.#isStored || this.#lacksLogStart) await this.#writeChanges();
+        return { store, manifest: await store.pinManifest(shard, pins), release };
+      });
     } catch (error) {
       // A disk failure is fatal for the node, not only for this reader.
-      if (!(error instanceof QuipuError) && !this.#isRetired) this.#options.onFatal(error);
+      if (!(error instanceof QuipuError) && !this.#isRetired) onFatal(error);
       throw error;
     }
   }
 
-  async #viewState(): Promise<ViewedState> {
-    await this.#hashChanges();
-    while (this.#running !== undefined) await this.#running;
-    return await this.#exclusively(async () => {
-      const isStored = this.#machine.appliedLsn === this.#checkpointedUpTo && !this.#lacksLogStart;
-      const stateHash = isStored ? this.#machine.stateHash() : await this.#writeChanges();
-      // Take the view before another checkpoint can begin.
-      const view = this.#options.store.view();
-      const logStart = this.#storedLogStart;
-      const timesReopened = this.#timesReopened;
-      const isReopened = (): boolean => this.#timesReopened !== timesReopened;
-      return { position: this.#checkpointedUpTo, stateHash, logStart, view: usableView(view, isReopened) };
-    });
+  get #isStored(): boolean {
+    return this.#machine.appliedLsn === this.#checkpointedUpTo && !this.#mustRewrite;
   }
 
   /**
@@ -249,6 +239,7 @@ export class Checkpointer {
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#cancelTimer?.();
+    await this.#compactor.stop();
     await this.#running;
   }
 
@@ -260,11 +251,13 @@ export class Checkpointer {
     this.#isRetired = true;
     await this.stop();
     while (this.#running !== undefined) await this.#running;
+    this.#inherited.release();
   }
 
   /** Stops at once, because the state is wrong. An unfinished checkpoint does not become durable. */
   abandon(): void {
-    this.#isAbandoned = true;
+    this.#abandoned.abort(new QuipuError("STATE_DIVERGED", "this state is not to be stored"));
+    void this.#compactor.stop();
     this.#isRetired = true;
     this.#stopped = true;
     this.#cancelTimer?.();
@@ -276,21 +269,28 @@ export class Checkpointer {
 
   #isDue(): boolean {
     if (this.#running !== undefined || this.#stopped) return false;
-    if (this.#machine.appliedLsn === this.#trimmedUpTo || this.#options.isStoreMissing?.() === true || this.#isHeld())
+    const { store, clock, isStoreMissing } = this.#options;
+    const { appliedLsn, dirtyCount } = this.#machine;
+    if ((appliedLsn === this.#trimmedUpTo && !this.#mustRewrite) || isStoreMissing?.() === true || this.#isHeld())
       return false;
-    return (
-      this.#machine.dirtyCount >= this.#settings.dirtyEntriesSoon ||
-      this.#options.clock.monotonicMs() - this.#lastMs >= this.#settings.intervalMs
-    );
+    const intervals = (clock.monotonicMs() - this.#lastMs) / this.#settings.intervalMs;
+    if (intervals < 1) return dirtyCount >= this.#settings.dirtyEntriesSoon;
+    const isQuiet = !this.#isStored && appliedLsn - this.#checkpointedUpTo < quietRecordsMax && !this.#isPressed;
+    return !isQuiet || intervals >= store.shardCount / quietCheckpointsMax;
   }
 
-  #runInBackground(): void {
-    this.#run().catch((error: unknown) => {
-      if (error instanceof QuipuError && error.code === "STATE_DIVERGED") return;
-      const isForLater = error instanceof QuipuError && forLater.has(error.code);
-      if (isForLater) this.#options.onGivenUp?.(error);
-      else this.#options.onFatal(error);
-    });
+  #failed(error: unknown): void {
+    const { onGivenUp, onDamage, onFatal } = this.#options;
+    if (!(error instanceof QuipuError)) onFatal(error);
+    else if (forLater.has(error.code)) onGivenUp?.(error);
+    else if (error.code === "STORE_CORRUPT") (onDamage ?? onFatal)(error);
+    else if (error.code !== "STATE_DIVERGED" && !(error.code === "SHUTTING_DOWN" && this.#isRetired)) onFatal(error);
+  }
+
+  #damaged(file: StateFile, error: QuipuError): void {
+    if (file.index !== undefined) return this.#failed(error);
+    this.#mustRewrite = true;
+    this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${error.message}. It is written again from memory`));
   }
 
   #run(): Promise<void> {
@@ -308,7 +308,7 @@ export class Checkpointer {
   }
 
   async #write(): Promise<void> {
-    if (this.#machine.appliedLsn !== this.#checkpointedUpTo) await this.#writeChanges();
+    if (!this.#isStored) await this.#writeChanges();
     const position = lsn(Math.min(this.#checkpointedUpTo, this.#options.trimLimit?.() ?? Infinity));
     if (position <= this.#trimmedUpTo || this.#hasEndedTrims) return;
     try {
@@ -324,95 +324,49 @@ export class Checkpointer {
     }
   }
 
-  /** Returns the hash of the state that is written. */
-  async #writeChanges(): Promise<string> {
-    if (this.#storeFailed) {
-      this.#timesReopened += 1;
-      await this.#options.store.reopen?.();
-    }
-    this.#storeFailed = false;
-    await this.#hashChanges();
+  async #writeChanges(): Promise<void> {
+    const { store, shard, machine, log, clock, logStart: starts, failpoint } = this.#options;
+    const pause = this.#pauses();
+    await this.#hashChanges(pause);
     while (this.#isHeld()) {
       if (this.#isRetired) throw retired();
-      await sleep(this.#options.clock, heldPauseMs);
+      await sleep(clock, heldPauseMs);
       // A split leaves entries to sweep.
-      if (!this.#machine.isSplitting) await this.#hashChanges();
+      if (!machine.isSplitting) await this.#hashChanges(pause);
     }
-    const batch =
-      this.#options.failpoint === "position-not-atomic-with-state" ? this.#tornBatch() : this.#options.store.batch();
-    const frozen = this.#machine.freezeChanges();
-    const stateHash = this.#machine.stateHash();
-    const logStart = this.#options.logStart?.at(frozen.position);
-    let written = false;
-    try {
-      await this.#fill(frozen, batch);
-      if (this.#options.failpoint !== "no-state-hash") putStateHash(batch, frozen.position, stateHash);
-      if (this.#options.logStart !== undefined) putLogStart(batch, this.#options.logStart.member, logStart, true);
-      if (this.#isAbandoned) {
-        await batch.abandon();
-        throw new QuipuError("STATE_DIVERGED", "this state is not to be stored");
-      }
-      if (this.#options.failpoint === "trim-before-store-sync") await this.#options.log.trim(frozen.position);
-      // Sync before the log is trimmed: afterwards, only the store has the trimmed changes.
-      await batch.write({ sync: true });
-      written = true;
-    } finally {
-      this.#storeFailed = !written;
-      // If the write failed, the entries stay dirty.
-      frozen.release(written);
-    }
-    this.#checkpointedUpTo = frozen.position;
-    this.#storedLogStart = logStart;
+    const { signal } = this.#abandoned;
+    signal.throwIfAborted();
+    const rewrites = this.#mustRewrite;
+    if (rewrites) machine.markUnstored();
+    const [position, horizon, bytes] = [machine.appliedLsn, horizonOf(machine), starts?.at(machine.appliedLsn)];
+    const logStart = starts && bytes && { member: starts.member, isOwn: true, bytes };
+    const written = writeCheckpoint(store, shard, machine, { logStart, pause, signal });
+    await Promise.all([written, failpoint === "trim-before-store-sync" ? log.trim(position) : undefined]);
+    if (rewrites) this.#mustRewrite = false;
+    this.#inherited.release();
+    this.#compactor.stored(horizon);
+    this.#checkpointedUpTo = position;
+    this.#storedLogStart = bytes;
     this.#checkpoints += 1;
-    this.#checkpointedAtMs = this.#options.clock.wallMs();
-    while (!this.#stopped && frozen.freeDeleted()) await this.#pause();
-    return stateHash;
+    this.#checkpointedAtMs = clock.wallMs();
   }
 
-  /**
-   * Hashes the loaded entries and the changes so far in slices, so that hashing the whole state causes no pause
-   * afterwards.
-   */
-  async #hashChanges(): Promise<void> {
-    for (; this.#machine.hasBacklog; await this.#pause()) this.#machine.workOffBacklog(backlogEntriesPerSlice);
-    for (let left = this.#machine.hashPendingCount; left > backlogEntriesPerSlice; left -= backlogEntriesPerSlice) {
-      this.#machine.hashChanges(backlogEntriesPerSlice);
-      await this.#pause();
+  /** Hashes the backlog and the changes so far in slices, so that the state hash causes no pause afterwards. */
+  async #hashChanges(pause: () => Promise<void> | undefined): Promise<void> {
+    for (; this.#machine.hasBacklog; await pause()) this.#machine.workOffBacklog(entriesPerStep);
+    for (let left = this.#machine.hashPendingCount; left > entriesPerStep; left -= entriesPerStep) {
+      this.#machine.hashChanges(entriesPerStep);
+      await pause();
     }
   }
 
-  /** Tests only: a batch whose position and record ids become durable before its entries. */
-  #tornBatch(): KeyValueBatch {
-    const [entries, position] = [this.#options.store.batch(), this.#options.store.batch()];
-    const of = (key: Uint8Array): KeyValueBatch =>
-      key[0] === "m".charCodeAt(0) || key[0] === "w".charCodeAt(0) ? position : entries;
-    return {
-      put: (key, value) => of(key).put(key, value),
-      delete: (key) => of(key).delete(key),
-      write: async (options) => {
-        await position.write(options);
-        await entries.write(options);
-      },
-      abandon: async () => {
-        await position.abandon();
-        await entries.abandon();
-      },
-    };
-  }
-
-  async #fill(frozen: FrozenChanges, batch: KeyValueBatch): Promise<void> {
-    let more = true;
-    while (more) {
-      const startMs = this.#options.clock.monotonicMs();
-      let elapsedMs = 0;
-      const sliceMs = this.#isPressed ? this.#settings.hurriedSliceMs : this.#settings.sliceMs;
-      while (more && elapsedMs < sliceMs) {
-        more = frozen.next(entriesPerClockCheck, batch);
-        elapsedMs = this.#options.clock.monotonicMs() - startMs;
-      }
-      this.#longestSliceMs = Math.max(this.#longestSliceMs, elapsedMs);
-      if (more) await this.#pause();
-    }
+  #pauses(): () => Promise<void> | undefined {
+    const { sliceMs, hurriedSliceMs } = this.#settings;
+    return pausesOf(
+      this.#options.clock,
+      () => (this.#isPressed ? hurriedSliceMs : sliceMs),
+      (tookMs) => (this.#longestSliceMs = Math.max(this.#longestSliceMs, tookMs)),
+    );
   }
 
   /**
@@ -422,13 +376,6 @@ export class Checkpointer {
   get #isPressed(): boolean {
     return this.#machine.dirtyCount * 2 >= this.#settings.dirtyEntriesSoon;
   }
-
-  #pause(): Promise<void> {
-    return new Promise((resolve) => {
-      if (this.#isPressed) this.#options.clock.endOfTurn(resolve);
-      else this.#options.clock.setTimer(this.#settings.pauseMs, resolve);
-    });
-  }
 }
 
 function retired(): QuipuError {
@@ -437,49 +384,4 @@ function retired(): QuipuError {
 
 function nothing(): void {
   // Ignore the result. The caller that asked for the checkpoint sees any failure.
-}
-
-type Page = readonly (readonly [Uint8Array, Uint8Array])[];
-
-/**
- * Wraps a view so that it fails with OVERLOADED if the store was reopened after a full disk. That ends the read, but is
- * not damage.
- */
-function usableView(view: KeyValueView, isReopened: () => boolean): KeyValueView {
-  async function* entries(from: Uint8Array, to: Uint8Array, pageLength?: () => number): AsyncIterable<Page> {
-    try {
-      yield* view.entries(from, to, pageLength);
-    } catch (cause) {
-      if (!isReopened()) throw cause;
-      throw new QuipuError("OVERLOADED", "the state store was reopened under its reader", { cause });
-    }
-  }
-  return { entries, close: () => view.close() };
-}
-
-/**
- * Iterates over the whole state. Closes the view at the end, also if the reader calls `return()` before the first page.
- */
-function pagesOf(view: KeyValueView, pageLength: (() => number) | undefined): AsyncIterableIterator<Page> {
-  const pages = view.entries(...stateRange, pageLength)[Symbol.asyncIterator]();
-  const close = async (): Promise<IteratorResult<Page>> => {
-    await pages.return?.();
-    await view.close();
-    return { done: true, value: undefined };
-  };
-  return {
-    next: async () => {
-      try {
-        const page = await pages.next();
-        return page.done === true ? await close() : page;
-      } catch (error) {
-        await view.close();
-        throw error;
-      }
-    },
-    return: close,
-    [Symbol.asyncIterator]() {
-      return this;
-    },
-  };
 }

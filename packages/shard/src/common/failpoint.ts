@@ -29,18 +29,14 @@ export type RemoteShardFailpoint =
   /** Forgotten outcomes are treated as a refusal. */
   | "forgotten-means-refused";
 
-export type CheckpointerFailpoint =
-  | "position-not-atomic-with-state"
-  | "trim-before-store-sync"
-  /** A checkpoint is written without the hash of its state. */
-  | "no-state-hash";
+export type CheckpointerFailpoint = "trim-before-store-sync";
 
 /** Failpoints of one shard on a node of a cluster. */
 export type ShardFailpoint =
   /** The log restarts after a snapshot before the snapshot is durable. */
   | "install-before-store-sync"
-  /** Chunks are counted as they arrive, including duplicates; checksums and the state hash are ignored. */
-  | "snapshot-chunk-unchecked"
+  /** A snapshot is installed without its files of retained entries. */
+  | "snapshot-without-retained-files"
   /** The first record after an installed snapshot is skipped. */
   | "snapshot-position-off-by-one";
 

@@ -1,19 +1,14 @@
 /** Retries work that fails with DISK_FULL until there is space. */
-import { type Clock, type KeyValueStore, QuipuError, sleep } from "@quipu/core";
-
-export interface RoomOptions {
-  readonly clock: Pick<Clock, "setTimer">;
-  readonly store: Pick<KeyValueStore, "reopen">;
-}
+import { type Clock, QuipuError, sleep } from "@quipu/core";
 
 const retryMs = 500;
 
 export class Room {
-  readonly #options: RoomOptions;
+  readonly #clock: Pick<Clock, "setTimer">;
   readonly #isStopped: () => boolean;
 
-  constructor(options: RoomOptions, isStopped: () => boolean) {
-    this.#options = options;
+  constructor(clock: Pick<Clock, "setTimer">, isStopped: () => boolean) {
+    this.#clock = clock;
     this.#isStopped = isStopped;
   }
 
@@ -24,18 +19,12 @@ export class Room {
         return await action();
       } catch (error) {
         if (this.#isStopped() || !(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
-        await this.make();
+        await this.pause();
       }
     }
   }
 
-  /** Tries to reopen the store so that it accepts batches again, and then pauses. */
-  async make(): Promise<void> {
-    await this.#options.store.reopen?.().catch(() => undefined);
-    await this.pause();
-  }
-
   pause(): Promise<void> {
-    return sleep(this.#options.clock, retryMs);
+    return sleep(this.#clock, retryMs);
   }
 }

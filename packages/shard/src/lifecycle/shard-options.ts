@@ -1,8 +1,9 @@
 /** The dependencies and settings of one shard on one node. */
 import type { MemberId } from "@quipu/consensus";
-import type { Clock, KeyValueStore, QuipuError, Random } from "@quipu/core";
+import type { Clock, QuipuError, Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/state";
+import type { StateStore } from "@quipu/store";
 import type { DivergenceReport } from "../agreement/agreement.ts";
 import type { CheckpointSettings } from "../checkpoint/checkpointer.ts";
 import type {
@@ -43,7 +44,7 @@ export interface ShardSplits {
 export interface ShardOptions {
   readonly shard: number;
   readonly log: VirtualLog;
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   readonly clock: Clock;
   readonly random: Random;
   readonly link: SnapshotLink;

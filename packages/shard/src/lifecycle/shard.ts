@@ -15,16 +15,15 @@ import { type MemberId, membersOf } from "@quipu/consensus";
 import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
+import { type Checkpoint, loadMachine } from "@quipu/store";
 import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
 import { Checkpointer } from "../checkpoint/checkpointer.ts";
-import { loadLogStart } from "../checkpoint/state-keys.ts";
-import { loadMachine, rejectState } from "../checkpoint/state-store.ts";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
 import { Room } from "../common/room.ts";
 import { ForwardingService } from "../forwarding/forwarding-service.ts";
-import { drainInTime, Replica } from "../replica/replica.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
+import { drainInTime, Replica } from "../replica/replica.ts";
 import type { ReplicaHandler } from "../requests/caller.ts";
 import { StableHandler } from "../requests/stable-handler.ts";
 import {
@@ -33,11 +32,10 @@ import {
   SnapshotFetcher,
   type SnapshotFetcherStatistics,
 } from "../snapshot/fetcher.ts";
-import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
-import { installSnapshot, loadSnapshot, restoreLogStart } from "../snapshot/install.ts";
-import { makeSnapshot } from "../snapshot/make.ts";
-import { ReceivedChunks } from "../snapshot/received-chunks.ts";
+import { installSnapshot, restoreLogStart } from "../snapshot/install.ts";
 import { defaultSnapshotSettings, type SnapshotSettings } from "../snapshot/settings.ts";
+import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
+import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
 import type { ShardOptions } from "./shard-options.ts";
 
 /** "failed": applying a record has thrown, and the shard waits for the state of another replica, or for an operator. */
@@ -71,7 +69,7 @@ export class Shard {
   readonly #options: ShardOptions;
   readonly #settings: SnapshotSettings;
   readonly #fetcher: SnapshotFetcher;
-  readonly #chunks: ReceivedChunks;
+  readonly #receiver: SnapshotReceiver;
   readonly #source: SnapshotSource;
   readonly #agreement: Agreement;
   /** Serves nodes without a replica of this shard. */
@@ -94,8 +92,6 @@ export class Shard {
   #isRejected = false;
   /** The log start that belongs to the stored state, if known. */
   #storedLogStart: Uint8Array | undefined;
-  /** The snapshot under construction. */
-  #making: { readonly position: Lsn; readonly recordBytesBefore: number } | undefined;
   #incarnations = 0;
   #snapshotsInstalled = 0;
   #snapshotsRejected = 0;
@@ -113,7 +109,7 @@ export class Shard {
     this.#options = options;
     const { shard, link, clock, random } = options;
     this.#settings = { ...defaultSnapshotSettings, ...options.snapshots };
-    this.#room = new Room(options, () => this.#isStopped);
+    this.#room = new Room(clock, () => this.#isStopped);
     this.#handler = new StableHandler(
       () => this.machine,
       () => this.machine.appliedLsn,
@@ -124,9 +120,8 @@ export class Shard {
       this.isServing ? this.#replica?.remembered : undefined,
     );
     const common = { shard, link, clock, settings: this.#settings };
-    const isUnchecked = options.failpoint === "snapshot-chunk-unchecked";
-    this.#chunks = new ReceivedChunks(options.store);
-    this.#fetcher = new SnapshotFetcher({ ...common, random, isUnchecked, begin: () => this.#chunks.begin() });
+    this.#receiver = new SnapshotReceiver(options.store);
+    this.#fetcher = new SnapshotFetcher({ ...common, random, begin: (snapshot) => this.#receiver.begin(snapshot) });
     this.#source = new SnapshotSource({
       ...common,
       make: (atLeast) => this.makeSnapshot(atLeast),
@@ -243,7 +238,7 @@ export class Shard {
     this.#replica?.close(reason);
     this.#endIncarnation?.();
     await this.#running;
-    await this.#chunks.close();
+    await this.#receiver.clear();
     this.#phase = "stopped";
   }
 
@@ -305,7 +300,7 @@ export class Shard {
     void splits?.reached(this.machine.epoch, false);
     const checkpointer = this.#newCheckpointer();
     const identity = await this.#room.forWork(nextIdentity);
-    if (this.#wanted !== undefined || this.#isStopped) return;
+    if (this.#wanted !== undefined || this.#isStopped) return await checkpointer.retire();
     this.#identity = identity;
     this.#incarnations += 1;
     this.#phase = "replaying";
@@ -347,35 +342,34 @@ export class Shard {
    * was lost.
    */
   async #load(): Promise<void> {
-    const { store, clock } = this.#options;
+    const { store, shard } = this.#options;
     const fromParent = await this.#options.splits?.initialState();
     this.#isSplitChild = fromParent !== undefined;
     if (fromParent !== undefined) return void (this.#held = fromParent);
     try {
-      // Retry if another shard reopens the store during the load.
-      const machine = await this.#room.forWork(async () => {
-        const loaded = this.#newMachine();
-        await loadMachine(store, loaded, clock, {
-          onProgress: (entries) => (this.#entriesLoaded = entries),
-          isStopped: () => this.#isStopped,
-        });
-        return loaded;
-      });
-      // A stopped load leaves only a part of the state.
-      if (this.#isStopped) return;
-      const logStart = await loadLogStart(store);
+      const machine = this.#newMachine();
+      const onProgress = (entries: number): void => {
+        this.#entriesLoaded = entries;
+        this.#throwIfStopped();
+      };
+      const logStart = (await loadMachine(store, shard, machine, { onProgress }))?.logStart;
+      this.#throwIfStopped();
       await this.#room.forWork(() => restoreLogStart(logStart, this.#options.link.member, this.#replication));
       this.#held = machine;
       this.#storedLogStart = logStart?.bytes;
     } catch (error) {
+      if (this.#isStopped) return;
       // A stored log start that the log cannot decode counts as damage too.
       if (!isDamage(error) || this.#isOnlyCopy) throw error;
       this.#storesRejected += 1;
-      // Installing a snapshot reads the old state first, which fails if its files are damaged.
-      if (error instanceof QuipuError && error.code === "STORE_CORRUPT") await store.renew?.();
+      this.#reportDamage(error as QuipuError);
       this.#held = this.#newMachine();
       this.#lacks(undefined, 0);
     }
+  }
+
+  #throwIfStopped(): void {
+    if (this.#isStopped) throw stopping();
   }
 
   #newMachine(): CounterMachine {
@@ -384,20 +378,21 @@ export class Shard {
 
   #newCheckpointer(): Checkpointer {
     const { machine } = this;
-    const { store, log, clock, link, isStoreMissing, onGivenUp } = this.#options;
+    const { store, shard, log, clock, link, isStoreMissing, onGivenUp } = this.#options;
     const logStart = {
       member: link.member,
       at: (position: Lsn): Uint8Array | undefined => this.#replication?.startAt(position),
       stored: this.#storedLogStart,
     };
     return new Checkpointer({
-      ...{ machine, store, log, clock, isStoreMissing, onGivenUp },
+      ...{ machine, store, shard, log, clock, isStoreMissing, onGivenUp },
       settings: this.#options.checkpoints,
       isHeld: this.#options.splits?.isHeld,
       failpoint: this.#options.checkpointerFailpoint,
       storedUpTo: this.#isSplitChild ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
+      onDamage: (error) => this.#storeDamaged(error),
       onFatal: (error) => {
         // Ignore the error of a checkpoint that was in progress when applying broke the state.
         if (machine.failure === undefined || error instanceof DiskError) this.#fail(error);
@@ -505,12 +500,19 @@ export class Shard {
     }
   }
 
-  /**
-   * Called when the shared store was renewed on behalf of another shard, so that this shard's stored state is gone.
-   * Fetches the state again.
-   */
-  storeLost(): void {
+  #reportDamage({ message }: QuipuError): void {
+    const next = this.#isOnlyCopy
+      ? "This is the only copy. A request that needs the block stops the shard: restore a backup, or that file from a copy"
+      : "The state is fetched again from another replica";
+    this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${message}. ${next}`));
+  }
+
+  /** Handles damage of stored entries that are not in memory. */
+  #storeDamaged(error: QuipuError): void {
     if (this.#isStopped || this.#wanted !== undefined) return;
+    this.#reportDamage(error);
+    if (this.#isOnlyCopy) return;
+    this.#storesRejected += 1;
     this.#checkpointer?.abandon();
     this.#source.forget();
     this.#lacks(undefined, 0);
@@ -518,7 +520,7 @@ export class Shard {
 
   /** Marks the stored state as rejected. Best effort: if the disk is full, a restart detects the divergence again. */
   async #rejectState(): Promise<void> {
-    await rejectState(this.#options.store).catch(() => undefined);
+    await this.#options.store.reject(this.#options.shard).catch(() => undefined);
     this.#isRejected = false;
   }
 
@@ -580,24 +582,30 @@ export class Shard {
           this.#snapshotsRejected += 1;
           this.#wanted = { ...wanted, source: peerAfter(this.#options.link.peers(), wanted.source) };
           await this.#room.pause();
-        } else if (error.code === "DISK_FULL") await this.#room.make();
-        else throw error;
+        } else if (error.code === "DISK_FULL") {
+          await this.#receiver.clear();
+          await this.#room.pause();
+        } else throw error;
       }
     }
+    await this.#receiver.clear();
   }
 
   async #install(fetched: FetchedSnapshot): Promise<void> {
-    const { store, link, clock, failpoint } = this.#options;
+    const { store, shard, link, failpoint } = this.#options;
     const replication = this.#replication;
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
     const options = {
-      ...{ store, member: link.member, replication, clock, settings: this.#settings, room: this.#room, failpoint },
-      isStopped: () => this.#isStopped,
+      store,
+      shard,
+      member: link.member,
+      replication,
+      failpoint,
+      checkStopped: () => this.#throwIfStopped(),
     };
     const machine = this.#newMachine();
-    await loadSnapshot(fetched, machine, options);
-    if (this.#isStopped) return;
-    if (!(await installSnapshot(fetched, options))) return;
+    await installSnapshot(fetched, this.#receiver.received as Checkpoint, machine, options);
+    this.#isSplitChild = false;
     this.#snapshotsInstalled += 1;
     this.#installed = machine;
     this.#storedLogStart = fetched.logStart;
@@ -611,19 +619,16 @@ export class Shard {
     const checkpointer = this.#checkpointer;
     if (checkpointer === undefined || this.#replication === undefined) return undefined;
     if (this.machine.appliedLsn < atLeast) return undefined;
-    const onPosition = (position: Lsn): number => {
-      this.#making = { position, recordBytesBefore: this.#recordBytesApplied };
-      return this.#recordBytesApplied;
-    };
     try {
-      return await makeSnapshot({ checkpointer, settings: this.#settings, onPosition });
+      const { store, manifest, release } = await checkpointer.pinState();
+      if (manifest.logStart === undefined) return void release();
+      const [bytes, recordBytesBefore] = [snapshotOf(store, manifest, release), this.#recordBytesApplied];
+      return { bytes, logStart: manifest.logStart.bytes, recordBytesBefore };
     } catch (error) {
-      // If the snapshot is too large or the disk is full, the requester asks another node. The checkpointer reports its
-      // fatal errors itself. If the incarnation has ended meanwhile, the store may have been closed during the read.
+      // If the disk is full, the requester asks another node. The checkpointer reports its
+      // fatal errors itself.
       if (!(error instanceof QuipuError) && checkpointer === this.#checkpointer) this.#fail(error);
       return undefined;
-    } finally {
-      this.#making = undefined;
     }
   }
 
@@ -641,7 +646,7 @@ export class Shard {
 
   get #trimLimit(): number {
     return trimLimitOf({
-      holds: [...this.#source.logHolds, ...(this.#making === undefined ? [] : [this.#making])],
+      holds: this.#source.logHolds,
       recordBytesApplied: this.#recordBytesApplied,
       heldLogBytesMax: this.#settings.heldLogBytesMax,
       limit: this.#options.trimLimit?.() ?? Number.POSITIVE_INFINITY,

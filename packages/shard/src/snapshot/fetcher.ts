@@ -1,25 +1,19 @@
 /**
  * Fetches a state snapshot from another member, chunk by chunk. Requests missing chunks again, and turns to another
  * member if one stops answering. The transfer continues there if that member has the same snapshot (position, length
- * and checksum), otherwise it starts again.
+ * and checksum), otherwise it starts again, without the files that it has.
  *
  * Memory: the chunks of one window. They go to the state store as they arrive.
  */
-import { crc32 } from "node:zlib";
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, invariant, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { randomIdEnd, type SnapshotChunk, type SnapshotRefused } from "@quipu/protocol";
-import { isSameSnapshot, type SnapshotIdentity } from "../checkpoint/snapshot-format.ts";
-import type { ChunkSink } from "./received-chunks.ts";
+import { isDamage } from "../common/log-errors.ts";
 import type { SnapshotLink, SnapshotSettings } from "./settings.ts";
-
-/** Maximum number of chunks of a snapshot, so that a sender cannot make the receiver store millions of tiny ones. */
-const chunksMax = 1024 * 1024;
+import { isSameSnapshot, type SnapshotIdentity, type SnapshotSink } from "./stream.ts";
 
 export interface FetchedSnapshot {
   readonly position: Lsn;
-  /** The number of chunks. They are in the sink that `begin` returned. */
-  readonly chunks: number;
   /** The state of the log after the snapshot; opaque. */
   readonly logStart: Uint8Array;
 }
@@ -31,16 +25,14 @@ export interface SnapshotFetcherOptions {
   readonly random: Random;
   readonly settings: SnapshotSettings;
   /** Called when a snapshot begins: returns the place for its chunks. Those of an earlier one are no longer needed. */
-  readonly begin: () => ChunkSink;
-  /** For tests only: ignore checksums and offsets. */
-  readonly isUnchecked?: boolean;
+  readonly begin: (snapshot: SnapshotIdentity) => SnapshotSink;
 }
 
 export interface SnapshotFetcherStatistics {
   readonly fetched: number;
   /** Chunks that did not match a request. */
   readonly strayChunks: number;
-  /** Complete snapshots whose checksum did not match. */
+  /** Snapshots with a manifest or a file that did not match its checksum. */
   readonly damaged: number;
   readonly peersLeft: number;
   /** Chunks that were requested again. */
@@ -123,8 +115,7 @@ export class SnapshotFetcher {
     if (fetch === undefined || !this.#isOf(fetch, chunk)) return;
     fetch.assembly ??= this.#begin(fetch, chunk);
     const { assembly } = fetch;
-    const isSame =
-      assembly !== undefined && (this.#isUnchecked || isSameSnapshot(assembly.snapshot, identityOf(chunk)));
+    const isSame = assembly !== undefined && isSameSnapshot(assembly.snapshot, identityOf(chunk));
     if (!isSame || !assembly.add(chunk.offset, chunk.data)) {
       this.#counts.strayChunks += 1;
       return;
@@ -139,14 +130,15 @@ export class SnapshotFetcher {
   #onStored(assembly: Assembly): void {
     const fetch = this.#fetch;
     if (fetch === undefined || fetch.assembly !== assembly) return;
-    if (!assembly.isComplete) this.#askMore(fetch);
-    else if (assembly.isSound) this.#succeed(fetch, assembly);
-    else this.#startOver(fetch);
+    if (assembly.isComplete) return this.#succeed(fetch, assembly);
+    for (const offset of fetch.asked.keys()) if (!assembly.lacks(offset)) fetch.asked.delete(offset);
+    this.#askMore(fetch);
   }
 
   #onFailed(assembly: Assembly, error: unknown): void {
     const fetch = this.#fetch;
     if (fetch === undefined || fetch.assembly !== assembly) return;
+    if (isDamage(error)) return this.#startOver(fetch);
     this.#end();
     fetch.reject(error);
   }
@@ -158,13 +150,8 @@ export class SnapshotFetcher {
     fetch.silentSinceMs = Number.NEGATIVE_INFINITY;
   }
 
-  get #isUnchecked(): boolean {
-    return this.#options.isUnchecked === true;
-  }
-
   #isOf(fetch: Fetch, message: { readonly shard: number; readonly transfer: number }): boolean {
-    const isOurs = message.transfer === fetch.transfer || this.#isUnchecked;
-    return isOurs && message.shard === this.#options.shard;
+    return message.transfer === fetch.transfer && message.shard === this.#options.shard;
   }
 
   /**
@@ -172,15 +159,12 @@ export class SnapshotFetcher {
    * snapshot is not usable.
    */
   #begin(fetch: Fetch, chunk: SnapshotChunk): Assembly | undefined {
-    const { snapshotBytesMax } = this.#options.settings;
     const { position, totalBytes, offset, data } = chunk;
-    const isUsable = position >= fetch.atLeast && totalBytes <= snapshotBytesMax && offset === 0;
+    const isUsable = position >= fetch.atLeast && offset === 0;
     if (!isUsable || data.length === 0 || data.length > totalBytes) return undefined;
-    if (totalBytes / data.length > chunksMax) return undefined;
     const assembly: Assembly = new Assembly(chunk, {
-      sink: this.#options.begin(),
+      sink: this.#options.begin(identityOf(chunk)),
       windowChunks: this.#options.settings.windowChunks,
-      isUnchecked: this.#isUnchecked,
       onStored: () => this.#onStored(assembly),
       onFailed: (error) => this.#onFailed(assembly, error),
     });
@@ -249,19 +233,18 @@ export class SnapshotFetcher {
     fetch.asked.clear();
   }
 
-  /** The snapshot is complete but damaged. Discard it, and ignore all further chunks of this transfer. */
+  /** The snapshot is damaged. Ignore all further chunks of this transfer, and ask another member at the next tick. */
   #startOver(fetch: Fetch): void {
     this.#counts.damaged += 1;
     const fresh: Fetch = { ...fetch, transfer: this.#newTransfer(), assembly: undefined };
     this.#fetch = fresh;
     this.#nextPeer(fresh);
-    this.#askMore(fresh);
   }
 
-  #succeed(fetch: Fetch, { snapshot, chunks, logStart }: Assembly): void {
+  #succeed(fetch: Fetch, { snapshot, logStart }: Assembly): void {
     this.#counts.fetched += 1;
     this.#end();
-    fetch.resolve({ position: snapshot.position, chunks, logStart });
+    fetch.resolve({ position: snapshot.position, logStart });
   }
 
   #end(): void {
@@ -286,13 +269,8 @@ function identityOf(chunk: SnapshotChunk): SnapshotIdentity {
 }
 
 export interface AssemblyOptions {
-  readonly sink: ChunkSink;
+  readonly sink: SnapshotSink;
   readonly windowChunks: number;
-  /**
-   * For tests only: count every chunk as one that was missing, whatever snapshot it belongs to. If one comes twice,
-   * another one is missing at the end.
-   */
-  readonly isUnchecked: boolean;
   /** Called after chunks were stored, so that there is room for more. */
   readonly onStored: () => void;
   readonly onFailed: (error: unknown) => void;
@@ -315,9 +293,6 @@ class Assembly {
   #next = 0;
   #stored = 0;
   #isStoring = false;
-  #checksum = 0;
-  /** For tests only: chunks that were counted although they were not missing. */
-  #miscounted = 0;
 
   /** `first` is the chunk at offset 0. The constructor does not add it. */
   constructor(first: SnapshotChunk, options: AssemblyOptions) {
@@ -331,22 +306,14 @@ class Assembly {
 
   /** True if all chunks are stored. */
   get isComplete(): boolean {
-    return this.#stored + this.#miscounted >= this.chunks;
-  }
-
-  get isSound(): boolean {
-    return this.#options.isUnchecked || this.#checksum === this.snapshot.checksum;
+    return this.#stored >= this.chunks;
   }
 
   /** Adds a chunk. Returns true if it was missing and has the right size. */
   add(offset: number, data: Uint8Array): boolean {
-    const { isUnchecked } = this.#options;
     const number = offset / this.#chunkBytes;
     const length = Math.min(this.#chunkBytes, this.snapshot.totalBytes - offset);
-    if (!this.#isMissing(number) || (data.length !== length && !isUnchecked)) {
-      if (isUnchecked) this.#miscounted += 1;
-      return isUnchecked;
-    }
+    if (!this.#isMissing(number) || data.length !== length) return false;
     this.#waiting.set(number, data);
     if (!this.#isStoring) void this.#store();
     return true;
@@ -365,6 +332,10 @@ class Assembly {
     return offsets;
   }
 
+  lacks(offset: number): boolean {
+    return this.#isMissing(offset / this.#chunkBytes);
+  }
+
   get #windowEnd(): number {
     return Math.min(this.#stored + this.#options.windowChunks, this.chunks);
   }
@@ -379,8 +350,10 @@ class Assembly {
   async #store(): Promise<void> {
     this.#isStoring = true;
     try {
-      for (let ready = this.#take(); ready.length > 0; ready = this.#take()) {
-        await this.#options.sink.write(this.#stored, ready);
+      for (let data = this.#waiting.get(this.#next); data !== undefined; data = this.#waiting.get(this.#next)) {
+        const needed = await this.#options.sink.write(this.#next++ * this.#chunkBytes, data);
+        this.#next = needed >= this.snapshot.totalBytes ? this.chunks : Math.floor(needed / this.#chunkBytes);
+        for (const number of this.#waiting.keys()) if (number < this.#next) this.#waiting.delete(number);
         this.#stored = this.#next;
         this.#options.onStored();
       }
@@ -389,17 +362,5 @@ class Assembly {
     } finally {
       this.#isStoring = false;
     }
-  }
-
-  /** Removes and returns the waiting chunks that directly follow the stored ones. */
-  #take(): Uint8Array[] {
-    const ready: Uint8Array[] = [];
-    for (let data = this.#waiting.get(this.#next); data !== undefined; data = this.#waiting.get(this.#next)) {
-      this.#waiting.delete(this.#next);
-      this.#checksum = crc32(data, this.#checksum);
-      this.#next += 1;
-      ready.push(data);
-    }
-    return ready;
   }
 }

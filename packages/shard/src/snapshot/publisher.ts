@@ -114,7 +114,7 @@ export class SnapshotPublisher {
     try {
       if (this.#loop.isClosed || !(await repository.publish(snapshot))) return;
     } finally {
-      await snapshot.bytes.close();
+      snapshot.bytes.close();
     }
     await this.#seen(snapshot.bytes.position);
     await repository.tidy();

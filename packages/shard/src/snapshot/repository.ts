@@ -9,7 +9,7 @@
  */
 import { type Clock, lsn, type Lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import type { SnapshotIdentity } from "../checkpoint/snapshot-format.ts";
+import type { SnapshotIdentity } from "./stream.ts";
 import type { OfferedSnapshot } from "./source.ts";
 
 export interface SnapshotRepositoryOptions {

@@ -3,11 +3,6 @@ import type { MemberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
 
 export interface SnapshotSettings {
-  /**
-   * Maximum size of a snapshot, so that a wrong message cannot fill the disk of the receiver. Larger than any state
-   * that fits in memory. If a shard outgrows this, it has to be split.
-   */
-  readonly snapshotBytesMax: number;
   /** Snapshots kept for other members at the same time: the newest, and one whose transfer began earlier. */
   readonly snapshotsMax: number;
   /** Members served at the same time; a further one gets the answer "busy". */
@@ -34,14 +29,11 @@ export interface SnapshotSettings {
    * succeed.
    */
   readonly heldLogBytesMax: number;
-  /** Entries processed before other work gets its turn: about a millisecond. */
-  readonly entriesPerSlice: number;
 }
 
 const mebibyte = 1024 * 1024;
 
 export const defaultSnapshotSettings: SnapshotSettings = {
-  snapshotBytesMax: 64 * 1024 * mebibyte,
   snapshotsMax: 2,
   transfersMax: 8,
   idleMs: 30_000,
@@ -51,7 +43,6 @@ export const defaultSnapshotSettings: SnapshotSettings = {
   peerTimeoutMs: 5_000,
   // Half of the log that the raft engine keeps for a follower.
   heldLogBytesMax: 128 * mebibyte,
-  entriesPerSlice: 2_000,
 };
 
 export type SnapshotMessageType =

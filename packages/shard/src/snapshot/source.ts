@@ -5,7 +5,7 @@
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { SnapshotChunk, SnapshotRefused, SnapshotRequest } from "@quipu/protocol";
-import { isSameSnapshot, type SnapshotBytes } from "../checkpoint/snapshot-format.ts";
+import { isSameSnapshot, type SnapshotBytes } from "./stream.ts";
 import type { SnapshotLink, SnapshotSettings } from "./settings.ts";
 
 /** A snapshot with the log start that belongs to it. */
@@ -109,7 +109,7 @@ export class SnapshotSource {
     for (const transfer of this.#transfers.values()) {
       if (transfer.snapshot !== undefined && snapshots.includes(transfer.snapshot)) transfer.snapshot = undefined;
     }
-    for (const { bytes } of snapshots) bytes.close().catch((error: unknown) => this.#options.onUnreadable(error));
+    for (const { bytes } of snapshots) bytes.close();
   }
 
   #admit(from: MemberId): Transfer | undefined {
@@ -182,7 +182,7 @@ export class SnapshotSource {
   }
 
   /**
-   * Drops a snapshot that cannot be read, because the store was reopened or is damaged. Does nothing if it was deleted
+   * Drops a snapshot that cannot be read, because one of its files is damaged. Does nothing if it was deleted
    * in the meantime.
    */
   #lose(snapshot: OfferedSnapshot, error: unknown): void {

@@ -69,10 +69,10 @@ export class ClusterLink implements PrimaryLink {
     return this.#read(0, (source) => source.cluster());
   }
 
-  async openState(shard: number): Promise<OpenedState> {
+  async openState(shard: number, known: readonly string[]): Promise<OpenedState> {
     // A small state fits into the buffers of a socket, so the node sends all of it at once.
     return await this.#read(shard, async (source) => {
-      const state = await source.openState(shard);
+      const state = await source.openState(shard, known);
       return { ...state, chunks: await buffered(state.chunks) };
     });
   }

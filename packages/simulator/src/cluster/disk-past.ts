@@ -1,17 +1,15 @@
 /**
- * Keeps a copy of a host's disk and store and restores it later, like a machine that is rolled back to a snapshot or a
+ * Keeps a copy of a host's disk and restores it later, like a machine that is rolled back to a snapshot or a
  * directory that is restored from a copy. Also decides whether the other nodes can detect the rollback.
  */
 import { invariant } from "@quipu/core";
 import type { SimulatedDisk } from "../disk.ts";
 import { check } from "../failure.ts";
-import type { SimulatedKeyValueStore } from "../key-value-store.ts";
 import { isWordOf } from "./frames.ts";
 import { storedRegister } from "./metadata-checker.ts";
 
 export interface DiskImage {
   readonly disk: SimulatedDisk;
-  readonly store: SimulatedKeyValueStore;
 }
 
 /** The disk watermarks as @quipu/cluster stores them. They are read without the code under test. */
@@ -33,10 +31,10 @@ export class DiskPast {
    */
   #member: number | undefined;
 
-  /** Takes a copy: the whole store, and the files as a power cut right now would leave them. */
-  keep({ disk, store }: DiskImage, member: number | undefined): void {
+  /** Takes a copy: the files as a power cut right now would leave them. */
+  keep({ disk }: DiskImage, member: number | undefined): void {
     this.#imageOf = member;
-    this.#image = { disk: disk.clone().crash("none"), store: store.clone() };
+    this.#image = { disk: disk.clone().crash("none") };
   }
 
   /**
@@ -52,11 +50,11 @@ export class DiskPast {
     });
   }
 
-  /** Returns the copy, to replace the disk and store of `member`. */
+  /** Returns the copy, to replace the disk of `member`. */
   return(member: number | undefined): DiskImage {
     invariant(this.#image !== undefined, "there is no copy of the disk");
     this.#member = member;
-    return { disk: this.#image.disk.clone(), store: this.#image.store.clone() };
+    return { disk: this.#image.disk.clone() };
   }
 
   /** True if the disk was rolled back and the process has not noticed yet. */

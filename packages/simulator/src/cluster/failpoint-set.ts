@@ -2,10 +2,12 @@
 import type { ClusterFailpoints, RecoverClusterOptions } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
 import type { ArchiveFailpoint, BackupFailpoint, EventFailpoint } from "@quipu/shard";
+import type { StoreFailpoint } from "@quipu/store";
 
 export interface ClusterFailpointSet extends ClusterFailpoints {
   /** A failpoint in the driver of logs on an external service, or in the service. */
   readonly external?: ExternalFailpoint;
+  readonly store?: StoreFailpoint;
   readonly backup?: BackupFailpoint;
   readonly archive?: ArchiveFailpoint;
   readonly recovery?: RecoveryFailpoint;

@@ -297,18 +297,7 @@ const bootstrap: Readonly<Record<BootstrapFailpoint, Trap>> = {
 
 const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   "install-before-store-sync": ["trimmed-too-far", { ...snapshots, crashAtEffect: 100 }],
-  "snapshot-chunk-unchecked": [
-    "state-hash",
-    {
-      ...snapshots,
-      ...disorder,
-      ...calm,
-      ...{ partitions: 3_000, partitionUsMax: 1_000_000, wipes: 2_000, chaosEveryUs: 50_000, peerTimeoutMs: 300 },
-      ...{ clients: 2, pipelineMax: 1, thinkUs: 50_000, coldKeys: 60 },
-      // A repeated chunk cuts off the end of the snapshot. The rest can be loaded only if little is missing.
-      ...{ snapshotChunkBytes: 48, frameRepeated: 200, frameReplayed: 0 },
-    },
-  ],
+  "snapshot-without-retained-files": ["state-hash", snapshots],
   "snapshot-position-off-by-one": ["state-hash", snapshots],
   "rejoin-under-old-identity": ["durable-lost", damage],
   "rolled-back-disk-trusted": ["disk-rollback", { ...kills, setBacks: 3_000 }],
@@ -399,17 +388,7 @@ const replica: Readonly<Record<Exclude<ReplicaFailpoint, ClusterFailpoint | "wal
  * The other members of a cluster replace most of what a store has lost, so these bugs show only with many checkpoints.
  * A single node shows them at once (lone-failpoints.ts).
  */
-const checkpointer: Readonly<Record<Exclude<CheckpointerFailpoint, "no-state-hash">, Trap>> = {
-  "position-not-atomic-with-state": [
-    "not-live",
-    {
-      ...trims,
-      ...calm,
-      // The stores of all nodes must be torn at once.
-      ...{ nodes: 2, initialMembers: 2, kills: 1_000, storeErrors: 3_000, ioLatencyUsMax: 5_000, crashKeeps: "none" },
-      ...{ clients: 3, thinkUs: 50_000, goes: 400, checkpoints: 10_000, checkpointIntervalMs: 20 },
-    },
-  ],
+const checkpointer: Readonly<Record<CheckpointerFailpoint, Trap>> = {
   "trim-before-store-sync": ["trimmed-too-far", { ...trims, crashAtEffect: 100, crashKeeps: "none" }],
 };
 

@@ -1,11 +1,9 @@
-/**
- * The disk and the state store of one machine. They survive its process, and lose a random part of their unsynced data
- * in a power cut.
- */
+/** The disk of one machine. It survives the process, and loses a random part of its unsynced data in a power cut. */
 import type { Random } from "@quipu/core";
-import { type CrashKeeps, SimulatedDisk } from "../disk.ts";
+import type { StateStore } from "@quipu/store";
 import { type Damage, flipSomeBit, loseEnd } from "../disk-damage.ts";
-import { SimulatedKeyValueStore } from "../key-value-store.ts";
+import { type CrashKeeps, SimulatedDisk } from "../disk.ts";
+import { storeOn } from "../state-store.ts";
 import type { DiskImage } from "./disk-past.ts";
 
 export interface HostDisksOptions {
@@ -14,43 +12,40 @@ export interface HostDisksOptions {
   /** Delivers the result of an operation to the calling process, after a delay. */
   readonly complete: (action: () => void) => void;
   readonly onSync: (path: string) => (() => void) | undefined;
-  readonly onStore: (operation: string) => Error | undefined;
 }
-
-const entriesPerPage = 20;
 
 export class HostDisks implements DiskImage {
   readonly #options: HostDisksOptions;
   disk: SimulatedDisk;
-  store: SimulatedKeyValueStore;
 
   constructor(options: HostDisksOptions) {
     this.#options = options;
     this.disk = this.#newDisk();
-    this.store = this.#newStore();
+  }
+
+  /** The state store for a process other than a node of the cluster. */
+  get store(): StateStore {
+    return storeOn(this.disk);
   }
 
   /** Cuts the power: unsynced data may be lost. */
   crash(): void {
     this.disk = this.disk.crash(this.#options.keeps);
-    this.store = this.store.crash(this.#options.keeps);
   }
 
-  /** Replaces the disk and the store with empty ones. */
+  /** Replaces the disk with an empty one. */
   wipe(): void {
     this.disk = this.#newDisk();
-    this.store = this.#newStore();
   }
 
-  /** Replaces the disk and the store with a copy. */
-  return({ disk, store }: DiskImage): void {
+  /** Replaces the disk with a copy. */
+  return({ disk }: DiskImage): void {
     this.disk = disk;
-    this.store = store;
   }
 
-  /** Takes the contents of another machine's disk and store, with their unsynced data. */
-  copyFrom({ disk, store }: DiskImage): void {
-    this.return({ disk: disk.cloneLike(this.disk), store: store.cloneLike(this.store) });
+  /** Takes the contents of another machine's disk, with its unsynced data. */
+  copyFrom({ disk }: DiskImage): void {
+    this.return({ disk: disk.cloneLike(this.disk) });
   }
 
   /**
@@ -66,15 +61,5 @@ export class HostDisks implements DiskImage {
   #newDisk(): SimulatedDisk {
     const { split, complete, onSync } = this.#options;
     return new SimulatedDisk({ random: split(), complete, onSync });
-  }
-
-  #newStore(): SimulatedKeyValueStore {
-    const { split, complete, onStore } = this.#options;
-    return new SimulatedKeyValueStore({
-      random: split(),
-      complete,
-      pageEntries: entriesPerPage,
-      fault: onStore,
-    });
   }
 }

@@ -6,9 +6,8 @@ import type { CoreView, MemberId } from "@quipu/consensus";
 import type { Chain } from "@quipu/log";
 import type { SimulatedDisk } from "../disk.ts";
 import { check } from "../failure.ts";
-import type { SimulatedKeyValueStore } from "../key-value-store.ts";
-import type { ConsensusChecker } from "./checker.ts";
 import type { ChainCheckers } from "./chain-checkers.ts";
+import type { ConsensusChecker } from "./checker.ts";
 import { durableMetadataPosition, generationOf, metadataGroup } from "./metadata-checker.ts";
 import { durablePosition } from "./stored-position.ts";
 
@@ -20,7 +19,6 @@ export interface HostStoresOptions {
   /** The member that runs here, or ran last. */
   readonly member: () => MemberId | undefined;
   readonly disk: () => SimulatedDisk;
-  readonly store: () => SimulatedKeyValueStore;
 }
 
 export class HostStores {
@@ -88,7 +86,7 @@ export class HostStores {
   /** Returns the log position up to which this member's store has, or had, the state of a shard. */
   stateUpTo(member: MemberId, shard: number): number {
     const said = this.#statesUpTo.get(`${member}/${shard}`) ?? 0;
-    return member === this.#options.member() ? Math.max(said, durablePosition(this.#options.store(), shard)) : said;
+    return member === this.#options.member() ? Math.max(said, durablePosition(this.#options.disk(), shard)) : said;
   }
 
   /** Returns the index in the metadata group up to which this member's file has, or had, the metadata. */
@@ -117,26 +115,8 @@ export class HostStores {
 
   /** Returns the index up to which this node would not need the group's entries after a crash right now. */
   #durableUpTo(group: number, member: MemberId): number {
-    const { disk, store, chains } = this.#options;
+    const { disk, chains } = this.#options;
     if (group === metadataGroup) return durableMetadataPosition(disk(), generationOf(member));
-    return chains.toGroup(group, (shard) => durablePosition(store(), shard));
+    return chains.toGroup(group, (shard) => durablePosition(disk(), shard));
   }
-}
-
-/** Patches `store` so that `onWriting` is called when the write of a checkpoint begins and ends. */
-export function watched(
-  store: SimulatedKeyValueStore,
-  onWriting: (isWriting: boolean) => void,
-): SimulatedKeyValueStore {
-  const batch = store.batch.bind(store);
-  store.batch = () => {
-    const made = batch();
-    const write = made.write.bind(made);
-    made.write = (options) => {
-      onWriting(true);
-      return write(options).finally(() => onWriting(false));
-    };
-    return made;
-  };
-  return store;
 }

@@ -11,6 +11,7 @@ import type { Effect } from "../effects.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
+import { WatchedStore } from "../state-store.ts";
 import type { ObservedGroup } from "./checker.ts";
 import { ClusterFaults } from "./cluster-faults.ts";
 import { ClusterLog } from "./cluster-log.ts";
@@ -20,7 +21,7 @@ import { DurableTime } from "./durable-time.ts";
 import { EngineFaults } from "./engine-faults.ts";
 import { describe, isDamage, rootOf } from "./error-text.ts";
 import { HostDisks } from "./host-disks.ts";
-import { HostStores, watched } from "./host-stores.ts";
+import { HostStores } from "./host-stores.ts";
 import type { HostSurroundings } from "./host-surroundings.ts";
 import { LoneDisk } from "./lone-disk.ts";
 import type { NodeUnderTest } from "./node-under-test.ts";
@@ -61,6 +62,7 @@ export class ClusterHost {
   /** The logs that the replicas of this incarnation read, indexed by shard. */
   readonly #logs: VirtualLog[] = [];
   #service: ServiceHandle | undefined;
+  #store: WatchedStore | undefined;
   readonly #stores: HostStores;
   readonly past: DiskPast = new DiskPast();
   /** Damages and repairs the disk of a single node. Undefined if the cluster has more nodes. */
@@ -101,7 +103,6 @@ export class ClusterHost {
       keeps: swarm.crashKeeps,
       complete: (action) => void scheduler.schedule(this.#faults.latencyUs(), this.#incarnation, action),
       onSync: (path) => this.#time.onSync(path),
-      onStore: (operation) => this.#faults.onStore(operation),
     });
     this.#loneDisk = swarm.nodes === 1 ? new LoneDisk(this.disks) : undefined;
     this.#stores = new HostStores({
@@ -111,7 +112,6 @@ export class ClusterHost {
       note: around.note,
       member: () => this.member as MemberId | undefined,
       disk: () => this.disks.disk,
-      store: () => this.disks.store,
     });
   }
 
@@ -195,7 +195,7 @@ export class ClusterHost {
     const phase = this.#phase;
     return [
       ...(phase === "starting" || phase === "stopping" ? [phase] : []),
-      ...(this.#checkpointing ? ["checkpointing" as const] : []),
+      ...(this.#checkpointing || this.#store?.isWriting === true ? ["checkpointing" as const] : []),
       ...((this.#process?.transactionsInFlight ?? 0) > 0 ? ["coordinating transactions" as const] : []),
       ...(this.isInstalling ? ["installing a snapshot" as const] : []),
       ...statesInGroups(this.member, this.#around),
@@ -245,9 +245,11 @@ export class ClusterHost {
     const clock = new SimulatedClock(scheduler, this.wall, incarnation, split(), this.#rate);
     this.#service = this.#around.service?.connect(this.node, clock, split());
     const owner = { node: this.node, incarnation, beforeSend: (): void => this.#beforeSend() };
+    const count = (effect: Effect): void => this.#around.effects.count(effect);
+    this.#store = new WatchedStore(this.disks.disk, { random: split(), failpoint: failpoints.store, count });
     return new WholeNode({
       disk: this.disks.disk,
-      store: watched(this.disks.store, (isWriting) => (this.#checkpointing = isWriting)),
+      store: this.#store,
       openLinks: (options) => Promise.resolve(ports.open(owner, options)),
       clock,
       random: split(),
@@ -283,8 +285,8 @@ export class ClusterHost {
       faults: this.#loneDisk === undefined ? undefined : this.#engineFaults(incarnation, shard),
       chain: chains.of(shard),
       appends: chains.appends,
-      stateUpTo: () => durablePosition(this.disks.store, shard),
-      wouldLose: (child) => swarm.nodes === 1 && durablePosition(this.disks.store, child) === 0,
+      stateUpTo: () => durablePosition(this.disks.disk, shard),
+      wouldLose: (child) => swarm.nodes === 1 && durablePosition(this.disks.disk, child) === 0,
       checkpointed: (upTo) => this.#stores.checkpointed(shard, upTo),
       guard,
     });

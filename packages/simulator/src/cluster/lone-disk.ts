@@ -4,6 +4,7 @@
  */
 import { clusterMetadataDirectory, clusterWalDirectory } from "@quipu/cluster";
 import type { Random } from "@quipu/core";
+import { storeDirectory } from "@quipu/store";
 import { type Damage, flipSomeBit, loseEnd } from "../disk-damage.ts";
 import type { SimulatedDisk } from "../disk.ts";
 import type { HostDisks } from "./host-disks.ts";
@@ -33,27 +34,22 @@ export class LoneDisk {
    * Returns undefined if nothing was damaged.
    */
   damage(random: Random, isWhole: boolean): Damage | undefined {
-    const { disk, store } = this.#disks;
+    const { disk } = this.#disks;
     // One damage at a time: a kill can come before the start that leads to its repair.
     if (this.isOnTrial) return undefined;
-    if (random.chance(1, 4)) {
-      const before = store.clone();
-      const text = store.damage(random);
-      if (text !== undefined) this.#repair = () => (this.#disks.store = before);
-      return text === undefined ? undefined : { name: "damaged state store", text };
-    }
+    const isInStore = random.chance(1, 4);
     const paths = disk.paths();
     const before = paths.map((path) => disk.bytes(path).slice());
-    const directories = [clusterWalDirectory, clusterMetadataDirectory];
+    const directories = isInStore ? [storeDirectory] : [clusterWalDirectory, clusterMetadataDirectory];
     const isOurs = (path: string): boolean => directories.some((directory) => path.startsWith(`${directory}/`));
-    const losesEnd = isWhole && random.chance(1, 3);
+    const losesEnd = !isInStore && isWhole && random.chance(1, 3);
     const text = losesEnd ? loseEnd(disk, random, clusterWalDirectory) : flipSomeBit(disk, random, isOurs);
     if (text === undefined) return undefined;
     const damaged = paths.map((path) => disk.bytes(path).slice());
     this.#repair = () => {
       paths.forEach((path, i) => putBack(this.#disks.disk, path, before[i] as Uint8Array, damaged[i] as Uint8Array));
     };
-    return { name: losesEnd ? "lost end of the log" : "bit flip", text };
+    return { name: losesEnd ? "lost end of the log" : isInStore ? "damaged state store" : "bit flip", text };
   }
 
   /** Called when the node has started despite any damage. */

@@ -2,11 +2,12 @@
 import type { FollowedCluster, PromotionWatch } from "@quipu/backup";
 import type { ClusterAnswer, ClusterMember, ClusterOptions, ClusterRequest, MachinePort } from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
-import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
+import type { Clock, Disk, Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { SlotSet } from "@quipu/routing";
-import type { RequestHandler, KeyEvents, ReplicaHandler } from "@quipu/shard";
+import type { KeyEvents, ReplicaHandler, RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
+import type { StateStore } from "@quipu/store";
 import type { ArchiveAccess } from "./archive-place.ts";
 import type { ObservedGroup } from "./checker.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
@@ -63,7 +64,7 @@ export interface NodeUnderTest {
 /** The ports, settings and callbacks of one incarnation of a node. */
 export interface IncarnationOptions {
   readonly disk: Disk;
-  readonly store: KeyValueStore;
+  readonly store: StateStore;
   readonly openLinks: MachinePort["openLinks"];
   readonly clock: Clock;
   readonly random: Random;

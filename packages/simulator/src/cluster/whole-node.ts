@@ -288,7 +288,7 @@ function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
     },
     machine: { idempotencyRefusalRetentionMs: swarm.refusalRetentionMs },
     replica: { recordsInFlightMax, recordBytesTarget, queuedItemsMax },
-    checkpoints: { intervalMs: swarm.checkpointIntervalMs, sliceMs: swarm.sliceMs, pauseMs: 0.5 },
+    checkpoints: { intervalMs: swarm.checkpointIntervalMs, sliceMs: swarm.sliceMs },
     forwarding: swarm.forwardingLimits,
     publisher: { logRecordsMin: 10, checkIntervalMs: 300 },
     snapshots: {
@@ -296,7 +296,6 @@ function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
       windowChunks: 2,
       chunkTimeoutMs: 200,
       peerTimeoutMs: swarm.peerTimeoutMs,
-      entriesPerSlice: 50,
     },
   };
 }

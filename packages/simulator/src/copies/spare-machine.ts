@@ -11,8 +11,9 @@ import { HostDisks } from "../cluster/host-disks.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
+import { WatchedStore } from "../state-store.ts";
 import { outcomeText } from "../text.ts";
-import { type Answer, isRetriable, CallbackCaller } from "../workloads/asker.ts";
+import { type Answer, CallbackCaller, isRetriable } from "../workloads/asker.ts";
 import { itemsOf, named, numberOf } from "../workloads/workload.ts";
 
 /** A node that serves on a spare machine. */
@@ -45,7 +46,6 @@ export class SpareMachine {
       keeps: options.swarm.crashKeeps,
       complete: (action) => this.complete(action),
       onSync: () => undefined,
-      onStore: () => undefined,
     });
   }
 
@@ -92,9 +92,9 @@ export class SpareMachine {
     this.disks.wipe();
     const { clock, random, disks } = this;
     const failpoint = this.#options.failpoints.backup;
-    const ports = { disk: disks.disk, store: disks.store, clock, random };
+    const ports = { disk: disks.disk, store: new WatchedStore(disks.disk, { random }), clock, random };
     const keepsLocks = !random.chance(1, restoresPerTokenJump);
-    return restoreBackup({ ...what, ...ports, keepsLocks, failpoint });
+    return restoreBackup({ ...what, ...ports, keepsLocks, failpoint }).finally(() => ports.store.close());
   }
 
   /** Starts a node on the data directory. Without `member`, it finds its cluster there, as a single server does. */

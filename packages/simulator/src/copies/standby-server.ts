@@ -5,6 +5,8 @@ import { silentLog } from "@quipu/platform/process/log";
 import { type Files, placeOn } from "../blobs.ts";
 import { ClusterLink } from "../cluster/cluster-link.ts";
 import type { LoadOptions } from "../cluster/load.ts";
+import { SimulatedDisk } from "../disk.ts";
+import { WatchedStore } from "../state-store.ts";
 import { SpareMachine, type SpareNode } from "./spare-machine.ts";
 
 const writeMsMax = 4;
@@ -69,7 +71,11 @@ export class StandbyServer {
       await sleep(clock, random.below(writeMsMax));
       return await new Promise((resolve) => machine.complete(() => resolve(action())));
     };
+    const scratch = new WatchedStore(new SimulatedDisk({ random, complete: (action) => machine.complete(action) }), {
+      random,
+    });
     return {
+      scratchStore: () => scratch,
       path: "data",
       blobs: placeOn(this.#marks, { clock, random, request }).blobs,
       place: placeOn(this.#copy, { clock, random, request }),

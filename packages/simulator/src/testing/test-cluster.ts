@@ -5,8 +5,9 @@
 import { ClusterNode, type ClusterNodeOptions } from "@quipu/cluster";
 import { type Network, SeededRandom } from "@quipu/core";
 import { ManualClock, RecordingCaller } from "@quipu/shard/testing";
+import type { StateStore } from "@quipu/store";
 import { SimulatedDisk } from "../disk.ts";
-import { SimulatedKeyValueStore } from "../key-value-store.ts";
+import { storeOn } from "../state-store.ts";
 
 /** Completes each I/O operation in a microtask, so that none completes within the call. */
 const complete = (action: () => void): void => queueMicrotask(action);
@@ -21,7 +22,6 @@ const raft = { appendBytesMax: 32 * 1024, persistBytesMax: 32 * 1024, core: { me
 export class TestHost {
   readonly number: number;
   disk: SimulatedDisk;
-  store: SimulatedKeyValueStore;
   node: ClusterNode | undefined;
   member = 0;
   onFrame: ((from: number, frame: Uint8Array) => void) | undefined;
@@ -34,7 +34,10 @@ export class TestHost {
   constructor(number: number) {
     this.number = number;
     this.disk = new SimulatedDisk({ random: new SeededRandom(number), complete });
-    this.store = new SimulatedKeyValueStore({ random: new SeededRandom(number), complete, pageEntries: 7 });
+  }
+
+  get store(): StateStore {
+    return storeOn(this.disk);
   }
 
   get up(): ClusterNode {
@@ -44,7 +47,6 @@ export class TestHost {
 
   wipe(): void {
     this.disk = new SimulatedDisk({ random: new SeededRandom(this.number + 100), complete });
-    this.store = new SimulatedKeyValueStore({ random: new SeededRandom(this.number), complete, pageEntries: 7 });
   }
 }
 
@@ -107,7 +109,6 @@ export class TestCluster {
   crash(number: number): void {
     const host = this.host(number);
     host.disk = host.disk.crash("none");
-    host.store = host.store.crash("none");
     host.onFrame = undefined;
     host.node = undefined;
   }
@@ -115,9 +116,9 @@ export class TestCluster {
   async stop(number: number): Promise<void> {
     const host = this.host(number);
     await this.result(host.up.stop());
+    host.disk = host.disk.clone();
     host.onFrame = undefined;
     host.node = undefined;
-    host.store = host.store.crash("all");
   }
 
   async startAll(): Promise<void> {

@@ -27,7 +27,6 @@ import { removeOverdueOfRun } from "../access/overdue.ts";
 import { applyOperation, eachKey, evaluateRead, isRefusedOperation, type Operation } from "../operations/operations.ts";
 import { readOnceCommand, writeCommand } from "../record/codec.ts";
 import { type OnceCommand, operationsOf, stepsToStore } from "../record/command.ts";
-import { hasRoomForLateReply, usedUpForOnce } from "../users/shares.ts";
 import { applyTransaction } from "./apply-transaction.ts";
 
 /** Kind of the content hash of a request. */
@@ -39,10 +38,12 @@ const fingerprint = new ContentHash();
 const innerRun = new RunOutcome();
 
 /**
- * The idempotency key being applied: its place in the record, its terms (once-terms.ts), and its id in the table.
+ * The idempotency key being applied: its place in the record and its terms (once-terms.ts).
  * `givenMs` is its retention without a rule. The object is reused.
  */
-const head = { idStart: 0, idEnd: 0, retentionMs: 0, givenMs: 0, refusalMs: 0, bornAtMs: -1, terms: 0, found: -1 };
+const head = { idStart: 0, idEnd: 0, retentionMs: 0, givenMs: 0, refusalMs: 0, bornAtMs: -1, terms: 0 };
+/** The stored description of the request that was just found to be repeated. */
+let storedDescription: OutcomeValue | undefined;
 
 /**
  * Applies the `once` command whose opcode was just read. For a single addition it allocates only one object, the
@@ -124,13 +125,10 @@ function repeated(state: State, answer: OutcomeValue, name: KeyName | undefined)
   if (!takesDescription(answer)) return answer;
   // If the first request stored no description (over the Redis protocol, for example), describe the counter's current
   // state.
-  return array([answer, state.idempotency.description(head.found) ?? describe(state, name), one]);
+  return array([answer, storedDescription ?? describe(state, name), one]);
 }
 
-/**
- * True if the reply includes a description. Refusals have none; every other outcome has an entry in the table, with the
- * id `head.found`.
- */
+/** True if the reply includes a description. Refusals have none. */
 function takesDescription(outcome: OutcomeValue): boolean {
   return (head.terms & termDescribes) !== 0 && outcome.type !== "error" && outcome.type !== "nil";
 }
@@ -194,10 +192,11 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     const { low, high } = pending.once.fingerprint;
     return failure(low === fingerprint.low && high === fingerprint.high ? "OVERLOADED" : "IDEMPOTENCY_MISMATCH");
   }
-  const found = idempotency.lookup(slot, bytes, idStart, idEnd);
-  head.found = found;
-  if (found >= 0 && idempotency.isPresent(found)) {
-    return idempotency.matches(found, fingerprint) ? idempotency.outcome(found) : failure("IDEMPOTENCY_MISMATCH");
+  const found = idempotency.find(slot, bytes, idStart, idEnd);
+  if (found !== undefined) {
+    storedDescription = found.description;
+    const { low, high } = found.fingerprint;
+    return low === fingerprint.low && high === fingerprint.high ? found.outcome : failure("IDEMPOTENCY_MISMATCH");
   }
   if (bornAtMs >= 0) {
     const isRuled = (head.terms & termForgetsRefusals) !== 0;
@@ -207,11 +206,9 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     if (madeAtMs <= logTimeMs - retentionMs || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
     if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
   }
-  const owner = ownerOf(bytes, idStart, idEnd);
-  const { idempotencyKeys, replyBytes } = resourceBits;
-  const lacking = (state.exhausted & (idempotencyKeys | replyBytes)) | usedUpForOnce(state, owner);
-  if (lacking !== 0 && owner !== undefined) return overUserLimit(lacking);
-  return lacking === 0 && state.shardHasRoom(0, length) ? null : failure("OVERLOADED");
+  const lacking = state.exhausted & (resourceBits.idempotencyKeys | resourceBits.replyBytes);
+  if (lacking === 0) return null;
+  return ownerOf(bytes, idStart, idEnd) === undefined ? failure("OVERLOADED") : overUserLimit(lacking);
 }
 
 /**
@@ -243,7 +240,7 @@ function storeOutcome(
   // These errors are not stored, because every retry would then get them: even a retry by the next holder of the lock,
   // or one that brings the missing script.
   if (outcome.type === "error" && unstoredCodes.includes(outcome.code)) return;
-  const { idStart, idEnd, found, retentionMs, bornAtMs } = head;
+  const { idStart, idEnd, retentionMs, bornAtMs } = head;
   // The times of sessions come from the log, not from clients.
   if (bornAtMs >= 0 && (head.terms & termForgetsRefusals) !== 0) {
     state.keyLagMs = Math.min(state.keyLagMs, Math.max(0, state.logTimeMs - bornAtMs));
@@ -254,9 +251,7 @@ function storeOutcome(
     ? state.clockMs + Math.min(retentionMs, head.refusalMs)
     : // If the request's time is ahead of log time, the entry stays until that time is older than the retention. Otherwise a late retry would be applied again.
       Math.max(state.clockMs, bornAtMs) + retentionMs;
-  const { low, high } = fingerprint;
-  const id = state.idempotency.add(slot, bytes, idStart, idEnd, found, low, high, expiresAtMs);
-  state.idempotency.setOutcome(id, outcome, description);
+  state.idempotency.add(slot, bytes, idStart, idEnd, expiresAtMs, { fingerprint, outcome, description });
   state.budget.worked(stepsToStore(outcomeBytes(outcome)));
 }
 
@@ -282,12 +277,8 @@ export function storeOnce(
   isRefused = false,
 ): void {
   takeHead(state, once);
-  head.found = state.idempotency.lookup(slot, once.id, 0, once.id.length);
-  if (head.found >= 0 && state.idempotency.isPresent(head.found)) return;
-  const isRefusing = isRefused || isRefusal(undefined, reply);
-  // Even without room for the reply, the key is stored, so that a repeated request is not applied.
-  const isKept = isRefusing || hasRoomForLateReply(state, ownerOf(once.id));
-  storeOutcome(state, once.id, slot, isKept ? reply : failure("INDOUBT"), isRefusing);
+  if (state.idempotency.find(slot, once.id, 0, once.id.length) !== undefined) return;
+  storeOutcome(state, once.id, slot, reply, isRefused || isRefusal(undefined, reply));
 }
 
 function takeHead(state: State, once: TransactionOnce): void {

@@ -2,6 +2,7 @@
  * Finds all changes of one key in a log, by replaying it (docs/design/backup.md#history). It leaves out the commands on
  * keys in other slots, as long as nothing ties them to this one.
  */
+import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { ByteReader, DecodeError, type Int64, int64Narrow, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount, systemDatabase } from "@quipu/tables/common/codec-fields";
@@ -86,8 +87,8 @@ export class KeyHistory {
   }
 
   /** Loads an entry of a state if it is needed. */
-  loadEntry(key: Uint8Array, value: Uint8Array): void {
-    if (this.#options.isWhole || this.#machine.needsEntry(this.#slot, key)) this.#machine.loadEntry(key, value);
+  load(entry: EntryCursor): void {
+    if (this.#options.isWhole || this.#machine.needsEntry(this.#slot, entry)) this.#machine.load(entry);
   }
 
   finishLoad(): void {

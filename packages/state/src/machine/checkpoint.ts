@@ -3,16 +3,19 @@
  *
  * A checkpoint is a frozen set: the entries that are dirty at one position, written in slices while later records are
  * applied. An entry that changes before it is written is copied first. Log time and position are always included, so
- * that one batch in the store is the state at one position.
+ * that the files of a checkpoint are the state at one position.
  */
-import { type ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
+import { type ByteReader, type ByteWriter, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import type { CounterFailpoint } from "@quipu/tables/common/failpoint";
 import { ContentHash, HashSum } from "@quipu/tables/common/hash";
+import { type EntryCursor, writeEntry } from "@quipu/tables/common/store-entry";
 import { compareBytes, storeKeyHeadBytes, storeKeySlot } from "@quipu/tables/common/store-key";
 import { hashMeta, loadMeta, metaEntry, metaPrefix } from "@quipu/tables/meta-entry";
+import type { Memtable } from "@quipu/tables/retained/memtable";
+import { isRetainedPrefix } from "@quipu/tables/retained/retained-entry";
 import type { State } from "@quipu/tables/state";
-import type { ChangeSink, ChangeTracker } from "@quipu/tables/storage/change-tracker";
+import type { ChangeTracker } from "@quipu/tables/storage/change-tracker";
 import type { StateTable } from "@quipu/tables/storage/state-table";
 import { needsOfBytes } from "../transactions/needs.ts";
 
@@ -21,13 +24,17 @@ export interface StoreEntry {
   readonly value: Uint8Array;
 }
 
-/** The changes up to one position, to write as one batch. */
+/** The changes up to one position, for one checkpoint. */
 export interface FrozenChanges {
   readonly position: Lsn;
   /** An upper bound on the number of entries. */
   readonly total: number;
-  /** Gives up to `count` entries to the sink. True if there are more. */
-  next(count: number, sink: ChangeSink): boolean;
+  /** True if these are all entries of the tables in memory, so that they replace whatever is stored. */
+  readonly isWhole: boolean;
+  /** The retained entries that are in no file, oldest first. */
+  readonly memtables: readonly Memtable[];
+  /** Appends up to `count` entries to `out` (store-entry.ts). True if there are more. */
+  next(count: number, out: ByteWriter): boolean;
   /** Ends the freeze. If `written` is false, or entries are left, all of them are dirty again. */
   release(written?: boolean): void;
   /**
@@ -39,7 +46,6 @@ export interface FrozenChanges {
 
 /** Failpoints that omit a table from snapshots and checkpoints. */
 const forgotten: Readonly<Partial<Record<CounterFailpoint, (state: State) => StateTable>>> = {
-  "snapshot-without-idempotency": (state) => state.idempotency,
   "snapshot-without-sessions": (state) => state.sessions,
   "snapshot-without-holds": (state) => state.holds,
   "snapshot-without-tokens": (state) => state.fencingTokens,
@@ -58,7 +64,7 @@ function trackersOf(state: State): readonly ChangeTracker[] {
 }
 
 export function dirtyCountOf(state: State): number {
-  let count = 0;
+  let count = state.retained.dirtyCount;
   for (const tracker of trackersOf(state)) count += tracker.dirtyCount;
   return count;
 }
@@ -70,14 +76,18 @@ const freedPerSlice = 2_000;
 export class FrozenSet implements FrozenChanges {
   readonly position: Lsn;
   readonly total: number;
+  readonly isWhole: boolean;
+  readonly memtables: readonly Memtable[];
   readonly #trackers: readonly ChangeTracker[];
   #meta: StoreEntry | undefined;
-  readonly #released: () => void;
+  readonly #released: (isWritten: boolean) => void;
   #exhausted = false;
   #isReleased = false;
   #hasDeleted = false;
 
-  constructor(state: State, position: Lsn, released: () => void) {
+  constructor(state: State, position: Lsn, isWhole: boolean, released: (isWritten: boolean) => void) {
+    this.isWhole = isWhole;
+    this.memtables = state.failpoint === "snapshot-without-idempotency" ? [] : state.retained.freeze();
     this.position = position;
     this.#released = released;
     this.#trackers = trackersOf(state);
@@ -85,17 +95,17 @@ export class FrozenSet implements FrozenChanges {
     this.total = this.#trackers.reduce((total, tracker) => total + tracker.freeze(), 1);
   }
 
-  next(count: number, sink: ChangeSink): boolean {
+  next(count: number, out: ByteWriter): boolean {
     invariant(!this.#isReleased, "frozen changes used after their release");
     let left = count;
     if (left > 0 && this.#meta !== undefined) {
-      sink.put(this.#meta.key, this.#meta.value);
+      writeEntry(out, this.#meta.key, this.#meta.value);
       this.#meta = undefined;
       left--;
     }
     for (const tracker of this.#trackers) {
       if (left === 0) return true;
-      left = tracker.writeFrozen(left, sink);
+      left = tracker.writeFrozen(left, out);
     }
     this.#exhausted = left > 0;
     return !this.#exhausted;
@@ -105,7 +115,7 @@ export class FrozenSet implements FrozenChanges {
     invariant(!this.#isReleased, "frozen changes released twice");
     this.#isReleased = true;
     for (const tracker of this.#trackers) tracker.release(written && this.#exhausted);
-    this.#released();
+    this.#released(written && this.#exhausted);
     this.#hasDeleted = true;
     this.freeDeleted();
   }
@@ -119,7 +129,7 @@ export class FrozenSet implements FrozenChanges {
   }
 }
 
-/** All entries in the order of their keys. */
+/** All entries that are in memory, in the order of their keys. */
 export function snapshotEntries(state: State, position: Lsn): readonly StoreEntry[] {
   state.holds.lostNames.sweep(Infinity);
   const snapshot = [metaEntry(state, position)];
@@ -128,21 +138,40 @@ export function snapshotEntries(state: State, position: Lsn): readonly StoreEntr
       if (entries.isPresent(id)) snapshot.push({ key: entries.storeKey(id), value: entries.storeValue(id) });
     }
   }
+  if (state.failpoint !== "snapshot-without-idempotency") {
+    state.retained.eachInMemory(({ key, value }) => void snapshot.push({ key, value }));
+  }
   return snapshot.sort((left, right) => compareBytes(left.key, right.key));
 }
 
 /** Adds an entry to the state. Returns the position if it is the meta entry. */
 export function loadEntry(state: State, reader: ByteReader, key: Uint8Array, value: Uint8Array): Lsn | undefined {
   try {
+    if (isRetainedPrefix(key[0] as number)) return void state.retained.load(key, value);
     reader.reset(value);
     const position = loadByPrefix(state, reader, key);
     if (reader.remaining !== 0) throw new DecodeError(`${reader.remaining} bytes too many`);
     return position;
   } catch (error) {
-    if (!(error instanceof DecodeError)) throw error;
-    const name = Array.from(key, (byte) => byte.toString(16).padStart(2, "0")).join("");
-    throw new QuipuError("STORE_CORRUPT", `entry ${name} of the state store: ${error.message}`, { cause: error });
+    throw undecodable(key, error);
   }
+}
+
+/** Adds a counter of a file to the state. */
+export function loadCounter(state: State, reader: ByteReader, entry: EntryCursor): void {
+  try {
+    reader.reset(entry.bytes, entry.valueStart, entry.end);
+    state.counters.loadNext(entry, reader);
+    if (reader.remaining !== 0) throw new DecodeError(`${reader.remaining} bytes too many`);
+  } catch (error) {
+    throw undecodable(entry.key, error);
+  }
+}
+
+function undecodable(key: Uint8Array, error: unknown): unknown {
+  if (!(error instanceof DecodeError)) return error;
+  const name = Array.from(key, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return new QuipuError("STORE_CORRUPT", `entry ${name} of the state store: ${error.message}`, { cause: error });
 }
 
 function loadByPrefix(state: State, reader: ByteReader, key: Uint8Array): Lsn | undefined {
@@ -172,6 +201,7 @@ export function finishLoad(state: State, inStore: boolean): void {
     throw new QuipuError("STORE_CORRUPT", `transactions in the state store: ${error.message}`, { cause: error });
   }
   for (const tracker of trackersOf(state)) tracker.endLoad(inStore);
+  state.retained.finishLoad();
   // The clock is not stored. It is never behind log time, and reads need it before the next record.
   state.clockMs = Math.max(state.clockMs, state.logTimeMs);
 }

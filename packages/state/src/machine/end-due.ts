@@ -51,7 +51,7 @@ function earliest(endings: readonly Ending[]): Ending {
  * end.
  */
 export function nextTickMs(state: State): number {
-  let next = Infinity;
+  let next = state.retained.nextDueMs;
   for (const { expiry, table } of state.endings) next = Math.min(next, expiry.nextMs + (table.tickDelayMs ?? 0));
   return next;
 }

@@ -5,11 +5,12 @@ import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
 import { databaseEnd } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
-import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import type { CommandPlace } from "@quipu/tables/common/resumed";
-import { storeKeySlot } from "@quipu/tables/common/store-key";
+import type { EntryCursor } from "@quipu/tables/common/store-entry";
+import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
 import type { Removal } from "@quipu/tables/counters/removals";
+import { idempotencyPrefix } from "@quipu/tables/retained/retained-entry";
 import type { RuleTable } from "@quipu/tables/rules/rule-table";
 import type { State } from "@quipu/tables/state";
 import type { WarningStore } from "@quipu/tables/warnings/warning-store";
@@ -145,13 +146,13 @@ export abstract class MachineView {
   }
 
   /**
-   * True if a machine that replays only this slot needs the entry with this store key. Only the entries of the large
+   * True if a machine that replays only this slot needs this stored entry. Only the entries of the large
    * tables are filtered by slot.
    */
-  needsEntry(slot: number, storeKey: Uint8Array): boolean {
-    const { counters, idempotency } = this.state;
-    const isBySlot = storeKey[0] === counters.prefix || storeKey[0] === idempotency.prefix;
-    return !isBySlot || storeKeySlot(storeKey) === slot || storeKey[3] === systemDatabase;
+  needsEntry(slot: number, entry: EntryCursor): boolean {
+    if (entry.slot === slot) return true;
+    if (entry.prefix === this.state.counters.prefix) return entry.bytes[entry.keyStart + 3] === systemDatabase;
+    return entry.prefix !== idempotencyPrefix;
   }
 
   /** True if commands wait for a transaction. */
@@ -328,7 +329,7 @@ export interface MachineStatistics {
   /** The holders and waiters of all locks. */
   readonly lockPlaces: number;
   readonly writers: number;
-  /** Bytes of keys, byte strings and idempotency keys. */
+  /** Bytes of keys, byte strings, holds and locks. */
   readonly storedBytes: number;
   /**
    * The keys and bytes that count against the limits of the shard, including the room that holds and prepared
@@ -349,7 +350,7 @@ function statisticsOf(state: State): MachineStatistics {
     keysWithExpiry: counters.expiry.size - departedExpiring,
     expiredKeys,
     sessions: sessions.size,
-    idempotencyEntries: idempotency.size,
+    idempotencyEntries: idempotency.sizeOf(),
     openHolds: holds.openCount,
     holds: holds.size,
     locks: locks.size,

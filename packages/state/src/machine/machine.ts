@@ -18,7 +18,9 @@ import { failure, isZero, nil, type OutcomeValue, RunOutcome } from "@quipu/tabl
 import { readRecordId, RecordHeader } from "@quipu/tables/common/record-header";
 import type { CommandPlace, Resumed } from "@quipu/tables/common/resumed";
 import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
+import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { Lookahead } from "@quipu/tables/counters/lookahead";
+import type { RetainedTable } from "@quipu/tables/retained/retained-table";
 import type { Admission } from "@quipu/tables/sessions/writers";
 import { State } from "@quipu/tables/state";
 import type { Waiting } from "@quipu/tables/storage/intents";
@@ -34,8 +36,8 @@ import { applyOperation } from "../operations/operations.ts";
 import { readCommand, readStep } from "../record/codec.ts";
 import { type Command, operationsOf, type SessionCommand } from "../record/command.ts";
 import { opcodes } from "../record/opcodes.ts";
-import { commandOf, readSent } from "../record/record.ts";
 import { exhaustedOfSender, readUsers } from "../record/record-users.ts";
+import { commandOf, readSent } from "../record/record.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
 import { StateScriptRunner } from "../scripts/script-runner.ts";
 import { applySplit } from "../split/apply-split.ts";
@@ -52,6 +54,7 @@ import {
   type FrozenChanges,
   FrozenSet,
   hasBacklog,
+  loadCounter,
   loadEntry,
   snapshotEntries,
   type StoreEntry,
@@ -115,6 +118,8 @@ export class CounterMachine extends MachineView {
   #broken = false;
   #appliedLsn = 0 as Lsn;
   #frozen: FrozenSet | undefined;
+  /** False while no store has the entries that are not dirty. */
+  #isStored = false;
   #loadedEntries = 0;
   #metaLoaded = false;
   readonly run: RunOutcome = new RunOutcome();
@@ -528,7 +533,7 @@ export class CounterMachine extends MachineView {
    */
   postponeEnds(byMs: number): void {
     invariant(!this.#inRecord && byMs >= 0, `ends move by ${byMs} ms`);
-    this.state.idempotency.postpone(byMs);
+    this.state.retained.postpone(byMs);
     this.state.holds.postpone(byMs);
   }
 
@@ -551,7 +556,7 @@ export class CounterMachine extends MachineView {
     return this.state.fencingTokens.highestOfAll;
   }
 
-  /** All entries in key order. */
+  /** All entries in key order, except the retained ones that are in files. */
   snapshot(): readonly StoreEntry[] {
     invariant(!this.#inRecord && this.state.split === undefined, "snapshot inside a record");
     return snapshotEntries(this.state, this.#appliedLsn);
@@ -575,6 +580,25 @@ export class CounterMachine extends MachineView {
     this.#metaLoaded = true;
   }
 
+  /** Like {@link CounterMachine.loadEntry}, for an entry in a block of a file. No key may come twice. */
+  load(entry: EntryCursor): void {
+    // The other tables may keep views of their entries, and the buffer of a file is used again.
+    if (entry.prefix !== this.state.counters.prefix) return this.loadEntry(entry.key.slice(), entry.value.slice());
+    if (this.#loadedEntries++ === 0) beginLoad(this.state);
+    loadCounter(this.state, this.#reader, entry);
+  }
+
+  /** Makes a load of about `count` entries faster. Call it before the first one. */
+  expectEntries(count: number): void {
+    this.state.counters.expect(count);
+  }
+
+  /** Hashes the entries that were loaded since the last call, while they are in the processor's cache. */
+  hashLoaded(): void {
+    this.state.counters.hashLoaded();
+    this.state.holds.tracker.hashLoaded();
+  }
+
   /**
    * Completes a load. `from` is "store" if the entries come from this machine's own state store, so that none has to be
    * written there.
@@ -584,6 +608,7 @@ export class CounterMachine extends MachineView {
       throw new QuipuError("STORE_CORRUPT", `${this.#loadedEntries} entries, but none that says at which position`);
     }
     if (this.#loadedEntries > 0) finishLoad(this.state, from === "store");
+    this.#isStored = from === "store";
     this.state.counters.removals.recent.since = this.#appliedLsn;
     this.state.noteOverdue();
   }
@@ -609,11 +634,24 @@ export class CounterMachine extends MachineView {
     return dirtyCountOf(this.state);
   }
 
+  /** The retained entries, for the store that has their files. */
+  get retained(): Pick<RetainedTable, "files" | "setFiles" | "nowMs" | "dirtyCount" | "dropped"> {
+    return this.state.retained;
+  }
+
+  /** Makes the next checkpoint write all entries that are in memory. Takes about 10 ms for each million. */
+  markUnstored(): void {
+    invariant(this.#frozen === undefined, "marked as unstored during a checkpoint");
+    for (const { entries } of this.state.tables) entries.tracker.markAllDirty(entries.idLimit);
+    this.#isStored = false;
+  }
+
   /** Freezes the entries that have changed since the last freeze. Release it before the next one. */
   freezeChanges(): FrozenChanges {
     invariant(!this.#inRecord && this.state.split === undefined, "frozen inside a record");
     invariant(this.#frozen === undefined, "frozen twice");
-    this.#frozen = new FrozenSet(this.state, this.#appliedLsn, () => {
+    this.#frozen = new FrozenSet(this.state, this.#appliedLsn, !this.#isStored, (isWritten) => {
+      this.#isStored ||= isWritten;
       this.#frozen = undefined;
     });
     return this.#frozen;

@@ -194,7 +194,7 @@ function usageOf(state: State, name: string, nodes: readonly PrefixNode[]): Usag
     locks: sum("locks"),
     sessions: sessions.owned.countOf(name),
     idempotencyKeys: idempotency.sizeOf(name),
-    replyBytes: idempotency.outcomeBytesOf(name) + sessions.owned.bytesOf(name),
+    replyBytes: idempotency.replyBytesOf(name) + sessions.owned.bytesOf(name),
     scripts: scripts.owned.countOf(name),
     usedUpShares: usedUpShares(state, name),
   };
@@ -207,8 +207,8 @@ function totalOf({ takenKeys, takenBytes, holds, locks, sessions, idempotency, s
     holds: holds.size,
     locks: locks.places,
     sessions: sessions.size,
-    idempotencyKeys: idempotency.size,
-    replyBytes: idempotency.outcomeBytes + sessions.replyBytes,
+    idempotencyKeys: idempotency.sizeOf(),
+    replyBytes: idempotency.replyBytesOf() + sessions.replyBytes,
     scripts: scripts.size,
     usedUpShares: 0,
   };

@@ -2,7 +2,7 @@
  * Divides the state of a shard that is split (docs/design/sharding.md#splits), in slices, so that a million keys do not
  * block the process.
  *
- * Counters and idempotency keys are copied ahead, while the shard still applies records. After the record that splits
+ * Counters are copied ahead, while the shard still applies records. After the record that splits
  * it, the shard applies none until the rest is divided. The new shard gets all copies first, and only then are the
  * entries removed here. So until then, reads see the state from before the split.
  */
@@ -10,7 +10,7 @@ import { invariant } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
-import { storeKeyHeadBytes, storeKeySlot } from "@quipu/tables/common/store-key";
+import { storeKeyHeadBytes } from "@quipu/tables/common/store-key";
 import { metaEntry } from "@quipu/tables/meta-entry";
 import type { State } from "@quipu/tables/state";
 import { IdList, Uint8Column } from "@quipu/tables/storage/columns";
@@ -29,36 +29,27 @@ export class SplitPreparation<Child extends NewShard> {
   readonly leaving: SlotSet;
   readonly child: Child;
   readonly counters: EarlyCopy;
-  readonly requests: EarlyCopy;
+  readonly childState: State;
   readonly put: Put;
   readonly #state: State;
 
   /** `childState` is the state of `child`, which must be empty. */
   constructor(state: State, leaving: SlotSet, child: Child, childState: State) {
-    const { counters, idempotency, failpoint } = state;
+    const { counters, failpoint } = state;
     const range = new SplitRange(leaving);
     this.#state = state;
     this.leaving = leaving;
     this.child = child;
+    this.childState = childState;
     for (const { entries } of childState.tables) entries.tracker.expectUnstored();
     this.put = (key, value) => child.loadEntry(key, value);
-    const common = { put: this.put, missesChanges: failpoint === "split-misses-changes" };
     this.counters = new EarlyCopy({
-      ...common,
+      put: this.put,
+      missesChanges: failpoint === "split-misses-changes",
       table: counters,
       leaves: (id) => range.hasKey(counters.database(id), counters.slot(id)),
       standsAlone: (id) => counters.fields.listOf(id) < 0,
       takeBack: (key) => childState.counters.drop(childState.counters.find(key[3] as number, key, storeKeyHeadBytes)),
-    });
-    this.requests = new EarlyCopy({
-      ...common,
-      table: idempotency,
-      leaves: (id) => failpoint !== "split-forgets-requests" && range.hasSlot(idempotency.slot(id)),
-      standsAlone: () => true,
-      takeBack: (key) => {
-        const theirs = childState.idempotency;
-        theirs.drop(theirs.lookup(storeKeySlot(key), key, storeKeyHeadBytes, key.length));
-      },
     });
   }
 
@@ -66,17 +57,12 @@ export class SplitPreparation<Child extends NewShard> {
   next(count: number): boolean {
     // First sweep the departed entries of an earlier split or a flush, because a table has only one set of them.
     let left = this.#state.counters.departed?.sweep(count) ?? count;
-    left = this.#state.idempotency.departed?.sweep(left) ?? left;
     left = this.#state.holds.lostNames.sweep(left);
-    if (left <= 0) return true;
-    // Each slice works on both tables, because clients write to both.
-    const spare = this.requests.next(left / 2);
-    return this.counters.next(left / 2 + spare) <= 0 || spare <= 0;
+    return left <= 0 || this.counters.next(left) <= 0;
   }
 
   close(): void {
     this.counters.close();
-    this.requests.close();
   }
 }
 
@@ -111,8 +97,11 @@ export class StateSplit<Child extends NewShard> {
     const [state, prepared, { leaving, base }] = [this.#state, this.#prepared, this.split];
     while (prepared.next(this.#left)) yield;
     prepared.close();
-    const { logTimeMs, keyLagMs, featureLevel, epoch, counters } = state;
-    const meta = metaEntry({ logTimeMs, keyLagMs, featureLevel, epoch, expiredKeys: 0, slots: leaving }, base);
+    const { logTimeMs, keyLagMs, featureLevel, epoch, counters, retained } = state;
+    const meta = metaEntry(
+      { logTimeMs, keyLagMs, featureLevel, epoch, retained, expiredKeys: 0, slots: leaving },
+      base,
+    );
     prepared.put(meta.key, meta.value);
     const splitters = splittersOf(state, new SplitRange(leaving), prepared.counters.late);
     invariant(
@@ -124,7 +113,7 @@ export class StateSplit<Child extends NewShard> {
     for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.cut(id));
     for (let database = 0; database < systemDatabase; database++) counters.slotLists(database)?.clear(leaving);
     prepared.counters.copied.depart();
-    prepared.requests.copied.depart();
+    if (state.failpoint !== "split-forgets-requests") retained.shareWith(prepared.childState.retained);
     state.split = undefined;
     state.noteOverdue();
   }

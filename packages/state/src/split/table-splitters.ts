@@ -48,15 +48,13 @@ export interface TableSplitter {
  * still there. `lateCounters` are the counters that were not copied ahead.
  */
 export function splittersOf(state: State, range: SplitRange, lateCounters: IdList): readonly TableSplitter[] {
-  const { counters, idempotency, locks, writers, waitQueue, failpoint } = state;
+  const { counters, locks, writers, waitQueue, failpoint } = state;
   const isKey = (id: number): boolean => range.hasKey(counters.database(id), counters.slot(id));
   return [
     holdSplitter(state, range),
     branchSplitter(state, range),
     decisionSplitter(state, range),
     { ...bySlot(counters, isKey, (id) => counters.drop(id)), ids: lateCounters },
-    // All idempotency keys that leave were copied ahead.
-    remaining(idempotency),
     sessionSplitter(state, range),
     bySlot(
       locks,

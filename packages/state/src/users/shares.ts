@@ -13,27 +13,9 @@ export function hasShareOfSessionReplies({ sessions, limits }: State, owner: str
   return isWithinShare(sessions.owned.bytesOf(owner), sessions.replyBytes, limits.sessionsReplyBytesMax);
 }
 
-/** The `resourceBits` that a new idempotency key needs, and of which the owner has its whole share. */
-export function usedUpForOnce({ idempotency, limits }: State, owner: string | undefined): number {
-  const hasKeys = isWithinShare(idempotency.sizeOf(owner), idempotency.size, limits.idempotencyEntriesMax);
-  const ownBytes = idempotency.outcomeBytesOf(owner);
-  const hasBytes = isWithinShare(ownBytes, idempotency.outcomeBytes, limits.idempotencyOutcomeBytesMax);
-  return (hasKeys ? 0 : resourceBits.idempotencyKeys) | (hasBytes ? 0 : resourceBits.replyBytes);
-}
-
-/**
- * False if the reply of a cross-shard transaction must not be stored. Such a transaction is admitted before its reply
- * is known, so hundreds of them at once could take a user far past its share, and fill the pool.
- */
-export function hasRoomForLateReply(state: State, owner: string | undefined): boolean {
-  if (owner === undefined || (usedUpForOnce(state, owner) & resourceBits.replyBytes) === 0) return true;
-  return !isNearlyFull(state.idempotency.outcomeBytes, state.limits.idempotencyOutcomeBytesMax);
-}
-
 /** The `resourceBits` of all these pools of which the owner has its whole share. */
 export function usedUpShares(state: State, owner: string): number {
   return (
-    usedUpForOnce(state, owner) |
     (hasShareOfSessions(state, owner) ? 0 : resourceBits.sessions) |
     (hasShareOfSessionReplies(state, owner) ? 0 : resourceBits.replyBytes) |
     (state.scripts.hasRoomOf(owner) ? 0 : resourceBits.scripts)

@@ -40,6 +40,8 @@ export interface CounterContent {
   readonly warned: number;
 }
 
+/** The first byte of an integer that has nothing but its version. */
+export const plainContent = 0;
 const isBytes = 1;
 const hasExpiry = 2;
 const hasMinimum = 4;

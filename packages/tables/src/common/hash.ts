@@ -45,56 +45,49 @@ export class KeyHasher {
 
   /** A signed 32-bit hash of the name space and `bytes[start, end)`. Fills {@link KeyHasher.words}. */
   hash(space: number, bytes: Uint8Array, start: number, end: number): number {
-    const words = this.words;
+    if (end - start > shortKeyBytesMax) return this.#hashLong(space, bytes, start, end);
+    this.lay(bytes, start, end);
+    return this.hashWords(space, end - start, this.words, 0);
+  }
+
+  #hashLong(space: number, bytes: Uint8Array, start: number, end: number): number {
     const length = end - start;
-    const keep = length <= shortKeyBytesMax;
+    if (longKey.length < length + 4) longKey = new Uint8Array(4 * Math.ceil(length / 2));
+    longKey.fill(0, length, length + 4).set(bytes.subarray(start, end));
+    return this.hashWords(space, length, new Int32Array(longKey.buffer), 0);
+  }
+
+  /** Like {@link KeyHasher.hash}, for a key of `length` bytes that is in `words` from index `from` on. */
+  hashWords(space: number, length: number, words: Int32Array, from: number): number {
     let v0 = this.#seedLow;
     let v1 = this.#seedHigh;
     let v2 = 0x6c796765 ^ v0;
     // Name space and length are part of the start values, so they need no round of their own.
     let v3 = 0x74656462 ^ v1 ^ (length << 16) ^ space;
-    let index = 0;
-    let at = start;
-    while (at < end) {
-      let word = bytes[at] as number;
-      if (at + 3 < end) {
-        word |=
-          ((bytes[at + 1] as number) << 8) | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24);
-      } else {
-        if (at + 1 < end) word |= (bytes[at + 1] as number) << 8;
-        if (at + 2 < end) word |= (bytes[at + 2] as number) << 16;
-      }
-      at += 4;
-      if (keep) words[index++] = word;
+    const end = from + ((length + 3) >>> 2);
+    // One round for each word, and three to finish.
+    for (let at = from; at < end + 3; at++) {
+      const word = at < end ? (words[at] as number) : 0;
+      if (at === end) v2 ^= 0xff;
       v3 ^= word;
       v0 = (v0 + v1) | 0;
-      v1 = rotate(v1, 5) ^ v0;
-      v0 = rotate(v0, 16);
+      v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0;
+      v0 = (v0 << 16) | (v0 >>> 16);
       v2 = (v2 + v3) | 0;
-      v3 = rotate(v3, 8) ^ v2;
+      v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2;
       v0 = (v0 + v3) | 0;
-      v3 = rotate(v3, 7) ^ v0;
+      v3 = ((v3 << 7) | (v3 >>> 25)) ^ v0;
       v2 = (v2 + v1) | 0;
-      v1 = rotate(v1, 13) ^ v2;
-      v2 = rotate(v2, 16);
+      v1 = ((v1 << 13) | (v1 >>> 19)) ^ v2;
+      v2 = (v2 << 16) | (v2 >>> 16);
       v0 ^= word;
-    }
-    v2 ^= 0xff;
-    for (let round = 0; round < 3; round++) {
-      v0 = (v0 + v1) | 0;
-      v1 = rotate(v1, 5) ^ v0;
-      v0 = rotate(v0, 16);
-      v2 = (v2 + v3) | 0;
-      v3 = rotate(v3, 8) ^ v2;
-      v0 = (v0 + v3) | 0;
-      v3 = rotate(v3, 7) ^ v0;
-      v2 = (v2 + v1) | 0;
-      v1 = rotate(v1, 13) ^ v2;
-      v2 = rotate(v2, 16);
     }
     return v1 ^ v3;
   }
 }
+
+/** A copy of the last long key, which is read as words. */
+let longKey = new Uint8Array(0);
 
 const doubleView = new Float64Array(1);
 const doubleWords = new Uint32Array(doubleView.buffer);

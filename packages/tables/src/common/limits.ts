@@ -3,13 +3,10 @@
 export interface MachineLimits {
   /** Live keys in all databases. One more gets OVERLOADED. */
   readonly keysMax: number;
-  /**
-   * Total size of live keys, byte strings and idempotency keys. A command that would exceed it gets OVERLOADED. Only
-   * the idempotency key of the command itself may exceed it.
-   */
+  /** Total size of live keys, byte strings, holds and locks. A command that would exceed it gets OVERLOADED. */
   readonly storedBytesMax: number;
   /**
-   * Entries that end at the start of one record: expired keys, sessions, idempotency keys and others. The next records
+   * Entries that end at the start of one record: expired keys, sessions, holds and others. The next records
    * end the rest.
    */
   readonly expiriesPerRecordMax: number;
@@ -36,10 +33,6 @@ export interface MachineLimits {
    * TOO_MANY_STEPS.
    */
   readonly requestStepsMax: number;
-  /** Live idempotency entries. */
-  readonly idempotencyEntriesMax: number;
-  /** Total size of stored outcomes that are arrays or byte strings. One reply may exceed it. */
-  readonly idempotencyOutcomeBytesMax: number;
   /** Longest idempotency key in bytes. */
   readonly idempotencyIdBytesMax: number;
   /** The retention of a refusal, if the command allows refusals to be forgotten. */
@@ -118,8 +111,6 @@ export const defaultLimits: MachineLimits = {
   readBytesMax: 16 * 1024 * 1024, // As outcomeBytesMax: an MGET may name one long value a million times.
   hashFieldsReadMax: 100_000, // About 100 ms, in which the event loop does nothing else.
   requestStepsMax: 1_000_000, // At most about 100 ms, in which the node does nothing else.
-  idempotencyEntriesMax: 20_000_000, // A day of 230 keyed requests a second.
-  idempotencyOutcomeBytesMax: 512 * 1024 * 1024, // Replies of transactions and GETs. Those of additions cost nothing here.
   idempotencyIdBytesMax: 255, // As long as the Idempotency-Key header that payment services accept.
   idempotencyRefusalRetentionMs: 60_000, // Copies of the request arrive earlier, and customers can soon buy what is in stock again.
   idempotencyBornAheadMaxMs: 24 * hourMs, // Clocks are wrong by less, and the memory stays limited.

@@ -1,11 +1,11 @@
 /**
  * All live keys: value, version, bounds, expiry, and the keys of each slot.
  *
- * A plain counter whose key has up to 16 bytes is one table entry of 64 bytes, plus 5 of bucket and change flags. Data
+ * A plain counter whose key has up to 24 bytes is one table entry of 64 bytes, plus 5 of bucket and change flags. Data
  * that few entries have (integers beyond 2^53, byte strings, bounds, expiry) is in columns and maps that are allocated
  * on first use.
  */
-import { type ByteReader, type ByteWriter, DecodeError, type Int64, invariant } from "@quipu/core";
+import { type ByteReader, type ByteWriter, DecodeError, type Int64, int64Narrow, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { isDatabase } from "../common/codec-fields.ts";
 import {
@@ -15,6 +15,7 @@ import {
   isUnbounded,
   maximumEnd,
   minimumEnd,
+  plainContent,
   readContent,
   writeContent,
 } from "../common/counter-entry.ts";
@@ -22,7 +23,7 @@ import type { CounterFailpoint } from "../common/failpoint.ts";
 import { databaseEnd, databasesBehind, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
 import { type ContentHash, digestedBytesMin, digestOf, type HashSum } from "../common/hash.ts";
 import type { Position } from "../common/keys.ts";
-import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
+import type { EntryCursor } from "../common/store-entry.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { HashFields, type HashLink } from "../hashes/hash-fields.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
@@ -59,12 +60,16 @@ import { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { FlushedDatabases } from "../storage/flushed-databases.ts";
 import { SlotLists } from "../storage/slot-lists.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
+import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
 import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
 import type { Lookahead } from "./lookahead.ts";
 import { Removals } from "./removals.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x63; // c
+
+/** The most loaded keys that are added to their slot at once: about a millisecond. */
+const runMax = 16_384;
 
 /** A live entry as the undo journal saves it. */
 export interface CounterImage {
@@ -104,6 +109,9 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   // These sizes include departed entries.
   #size = 0;
   #storedBytes = 0;
+  #hasLoadedFields = false;
+  /** The latest loaded keys, which all belong to one slot, and are not in its list or in the sizes yet. */
+  readonly #run = { database: 0, slot: -1, from: 0, to: 0, keyBytes: 0 };
 
   constructor(seed: number, writer: ByteWriter, sum: HashSum, failpoint?: CounterFailpoint) {
     this.rules = new RuleTable(sum, failpoint);
@@ -561,6 +569,19 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return this.#writer.copy();
   }
 
+  writeEntry(id: number, out: ByteWriter): void {
+    const length = this.#table.keyLength(id);
+    const slot = this.slot(id);
+    out.varint(storeKeyHeadBytes + length);
+    out.u32(prefix | (slot & 0xff00) | ((slot & 0xff) << 16) | (this.database(id) << 24));
+    this.#table.writeKey(id, out);
+    const value = this.#writer;
+    value.reset();
+    writeContent(value, this.content(id));
+    out.varint(value.length + 1);
+    out.append(value);
+  }
+
   content(id: number): CounterContent {
     return {
       value: this.value(id),
@@ -574,12 +595,88 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     };
   }
 
+  /** Prepares an empty table for a load of about `count` entries. */
+  expect(count: number): void {
+    this.#table.reserve(count);
+  }
+
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+    const database = storeKey[3] as number;
+    const [start, end] = [storeKeyHeadBytes, storeKey.length];
+    checkStoredKey(database, slot, end - start);
+    const content = readContent(reader);
     this.fields.beginLoad();
-    loadCounter(this, slot, storeKey, reader);
+    const found = this.#table.find(database, storeKey, start, end);
+    if (found >= 0 && this.isPresent(found)) throw new DecodeError("key twice");
+    const id = this.create(database, storeKey, start, end, found);
+    if (this.slot(id) !== slot) throw new DecodeError(`key of slot ${this.slot(id)} filed under ${slot}`);
+    this.#putLoaded(id, content);
+  }
+
+  /**
+   * Like {@link CounterStore.load}, but three times as fast, for the entries of files. It leaves two checks to the state
+   * hash: that the key is new, and that it has this slot. No lookup finds the key before the load is finished.
+   */
+  loadNext(entry: EntryCursor, reader: ByteReader): void {
+    const { bytes, keyStart, keyEnd, slot } = entry;
+    const database = bytes[keyStart + 3] as number;
+    const start = keyStart + storeKeyHeadBytes;
+    const run = this.#run;
+    if (keyEnd - start > tableKeyBytesMax || entry.end - keyEnd < 3) throw new DecodeError("a malformed counter");
+    const id = this.#table.append(database, bytes, entry.view, start, keyEnd);
+    if (slot !== run.slot || database !== run.database || id !== run.to || id - run.from >= runMax) {
+      checkStoredKey(database, slot, 0);
+      this.#endRun();
+      this.#hasLoadedFields ||= database >= firstFieldDatabase;
+      run.slot = slot;
+      run.database = database;
+      run.from = id;
+    }
+    run.to = id + 1;
+    run.keyBytes += keyEnd - start;
+    this.tracker.loaded(id);
+    const words = this.#words;
+    words.setWord(id, fieldFlags, (slot << 8) | kindNumber);
+    const isPlain = bytes[entry.valueStart] === plainContent && bytes[entry.valueStart + 1] === int64Narrow;
+    if (!isPlain) return this.#putLoaded(id, readContent(reader));
+    // This is readContent without its object.
+    reader.u16();
+    words.setDouble(id, fieldValue, reader.u32() | 0);
+    words.setDouble(id, fieldVersionLsn, reader.varint());
+    words.setWord(id, fieldVersionIndex, reader.varint());
+  }
+
+  #endRun(): void {
+    const { database, slot, from, to, keyBytes } = this.#run;
+    this.fields.beginLoad();
+    if (from === to) return;
+    if (database < firstFieldDatabase)
+      (this.#slotLists[database] ?? this.#openSlots(database)).addRange(slot, from, to);
+    else for (let id = from; id < to; id++) this.fields.join(id);
+    this.#size += to - from;
+    this.#databaseSizes[database] = (this.#databaseSizes[database] ?? 0) + to - from;
+    this.#addBytes(database, keyBytes);
+    this.#run.from = to;
+    this.#run.keyBytes = 0;
+  }
+
+  /** Hashes the keys that were loaded since the last call. Fields wait, because the end of the load changes them. */
+  hashLoaded(): void {
+    this.tracker.hashLoaded(this.#hasLoadedFields ? (id) => this.database(id) < firstFieldDatabase : undefined);
+  }
+
+  #putLoaded(id: number, content: CounterContent): void {
+    this.write(id, content.value, content.versionLsn, content.versionIndex);
+    if (content.minimum !== null) this.setBound(id, minimumEnd, content.minimum);
+    if (content.maximum !== null) this.setBound(id, maximumEnd, content.maximum);
+    if (content.expiresAtMs >= 0) this.setExpiry(id, content.expiresAtMs);
+    if (content.heldMark !== null) this.setHeldMark(id, content.heldMark);
+    if (content.warned !== 0) this.setWarned(id, content.warned);
   }
 
   finishLoad(): void {
+    this.#endRun();
+    this.#table.linkAppended();
     this.fields.finishLoad();
   }
 
@@ -608,38 +705,28 @@ function endCounter(counters: CounterStore, id: number, context: EndContext): vo
   context.expiredKeys++;
 }
 
-/**
- * Adds a counter, or a hash, of a snapshot or checkpoint to the store. Throws DecodeError.
- */
-function loadCounter(store: CounterStore, slot: number, storeKey: Uint8Array, reader: ByteReader): void {
-  const database = storeKey[3] as number;
-  const key = storeKey.subarray(storeKeyHeadBytes);
+function checkStoredKey(database: number, slot: number, length: number): void {
   if (!isDatabase(database) && !isLeftoverDatabase(database)) throw new DecodeError(`no database ${database}`);
-  const keysOwn = keySlot(key);
-  if (keysOwn !== slot) throw new DecodeError(`key of slot ${keysOwn} filed under ${slot}`);
-  if (key.length > tableKeyBytesMax) throw new DecodeError(`key of ${key.length} bytes`);
-  if (store.find(database, key) >= 0) throw new DecodeError("key twice");
-  const content = readContent(reader);
-  const id = store.ensure(database, key);
-  store.write(id, content.value, content.versionLsn, content.versionIndex);
-  if (content.minimum !== null) store.setBound(id, minimumEnd, content.minimum);
-  if (content.maximum !== null) store.setBound(id, maximumEnd, content.maximum);
-  if (content.expiresAtMs >= 0) store.setExpiry(id, content.expiresAtMs);
-  if (content.heldMark !== null) store.setHeldMark(id, content.heldMark);
-  if (content.warned !== 0) store.setWarned(id, content.warned);
+  if (slot > slotMask || length > tableKeyBytesMax) throw new DecodeError(`key of ${length} bytes in slot ${slot}`);
 }
 
 /** Computes the contribution of a counter, or a hash, to the state hash. */
 function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: ContentHash): void {
   const chunk = table.entries.chunk(id);
   const offset = table.entries.offset(id);
-  hash.start(store.prefix);
   const flags = (chunk[offset + fieldFlags] as number) & ~hasReserved;
-  hash.words(chunk, offset + shapeField, offset + fieldFlags);
+  const keyWords = table.inlineKeyWords(id);
+  hash.start(prefix);
+  hash.word(chunk[offset + shapeField] as number);
+  hash.word(chunk[offset + fieldVersionIndex] as number);
   hash.word(flags);
-  hash.words(chunk, offset + fieldValue, offset + table.inlineField + table.inlineKeyWords(id));
-  const plain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark)) === kindNumber;
-  if (plain && table.keyLength(id) <= inlineKeyWords * 4) return;
+  hash.words(chunk, offset + fieldValue, offset + table.inlineField + keyWords);
+  const isPlain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark)) === kindNumber;
+  if (!isPlain || (keyWords === 0 && table.keyLength(id) > 0)) hashRest(store, table, id, hash);
+}
+
+/** Adds what is not in the entry itself to the hash. */
+function hashRest(store: CounterStore, table: ByteTable, id: number, hash: ContentHash): void {
   table.hashOutlyingKey(id, hash);
   const value = store.value(id);
   if (typeof value === "bigint") hash.bigint(value);

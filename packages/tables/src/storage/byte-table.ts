@@ -2,11 +2,11 @@
  * A hash table from byte strings to small numbers, without an object per key.
  *
  * An entry is an id, from 0, which indexes the columns of the table's owner; ids of removed entries are reused. Linear
- * hashing (Litwin, 1980) with chains grows one bucket at a time, so no insertion ever pays for a full rehash. A 32-bit
- * hash is compared before the bytes. A lookup allocates nothing. Short keys, and the fields of the owner, are stored in
- * the entry itself.
+ * hashing (Litwin, 1980) with chains grows a few buckets at a time, so no insertion ever pays for a full rehash. A lookup
+ * allocates nothing. Short keys, and the fields of the owner, are stored in the entry itself. In place of a longer key,
+ * the entry has its hash, which is compared before the bytes, and a reference.
  */
-import { invariant } from "@quipu/core";
+import { type ByteWriter, invariant } from "@quipu/core";
 import { computeDigest, ContentHash, type Digest, KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
 import { compareBytes } from "../common/store-key.ts";
 import { Int32Column } from "./columns.ts";
@@ -83,22 +83,25 @@ const spaceMax = 2 ** spaceBits - 1;
 export const tableKeyBytesMax: number = 2 ** (32 - spaceBits) - 1;
 
 // The first words of an entry. The owner's fields follow, then the words of a short key.
-const fieldHash = 0;
 /** Next id of the chain (or of the list of free ids), plus one; 0 ends it. */
-const fieldNext = 1;
-/** Reference of the key in the arena, if it is there. */
-const fieldKey = 2;
+const fieldNext = 0;
 /** Length of the key << spaceBits | name space. */
-export const shapeField = 3;
+export const shapeField = 1;
 /** The owner's first word. */
-export const ownerField = 4;
+export const ownerField = 2;
+/** The words for a key that is not in its entry: its hash, and its reference in the arena. */
+const outlyingWords = 2;
 
 const firstBuckets = 64;
+const splitsAtOnce = 32;
 /** Longer keys are rare. They are stored outside the arena. */
 const longestArenaWords = shortKeyBytesMax / 4;
 
 /** The largest number of hashes that touch accepts. */
 export const touchedMax = 64;
+
+/** Buckets or links, and room for what a first read of their memory finds. */
+const scratch = new Int32Array(2 * touchedMax);
 
 export class ByteTable implements KeyOrder {
   readonly #hasher: KeyHasher;
@@ -118,7 +121,8 @@ export class ByteTable implements KeyOrder {
   // The last key that find has looked for, whose words are still in the hasher.
   #soughtHash = 0;
   #soughtShape = 0;
-  /** Links of the chains that touch has read. */
+  #appended = 0;
+  /** Links of the chains that touch has read, or the ids of appended keys. */
   readonly #touchedLinks = new Int32Array(touchedMax);
   readonly #tieHash = new ContentHash();
 
@@ -136,8 +140,16 @@ export class ByteTable implements KeyOrder {
     this.#hasher = new KeyHasher(seed);
     this.inlineField = ownerField + ownerWords;
     this.#inlineWords = inlineWords;
-    this.#lastField = this.inlineField + inlineWords - 1;
-    this.entries = new EntryChunks(this.inlineField + inlineWords);
+    this.#lastField = this.inlineField + Math.max(inlineWords, outlyingWords) - 1;
+    this.entries = new EntryChunks(this.#lastField + 1);
+  }
+
+  /** Gives an empty table the buckets for `count` entries, so that a load does not split any. */
+  reserve(count: number): void {
+    if (this.#size > 0 || count <= this.#bucketCount) return;
+    for (let bucket = 0; bucket < count + chunkEntries; bucket += chunkEntries) this.#buckets.ensure(bucket);
+    this.#bucketCount = count;
+    this.#bucketBase = 1 << (31 - Math.clz32(count));
   }
 
   /** Entries in the table. */
@@ -166,10 +178,10 @@ export class ByteTable implements KeyOrder {
       const id = link - 1;
       const chunk = entries.chunk(id);
       const offset = entries.offset(id);
-      if (chunk[offset + fieldHash] === hash && chunk[offset + shapeField] === shape) {
+      if (chunk[offset + shapeField] === shape) {
         if (words <= this.#inlineWords) {
           if (sameWords(chunk, offset + this.inlineField, this.#hasher.words, words)) return id;
-        } else if (this.#outlyingKeyEquals(id, bytes, start, end)) {
+        } else if (chunk[offset + this.inlineField] === hash && this.#outlyingKeyEquals(id, bytes, start, end)) {
           return id;
         }
       }
@@ -202,14 +214,14 @@ export class ByteTable implements KeyOrder {
     for (let index = 0; index < count; index++) {
       const link = links[index] as number;
       // Reads both ends, because an entry may be in two cache lines.
-      if (link !== 0) seen ^= entries.word(link - 1, fieldHash) ^ entries.word(link - 1, this.#lastField);
+      if (link !== 0) seen ^= entries.word(link - 1, fieldNext) ^ entries.word(link - 1, this.#lastField);
     }
     for (let index = 0; index < count; index++) {
       const link = links[index] as number;
       if (link === 0) continue;
       const words = ((entries.word(link - 1, shapeField) >>> spaceBits) + 3) >>> 2;
       if (words <= this.#inlineWords || words > longestArenaWords) continue;
-      seen ^= this.#arena.firstWord(entries.word(link - 1, fieldKey), words);
+      seen ^= this.#arena.firstWord(entries.word(link - 1, this.inlineField + 1), words);
     }
     return seen;
   }
@@ -222,18 +234,58 @@ export class ByteTable implements KeyOrder {
     invariant(this.#soughtShape === ((length << spaceBits) | space), "inserted a key that was not sought just before");
     const hash = this.#soughtHash;
     const id = this.#takeId();
-    this.entries.setWord(id, fieldHash, hash);
+    this.entries.setWord(id, this.inlineField, hash);
     this.entries.setWord(id, shapeField, (length << spaceBits) | space);
     this.#storeKey(id, bytes, start, end);
     this.#link(id, this.#bucketOf(hash));
     this.#size++;
-    if (this.#size > this.#bucketCount) this.#splitOneBucket();
+    if (this.#size > this.#bucketCount) this.#splitBuckets();
     return id;
+  }
+
+  /**
+   * For loads: adds a key that is certainly new, and returns its id. No lookup finds it before
+   * {@link ByteTable.linkAppended}. The key is `view[start, end)`, and at least three more bytes follow it.
+   */
+  append(space: number, bytes: Uint8Array, view: DataView, start: number, end: number): number {
+    const length = end - start;
+    const id = this.#takeId();
+    const chunk = this.entries.chunk(id);
+    const offset = this.entries.offset(id);
+    const first = offset + this.inlineField;
+    chunk[offset + shapeField] = (length << spaceBits) | space;
+    // Until the entry is linked, its link holds its hash.
+    if (length > 4 * this.#inlineWords) {
+      chunk[offset + fieldNext] = chunk[first] = this.#hasher.hash(space, bytes, start, end);
+      this.#storeKey(id, bytes, start, end);
+    } else {
+      const whole = length >>> 2;
+      for (let at = 0; at < whole; at++) chunk[first + at] = view.getInt32(start + 4 * at, true);
+      if ((length & 3) !== 0)
+        chunk[first + whole] = view.getInt32(start + 4 * whole, true) & ~(-1 << (8 * (length & 3)));
+      chunk[offset + fieldNext] = this.#hasher.hashWords(space, length, chunk, first);
+    }
+    this.#touchedLinks[this.#appended++] = id;
+    if (this.#appended === touchedMax) this.linkAppended();
+    return id;
+  }
+
+  /** Puts the appended keys into their buckets. In one short loop, the waits for the memory of the buckets overlap. */
+  linkAppended(): void {
+    const ids = this.#touchedLinks;
+    const buckets = scratch;
+    const count = this.#appended;
+    for (let at = 0; at < count; at++) buckets[at] = this.#bucketOf(this.entries.word(ids[at] as number, fieldNext));
+    for (let at = 0; at < count; at++) buckets[touchedMax + at] = this.#buckets.get(buckets[at] as number);
+    for (let at = 0; at < count; at++) this.#link(ids[at] as number, buckets[at] as number);
+    this.#appended = 0;
+    this.#size += count;
+    while (this.#size > this.#bucketCount) this.#splitBuckets();
   }
 
   remove(id: number): void {
     const { entries } = this;
-    const bucket = this.#bucketOf(entries.word(id, fieldHash));
+    const bucket = this.#bucketOf(this.#hashOfEntry(id));
     const next = entries.word(id, fieldNext);
     let link = this.#buckets.get(bucket);
     if (link === id + 1) {
@@ -246,7 +298,7 @@ export class ByteTable implements KeyOrder {
     if (words > longestArenaWords) {
       this.#longKeys.delete(id);
       this.#longDigests.delete(id);
-    } else if (words > this.#inlineWords) this.#arena.release(entries.word(id, fieldKey), words);
+    } else if (words > this.#inlineWords) this.#arena.release(entries.word(id, this.inlineField + 1), words);
     entries.setWord(id, fieldNext, this.#free);
     this.#free = id + 1;
     this.#size--;
@@ -272,12 +324,25 @@ export class ByteTable implements KeyOrder {
     const length = this.keyLength(id);
     const words = (length + 3) >>> 2;
     if (words > longestArenaWords) return target.set((this.#longKeys.get(id) as Uint8Array).subarray(from), at);
-    if (words > this.#inlineWords) return this.#arena.copy(this.entries.word(id, fieldKey), length, target, at, from);
+    if (words > this.#inlineWords)
+      return this.#arena.copy(this.entries.word(id, this.inlineField + 1), length, target, at, from);
     const chunk = this.entries.chunk(id);
     const offset = this.entries.offset(id) + this.inlineField;
     for (let index = from; index < length; index++) {
       target[at + index - from] = (chunk[offset + (index >>> 2)] as number) >>> ((index & 3) * 8);
     }
+  }
+
+  writeKey(id: number, out: ByteWriter): void {
+    const length = this.keyLength(id);
+    if (length > 4 * this.#inlineWords) {
+      const at = out.extend(length);
+      return this.copyKey(id, out.buffer, at);
+    }
+    const chunk = this.entries.chunk(id);
+    const first = this.entries.offset(id) + this.inlineField;
+    for (let at = 0; at < length >>> 2; at++) out.u32(chunk[first + at] as number);
+    for (let at = length & ~3; at < length; at++) out.u8((chunk[first + (at >>> 2)] as number) >>> ((at & 3) * 8));
   }
 
   /** Number of words of the key that are in the entry, from word {@link ByteTable.inlineField} on. */
@@ -290,7 +355,7 @@ export class ByteTable implements KeyOrder {
   hashOutlyingKey(id: number, hash: ContentHash): void {
     const words = (this.keyLength(id) + 3) >>> 2;
     if (words > longestArenaWords) hash.digest(this.#longDigests.get(id) as Digest);
-    else if (words > this.#inlineWords) this.#arena.hash(this.entries.word(id, fieldKey), words, hash);
+    else if (words > this.#inlineWords) this.#arena.hash(this.entries.word(id, this.inlineField + 1), words, hash);
   }
 
   /** Stores the key that was just hashed: in the entry, in the arena, or separately if it is very long. */
@@ -300,7 +365,7 @@ export class ByteTable implements KeyOrder {
       this.#longKeys.set(id, bytes.slice(start, end));
       this.#longDigests.set(id, computeDigest(bytes.subarray(start, end)));
     } else if (words > this.#inlineWords) {
-      this.entries.setWord(id, fieldKey, this.#arena.store(this.#hasher.words, words));
+      this.entries.setWord(id, this.inlineField + 1, this.#arena.store(this.#hasher.words, words));
     } else {
       for (let index = 0; index < words; index++) {
         this.entries.setWord(id, this.inlineField + index, this.#hasher.words[index] as number);
@@ -315,9 +380,11 @@ export class ByteTable implements KeyOrder {
     const hash = this.#tieHash;
     hash.start(0);
     // The order of SCAN comes from this hash, so it must not depend on the layout of an entry.
-    hash.word((this.keyLength(id) << 16) | this.space(id));
-    hash.words(chunk, offset + this.inlineField, offset + this.inlineField + this.inlineKeyWords(id));
-    this.hashOutlyingKey(id, hash);
+    const shape = chunk[offset + shapeField] as number;
+    const words = ((shape >>> spaceBits) + 3) >>> 2;
+    hash.word(((shape >>> spaceBits) << 16) | (shape & spaceMax));
+    if (words > this.#inlineWords) this.hashOutlyingKey(id, hash);
+    else hash.words(chunk, offset + this.inlineField, offset + this.inlineField + words);
     hash.finish();
     return hash.low;
   }
@@ -331,11 +398,23 @@ export class ByteTable implements KeyOrder {
   #outlyingKeyEquals(id: number, bytes: Uint8Array, start: number, end: number): boolean {
     const words = (end - start + 3) >>> 2;
     if (words <= longestArenaWords) {
-      return this.#arena.equals(this.entries.word(id, fieldKey), this.#hasher.words, words);
+      return this.#arena.equals(this.entries.word(id, this.inlineField + 1), this.#hasher.words, words);
     }
     const key = this.#longKeys.get(id) as Uint8Array;
     for (let index = 0; index < key.length; index++) if (key[index] !== bytes[start + index]) return false;
     return true;
+  }
+
+  /** A key in the entry leaves no room for its hash, so that is computed again. */
+  #hashOfEntry(id: number): number {
+    const length = this.keyLength(id);
+    if (length > 4 * this.#inlineWords) return this.entries.word(id, this.inlineField);
+    return this.#hasher.hashWords(
+      this.space(id),
+      length,
+      this.entries.chunk(id),
+      this.entries.offset(id) + this.inlineField,
+    );
   }
 
   #takeId(): number {
@@ -361,6 +440,22 @@ export class ByteTable implements KeyOrder {
     this.#buckets.set(bucket, id + 1);
   }
 
+  /** Splits a few buckets. It first reads their chains side by side, so that the waits for memory overlap. */
+  #splitBuckets(): void {
+    const links = scratch;
+    const from = this.#bucketCount - this.#bucketBase;
+    for (let at = 0; at < splitsAtOnce; at++) links[at] = this.#buckets.get(from + at);
+    for (let depth = 0; depth < 3; depth++) {
+      for (let at = 0; at < splitsAtOnce; at++) {
+        const id = (links[at] as number) - 1;
+        if (id < 0) continue;
+        links[at] = this.entries.word(id, fieldNext);
+        links[touchedMax + at] = this.entries.word(id, this.#lastField);
+      }
+    }
+    for (let at = 0; at < splitsAtOnce; at++) this.#splitOneBucket();
+  }
+
   #splitOneBucket(): void {
     const from = this.#bucketCount - this.#bucketBase;
     this.#buckets.ensure(this.#bucketCount);
@@ -371,7 +466,7 @@ export class ByteTable implements KeyOrder {
     while (link !== 0) {
       const id = link - 1;
       link = this.entries.word(id, fieldNext);
-      this.#link(id, this.#bucketOf(this.entries.word(id, fieldHash)));
+      this.#link(id, this.#bucketOf(this.#hashOfEntry(id)));
     }
   }
 }

@@ -6,7 +6,8 @@
  * comparison: a key touched 100,000 times is hashed and written once. A removed entry that the store may contain stays
  * in the table as a tombstone until its deletion is written, so one key never has two ids.
  */
-import { invariant } from "@quipu/core";
+import { writeEntry } from "../common/store-entry.ts";
+import { type ByteWriter, invariant } from "@quipu/core";
 import { ContentHash, type HashSum } from "../common/hash.ts";
 import { IdList, Uint8Column } from "./columns.ts";
 import type { CopiedEntries } from "./copied-entries.ts";
@@ -31,6 +32,8 @@ export interface TrackedEntries {
   storeKey(id: number): Uint8Array;
   /** Value in the store of a present entry. */
   storeValue(id: number): Uint8Array;
+  /** Appends a present entry to a checkpoint. Large tables have this, to save two arrays for each entry. */
+  writeEntry?(id: number, out: ByteWriter): void;
   /** Deletes a tombstone, so that its id can be used again. */
   forget(id: number): void;
 }
@@ -40,11 +43,6 @@ export interface Recorder {
   beforeChange(id: number): void;
   /** The id stays with its key until the recorder passes it to {@link ChangeTracker.afterRemoval} again. */
   afterRemoval(id: number): void;
-}
-
-export interface ChangeSink {
-  put(key: Uint8Array, value: Uint8Array): void;
-  delete(key: Uint8Array): void;
 }
 
 /** The hash sum does not contain the entry's content yet; the entry is in the list of those to hash. */
@@ -87,6 +85,7 @@ export class ChangeTracker {
    */
   #backlogNext = 0;
   #backlogEnd = 0;
+  #loadedNext = 0;
   #dirty = new IdList();
   #dirtyBit = dirtyEven;
   /** Flags of an entry that needs no work before a change: unhashed and dirty, not frozen. */
@@ -161,16 +160,19 @@ export class ChangeTracker {
     this.#settled = isObserved ? neverSettled : unhashed | this.#dirtyBit;
   }
 
+  /** Replaces {@link ChangeTracker.beforeChange} for a new entry during a load. */
+  loaded(id: number): void {
+    this.#flags.ensure(id);
+    if (this.#areLoadedDirty && (this.#flags.get(id) & this.#dirtyBit) === 0) this.#dirty.push(id);
+    this.#flags.set(id, unhashed | (this.#areLoadedDirty ? this.#dirtyBit : stored));
+    if (id >= this.#backlogEnd) this.#backlogEnd = id + 1;
+  }
+
   #firstChange(id: number): void {
     this.#flags.ensure(id);
     if (this.#listeners.length > 0) for (const listener of this.#listeners) listener(id);
     this.#recorder?.beforeChange(id);
-    if (this.#isLoading) {
-      if (this.#areLoadedDirty && (this.#flags.get(id) & this.#dirtyBit) === 0) this.#dirty.push(id);
-      this.#flags.set(id, unhashed | (this.#areLoadedDirty ? this.#dirtyBit : stored));
-      if (id >= this.#backlogEnd) this.#backlogEnd = id + 1;
-      return;
-    }
+    if (this.#isLoading) return this.loaded(id);
     let flags = this.#flags.get(id);
     const frozenBit = dirtyEither ^ this.#dirtyBit;
     if ((flags & frozenBit) !== 0) {
@@ -225,9 +227,21 @@ export class ChangeTracker {
     this.#isLoading = false;
     if (inStore || this.#areLoadedDirty) return;
     for (let id = 0; id < this.#backlogEnd; id++) {
-      if ((this.#flags.get(id) & unhashed) === 0) continue;
-      this.#flags.set(id, unhashed | this.#dirtyBit);
+      const flags = this.#flags.get(id);
+      if ((flags & stored) === 0) continue;
+      this.#flags.set(id, (flags & unhashed) | this.#dirtyBit);
       this.#dirty.push(id);
+    }
+  }
+
+  /** During a load from files, hashes the entries since the last call. It skips those that the end of the load may change. */
+  hashLoaded(isFinal?: (id: number) => boolean): void {
+    for (; this.#loadedNext < this.#backlogEnd; this.#loadedNext++) {
+      if (isFinal?.(this.#loadedNext) === false) continue;
+      this.#flags.set(this.#loadedNext, stored);
+      this.#hashEntry(this.#loadedNext);
+      this.#sum.add(this.#hash);
+      if (this.#backlogNext === this.#loadedNext) this.#backlogNext++;
     }
   }
 
@@ -302,6 +316,16 @@ export class ChangeTracker {
     this.#sum.add(this.#hash);
   }
 
+  /** Marks all entries below `idLimit` as dirty, because their stored copy is lost. */
+  markAllDirty(idLimit: number): void {
+    for (let id = 0; id < idLimit; id++) {
+      const flags = this.#flags.get(id);
+      if ((flags & stored) === 0 || (flags & this.#dirtyBit) !== 0) continue;
+      this.#flags.set(id, flags | this.#dirtyBit);
+      this.#dirty.push(id);
+    }
+  }
+
   /** Freezes all dirty entries. Returns their number. */
   freeze(): number {
     invariant(!this.#isFrozen, "frozen twice");
@@ -318,9 +342,9 @@ export class ChangeTracker {
   }
 
   /**
-   * Gives up to `count` frozen entries to the sink, as they were at the freeze. Returns how many of `count` are left.
+   * Appends up to `count` frozen entries to `out`, as they were at the freeze. Returns how many of `count` are left.
    */
-  writeFrozen(count: number, sink: ChangeSink): number {
+  writeFrozen(count: number, out: ByteWriter): number {
     const frozenBit = dirtyEither ^ this.#dirtyBit;
     let left = count;
     for (; left > 0 && this.#frozenNext < this.#frozen.length; left--) {
@@ -330,17 +354,20 @@ export class ChangeTracker {
       this.#flags.set(id, flags & ~frozenBit);
       if (this.#hasContent(id)) {
         this.#flags.set(id, (flags & ~frozenBit) | stored);
-        left = put(sink, this.#entries.storeKey(id), this.#entries.storeValue(id), left);
+        const before = out.length;
+        if (this.#entries.writeEntry !== undefined) this.#entries.writeEntry(id, out);
+        else writeEntry(out, this.#entries.storeKey(id), this.#entries.storeValue(id));
+        left = lessForSize(left, out.length - before);
       } else if ((flags & stored) !== 0) {
         this.#deleted.push(id);
-        sink.delete(this.#entries.storeKey(id));
+        writeEntry(out, this.#entries.storeKey(id), undefined);
       }
     }
     for (; left > 0 && this.#saved.length > 0; left--) {
       const saved = this.#saved.pop();
       if (saved === undefined) break;
-      if (saved.value === undefined) sink.delete(saved.key);
-      else left = put(sink, saved.key, saved.value, left);
+      writeEntry(out, saved.key, saved.value);
+      left = lessForSize(left, saved.key.length + (saved.value?.length ?? 0));
     }
     return left;
   }
@@ -404,8 +431,7 @@ export class ChangeTracker {
   }
 }
 
-/** Writes one of `left` entries. Returns `left`, less one for each 16 KiB, so that a slice of long entries stays short. */
-function put(sink: ChangeSink, key: Uint8Array, value: Uint8Array, left: number): number {
-  sink.put(key, value);
-  return Math.max(1, left - ((key.length + value.length) >> 14));
+/** Returns `left`, less one for each 16 KiB of an entry, so that a slice of long entries stays short. */
+function lessForSize(left: number, bytes: number): number {
+  return Math.max(1, left - (bytes >> 14));
 }

@@ -8,7 +8,6 @@
  * The counters of a flushed database are departed in the same way (docs/design/state-machine.md#flush).
  */
 import { databaseEnd } from "../common/field-name.ts";
-import { OwnerUsage } from "../common/owners.ts";
 import { Uint8Column } from "./columns.ts";
 import type { ExpiryHeap } from "./expiry-heap.ts";
 import type { FlushedDatabases } from "./flushed-databases.ts";
@@ -23,11 +22,6 @@ export interface LargeTable {
    * index.
    */
   addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void;
-  /**
-   * Adds a present entry's contribution to the usage of its owner, times `sign`. Only for tables whose entries have
-   * owners.
-   */
-  addOwned?(id: number, owned: OwnerUsage, sign: 1 | -1): void;
   /** Removes an entry, and leaves no trace of it for clients. */
   drop(id: number): void;
 }
@@ -42,8 +36,6 @@ export const skipCost: number = 1 / 128;
 export class CopiedEntries {
   /** Sums of {@link LargeTable.addSizes}. */
   readonly sizes: Float64Array = new Float64Array(sizesLength);
-  /** Sums of {@link LargeTable.addOwned}. */
-  readonly owned: OwnerUsage = new OwnerUsage();
   /** The entries of flushed databases, which are departed without having a mark. */
   flushed: FlushedDatabases | undefined = undefined;
   readonly #table: LargeTable;
@@ -71,18 +63,13 @@ export class CopiedEntries {
     this.#marks.ensure(id);
     this.#marks.set(id, 1);
     this.#count++;
-    this.#addSizes(id, 1);
+    this.#table.addSizes(id, this.sizes, 1);
   }
 
   /** Call this before the entry changes. */
   delete(id: number): void {
-    this.#addSizes(id, -1);
+    this.#table.addSizes(id, this.sizes, -1);
     this.#unmark(id);
-  }
-
-  #addSizes(id: number, sign: 1 | -1): void {
-    this.#table.addSizes(id, this.sizes, sign);
-    this.#table.addOwned?.(id, this.owned, sign);
   }
 
   #unmark(id: number): void {
@@ -104,7 +91,7 @@ export class CopiedEntries {
 
   /** Removes a departed entry from the table. */
   remove(id: number): void {
-    this.#addSizes(id, -1);
+    this.#table.addSizes(id, this.sizes, -1);
     // The entry stays hidden while it is removed, so that watchers of keys see no change.
     this.#table.drop(id);
     this.#unmark(id);

@@ -17,8 +17,8 @@ export const fieldValue: number = ownerField + 4;
 /** Double. */
 export const fieldVersionLsn: number = ownerField + 6;
 export const counterWords = 8;
-/** Keys of up to 16 bytes are in the entry, which then has 64 bytes, the size of a cache line. */
-export const inlineKeyWords = 4;
+/** Keys of up to 24 bytes are in the entry, which then has 64 bytes, the size of a cache line. */
+export const inlineKeyWords = 6;
 
 export const kindMask = 3;
 export const kindAbsent = 0;

@@ -120,6 +120,17 @@ export class SlotLists {
     this.#addTo(divided, id);
   }
 
+  /** Adds the ids `[from, to)`. A slot that they make large is divided first, so that no key is moved again. */
+  addRange(slot: number, from: number, to: number): void {
+    if (to - from <= listKeysMax || this.sizeOf(slot) > 0) {
+      for (let id = from; id < to; id++) this.add(slot, id);
+      return;
+    }
+    const divided = new DividedSlot(1 << (32 - Math.clz32((to - from) / dividedListKeys)));
+    this.#divided.set(slot, divided);
+    for (let id = from; id < to; id++) this.#addTo(divided, id);
+  }
+
   remove(slot: number, id: number): void {
     const next = this.#entries.word(id, this.#next);
     const previous = this.#entries.word(id, this.#previous);

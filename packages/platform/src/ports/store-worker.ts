@@ -1,0 +1,31 @@
+/** The thread that runs the jobs of a state store: see threaded-store.ts. */
+import { type MessagePort, parentPort, workerData } from "node:worker_threads";
+import { DiskError, QuipuError } from "@quipu/core";
+import { runJob } from "@quipu/store/jobs";
+import { NodeDisk } from "./node-disk.ts";
+import type { JobFailure, JobReply, JobRequest } from "./threaded-store.ts";
+
+const port = parentPort as MessagePort;
+const running = new Map<number, AbortController>();
+
+function failureOf(error: unknown): JobFailure {
+  if (error instanceof DiskError) return { type: "disk", code: error.code, path: error.path, message: error.message };
+  return error instanceof QuipuError
+    ? { type: "expected", code: error.code, message: error.message }
+    : { type: "bug", error };
+}
+
+port.on("message", ({ id, job }: JobRequest) => {
+  if (job === undefined) return running.get(id)?.abort();
+  const abort = new AbortController();
+  running.set(id, abort);
+  const reply = (message: JobReply): void => {
+    running.delete(id);
+    port.postMessage(message, []);
+  };
+  // A disk remembers the names that it has opened, so each job has its own.
+  runJob(new NodeDisk(workerData as string), job, abort.signal).then(
+    (file) => reply({ id, file }),
+    (error: unknown) => reply({ id, failure: failureOf(error) }),
+  );
+});

@@ -1,0 +1,136 @@
+/**
+ * The state store on a real disk. A worker thread sorts, merges and verifies its files, so clients do not wait for
+ * that. The thread starts with the first large job and ends when it is idle, so a small server does not pay for it.
+ */
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { Worker } from "node:worker_threads";
+import { type Clock, DiskError, type ErrorCode, QuipuError } from "@quipu/core";
+import { type StateFile, StateStore, Workspace } from "@quipu/store";
+import { bytesOfJob, type Job, runJob } from "@quipu/store/jobs";
+import { NodeClock } from "./node-clock.ts";
+import { NodeDisk } from "./node-disk.ts";
+import path from "node:path";
+
+/** Starts a job, or aborts it if `job` is absent. */
+export interface JobRequest {
+  readonly id: number;
+  readonly job?: Job;
+}
+
+/** An error in a form that survives the way between threads. */
+export type JobFailure =
+  | { readonly type: "disk"; readonly code: string; readonly path: string; readonly message: string }
+  | { readonly type: "expected"; readonly code: ErrorCode; readonly message: string }
+  | { readonly type: "bug"; readonly error: unknown };
+
+export type JobReply = { readonly id: number } & ({ readonly file: StateFile } | { readonly failure: JobFailure });
+
+/** A smaller job takes less than a millisecond, and runs on the calling thread. */
+const threadBytesMin = 32 * 1024;
+/** Longer than the pause between two checkpoints. */
+const idleMs = 7_000;
+/** A worker thread cannot load the TypeScript sources, on which some tests run. */
+const hasThread = import.meta.url.endsWith(".js");
+
+export class ThreadedStore extends StateStore {
+  readonly #disk: NodeDisk;
+  readonly #thread: JobThread;
+
+  /** The store is in a subdirectory of `root`, which must exist. */
+  constructor(root: string) {
+    const [disk, thread] = [new NodeDisk(root), new JobThread(root)];
+    super(disk, {
+      runJob: (job, signal) =>
+        hasThread && bytesOfJob(job) >= threadBytesMin ? thread.run(job, signal) : runJob(disk, job, signal),
+    });
+    this.#disk = disk;
+    this.#thread = thread;
+  }
+
+  /** Returns a description of a file that another process removed, moved or replaced, or undefined. */
+  findLost(): Promise<string | undefined> {
+    return this.#disk.findLost();
+  }
+
+  override async close(): Promise<void> {
+    await super.close();
+    await this.#thread.end();
+  }
+}
+
+/** Runs `action` with a workspace in the system's directory for temporary files, and deletes it afterwards. */
+export async function withWorkspace<Result>(
+  action: (options: {
+    readonly clock: Clock;
+    readonly store: StateStore;
+    readonly workspace: Workspace;
+  }) => Promise<Result>,
+): Promise<Result> {
+  const root = await mkdtemp(path.join(tmpdir(), "quipu-"));
+  const store = new ThreadedStore(root);
+  const clock = new NodeClock();
+  const workspace = new Workspace(store, clock);
+  try {
+    return await action({ clock, store, workspace });
+  } finally {
+    await workspace.close();
+    await store.close();
+    await rm(root, { recursive: true, force: true });
+  }
+}
+
+class JobThread {
+  readonly #root: string;
+  #worker: Worker | undefined;
+  readonly #waiting = new Map<number, (reply: JobReply) => void>();
+  #lastId = 0;
+  #idleTimer: NodeJS.Timeout | undefined;
+
+  constructor(root: string) {
+    this.#root = path.resolve(root);
+  }
+
+  async run(job: Job, signal: AbortSignal | undefined): Promise<StateFile> {
+    signal?.throwIfAborted();
+    clearTimeout(this.#idleTimer);
+    const [worker, id] = [(this.#worker ??= this.#start()), ++this.#lastId];
+    const abort = (): void => worker.postMessage({ id } satisfies JobRequest, []);
+    signal?.addEventListener("abort", abort);
+    worker.ref();
+    const moved = job.type === "write" && job.from instanceof Uint8Array ? [job.from.buffer] : [];
+    worker.postMessage({ id, job } satisfies JobRequest, moved);
+    const reply = await new Promise<JobReply>((resolve) => void this.#waiting.set(id, resolve));
+    this.#waiting.delete(id);
+    signal?.removeEventListener("abort", abort);
+    if (this.#waiting.size === 0) {
+      worker.unref();
+      this.#idleTimer = setTimeout(() => void this.end(), idleMs).unref();
+    }
+    if ("failure" in reply) throw errorOf(reply.failure);
+    return reply.file;
+  }
+
+  async end(
+    failure: JobFailure = { type: "expected", code: "SHUTTING_DOWN", message: "the state store is closed" },
+  ): Promise<void> {
+    const worker = this.#worker;
+    this.#worker = undefined;
+    for (const [id, resolve] of this.#waiting) resolve({ id, failure });
+    await worker?.terminate();
+  }
+
+  #start(): Worker {
+    // The flags of an application that embeds Quipu, such as loaders, are not meant for this thread.
+    const options = { workerData: this.#root, execArgv: [], resourceLimits: { maxYoungGenerationSizeMb: 4 } };
+    return new Worker(new URL("store-worker.js", import.meta.url), options)
+      .on("message", (reply: JobReply) => this.#waiting.get(reply.id)?.(reply))
+      .on("error", (error) => void this.end({ type: "bug", error }));
+  }
+}
+
+function errorOf(failure: JobFailure): unknown {
+  if (failure.type === "bug") return failure.error;
+  if (failure.type === "expected") return new QuipuError(failure.code, failure.message);
+  return Object.assign(new DiskError(failure.code, failure.path, "use"), { message: failure.message });
+}

@@ -1,0 +1,74 @@
+/** The real state store on a simulated disk, with files so small that a short run merges many of them. */
+import type { Disk, Random } from "@quipu/core";
+import { StateStore, type StoreFailpoint } from "@quipu/store";
+import { runJob } from "@quipu/store/jobs";
+import type { Effect } from "./effects.ts";
+
+export interface WatchedStoreOptions {
+  readonly random: Random;
+  readonly failpoint?: StoreFailpoint | undefined;
+  readonly count?: (effect: Effect) => void;
+}
+
+/** Each process draws its own sizes, so replicas have different files for the same state. */
+export class WatchedStore extends StateStore {
+  readonly #count: WatchedStoreOptions["count"];
+  readonly #watched = new WeakSet<object>();
+  #updates = 0;
+
+  constructor(disk: Disk, { random, failpoint, count }: WatchedStoreOptions) {
+    const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
+    const settings = {
+      blockBytes: pick(64, 512, 4096),
+      runBytes: pick(4096, 1 << 20, 1 << 20),
+      mergeWidth: pick(2, 3, 4),
+      smallFileBytes: pick(512, 1 << 20),
+    };
+    super(disk, {
+      ...{ settings, failpoint },
+      runJob: async (job, signal) => {
+        const file = await runJob(disk, job, signal);
+        if (job.type === "write" && !(job.from instanceof Uint8Array)) {
+          count?.(job.retained === undefined ? "state files merged" : "retained files merged");
+        }
+        return file;
+      },
+    });
+    this.#count = count;
+  }
+
+  /** True while a manifest is being replaced, or files are being merged. */
+  get isWriting(): boolean {
+    return this.#updates + this.merges > 0;
+  }
+
+  override update(...change: Parameters<StateStore["update"]>): Promise<void> {
+    this.#updates++;
+    return super.update(...change).finally(() => this.#updates--);
+  }
+
+  override async openRetained(
+    ...files: Parameters<StateStore["openRetained"]>
+  ): ReturnType<StateStore["openRetained"]> {
+    const opened = await super.openRetained(...files);
+    for (const open of opened.filter((each) => !this.#watched.has(each))) {
+      this.#watched.add(open);
+      const find = open.find.bind(open);
+      open.find = (key) => {
+        const entry = find(key);
+        if (entry !== undefined) this.#count?.("retry found on disk");
+        return entry;
+      };
+    }
+    return opened;
+  }
+}
+
+const stores = new WeakMap<Disk, StateStore>();
+
+/** For tests: returns the state store on a disk, always the same object. A crash gives a new disk, and so a new store. */
+export function storeOn(disk: Disk): StateStore {
+  const store = stores.get(disk) ?? new StateStore(disk);
+  stores.set(disk, store);
+  return store;
+}

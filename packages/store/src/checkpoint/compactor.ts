@@ -1,0 +1,230 @@
+/**
+ * Looks after the files of one shard while its machine runs: merges them, deletes those whose entries have ended, and
+ * reads all of them from time to time, so that damage is found before a client or a start needs the block.
+ */
+import { type Clock, QuipuError, sleep } from "@quipu/core";
+import type { CounterMachine } from "@quipu/state";
+import type { OpenRetainedFile } from "../files/retained-file.ts";
+import type { Pins, StateStore } from "../files/state-store.ts";
+import type { Horizon } from "../format/jobs.ts";
+import { entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
+import { pathOf, type StateFile } from "../format/state-file.ts";
+import { liveEntriesOf, nextRetainedMerge, nextStateMerge, type Span } from "./merge-policy.ts";
+import { retainedFilesOf } from "./write.ts";
+
+export interface CompactorOptions {
+  readonly store: StateStore;
+  readonly shard: number;
+  readonly machine: CounterMachine;
+  readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
+  /** Returns true while a split child that is in no store yet may be using the machine's files. */
+  readonly isHeld: () => boolean;
+  /** Called with a damaged file, and again from time to time while the manifest names it. */
+  readonly onDamage: (file: StateFile, error: QuipuError) => void;
+  /** Called with any other failure. The work is tried again later. */
+  readonly onFailure: (error: unknown) => void;
+}
+
+/** One kind of work. The kinds run side by side, so that a long merge of one does not let files of the other pile up. */
+interface Lane {
+  /** Does one piece of work. Resolves to false if there was none. */
+  readonly step: (manifest: Manifest, pins: Pins) => Promise<boolean>;
+  running: Promise<void> | undefined;
+  mayHaveWork: boolean;
+  failures: number;
+  notBeforeMs: number;
+}
+
+/** The most merges and checks of a node at the same time. Each merge needs room for its output. */
+const mergesMax = 3;
+const retryMsMin = 1_000;
+/** A merge that has filled the disk would do so again, and the log needs the room more. */
+const retryMsMax = 600_000;
+const scrubIntervalMs = 24 * 3_600_000;
+/** The shortest interval between checks that copies of the state ask for. */
+const scrubIntervalMsMin = 600_000;
+const heldPauseMs = 50;
+/** The interval at which lasting damage is reported, so that it stays in the status. */
+const damageReportMs = 5_000;
+
+export class Compactor {
+  readonly #options: CompactorOptions;
+  readonly #abort = new AbortController();
+  readonly #scrubbing: Lane;
+  readonly #lanes: readonly Lane[];
+  /**
+   * The horizon of the stored state, or undefined while the store has no state of this machine. The machine's own is
+   * later, and would drop entries that a replay needs.
+   */
+  #horizon: Horizon | undefined;
+  /** The names of the files that the present round has not checked yet. */
+  #toVerify: Set<string>;
+  #scrubbedMs = -Infinity;
+  #nextScrubMs: number;
+  readonly #damaged = new Map<string, QuipuError>();
+
+  constructor(options: CompactorOptions) {
+    this.#options = options;
+    const lane = (step: Lane["step"]): Lane => ({
+      step,
+      running: undefined,
+      mayHaveWork: true,
+      failures: 0,
+      notBeforeMs: -Infinity,
+    });
+    this.#scrubbing = lane((manifest, pins) => this.#scrub(manifest, pins));
+    this.#lanes = [
+      lane((manifest, pins) => this.#mergeState(manifest, pins)),
+      lane((_, pins) => this.#mergeRetained(pins)),
+      this.#scrubbing,
+    ];
+    // The load has read the other files.
+    this.#toVerify = new Set(retainedFilesOf(options.machine).map(({ file }) => file.name));
+    this.#nextScrubMs = options.clock.monotonicMs() + scrubIntervalMs;
+  }
+
+  /** Reports that the store has a state of the machine with this horizon. */
+  stored(horizon: Horizon): void {
+    this.#horizon = horizon;
+    for (const lane of this.#lanes) lane.mayHaveWork = true;
+  }
+
+  /** Asks for a check of all files, because the receiver of a copy may have found damage, and does not report it. */
+  scrubSoon(): void {
+    this.#nextScrubMs = Math.min(this.#nextScrubMs, this.#scrubbedMs + scrubIntervalMsMin);
+  }
+
+  /** Starts the work that is due. Call it regularly. */
+  poll(): void {
+    const nowMs = this.#options.clock.monotonicMs();
+    if (this.#horizon === undefined) return;
+    this.#scrubbing.mayHaveWork ||= nowMs >= this.#nextScrubMs || this.#damaged.size > 0;
+    for (const lane of this.#lanes) {
+      if (!lane.mayHaveWork || nowMs < lane.notBeforeMs) continue;
+      lane.running ??= this.#run(lane).finally(() => (lane.running = undefined));
+    }
+  }
+
+  /** Resolves when the work in progress has ended. */
+  async idle(): Promise<void> {
+    for (const { running } of this.#lanes) await running;
+  }
+
+  /** Gives up the work in progress, and starts no more. */
+  stop(): Promise<void> {
+    this.#abort.abort(new QuipuError("SHUTTING_DOWN", "the files of this state are not merged any more"));
+    return this.idle();
+  }
+
+  async #run(lane: Lane): Promise<void> {
+    const { store, shard, clock, isHeld, onFailure } = this.#options;
+    const { signal } = this.#abort;
+    while (lane.mayHaveWork && !signal.aborted && !isHeld() && store.merges < mergesMax) {
+      const pins = store.pin();
+      store.merges++;
+      lane.mayHaveWork = false;
+      try {
+        const manifest = await store.manifest(shard);
+        if (manifest !== undefined && (await lane.step(manifest, pins))) lane.mayHaveWork = true;
+        lane.failures = 0;
+      } catch (error) {
+        lane.mayHaveWork = true;
+        lane.notBeforeMs = clock.monotonicMs() + Math.min(retryMsMax, retryMsMin * 2 ** lane.failures++);
+        if (isDamage(error)) this.#nextScrubMs = -Infinity;
+        if (!(error instanceof QuipuError) || error.code !== "SHUTTING_DOWN") onFailure(error);
+        return;
+      } finally {
+        store.merges--;
+        while (isHeld() && !this.#abort.signal.aborted) await sleep(clock, heldPauseMs);
+        pins.release();
+      }
+    }
+  }
+
+  async #mergeState({ files }: Manifest, pins: Pins): Promise<boolean> {
+    const { store } = this.#options;
+    const span = nextStateMerge(files, store.settings);
+    if (span === undefined) return false;
+    const inputs = files.slice(...span);
+    pins.add(inputs);
+    const from = store.failpoint === "merge-keeps-older-entries" ? inputs.toReversed() : inputs;
+    const dropsDeletions = span[0] === 0 || store.failpoint === "merge-drops-deletions";
+    const output = await store.write({ from, dropsDeletions }, pins, this.#abort.signal);
+    if (store.failpoint === "files-deleted-before-manifest") await store.disk.remove(pathOf(inputs[0] as StateFile));
+    await this.#update((present) => {
+      // A checkpoint may have replaced all files meanwhile.
+      const isCurrent = files.every((file, at) => present.files[at] === file);
+      return isCurrent ? { files: replaced(present.files, span, output) } : {};
+    });
+    return true;
+  }
+
+  async #mergeRetained(pins: Pins): Promise<boolean> {
+    const { store, machine } = this.#options;
+    const horizon = this.#horizon as Horizon;
+    const span = nextRetainedMerge(retainedFilesOf(machine), horizon, this.#damaged, store.settings);
+    if (span === undefined) return false;
+    const inputs = retainedFilesOf(machine).slice(...span);
+    pins.add(inputs.map(({ file }) => file));
+    const live = inputs.filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
+    const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(machine), 0);
+    const from = live.map(({ file }) => file).slice(Number(store.failpoint === "merge-loses-retained-entries"));
+    const content = { from, dropsDeletions: true, retained: { ...horizon, expected } };
+    const output = await store.openRetained(
+      from.length === 0 ? [] : await store.write(content, pins, this.#abort.signal),
+    );
+    const dropped = entriesIn(inputs) - entriesIn(output);
+    // Checkpoints only append, so the span still has the inputs.
+    const after = (): readonly OpenRetainedFile[] => replaced(retainedFilesOf(machine), span, output);
+    await this.#update(
+      (present) => ({ dropped: present.dropped + dropped, retained: after().map(({ file }) => file) }),
+      () => machine.retained.setFiles(after(), dropped),
+    );
+    return true;
+  }
+
+  #update(change: (present: Manifest) => Partial<Manifest>, committed?: () => void): Promise<void> {
+    const { store, shard } = this.#options;
+    const changed = (present: Manifest | undefined): Manifest => {
+      this.#abort.signal.throwIfAborted();
+      return { ...(present as Manifest), ...change(present as Manifest) };
+    };
+    return store.update(shard, changed, committed);
+  }
+
+  async #scrub(manifest: Manifest, pins: Pins): Promise<boolean> {
+    const { store, clock, onDamage } = this.#options;
+    const [files, nowMs] = [filesOf(manifest), clock.monotonicMs()];
+    if (nowMs >= this.#nextScrubMs) {
+      this.#toVerify = new Set(files.map(({ name }) => name));
+      this.#scrubbedMs = nowMs;
+      this.#nextScrubMs = nowMs + scrubIntervalMs;
+    }
+    const next = files.find(({ name }) => this.#toVerify.has(name));
+    if (next !== undefined) {
+      pins.add([next]);
+      this.#damaged.delete(next.name);
+      await store.verify(next, this.#abort.signal).catch((error: unknown) => {
+        if (!isDamage(error)) throw error;
+        this.#damaged.set(next.name, error);
+      });
+      this.#toVerify.delete(next.name);
+    }
+    for (const [name, error] of this.#damaged) {
+      const file = files.find((each) => each.name === name);
+      // The next checkpoint replaces a file whose entries are in memory, perhaps under the same name.
+      if (file?.index === undefined) this.#damaged.delete(name);
+      if (file !== undefined && !this.#abort.signal.aborted) onDamage(file, error);
+      this.#scrubbing.notBeforeMs = nowMs + damageReportMs;
+    }
+    return next !== undefined;
+  }
+}
+
+function replaced<Item>(items: readonly Item[], [from, to]: Span, by: readonly Item[]): readonly Item[] {
+  return items.toSpliced(from, to - from, ...by);
+}
+
+function isDamage(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && error.code === "STORE_CORRUPT";
+}

@@ -1,0 +1,81 @@
+/** Chooses the files that are merged next (docs/design/storage.md#merges). A merge always takes adjacent files. */
+import { allClosedHolds, allIdempotencyKeys } from "@quipu/tables/retained/retained-entry";
+import type { OpenRetainedFile } from "../files/retained-file.ts";
+import type { StoreSettings } from "../files/settings.ts";
+import type { Horizon } from "../format/jobs.ts";
+import { bytesOf } from "../format/manifest.ts";
+import type { StateFile } from "../format/state-file.ts";
+
+/** The files from place `from` up to, but without, `to`. */
+export type Span = readonly [from: number, to: number];
+
+/** The base is merged when the changes have this fraction of its size. A start reads at most so much more. */
+const changesMax = 1 / 3;
+/** Other merges write at most this fraction of the base, so that the next backup has little to copy. */
+const mergedChangesMax = 1 / 16;
+/** A file has at most this fraction of all retained entries, because it takes space until its last one has ended. */
+const retainedFileMax = 1 / 4;
+/** The largest file of retained entries. Its index has about 200 MB, and its merge takes less than a minute. */
+const retainedBytesMax = 4 * 1024 ** 3;
+
+export function nextStateMerge(
+  files: readonly StateFile[],
+  { mergeWidth, smallFileBytes }: StoreSettings,
+): Span | undefined {
+  const [base, ...changes] = files;
+  if (base === undefined || (files.length < mergeWidth && bytesOf(files) < smallFileBytes)) return undefined;
+  // Entries count too, because a short deletion may free a long value.
+  const entries = changes.reduce((sum, file) => sum + file.entries, 0);
+  if (bytesOf(changes) > changesMax * base.bytes || entries > changesMax * base.entries) return [0, files.length];
+  const sizes = [Infinity, ...changes.map(({ bytes }) => bytes)];
+  return similarFiles(sizes, mergeWidth, Math.max(smallFileBytes, mergedChangesMax * base.bytes));
+}
+
+/** Files with their name in `damaged` are only ever deleted. */
+export function nextRetainedMerge(
+  files: readonly OpenRetainedFile[],
+  horizon: Horizon,
+  damaged: ReadonlyMap<string, unknown>,
+  { mergeWidth, smallFileBytes }: StoreSettings,
+): Span | undefined {
+  const alone = (isChosen: (open: OpenRetainedFile) => boolean): Span | undefined => {
+    const at = files.findIndex(isChosen);
+    return at < 0 ? undefined : [at, at + 1];
+  };
+  const sizes = files.map(({ file }) => (damaged.has(file.name) ? Infinity : file.bytes));
+  const share = retainedFileMax * bytesOf(files.map(({ file }) => file));
+  return (
+    alone(({ counts }) => counts.lastEndMs <= horizon.nowMs) ??
+    similarFiles(sizes, mergeWidth, Math.min(retainedBytesMax, Math.max(16 * smallFileBytes, share))) ??
+    alone((open) => !damaged.has(open.file.name) && isWasteful(open, horizon))
+  );
+}
+
+/** Returns the number of the file's entries that have not ended, in any slot. */
+export function liveEntriesOf({ counts }: OpenRetainedFile, { nowMs }: Horizon): number {
+  return counts.sum(allIdempotencyKeys, "entries", nowMs) + counts.sum(allClosedHolds, "entries", nowMs);
+}
+
+/** True if the file is from before a split, or most of its entries have ended while the others stay for long. */
+function isWasteful(open: OpenRetainedFile, horizon: Horizon): boolean {
+  const [{ file, counts }, { nowMs, epoch }] = [open, horizon];
+  if ((file.index?.epoch ?? epoch) < epoch) return true;
+  return (
+    2 * liveEntriesOf(open, horizon) < file.entries && counts.lastEndMs - nowMs > 2 * (nowMs - counts.nextEndMs(0))
+  );
+}
+
+/** Finds the newest `width` or more files of which no older one is more than twice as large as all newer ones. */
+function similarFiles(sizes: readonly number[], width: number, bytesMax: number): Span | undefined {
+  for (let to = sizes.length; to >= width; to--) {
+    let [from, sum, largest] = [to, 0, sizes[to - 1] as number];
+    for (; from > 0; from--) {
+      const size = sizes[from - 1] as number;
+      if (size > 2 * largest || sum + size > bytesMax) break;
+      sum += size;
+      largest = Math.max(largest, size);
+    }
+    if (to - from >= width) return [from, to];
+  }
+  return undefined;
+}

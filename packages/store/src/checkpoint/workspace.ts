@@ -1,0 +1,110 @@
+/**
+ * Gives files to machines that replay a log outside a node: in a restore, or on a standby. Their retained entries stay on
+ * disk, as those of a replica do. Their manifests have numbers that no shard has, and are worthless after a crash.
+ */
+import { type Clock, invariant } from "@quipu/core";
+import type { CounterMachine } from "@quipu/state";
+import type { Pins, StateStore } from "../files/state-store.ts";
+import { type Checkpoint, filesOf, type Manifest, type StoredLogStart } from "../format/manifest.ts";
+import type { StateFile } from "../format/state-file.ts";
+import { Compactor } from "./compactor.ts";
+import { loadCheckpoint } from "./load.ts";
+import { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./write.ts";
+
+interface Place {
+  readonly number: number;
+  readonly compactor: Compactor;
+  /** The machine's files, until it has a manifest. */
+  readonly pins: Pins;
+}
+
+/** The usual size of a retained entry. */
+const entryBytes = 64;
+
+export class Workspace {
+  readonly #store: StateStore;
+  readonly #clock: Clock;
+  readonly #places = new Map<CounterMachine, Place>();
+
+  constructor(store: StateStore, clock: Clock) {
+    this.#store = store;
+    this.#clock = clock;
+  }
+
+  /** Copies the files of a checkpoint, and loads it into a new machine. Rejects with STORE_CORRUPT. */
+  async load(
+    machine: CounterMachine,
+    checkpoint: Checkpoint,
+    chunksOf: (file: StateFile) => AsyncIterable<Uint8Array>,
+  ): Promise<void> {
+    const store = this.#store;
+    this.add(machine);
+    const { number, pins } = this.#placeOf(machine);
+    await store.import(filesOf(checkpoint), chunksOf, pins);
+    await loadCheckpoint(store, checkpoint, machine);
+    await store.update(number, () => checkpoint);
+    pins.release();
+  }
+
+  /** Adds the child of a split. Call it as soon as the split is complete. */
+  add(machine: CounterMachine): void {
+    const [store, clock, shard] = [this.#store, this.#clock, this.#store.newScratchNumber()];
+    // A merge that fails loses nothing. If its cause lasts, a checkpoint or a lookup reports it.
+    const ignore = (): void => undefined;
+    const compactor = new Compactor({
+      store,
+      shard,
+      machine,
+      clock,
+      isHeld: () => false,
+      onDamage: ignore,
+      onFailure: ignore,
+    });
+    this.#places.set(machine, {
+      number: shard,
+      compactor,
+      pins: store.pin(retainedFilesOf(machine).map(({ file }) => file)),
+    });
+  }
+
+  /** Moves retained entries to disk if many are in memory. Call it regularly, between records. */
+  async maintain(machine: CounterMachine): Promise<void> {
+    if (machine.retained.dirtyCount * entryBytes < this.#store.settings.runBytes) return;
+    const { number, compactor, pins } = this.#placeOf(machine);
+    const horizon = horizonOf(machine);
+    await writeCheckpoint(this.#store, number, machine, { pause: pausesOf(this.#clock, () => 1) });
+    pins.release();
+    compactor.stored(horizon);
+    compactor.poll();
+  }
+
+  /** Durably makes the machine's state that of `shard` in the store, and drops the machine. */
+  async saveAs(machine: CounterMachine, shard: number, logStart: StoredLogStart | undefined): Promise<void> {
+    const { number, compactor } = this.#placeOf(machine);
+    await compactor.stop();
+    await writeCheckpoint(this.#store, number, machine, { logStart });
+    const manifest = (await this.#store.manifest(number)) as Manifest;
+    await this.#store.update(shard, () => manifest);
+    await this.drop(machine);
+  }
+
+  /** Deletes the files that only this machine needs. */
+  async drop(machine: CounterMachine): Promise<void> {
+    const { number, compactor, pins } = this.#placeOf(machine);
+    this.#places.delete(machine);
+    await compactor.stop();
+    pins.release();
+    await this.#store.remove(number);
+  }
+
+  /** Drops all machines, as far as the disk allows. Never rejects. */
+  async close(): Promise<void> {
+    await Promise.allSettled([...this.#places.keys()].map((machine) => this.drop(machine)));
+  }
+
+  #placeOf(machine: CounterMachine): Place {
+    const place = this.#places.get(machine);
+    invariant(place !== undefined, "the machine is not in this workspace");
+    return place;
+  }
+}

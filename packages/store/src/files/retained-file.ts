@@ -1,0 +1,122 @@
+/** An open file of retained entries, in which the state machine looks up keys. */
+import { crc32 } from "node:zlib";
+import { DecodeError, type Disk, type DiskFile, invariant } from "@quipu/core";
+import { EntryCursor } from "@quipu/tables/common/store-entry";
+import type { RetainedCounts, RetainedKey } from "@quipu/tables/retained/retained-entry";
+import type { RetainedFile, RetainingShard } from "@quipu/tables/retained/retained-table";
+import { FileIndex, headOf, slotOfHead } from "../format/file-index.ts";
+import {
+  blockChecksum,
+  blockHeadBytes,
+  damagedAt,
+  type IndexPlace,
+  openStateFile,
+  type StateFile,
+  u32At,
+} from "../format/state-file.ts";
+
+/** The part of an index that is read and checked in one turn of the event loop. */
+const indexBytesAtOnce = 1024 * 1024;
+
+/** The buffer for all blocks of a usual size. */
+const scratch = new Uint8Array(8192);
+
+export class OpenRetainedFile implements RetainedFile {
+  readonly file: StateFile;
+  readonly entries: number;
+  readonly counts: RetainedCounts;
+  readonly #place: IndexPlace;
+  readonly #index: FileIndex;
+  #opened: DiskFile | undefined;
+  readonly #shares = new WeakMap<object, number>();
+
+  private constructor(file: StateFile, place: IndexPlace, opened: DiskFile, index: FileIndex) {
+    this.file = file;
+    this.entries = file.entries;
+    this.#place = place;
+    this.#opened = opened;
+    this.#index = index;
+    this.counts = index.counts;
+  }
+
+  /** Reads the index, and none of the blocks. Rejects with STORE_CORRUPT. */
+  static async open(disk: Disk, file: StateFile): Promise<OpenRetainedFile> {
+    const place = file.index;
+    invariant(place !== undefined, `${file.name} has no retained entries`);
+    const opened = await openStateFile(disk, file);
+    try {
+      const bytes = new Uint8Array(file.bytes - place.offset);
+      let checksum = 0;
+      for (let at = 0; at < bytes.length; at += indexBytesAtOnce) {
+        const piece = bytes.subarray(at, at + indexBytesAtOnce);
+        await opened.read(piece, place.offset + at);
+        checksum = crc32(piece, checksum);
+      }
+      if (checksum !== place.checksum) throw damagedAt(file, place.offset, "the index does not have its checksum");
+      return new OpenRetainedFile(file, place, opened, new FileIndex(bytes.buffer));
+    } catch (error) {
+      await opened.close();
+      const isMalformed = error instanceof RangeError || error instanceof SyntaxError || error instanceof TypeError;
+      throw isMalformed ? damagedAt(file, place.offset, "the index cannot be decoded") : error;
+    }
+  }
+
+  /** Throws STORE_CORRUPT if a block is damaged: that must never look like a key that is not there. */
+  find(key: RetainedKey): EntryCursor | undefined {
+    return this.#index.mayHave(key.hash.low, key.hash.high) ? this.#search(key) : undefined;
+  }
+
+  #search(key: RetainedKey): EntryCursor | undefined {
+    const head = headOf(key.bytes, 0);
+    // Nearly always, only one block is in question.
+    let low = Math.max(0, this.#index.blocksBelow(head) - 1);
+    for (let high = this.#index.blocksBelow(head + 1); low < high;) {
+      const block = (low + high) >>> 1;
+      const found = this.#searchBlock(block, key);
+      if (found === "before") high = block;
+      else if (found === "after") low = block + 1;
+      else return found;
+    }
+    return undefined;
+  }
+
+  #searchBlock(block: number, key: RetainedKey): EntryCursor | "before" | "after" | undefined {
+    const offset = this.#index.offsets[block] as number;
+    const length = (this.#index.offsets[block + 1] ?? this.#place.offset) - offset;
+    const bytes = length <= scratch.length ? scratch.subarray(0, length) : new Uint8Array(length);
+    if (this.#opened?.readNow(bytes, offset) !== length) throw damagedAt(this.file, offset, "the block is gone");
+    if (blockChecksum(bytes.subarray(blockHeadBytes), offset) !== u32At(bytes, 4)) {
+      throw damagedAt(this.file, offset, "the block does not have its checksum");
+    }
+    const entry = new EntryCursor();
+    try {
+      for (let at = blockHeadBytes; at < length; at = entry.end) {
+        entry.moveTo(bytes, at, length);
+        const order = entry.compareKey(key.bytes, 0, key.length);
+        if (order > 0) return at === blockHeadBytes ? "before" : undefined;
+        if (order < 0) continue;
+        // An outcome keeps views of its entry.
+        entry.moveTo(bytes.slice(at, entry.end), 0, entry.end - at);
+        return entry;
+      }
+      return "after";
+    } catch (error) {
+      throw error instanceof DecodeError ? damagedAt(this.file, offset, error.message) : error;
+    }
+  }
+
+  shareOf({ epoch, slots }: Pick<RetainingShard, "epoch" | "slots">): number {
+    if (epoch === this.#place.epoch || slots === undefined) return 1;
+    const { heads } = this.#index;
+    const share = this.#shares.get(slots) ?? heads.filter((head) => slots.has(slotOfHead(head))).length / heads.length;
+    this.#shares.set(slots, share);
+    return share;
+  }
+
+  /** Closes the file. If a good copy has replaced it on the disk, lookups go on with that `replacement`. */
+  async close(replacement?: DiskFile): Promise<void> {
+    const opened = this.#opened;
+    this.#opened = replacement;
+    await opened?.close();
+  }
+}

@@ -1,0 +1,36 @@
+/** The sizes that shape the files of a store, and its deliberate bugs. The simulator uses much smaller sizes. */
+
+export interface StoreSettings {
+  /** The size of a block. Every lookup of a retained entry reads and checks one. */
+  readonly blockBytes: number;
+  /** A checkpoint begins another file at this size, so that it needs little memory however much has changed. */
+  readonly runBytes: number;
+  /** The number of files of a similar size that are merged. More mean less writing, but slower lookups. */
+  readonly mergeWidth: number;
+  /** Below this size, a file is cheap to write again and to back up again. */
+  readonly smallFileBytes: number;
+}
+
+export const defaultStoreSettings: StoreSettings = {
+  blockBytes: 4096,
+  runBytes: 8 * 1024 * 1024,
+  mergeWidth: 4,
+  smallFileBytes: 1024 * 1024,
+};
+
+/** Deliberate bugs, which the simulator must catch (docs/testing.md). */
+export type StoreFailpoint =
+  | "state-file-not-synced"
+  | "manifest-not-synced"
+  /** The manifest is renamed before the names of its files are durable. */
+  | "manifest-before-file-names"
+  /** The inputs of a merge are deleted before the manifest with its output is durable. */
+  | "files-deleted-before-manifest"
+  /** A merge without the base drops deletions, so that the entries of the base come back. */
+  | "merge-drops-deletions"
+  /** A merge keeps the oldest entry of each key. */
+  | "merge-keeps-older-entries"
+  /** A merge of retained entries leaves out its oldest input. */
+  | "merge-loses-retained-entries"
+  /** A checkpoint that failed on a full disk counts as written. */
+  | "full-disk-counts-as-written";

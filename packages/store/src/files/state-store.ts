@@ -1,0 +1,421 @@
+/**
+ * The state store of a node: one directory with the files of all shards, and a manifest for each.
+ *
+ *     store/shard-3        the manifest of shard 3
+ *     store/9f86d0…        a state file; the halves of a split may share it
+ *     store/unfinished-7   a file or manifest that is being written
+ *
+ * A file is deleted as soon as no manifest names it and nobody has pinned it. What a crash has left is deleted before
+ * the first write, so a store that is only read stays as it is.
+ */
+import { type Disk, DiskError, invariant, QuipuError } from "@quipu/core";
+import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
+import { decodeManifest, encodeManifest, fileNamePattern, filesOf, type Manifest } from "../format/manifest.ts";
+import { NewFile, openStateFile, pathOf, type StateFile, storeDirectory } from "../format/state-file.ts";
+import { OpenRetainedFile } from "./retained-file.ts";
+import { defaultStoreSettings, type StoreFailpoint, type StoreSettings } from "./settings.ts";
+
+export interface StateStoreOptions {
+  /** Runs the heavy work. Default: on the calling thread. */
+  readonly runJob?: JobRunner;
+  readonly settings?: Partial<StoreSettings> | undefined;
+  /** Tests only. */
+  readonly failpoint?: StoreFailpoint | undefined;
+}
+
+/** Keeps files from being deleted. */
+export interface Pins {
+  add(files: readonly StateFile[]): void;
+  release(): void;
+}
+
+/** A file that arrives in pieces. Its owner calls one method at a time, and ends with `finish` or `abandon`. */
+export interface IncomingFile {
+  append(bytes: Uint8Array): Promise<void>;
+  /** Adds the file to the store. Rejects with STORE_CORRUPT if it is not what was announced. */
+  finish(): Promise<void>;
+  abandon(): Promise<void>;
+}
+
+/** Runs asynchronous actions one after another. */
+export class Serial {
+  #last: Promise<unknown> = Promise.resolve();
+
+  run<Result>(action: () => Promise<Result>): Promise<Result> {
+    const result = this.#last.then(action);
+    this.#last = result.catch(() => undefined);
+    return result;
+  }
+}
+
+interface ShardEntry {
+  /** The manifest, or the reason why it cannot be read. Undefined if the shard has none. */
+  manifest: Manifest | QuipuError | undefined;
+  /** The files of every manifest that a crash may leave. */
+  pins: Pins;
+  readonly changes: Serial;
+}
+
+const manifestPattern = /^shard-(\d+)$/;
+const unfinishedPrefix = "unfinished-";
+/** The size of the pieces in which a file is copied. */
+const copyBytes = 1024 * 1024;
+
+/**
+ * All methods that write reject with DISK_FULL or DATA_DIRECTORY_LOST, which may pass, or with a DiskError, which is
+ * fatal. A directory must have only one such object at a time.
+ */
+export class StateStore {
+  readonly disk: Disk;
+  readonly settings: StoreSettings;
+  readonly failpoint: StoreFailpoint | undefined;
+  /** The number of merges in progress, of all shards. */
+  merges = 0;
+  readonly #runJob: JobRunner;
+  readonly #shards = new Map<number, ShardEntry>();
+  /** The names of the state files and unfinished files on the disk, except those that are being written. */
+  readonly #present = new Set<string>();
+  readonly #pinCounts = new Map<string, number>();
+  readonly #open = new Map<string, OpenRetainedFile>();
+  /** Orders the adding, opening and deleting of files, because a name can come back. */
+  readonly #names = new Serial();
+  #reading: Promise<void> | undefined;
+  #preparing: Promise<void> | undefined;
+  #unfinished = 0;
+  #lastScratchNumber = 1_000_000;
+  #isClosed = false;
+
+  constructor(disk: Disk, options: StateStoreOptions = {}) {
+    this.disk = disk;
+    this.settings = { ...defaultStoreSettings, ...options.settings };
+    this.failpoint = options.failpoint;
+    this.#runJob = options.runJob ?? ((job, signal) => runJob(disk, job, signal));
+  }
+
+  /** Waits for deletions in progress, and closes all files. Nothing is deleted afterwards. */
+  close(): Promise<void> {
+    return this.#names.run(async () => {
+      this.#isClosed = true;
+      for (const open of this.#open.values()) await open.close();
+    });
+  }
+
+  // Manifests
+
+  /** The number of shards that have a manifest, once any has been asked for. */
+  get shardCount(): number {
+    return [...this.#shards.values()].filter(({ manifest }) => manifest !== undefined).length;
+  }
+
+  /** Resolves to true if the shard has a manifest, damaged or not. */
+  async has(shard: number): Promise<boolean> {
+    await this.#read();
+    return this.#entryOf(shard).manifest !== undefined;
+  }
+
+  /** Resolves to the shard's manifest, or undefined if it has none. Rejects with STORE_CORRUPT. */
+  async manifest(shard: number): Promise<Manifest | undefined> {
+    await this.#read();
+    const { manifest } = this.#entryOf(shard);
+    if (manifest instanceof QuipuError) throw manifest;
+    return manifest;
+  }
+
+  /**
+   * Replaces the shard's manifest by the result of `change`, atomically and durably. Changes of one shard run one after
+   * another. `committed` is called before the next one, and before the files of the old manifest can be deleted.
+   */
+  update(shard: number, change: (present: Manifest | undefined) => Manifest, committed?: () => void): Promise<void> {
+    return this.#change(shard, async (entry) => {
+      const manifest = change(entry.manifest instanceof QuipuError ? undefined : entry.manifest);
+      const files = filesOf(manifest);
+      const lost = files.find(({ name }) => !this.#present.has(name));
+      if (lost !== undefined) throw new QuipuError("STORE_CORRUPT", `${pathOf(lost)} is missing`);
+      await this.#withUnfinished(async (path) => {
+        const file = await NewFile.create(this.disk, path);
+        try {
+          await file.append(encodeManifest(manifest));
+          if (this.failpoint !== "manifest-not-synced") await file.sync();
+        } finally {
+          await file.close();
+        }
+        if (this.failpoint !== "manifest-before-file-names") await this.disk.syncDirectory(storeDirectory);
+        // If anything fails from here on, either manifest may be the durable one.
+        entry.pins.add(files);
+        await this.disk.rename(path, manifestPath(shard));
+      });
+      await this.disk.syncDirectory(storeDirectory);
+      this.#set(entry, manifest);
+      committed?.();
+    });
+  }
+
+  /** Pins the files of the shard's manifest, and resolves to it. The manifest must exist. */
+  async pinManifest(shard: number, pins: Pins): Promise<Manifest> {
+    await this.#read();
+    const { manifest } = this.#entryOf(shard);
+    invariant(manifest !== undefined && !(manifest instanceof QuipuError), `shard ${shard} has no manifest`);
+    pins.add(filesOf(manifest));
+    return manifest;
+  }
+
+  /** Returns a number for a temporary manifest. It is above those of all shards. */
+  newScratchNumber(): number {
+    return ++this.#lastScratchNumber;
+  }
+
+  /** Marks the shard's state as wrong, so that no start uses it. Its files stay until another state replaces it. */
+  reject(shard: number): Promise<void> {
+    const none = { position: 0, stateHash: "", dropped: 0, files: [], retained: [] };
+    return this.update(shard, (present) => ({ ...(present ?? none), isRejected: true }));
+  }
+
+  /** Deletes the shard's state, atomically and durably. */
+  remove(shard: number): Promise<void> {
+    return this.#change(shard, async (entry) => {
+      if (await this.disk.exists(manifestPath(shard))) await this.disk.remove(manifestPath(shard));
+      await this.disk.syncDirectory(storeDirectory);
+      this.#set(entry, undefined);
+    });
+  }
+
+  #change(shard: number, action: (entry: ShardEntry) => Promise<void>): Promise<void> {
+    const entry = this.#entryOf(shard);
+    return entry.changes.run(() => this.#writing(() => action(entry)));
+  }
+
+  #entryOf(shard: number): ShardEntry {
+    const entry = this.#shards.get(shard) ?? { manifest: undefined, pins: this.pin(), changes: new Serial() };
+    this.#shards.set(shard, entry);
+    return entry;
+  }
+
+  #set(entry: ShardEntry, manifest: Manifest | undefined): void {
+    const { pins } = entry;
+    const wasDamaged = entry.manifest instanceof QuipuError;
+    entry.pins = this.pin(manifest && filesOf(manifest));
+    entry.manifest = manifest;
+    pins.release();
+    if (wasDamaged) void this.#deleteUnused(this.#present);
+  }
+
+  #read(): Promise<void> {
+    return (this.#reading ??= this.#readDirectory());
+  }
+
+  async #readDirectory(): Promise<void> {
+    if (!(await this.disk.exists(storeDirectory))) return;
+    // After a killed process, a manifest may be visible but not durable, and the log is about to be trimmed to it.
+    await this.disk.syncDirectory(storeDirectory);
+    for (const name of await this.disk.list(storeDirectory)) {
+      const shard = manifestPattern.exec(name)?.[1];
+      if (shard !== undefined) await this.#readManifest(Number(shard));
+      else if (fileNamePattern.test(name) || name.startsWith(unfinishedPrefix)) this.#present.add(name);
+    }
+  }
+
+  async #readManifest(shard: number): Promise<void> {
+    const file = await this.disk.open(manifestPath(shard), { create: "no" });
+    try {
+      const bytes = new Uint8Array(await file.size());
+      await file.read(bytes, 0);
+      this.#set(this.#entryOf(shard), decodeManifest(bytes, manifestPath(shard)));
+    } catch (error) {
+      if (!(error instanceof QuipuError)) throw error;
+      this.#entryOf(shard).manifest = error;
+    } finally {
+      await file.close();
+    }
+  }
+
+  // Files
+
+  pin(first: readonly StateFile[] = []): Pins {
+    const names: string[] = [];
+    const count = (name: string, by: number): void => {
+      const total = (this.#pinCounts.get(name) ?? 0) + by;
+      if (total === 0) this.#pinCounts.delete(name);
+      else this.#pinCounts.set(name, total);
+    };
+    const add = (files: readonly StateFile[]): void => {
+      for (const { name } of files) {
+        names.push(name);
+        count(name, 1);
+      }
+    };
+    const release = (): void => {
+      for (const name of names) count(name, -1);
+      void this.#deleteUnused(names.splice(0));
+    };
+    add(first);
+    return { add, release };
+  }
+
+  /** Writes a file, and pins it. Resolves to a list with that file, which is empty if no entry was left for it. */
+  write(content: FileContent, pins: Pins, signal?: AbortSignal): Promise<readonly StateFile[]> {
+    const { blockBytes } = this.settings;
+    const isUnsynced = this.failpoint === "state-file-not-synced";
+    return this.#writing(() =>
+      this.#withUnfinished(async (path) => {
+        const file = await this.#runJob({ ...content, type: "write", path, blockBytes, isUnsynced }, signal);
+        await (file.entries === 0 ? this.disk.remove(path) : this.#adopt(path, file, pins));
+        return file.entries === 0 ? [] : [file];
+      }),
+    );
+  }
+
+  /** Reads a pinned file completely. Rejects with STORE_CORRUPT if it is missing or damaged. */
+  async verify(file: StateFile, signal?: AbortSignal): Promise<void> {
+    await this.#runJob({ type: "verify", path: pathOf(file), file }, signal).catch(translate);
+  }
+
+  /** Begins to receive a file, and pins it. Resolves to undefined if the store has a good copy already. */
+  async receive(file: StateFile, pins: Pins): Promise<IncomingFile | undefined> {
+    pins.add([file]);
+    await this.#read();
+    if (this.#present.has(file.name) && (await this.verify(file).then(() => true, falseIfDamaged))) return undefined;
+    const path = this.#unfinishedPath();
+    const incoming = await this.#writing(() => NewFile.create(this.disk, path));
+    return {
+      append: (bytes) => incoming.append(bytes).catch(translate),
+      finish: () =>
+        this.#withUnfinished(async () => {
+          await incoming.sync().finally(() => incoming.close());
+          await this.#runJob({ type: "verify", path, file }, undefined);
+          await this.#adopt(path, file, pins);
+        }, path).catch(translate),
+      abandon: () =>
+        incoming
+          .close()
+          .then(() => this.disk.remove(path))
+          .catch(ignore),
+    };
+  }
+
+  /** Copies files into the store, and pins them. `chunksOf` is called only for those that it lacks. */
+  async import(
+    files: readonly StateFile[],
+    chunksOf: (file: StateFile) => AsyncIterable<Uint8Array>,
+    pins: Pins,
+  ): Promise<void> {
+    pins.add(files);
+    for (const file of files) {
+      const incoming = await this.receive(file, pins);
+      if (incoming === undefined) continue;
+      try {
+        for await (const chunk of chunksOf(file)) await incoming.append(chunk);
+      } catch (error) {
+        await incoming.abandon();
+        throw error;
+      }
+      await incoming.finish();
+    }
+  }
+
+  /** Yields the bytes `[from, to)` of a pinned file, unchecked: whoever receives a file compares it with its name. */
+  async *chunksOf(file: StateFile, from: number = 0, to: number = file.bytes): AsyncGenerator<Uint8Array, void> {
+    const opened = await openStateFile(this.disk, file).catch(translate);
+    try {
+      for (let at = from; at < to; at += copyBytes) {
+        const chunk = new Uint8Array(Math.min(copyBytes, to - at));
+        await opened.read(chunk, at);
+        yield chunk;
+      }
+    } finally {
+      await opened.close();
+    }
+  }
+
+  /** Opens pinned files of retained entries. Each stays open until it is deleted. Rejects with STORE_CORRUPT. */
+  async openRetained(files: readonly StateFile[]): Promise<readonly OpenRetainedFile[]> {
+    const all: OpenRetainedFile[] = [];
+    for (const file of files) {
+      await this.#names.run(async () => {
+        const open = this.#open.get(file.name) ?? (await OpenRetainedFile.open(this.disk, file).catch(translate));
+        this.#open.set(file.name, open);
+        all.push(open);
+      });
+    }
+    return all;
+  }
+
+  #adopt(path: string, file: StateFile, pins: Pins): Promise<void> {
+    pins.add([file]);
+    return this.#names.run(async () => {
+      await this.disk.rename(path, pathOf(file));
+      this.#present.add(file.name);
+      await this.#open.get(file.name)?.close(await openStateFile(this.disk, file));
+    });
+  }
+
+  /** Never rejects: a file that cannot be deleted only takes space until the next start. */
+  async #deleteUnused(names: Iterable<string>): Promise<void> {
+    const unused = [...names].filter((name) => !this.#pinCounts.has(name));
+    if (unused.length === 0) return;
+    await this.#names.run(async () => {
+      for (const name of unused) {
+        if (this.#isClosed || this.#pinCounts.has(name) || !this.#present.delete(name)) continue;
+        await this.#open.get(name)?.close().catch(ignore);
+        this.#open.delete(name);
+        await this.disk.remove(pathOf({ name })).catch(ignore);
+      }
+    });
+  }
+
+  async #writing<Result>(action: () => Promise<Result>): Promise<Result> {
+    if (this.#isClosed) throw new QuipuError("SHUTTING_DOWN", "the state store is closed");
+    this.#preparing ??= this.#prepare().catch((error: unknown) => {
+      this.#preparing = undefined;
+      throw error;
+    });
+    return await this.#preparing.then(action).catch(translate);
+  }
+
+  async #prepare(): Promise<void> {
+    await this.#read();
+    if (!(await this.disk.exists(storeDirectory))) await this.disk.makeDirectory(storeDirectory);
+    await this.disk.syncDirectory(".");
+    // The files of a damaged manifest stay until it is replaced: they may be the only copy.
+    const isDamaged = [...this.#shards.values()].some(({ manifest }) => manifest instanceof QuipuError);
+    await this.#deleteUnused([...this.#present].filter((name) => !isDamaged || name.startsWith(unfinishedPrefix)));
+  }
+
+  #unfinishedPath(): string {
+    return pathOf({ name: `${unfinishedPrefix}${++this.#unfinished}` });
+  }
+
+  /** Runs an action that creates and renames a file, and removes that file if the action fails. */
+  async #withUnfinished<Result>(
+    action: (path: string) => Promise<Result>,
+    path = this.#unfinishedPath(),
+  ): Promise<Result> {
+    try {
+      return await action(path);
+    } catch (error) {
+      await this.disk.remove(path).catch(ignore);
+      throw error;
+    }
+  }
+}
+
+function manifestPath(shard: number): string {
+  return `${storeDirectory}/shard-${shard}`;
+}
+
+/** Throws the error, as a QuipuError if its cause may pass. */
+function translate(cause: unknown): never {
+  if (!(cause instanceof DiskError)) throw cause;
+  if (cause.code === "ENOENT")
+    throw new QuipuError("DATA_DIRECTORY_LOST", `the state store is gone: ${cause.message}`, { cause });
+  if (cause.code !== "ENOSPC" && cause.code !== "EDQUOT") throw cause;
+  throw new QuipuError("DISK_FULL", `the disk has no room for a file of the state store: ${cause.message}`, { cause });
+}
+
+function falseIfDamaged(error: unknown): false {
+  if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return false;
+  throw error;
+}
+
+function ignore(): void {
+  // The caller has a more important error to report, or nothing depends on the result.
+}

@@ -1,0 +1,107 @@
+/** The manifest of a checkpoint: one line of JSON, so that operators can read it, and a line with its CRC-32. */
+import { crc32 } from "node:zlib";
+import { QuipuError } from "@quipu/core";
+import { z } from "zod";
+import type { StateFile } from "./state-file.ts";
+
+/** The state of a shard at one position of its log. Snapshots and backups describe their states in the same way. */
+export interface Checkpoint {
+  readonly position: number;
+  /** The state hash at that position. */
+  readonly stateHash: string;
+  /** The files of the tables that are in memory, oldest first. The first is the base; the others have changes. */
+  readonly files: readonly StateFile[];
+  /** The files of retained entries, oldest first. */
+  readonly retained: readonly StateFile[];
+  /** The number of retained entries that were deleted on purpose: see {@link RetainedTable.dropped}. */
+  readonly dropped: number;
+}
+
+/**
+ * Data that the log needs to continue after a stored state, in the log's own format. With it, a node can serve its
+ * store as a snapshot without a quorum, and can tell its log at a start which position is certainly committed.
+ */
+export interface StoredLogStart {
+  /** Member whose log wrote it. If a node loses its log, it gets a new member id and a new log, but keeps the store. */
+  readonly member: number;
+  /** False if the state came from elsewhere, so that the member's log may differ below it. */
+  readonly isOwn: boolean;
+  readonly bytes: Uint8Array;
+}
+
+/** A checkpoint in a store. */
+export interface Manifest extends Checkpoint {
+  readonly logStart?: StoredLogStart | undefined;
+  /** True if the state differs from that of a majority, and must never be used. */
+  readonly isRejected?: boolean | undefined;
+}
+
+const count = z.number().int().min(0);
+/** The pattern also keeps a forged manifest from naming a file outside its directory. */
+export const fileNamePattern: RegExp = /^[0-9a-f]{64}$/;
+const file = {
+  name: z.string().regex(fileNamePattern, "not the name of a state file"),
+  bytes: count.min(1),
+  entries: count,
+};
+const index = z.object({ offset: count, checksum: count, epoch: count });
+const isPossible = (each: StateFile): boolean => each.entries < each.bytes && (each.index?.offset ?? 0) < each.bytes;
+
+export const checkpointSchema: z.ZodType<Checkpoint> = z.object({
+  position: count,
+  stateHash: z.string(),
+  dropped: count,
+  files: z.array(z.object(file).refine(isPossible)),
+  retained: z.array(z.object({ ...file, index }).refine(isPossible)),
+});
+
+const format = 1;
+const bytesSchema = z.string().transform((text) => new Uint8Array(Buffer.from(text, "base64")));
+const manifestSchema = checkpointSchema.and(
+  z.object({
+    format: z.literal(format),
+    logStart: z.object({ member: count, isOwn: z.boolean(), bytes: bytesSchema }).optional(),
+    isRejected: z.boolean().optional(),
+  }),
+);
+
+/** Returns all files of a checkpoint, each once, in the order in which they travel. */
+export function filesOf({ files, retained }: Pick<Checkpoint, "files" | "retained">): readonly StateFile[] {
+  return [...new Map([...files, ...retained].map((each) => [each.name, each])).values()];
+}
+
+/** Returns only the fields of a checkpoint. */
+export function checkpointOf({ position, stateHash, dropped, files, retained }: Checkpoint): Checkpoint {
+  return { position, stateHash, dropped, files, retained };
+}
+
+export function entriesIn(files: readonly Pick<StateFile, "entries">[]): number {
+  return files.reduce((sum, { entries }) => sum + entries, 0);
+}
+
+export function bytesOf(files: readonly StateFile[]): number {
+  return files.reduce((sum, { bytes }) => sum + bytes, 0);
+}
+
+export function encodeManifest(manifest: Manifest): Uint8Array {
+  const { logStart: start, isRejected } = manifest;
+  const logStart = start && { ...start, bytes: Buffer.from(start.bytes).toString("base64") };
+  const text = JSON.stringify({ format, ...checkpointOf(manifest), logStart, isRejected });
+  return new TextEncoder().encode(`${text}\n${crc32(text)}\n`);
+}
+
+/** Throws STORE_CORRUPT. `name` is for its message. */
+export function decodeManifest(bytes: Uint8Array, name: string): Manifest {
+  const damaged = (what: string): QuipuError => new QuipuError("STORE_CORRUPT", `${name} is damaged: ${what}`);
+  const [text = "", checksum] = new TextDecoder().decode(bytes).split("\n");
+  if (checksum !== String(crc32(text))) throw damaged("it does not have its checksum");
+  let parsed: ReturnType<typeof manifestSchema.safeParse>;
+  try {
+    parsed = manifestSchema.safeParse(JSON.parse(text));
+  } catch {
+    throw damaged("it is not JSON");
+  }
+  if (parsed.success) return parsed.data;
+  const [issue] = parsed.error.issues;
+  throw damaged(`${issue?.path.join(".")}: ${issue?.message}`);
+}

@@ -1,0 +1,108 @@
+/**
+ * The format of state files (docs/design/storage.md#files). A file never changes. It has entries (store-entry.ts) in the
+ * order of their keys, in blocks:
+ *
+ *     block   u32 length | u32 checksum | whole entries
+ *
+ * The checksum is a CRC-32 that starts from the block's offset, so a block in the wrong place does not pass. A file of
+ * retained entries ends with an index (file-index.ts). Everything else about a file is in the manifest that names it.
+ */
+import { crc32 } from "node:zlib";
+import { type Disk, DiskError, type DiskFile, QuipuError } from "@quipu/core";
+
+/** The directory of the state store in a data directory. */
+export const storeDirectory = "store";
+
+/** Describes a state file in a manifest. */
+export interface StateFile {
+  /** The SHA-256 of the content, in hexadecimal. */
+  readonly name: string;
+  readonly bytes: number;
+  /** The number of entries, including deletions. */
+  readonly entries: number;
+  /** Set for a file of retained entries. */
+  readonly index?: IndexPlace | undefined;
+}
+
+export interface IndexPlace {
+  /** The offset of the index, which is the end of the blocks. */
+  readonly offset: number;
+  /** CRC-32 of the index. */
+  readonly checksum: number;
+  /** The epoch of the shard when the file was written. After a later split, it has entries of another shard too. */
+  readonly epoch: number;
+}
+
+export const blockHeadBytes = 8;
+/** A longer block is damage. The longest entry, a session or a prepared transaction, has about 32 MiB. */
+export const blockBytesMax: number = 128 * 1024 * 1024;
+
+export function pathOf({ name }: Pick<StateFile, "name">): string {
+  return `${storeDirectory}/${name}`;
+}
+
+/** Returns the checksum of the entries of a block that begins at `offset` in its file. */
+export function blockChecksum(entries: Uint8Array, offset: number): number {
+  return crc32(entries, offset % 2 ** 32);
+}
+
+export function u32At(bytes: Uint8Array, at: number): number {
+  const low = (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
+  return (low | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24)) >>> 0;
+}
+
+export function damagedAt(file: StateFile, offset: number, what: string): QuipuError {
+  return new QuipuError("STORE_CORRUPT", `${pathOf(file)} is damaged at offset ${offset}: ${what}`);
+}
+
+/** Opens a state file. Rejects with STORE_CORRUPT if it is missing or has another size. */
+export async function openStateFile(disk: Disk, file: StateFile, path: string = pathOf(file)): Promise<DiskFile> {
+  const opened = await disk.open(path, { create: "no" }).catch(async (cause: unknown) => {
+    if (!(cause instanceof DiskError) || cause.code !== "ENOENT" || !(await disk.exists(storeDirectory))) throw cause;
+    throw new QuipuError("STORE_CORRUPT", `${pathOf(file)} is missing`);
+  });
+  const size = await opened.size();
+  if (size === file.bytes) return opened;
+  await opened.close();
+  throw damagedAt(file, Math.min(size, file.bytes), `it has ${size} bytes instead of ${file.bytes}`);
+}
+
+/** Unsynced data of this size is synced. A sync of the log may have to wait for all of it. */
+const unsyncedBytesMax = 4 * 1024 * 1024;
+
+/** A new file that is written from its start to its end. */
+export class NewFile {
+  readonly #file: DiskFile;
+  #size = 0;
+  #syncedSize = 0;
+
+  private constructor(file: DiskFile) {
+    this.#file = file;
+  }
+
+  static async create(disk: Disk, path: string): Promise<NewFile> {
+    return new NewFile(await disk.open(path, { create: "new" }));
+  }
+
+  get size(): number {
+    return this.#size;
+  }
+
+  async append(bytes: Uint8Array): Promise<void> {
+    for (let at = 0; at < bytes.length;) {
+      const written = await this.#file.write(bytes.subarray(at, at + unsyncedBytesMax), this.#size);
+      at += written;
+      this.#size += written;
+      if (this.#size - this.#syncedSize >= unsyncedBytesMax) await this.sync();
+    }
+  }
+
+  async sync(): Promise<void> {
+    await this.#file.sync();
+    this.#syncedSize = this.#size;
+  }
+
+  close(): Promise<void> {
+    return this.#file.close();
+  }
+}

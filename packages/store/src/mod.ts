@@ -1,0 +1,21 @@
+/** The state store: the states of shards as immutable files of blocks (docs/design/storage.md). */
+export { Compactor } from "./checkpoint/compactor.ts";
+export { loadCheckpoint, loadIntoMemory, loadMachine, readCheckpoint } from "./checkpoint/load.ts";
+export { Workspace } from "./checkpoint/workspace.ts";
+export { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./checkpoint/write.ts";
+export type { StoreFailpoint, StoreSettings } from "./files/settings.ts";
+export { type IncomingFile, type Pins, Serial, StateStore } from "./files/state-store.ts";
+export {
+  bytesOf,
+  type Checkpoint,
+  checkpointOf,
+  checkpointSchema,
+  decodeManifest,
+  encodeManifest,
+  entriesIn,
+  filesOf,
+  type Manifest,
+  type StoredLogStart,
+} from "./format/manifest.ts";
+export { filesFrom } from "./format/reader.ts";
+export { type StateFile, storeDirectory } from "./format/state-file.ts";
