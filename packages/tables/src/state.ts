@@ -15,6 +15,7 @@ import { HoldStore } from "./holds/hold-store.ts";
 import { FencingTokens } from "./locks/fencing-tokens.ts";
 import { LockStore } from "./locks/lock-store.ts";
 import type { Meta } from "./meta-entry.ts";
+import { isRetainedPrefix } from "./retained/retained-entry.ts";
 import { RetainedTable } from "./retained/retained-table.ts";
 import { ScriptStore } from "./scripts/script-store.ts";
 import { IdempotencyStore } from "./sessions/idempotency-store.ts";
@@ -109,7 +110,8 @@ export class State implements EndContext, Meta {
     const writer = new ByteWriter(1_024);
     const tables: StateTable[] = [];
     const store = <Table extends StateTable>(table: Table): Table => {
-      invariant(!tables.some(({ prefix }) => prefix === table.prefix), `two tables have prefix ${table.prefix}`);
+      const isTaken = isRetainedPrefix(table.prefix) || tables.some(({ prefix }) => prefix === table.prefix);
+      invariant(!isTaken, `two tables have prefix ${table.prefix}`);
       tables.push(table);
       return table;
     };

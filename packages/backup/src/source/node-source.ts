@@ -76,7 +76,9 @@ export class NodeBackupSource implements FollowedCluster {
       return { ...checkpointOf(pinned.manifest), keys, logTimeMs, epoch, sent, chunks };
     } catch (error) {
       release();
-      throw error;
+      // The caller would take DISK_FULL for its own store, and remove old backups.
+      if (!(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
+      throw new QuipuError("OVERLOADED", `the node cannot write a checkpoint of shard ${shard}: ${error.message}`);
     }
   }
 
