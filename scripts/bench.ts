@@ -4,7 +4,6 @@
  * majority.
  */
 import { parseArgs } from "node:util";
-import { benchmarkBackup } from "./bench/groups/backup.ts";
 import { benchmarkClusterCpu } from "./bench/groups/cluster-cpu.ts";
 import { benchmarkClusterProtocols } from "./bench/groups/cluster-protocols.ts";
 import { benchmarkClusterFailover } from "./bench/groups/cluster-failover.ts";
@@ -23,7 +22,7 @@ import { benchmarkImport } from "./bench/groups/import.ts";
 import { benchmarkScripts } from "./bench/groups/lua-scripts.ts";
 import { benchmarkLocks } from "./bench/groups/locks.ts";
 import { benchmarkCores } from "./bench/groups/raft.ts";
-import { benchmarkJoin } from "./bench/groups/join.ts";
+import { benchmarkLargeState, benchmarkManyRetries } from "./bench/groups/large-state.ts";
 import { benchmarkOpenHolds } from "./bench/groups/open-holds.ts";
 import { benchmarkIncrements, benchmarkReads } from "./bench/groups/redis-loads.ts";
 import { benchmarkStandbyLag } from "./bench/groups/standby-lag.ts";
@@ -31,7 +30,6 @@ import { benchmarkGroups } from "./bench/groups/many-groups.ts";
 import { benchmarkScale } from "./bench/groups/scale.ts";
 import type { BenchServer, SingleServers } from "./bench/groups/single-servers.ts";
 import { benchmarkLargeSplit, benchmarkShardSteps } from "./bench/groups/shard-steps.ts";
-import { benchmarkSizes } from "./bench/groups/sizes.ts";
 import { benchmarkSteps } from "./bench/groups/steps.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
@@ -54,10 +52,11 @@ const groups = {
   clients: [besideRedis(benchmarkClients), "ioredis and the SDK (a target was missed when last measured)"],
   latency: [besideRedis(benchmarkLatency), "one caller of a single server"],
   cpu: [besideRedis(benchmarkCpu), "processor time of a single server for each increment"],
-  sizes: [
-    benchmarkSizes,
-    "memory, restart and pauses with a million counters (targets were missed when last measured)",
+  "large-state": [
+    benchmarkLargeState,
+    "ten million counters: memory, latency, backup, start and a new replica, beside Redis",
   ],
+  "many-retries": [benchmarkManyRetries, "fifty million idempotency keys: memory, rate and start"],
   start: [
     benchmarkStart,
     "start of the packed server, and sizes of the packages (targets were missed when last measured)",
@@ -72,7 +71,6 @@ const groups = {
   "shard-steps": [benchmarkShardSteps, "time without a write while a shard is split or moved"],
   "large-split": [benchmarkLargeSplit, "the split of a shard with two million counters"],
   growth: [benchmarkGrowth, "a million counters move; a node joins and gets its share"],
-  join: [benchmarkJoin, "memory of a node that joins a cluster with two million counters"],
   scale: [benchmarkScale, "1, 3 and 5 nodes, beside what the cost model predicts"],
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos beside Raft"],
   "engine-postgresql": [benchmarkPostgresql, "a log in PostgreSQL, beside rows there"],
@@ -98,7 +96,6 @@ const groups = {
     benchmarkSteps,
     "how long other clients wait for the largest requests (the target was missed when last measured)",
   ],
-  backup: [benchmarkBackup, "create, verify and restore ten million counters (a target was missed when last measured)"],
   "standby-lag": [benchmarkStandbyLag, "the lag of a standby cluster"],
   import: [benchmarkImport, "a million counters from Redis (the target was missed when last measured)"],
   history: [benchmarkHistory, "the history of one counter, among 100 million additions"],

@@ -73,6 +73,9 @@ tests:
         }
       - { series: 'quipu_errors_total{instance="n1", protocol="resp", reason="OVERLOADED"}', values: "0+50x30" }
       - { series: 'quipu_errors_total{instance="n1", protocol="http", reason="OVERLOADED"}', values: "0+50x30" }
+      - { series: 'quipu_capacity_used_bytes{instance="n1", resource="disk"}', values: "60x30" }
+      - { series: 'quipu_capacity_limit_bytes{instance="n1", resource="disk"}', values: "100x30" }
+      - { series: 'quipu_capacity_full_in_seconds{instance="n1", resource="disk"}', values: "40000x30" }
       - { series: 'quipu_logins_refused_total{instance="n1"}', values: "0+60x30" }
       - { series: 'quipu_resp_connections{instance="n1"}', values: "95x30" }
       - { series: 'quipu_resp_connections_limit{instance="n1"}', values: "100x30" }
@@ -93,6 +96,7 @@ tests:
           - { labels: '{alertname="QuipuControllerFailing"}', value: 1 }
           - { labels: '{alertname="QuipuFollowerLags"}', value: 1 }
           - { labels: '{alertname="QuipuDiskNearlyFull"}', value: 1 }
+          - { labels: '{alertname="QuipuFullSoon"}', value: 1 }
           - { labels: '{alertname="QuipuWritesSlow"}', value: 1 }
           - { labels: '{alertname="QuipuRefusals"}', value: 1 }
           - { labels: '{alertname="QuipuLoginsRefused"}', value: 1 }

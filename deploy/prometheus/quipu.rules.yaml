@@ -85,6 +85,15 @@ groups:
           meaning: On a full disk, the node refuses changes. Reads work.
           action: quipu_disk_used_bytes shows what Quipu uses. Free some space, or enlarge the volume. You do not have to restart the node.
 
+      - alert: QuipuFullSoon
+        expr: quipu_capacity_used_bytes{resource="memory"} / quipu_capacity_limit_bytes > 0.8 or (quipu_capacity_full_in_seconds < 86400 and quipu_capacity_used_bytes / quipu_capacity_limit_bytes > 0.5)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.resource }} of {{ $labels.instance }} is full, or will be soon"
+          meaning: When it is full, the shards of this node refuse new keys and holds; with a full disk, new idempotency keys too. Existing counters go on counting.
+          action: quipu status says when it will be full. Delete keys or let them expire, shorten the retention of idempotency keys, use a larger machine, or add nodes.
+
       - alert: QuipuWritesSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(quipu_write_stage_duration_seconds_bucket{stage="commit"}[5m]))) > 0.25
         for: 5m

@@ -83,3 +83,4 @@ export type {
   StandbyStatus,
 } from "./status/node-status.ts";
 export { awayText, chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
+export { CapacityWatch } from "./controllers/capacity-watch.ts";

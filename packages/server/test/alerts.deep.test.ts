@@ -119,6 +119,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
   test.skipIf(!hasOwnDisk)("a disk that fills up", async () => {
     small.fillDisk();
     await raised("QuipuDiskNearlyFull", at(small));
+    await raised("QuipuFullSoon", at(small));
   });
 
   test("wrong tokens, too many connections", async () => {
@@ -237,7 +238,9 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
 
   test("no alert of the file was left out", () => {
     const names = [...rulesText.matchAll(/- alert: (\w+)/g)].map(([, name = ""]) => name);
-    const tried = hasOwnDisk ? names : names.filter((name) => name !== "QuipuDiskNearlyFull");
+    const tried = hasOwnDisk
+      ? names
+      : names.filter((name) => name !== "QuipuDiskNearlyFull" && name !== "QuipuFullSoon");
     expect([...seen].toSorted()).toEqual(tried.toSorted());
   });
 });

@@ -6,6 +6,7 @@ import { type ByteReader, ByteWriter, codec, DecodeError, type Lsn } from "@quip
 import type { SlotSet } from "@quipu/routing";
 import { firstFeatureLevel } from "./common/feature-level.ts";
 import { ContentHash } from "./common/hash.ts";
+import type { ShortageEnds } from "./common/shortage.ts";
 import { slotSetCodec } from "./common/split-command.ts";
 import { makeStoreKey } from "./common/store-key.ts";
 import type { RetainedMeta } from "./retained/retained-table.ts";
@@ -15,6 +16,7 @@ export interface Meta {
   /** See `State.keyLagMs`. */
   keyLagMs: number;
   readonly retained: { readonly meta: RetainedMeta };
+  readonly shortageEnds: ShortageEnds;
   expiredKeys: number;
   featureLevel: number;
   /** The epoch of the shard's slots. Records of another epoch are void (docs/design/sharding.md#splits). */
@@ -44,6 +46,8 @@ export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Ar
   writer.varint(retained.added);
   writer.u32(retained.sumLow);
   writer.u32(retained.sumHigh);
+  writer.varint(meta.shortageEnds.memoryMs);
+  writer.varint(meta.shortageEnds.diskMs);
   writer.varint(meta.expiredKeys);
   writer.varint(meta.featureLevel);
   writer.varint(meta.epoch);
@@ -66,6 +70,8 @@ export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   retained.added = reader.varint();
   retained.sumLow = reader.u32() | 0;
   retained.sumHigh = reader.u32() | 0;
+  meta.shortageEnds.memoryMs = reader.varint();
+  meta.shortageEnds.diskMs = reader.varint();
   meta.expiredKeys = reader.varint();
   meta.featureLevel = readLevel(reader);
   meta.epoch = reader.varint();
@@ -95,8 +101,13 @@ function checkOf(meta: Meta, position: number): number {
 }
 
 /** Adds the fields that replicas compare to `hash`. */
-export function hashMeta(hash: ContentHash, { logTimeMs, keyLagMs, featureLevel, epoch, slots, retained }: Meta): void {
+export function hashMeta(
+  hash: ContentHash,
+  { logTimeMs, keyLagMs, featureLevel, epoch, slots, retained, shortageEnds }: Meta,
+): void {
   for (const value of Object.values(retained.meta)) hash.double(value as number);
+  hash.double(shortageEnds.memoryMs);
+  hash.double(shortageEnds.diskMs);
   hash.double(logTimeMs);
   if (keyLagMs !== Infinity) hash.double(keyLagMs);
   hash.word(featureLevel);

@@ -9,6 +9,7 @@ import type { MachineLimits } from "./common/limits.ts";
 import { outcomeBytes, type OutcomeValue } from "./common/outcome.ts";
 import { resourceBits, type StateResource } from "./common/owners.ts";
 import type { Resumed } from "./common/resumed.ts";
+import type { ShortageEnds } from "./common/shortage.ts";
 import type { SplitCommand } from "./common/split-command.ts";
 import { CounterStore } from "./counters/counter-store.ts";
 import { HoldStore } from "./holds/hold-store.ts";
@@ -96,8 +97,9 @@ export class State implements EndContext, Meta {
   stayed = 0;
   /** Bytes that the outcome of the present command may still take: see {@link MachineLimits.outcomeBytesMax}. */
   outcomeBytesLeft = 0;
-  /** The `resourceBits` that the sender of the current command has exhausted. */
+  /** The `resourceBits` that the sender of the current command has exhausted, and the `shortageBits`. */
   exhausted = 0;
+  readonly shortageEnds: ShortageEnds = { memoryMs: 0, diskMs: 0 };
   /** Steps that the present command or read may still take. */
   readonly budget: Budget;
 
@@ -125,7 +127,12 @@ export class State implements EndContext, Meta {
     this.idempotency = new IdempotencyStore(this.retained, writer);
     this.sessions = store(new SessionStore(seed, writer, this.sum));
     this.holds = store(
-      new HoldStore(this.counters, { seed, retentionMs: limits.holdRetentionMs, failpoint }, writer, this.sum),
+      new HoldStore(
+        this.counters,
+        { seed, retained: this.retained, retentionMs: limits.holdRetentionMs, failpoint },
+        writer,
+        this.sum,
+      ),
     );
     this.journal = new UndoJournal(this.counters, this.holds);
     const answer = (resumed: Resumed): void => void this.waitQueue.ended.push(resumed);

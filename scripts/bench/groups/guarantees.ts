@@ -1,7 +1,7 @@
 /** Groups `bounded` and `once`: the cost of bounds and of idempotency keys. */
 import { interleaved } from "../pairs.ts";
 import { heading, row } from "../report.ts";
-import { fill } from "../sizes.ts";
+import { fill } from "../fill.ts";
 import { rate, requestsOf, type SingleServers } from "./single-servers.ts";
 
 export async function benchmarkBounds({ quipu, pairs, scale }: SingleServers): Promise<void> {

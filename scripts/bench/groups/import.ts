@@ -7,7 +7,7 @@ import { startCluster } from "../peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "../peers/services.ts";
 import { cpuSecondsOf } from "../process-usage.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
-import { fill, sixteenByteKey } from "../sizes.ts";
+import { fill, sixteenByteKey } from "../fill.ts";
 
 const countersCopied = 1_000_000;
 

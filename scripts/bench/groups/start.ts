@@ -9,7 +9,7 @@ import { freePorts, TemporaryDirectory } from "@quipu/processes";
 import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
 import { type Spread, spread } from "../pairs.ts";
 import { type BenchOptions, print } from "../report.ts";
-import { fill, sixteenByteKey } from "../sizes.ts";
+import { fill, sixteenByteKey } from "../fill.ts";
 
 const root = path.resolve(import.meta.dirname, "../../..");
 const release = path.join(root, "release");

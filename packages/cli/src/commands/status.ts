@@ -67,7 +67,7 @@ function describe(status: NodeStatus, endpoint: string): string {
   }
   const clock = shard === undefined ? undefined : clockText(shard);
   if (clock !== undefined) pairs.push(["clock", clock]);
-  pairs.push(...restoreLines(status), ...settingLines(status));
+  pairs.push(...capacityLines(status), ...restoreLines(status), ...settingLines(status));
   const { cluster } = status;
   if (cluster === null) return formatPairs(pairs);
   const drained = drainedLines(endpoint, cluster.planning.draining);
@@ -77,6 +77,20 @@ function describe(status: NodeStatus, endpoint: string): string {
 }
 
 type Pair = readonly [string, string];
+
+const yearSeconds = 365 * 86_400;
+
+function capacityLines({ capacity = [] }: NodeStatus): readonly Pair[] {
+  const mebibytes = (bytes: number): string => formatCount(Math.round(bytes / 2 ** 20));
+  return capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds: seconds }) => {
+    const forecast =
+      seconds === null || seconds > yearSeconds ? "" : `, full in about ${duration(seconds)} at this rate`;
+    return [
+      resource,
+      `${mebibytes(usedBytes)} of ${mebibytes(limitBytes)} MiB${seconds === 0 ? ": FULL, new keys are refused" : forecast}`,
+    ];
+  });
+}
 
 function restoreLines({ archive, settings, follows }: NodeStatus): readonly Pair[] {
   if (settings === undefined || follows !== undefined) return [];

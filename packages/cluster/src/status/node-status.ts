@@ -215,6 +215,8 @@ export interface NodeStatus {
   readonly archive?: ArchiveStatus;
   /** The background work of this node, with its failures. */
   readonly controllers?: readonly ControllerStatus[];
+  /** The memory and the disk of this node. Empty or absent until they are measured. */
+  readonly capacity?: readonly Capacity[];
   readonly limits: Readonly<Record<string, number>>;
   /** Absent unless the server is a standby. */
   readonly follows?: StandbyStatus;
@@ -273,4 +275,14 @@ export interface ShardStatus {
   readonly isStopped: boolean;
   /** The number of exceptions while applying records since the start. */
   readonly applyFailures: number;
+}
+
+/** The use of the memory or the disk of a node. */
+export interface Capacity {
+  readonly resource: "memory" | "disk";
+  readonly usedBytes: number;
+  /** At this size, the node's shards refuse what would take more. */
+  readonly limitBytes: number;
+  /** The time until then, at the growth of the last hour: 0 if it is full, null if it does not grow. */
+  readonly fullInSeconds: number | null;
 }

@@ -8,8 +8,8 @@
  * they really hold too much, it disconnects the largest ones until the rest fits (as Redis does with
  * `maxmemory-clients`), so well-behaved clients notice nothing.
  */
-import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
+import { machineMemoryBytes } from "../process/machine.ts";
 
 export interface MemoryHolder {
   /** The number of bytes that the connection holds now. */
@@ -113,8 +113,5 @@ export class ClientMemory {
  * Returns the default budget: a share of the machine's, the container's or the heap's memory, whichever is smallest.
  */
 export function defaultClientMemoryBytes(): number {
-  const constrained = process.constrainedMemory();
-  // Without a limit, the value is 0 or a huge number.
-  const container = constrained > 0 ? constrained : Infinity;
-  return Math.floor(Math.min(totalmem(), container, getHeapStatistics().heap_size_limit) * shareOfMemory);
+  return Math.floor(Math.min(machineMemoryBytes(), getHeapStatistics().heap_size_limit) * shareOfMemory);
 }

@@ -1,9 +1,10 @@
 /** Measures how full the disk is, and how much of it this node uses. */
 import type { Stats } from "node:fs";
-import { lstat, readdir, stat, statfs } from "node:fs/promises";
-import path from "node:path";
+import { lstat, readdir, stat } from "node:fs/promises";
 import { type Clock, withTimeout } from "@quipu/core";
+import { readDisk } from "../process/machine.ts";
 import { volumeEntries } from "./data-directory.ts";
+import path from "node:path";
 
 export interface DiskFigures {
   readonly sizeBytes: number;
@@ -52,10 +53,9 @@ export class DiskUsage {
 
   async #measure(): Promise<void> {
     try {
-      const { blocks, bavail, bsize } = await statfs(this.#directory);
+      const { diskBytes, freeDiskBytes } = await readDisk(this.#directory);
       const usedBytes = await this.#used();
-      // The space that the file system reserves for root is not available to Quipu.
-      this.figures = { sizeBytes: blocks * bsize, freeBytes: bavail * bsize, usedBytes };
+      this.figures = { sizeBytes: diskBytes, freeBytes: freeDiskBytes, usedBytes };
     } catch {
       // The directory is gone, or the disk is failing. These metrics then have no samples, and others show the reason.
       this.figures = undefined;

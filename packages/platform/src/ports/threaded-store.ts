@@ -6,8 +6,9 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { Worker } from "node:worker_threads";
 import { type Clock, DiskError, type ErrorCode, QuipuError } from "@quipu/core";
-import { type StateFile, StateStore, Workspace } from "@quipu/store";
-import { bytesOfJob, type Job, runJob } from "@quipu/store/jobs";
+import { bytesOf, entriesIn, type StateFile, StateStore, Workspace } from "@quipu/store";
+import { bytesOfJob, type Job, runJob, type WriteJob } from "@quipu/store/jobs";
+import { readDisk } from "../process/machine.ts";
 import { NodeClock } from "./node-clock.ts";
 import { NodeDisk } from "./node-disk.ts";
 import path from "node:path";
@@ -92,6 +93,12 @@ class JobThread {
   }
 
   async run(job: Job, signal: AbortSignal | undefined): Promise<StateFile> {
+    // A merge that runs out of room would take the last bytes from the log.
+    if (job.type === "write" && !(job.from instanceof Uint8Array)) {
+      const disk = await readDisk(this.#root).catch(() => undefined);
+      const isTight = disk !== undefined && disk.diskBytes > 0 && disk.freeDiskBytes < mergedBytesOf(job.from, job);
+      if (isTight) throw new DiskError("ENOSPC", job.path, "merge files into");
+    }
     signal?.throwIfAborted();
     clearTimeout(this.#idleTimer);
     const [worker, id] = [(this.#worker ??= this.#start()), ++this.#lastId];
@@ -127,6 +134,11 @@ class JobThread {
       .on("message", (reply: JobReply) => this.#waiting.get(reply.id)?.(reply))
       .on("error", (error) => void this.end({ type: "bug", error }));
   }
+}
+
+/** Estimates the size of a merge's output. Changes mostly replace entries of the first file. */
+function mergedBytesOf(files: readonly StateFile[], { retained }: WriteJob): number {
+  return retained === undefined ? (files[0]?.bytes ?? 0) : (bytesOf(files) * retained.expected) / entriesIn(files);
 }
 
 function errorOf(failure: JobFailure): unknown {

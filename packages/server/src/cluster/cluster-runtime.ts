@@ -2,7 +2,7 @@
  * The runtime of an ordinary node (not a standby). It gives `ClusterNode` its disk, network and settings, and reports
  * the node's status to operators. `ControlPlane` does everything that involves the other nodes.
  */
-import { networkInterfaces, totalmem } from "node:os";
+import { networkInterfaces } from "node:os";
 import { performance } from "node:perf_hooks";
 import { NodeBackupSource, serviceIdPrefix } from "@quipu/backup";
 import {
@@ -53,6 +53,7 @@ import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import {
   clockLimitsOf,
   loadingText,
+  memoryBytesOf,
   type RuntimeOptions,
   RuntimeStart,
   sharedLimitsOf,
@@ -507,7 +508,7 @@ function nodeMachine({ configuration, ports, log }: RuntimeOptions): MachinePort
       return PeerTransport.start({ ...options, secret, tls, clock: ports.clock, random: new CryptoRandom(), log });
     },
     ownHosts,
-    measure: () => (meter ??= new UsageMeter()).measure(),
+    measure: () => (meter ??= new UsageMeter()).measure(memoryBytesOf(configuration)),
   };
 }
 
@@ -519,13 +520,12 @@ function ownHosts(): readonly string[] {
 }
 
 class UsageMeter {
-  readonly #memoryBytesMax = Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY);
   #last = performance.eventLoopUtilization();
   #lastMs = performance.now();
   #busyShare = 0;
 
   /** Samples the utilization of the event loop. */
-  measure(): ProcessUsage {
+  measure(memoryBytesMax: number): ProcessUsage {
     const now = performance.eventLoopUtilization();
     const nowMs = performance.now();
     const { utilization } = performance.eventLoopUtilization(now, this.#last);
@@ -536,7 +536,7 @@ class UsageMeter {
     return {
       busyPercent: Math.round(100 * this.#busyShare),
       memoryMebibytes: Math.round(process.memoryUsage.rss() / mebibyte),
-      memoryMebibytesMax: Math.round(this.#memoryBytesMax / mebibyte),
+      memoryMebibytesMax: Math.round(memoryBytesMax / mebibyte),
     };
   }
 }

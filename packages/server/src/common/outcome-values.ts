@@ -9,7 +9,7 @@ import {
   QuipuError,
   type ResultName,
 } from "@quipu/core";
-import { type OutcomeValue, resourceBits, stateResources } from "@quipu/state";
+import { type OutcomeValue, resourceBits, shortageBits, stateResources } from "@quipu/state";
 import { wordOf } from "./user-limits.ts";
 
 export function integerText(outcome: OutcomeValue | undefined): string | null {
@@ -105,6 +105,12 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
     case "largeHash":
       return `the hash ${shown(detail.key)} has more than ${detail.max} fields, too many for one reply; read it with HSCAN`;
     case "userLimit": {
+      if ((detail.resources & shortageBits.disk) !== 0) {
+        return "the disk of a node is nearly full, so new keys, holds and idempotency keys are refused; nothing was done. See quipu status";
+      }
+      if ((detail.resources & shortageBits.memory) !== 0) {
+        return "the memory of a node is full, so new keys and holds are refused; nothing was done. Existing counters still count. See quipu status";
+      }
       const names = stateResources.filter((each) => (detail.resources & resourceBits[each]) !== 0).map(wordOf);
       return `the user has reached its limit of ${names.join(" and ")}, so nothing was done; an admin sees it with quipu user usage`;
     }

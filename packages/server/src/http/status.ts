@@ -176,6 +176,17 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
       .readonly()
       .exactOptional()
       .describe("Replicas that a bug has stopped while they applied a record"),
+    capacity: z
+      .array(
+        z.object({
+          resource: z.enum(["memory", "disk"]),
+          usedBytes: z.number(),
+          limitBytes: z.number().describe("At this size, new keys are refused"),
+          fullInSeconds: z.number().nullable().describe("0 if it is full; null if it does not grow"),
+        }),
+      )
+      .readonly()
+      .exactOptional(),
     controllers: z
       .array(
         z.object({

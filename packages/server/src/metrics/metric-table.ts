@@ -99,6 +99,18 @@ const node: Families = [
     ],
   }),
   ...each(
+    (f) => f.status?.capacity,
+    { resource: (c) => c.resource },
+    {
+      quipu_capacity_used_bytes: ["Memory that the node uses, and used space of its file system.", (c) => c.usedBytes],
+      quipu_capacity_limit_bytes: ["Use of memory or disk at which new keys are refused.", (c) => c.limitBytes],
+      quipu_capacity_full_in_seconds: [
+        "Time until that limit at the growth of the last hour; 0 if it is reached, +Inf without growth.",
+        (c) => c.fullInSeconds ?? Infinity,
+      ],
+    },
+  ),
+  ...each(
     (f) => f.status?.controllers,
     { controller: (c) => c.name },
     {

@@ -2,8 +2,9 @@
  * Opens and closes a node: its runtime, and its RESP and HTTP servers. The lower layers are opened first and closed
  * last.
  */
+import path from "node:path";
 import { PromotionWatch, successorEntry } from "@quipu/backup";
-import { type ListenAddress, type NodeEndpoints, type NodeStatus, SystemEntry } from "@quipu/cluster";
+import { CapacityWatch, type ListenAddress, type NodeEndpoints, type NodeStatus, SystemEntry } from "@quipu/cluster";
 import { DiskError, isLoopback, QuipuError, withTimeout } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
@@ -12,6 +13,7 @@ import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
+import { readDisk, readMemory } from "@quipu/platform/process/machine";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
@@ -26,7 +28,7 @@ import type { ClientFigures } from "../metrics/metric-table.ts";
 import { Metrics } from "../metrics/metrics.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
-import { gatherMsMax, type RuntimeOptions } from "../runtime/runtime-start.ts";
+import { gatherMsMax, memoryBytesOf, type RuntimeOptions } from "../runtime/runtime-start.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
 import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
 import { LimitController } from "../users/limit-controller.ts";
@@ -117,8 +119,15 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
   const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock, monitor });
   const { history } = outlets;
+  const capacity = await watchCapacity(configuration, { clock, log, gate, monitor }, closers);
   const status = (isHashed = false): NodeStatus =>
-    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), promotion, settings, outlets, monitor);
+    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), {
+      promotion,
+      settings,
+      outlets,
+      monitor,
+      capacity,
+    });
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
@@ -151,7 +160,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, runtime, startedMs);
     closers.add("the watch for a successor", promotion.follow());
-    followState(runtime, shared, clock, monitor, closers);
+    followState(runtime, { ...shared, capacity }, clock, monitor, closers);
     resp.serve();
     phase = "serving";
   });
@@ -173,17 +182,38 @@ function openRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
   return openClusterRuntime(options);
 }
 
+async function watchCapacity(
+  configuration: Configuration,
+  parts: Omit<ConstructorParameters<typeof CapacityWatch>[0], "read">,
+  closers: Closers,
+): Promise<CapacityWatch> {
+  const [directory, memoryBytes] = [path.resolve(configuration.dataDirectory), memoryBytesOf(configuration)];
+  const capacity = new CapacityWatch({
+    ...parts,
+    read: async () => ({ ...(await readDisk(directory)), ...readMemory(), memoryBytes }),
+  });
+  closers.add("the watch over memory and disk", () => capacity.close());
+  await capacity.check();
+  return capacity;
+}
+
+interface StatusSources {
+  readonly promotion: PromotionWatch;
+  readonly settings: SettingsController;
+  readonly outlets: Outlets;
+  readonly monitor: ControllerMonitor;
+  readonly capacity: CapacityWatch;
+}
+
 function withProblems(
   status: NodeStatus,
-  { sinceMs }: PromotionWatch,
-  settings: SettingsController,
-  outlets: Outlets,
-  monitor: ControllerMonitor,
+  { promotion, settings, outlets, monitor, capacity }: StatusSources,
 ): NodeStatus {
-  const [shared, { archive }] = [settings.status, outlets];
+  const [shared, { archive }, { sinceMs }] = [settings.status, outlets, promotion];
   return {
     ...status,
     controllers: monitor.status,
+    capacity: capacity.status,
     ...(sinceMs === undefined ? {} : { replacedAt: new Date(sinceMs).toISOString() }),
     ...(shared === undefined ? {} : { settings: shared }),
     ...(archive === undefined ? {} : { archive }),
@@ -260,14 +290,23 @@ function transactionsOf(runtime: NodeRuntime, phase: Phase): NodeRuntime["transa
 /** Starts the background tasks that work on the replicated state: for users, their limits, and rules. */
 function followState(
   runtime: NodeRuntime,
-  { users, log }: { readonly users: Users; readonly log: Log },
+  { users, log, capacity }: { readonly users: Users; readonly capacity: CapacityWatch; readonly log: Log },
   clock: NodePorts["clock"],
   monitor: ControllerMonitor,
   closers: Closers,
 ): void {
   const { handler: replica } = runtime;
   closers.add("the users", users.follow(replica, clock, monitor));
-  const limits = new LimitController({ replica, clock, users, log, monitor, isInCharge: () => runtime.leads(0) });
+  const pools = { ...defaultLimits, roomOf: capacity.roomOf.bind(capacity) };
+  const limits = new LimitController({
+    limits: pools,
+    replica,
+    clock,
+    users,
+    log,
+    monitor,
+    isInCharge: () => runtime.leads(0),
+  });
   closers.add("the limits of users", () => limits.close());
   closers.add("the rules", keepRules({ replica, clock }, monitor));
 }

@@ -2,6 +2,7 @@
  * The start of a node's runtime: its options, a handler that refuses requests until the node is ready, and a promise
  * that resolves at that point.
  */
+import { machineMemoryBytes } from "@quipu/platform/process/machine";
 import { notReady, type SharedSettingsPort } from "@quipu/cluster";
 import { type EngineName, lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
@@ -136,4 +137,9 @@ export class RuntimeStart {
   fail(error: unknown): void {
     this.#failed(error);
   }
+}
+
+/** Returns the memory that the node may use, in bytes. */
+export function memoryBytesOf({ memoryMebibytes = Infinity }: Configuration): number {
+  return Math.min(machineMemoryBytes(), memoryMebibytes * 1024 ** 2);
 }

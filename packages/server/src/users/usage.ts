@@ -39,13 +39,33 @@ export interface MeasuredUser {
 }
 
 type ByPrefix = "keys" | "bytes" | "holds" | "locks";
-export type PoolLimits = Pick<MachineLimits, "keysMax" | "storedBytesMax" | "holdsMax" | "lockPlacesMax">;
+type ShardLimits = Pick<MachineLimits, "keysMax" | "storedBytesMax" | "holdsMax" | "lockPlacesMax">;
+
+export interface PoolLimits extends ShardLimits {
+  /** Returns the bytes that this node has left. If absent, only the limits of shards count. */
+  readonly roomOf?: (resource: "memory" | "disk") => number;
+}
+
+/** The resources that only the machine limits: where each is, and the most that one unit takes. */
+const costs: Readonly<Partial<Record<StateResource, { on: "memory" | "disk"; bytes: number }>>> = {
+  keys: { on: "memory", bytes: 300 },
+  bytes: { on: "memory", bytes: 1 },
+  holds: { on: "memory", bytes: 200 },
+  idempotencyKeys: { on: "disk", bytes: 350 },
+  replyBytes: { on: "disk", bytes: 1 },
+};
+
+/** Estimates how many more units fit into the cluster, if the other nodes are like this one. */
+function unitsLeft({ replica }: RulesPort, { roomOf }: PoolLimits, resource: StateResource): number {
+  const cost = costs[resource];
+  if (cost === undefined || roomOf === undefined) return Infinity;
+  return ((roomOf(cost.on) / cost.bytes) * summariesOf(replica).length) / Math.max(1, machinesOf(replica).length);
+}
 
 /**
- * The resources that have no owner, so that only a scan of all entries can attribute them. For the other resources, the
- * state machine keeps users within their share.
+ * The resources that have no owner, so that only a scan of all entries can attribute them.
  */
-const pools: Readonly<Record<ByPrefix, { total: keyof MachineStatistics; max: keyof PoolLimits }>> = {
+const pools: Readonly<Record<ByPrefix, { total: keyof MachineStatistics; max: keyof ShardLimits }>> = {
   keys: { total: "takenKeys", max: "keysMax" },
   bytes: { total: "takenBytes", max: "storedBytesMax" },
   holds: { total: "holds", max: "holdsMax" },
@@ -110,6 +130,8 @@ export async function measureUsers(
     };
     const isExhausted = (resource: StateResource): boolean =>
       used(resource) >= (user.limits[resource] ?? Infinity) ||
+      ((isByPrefix(resource) ? hasShare(user) : !user.isAdmin) &&
+        fillsMachines(port, limits, resource, used(resource))) ||
       (isByPrefix(resource) && hasShare(user) && !shards.every((shard) => hasShareLeft(shard, resource)));
     const isUsedUp = (resource: StateResource): boolean =>
       shards.some((shard) => ((shard[index]?.usedUpShares ?? 0) & resourceBits[resource]) !== 0);
@@ -122,6 +144,11 @@ export async function measureUsers(
   });
 }
 
+/** True if a user with `own` units has its whole share of the machines. Full machines refuse everybody anyway. */
+function fillsMachines(port: RulesPort, limits: PoolLimits, resource: StateResource, own: number): boolean {
+  return own > 0 && !isWithinShare(own, 0, unitsLeft(port, limits, resource));
+}
+
 /** False if the limits and the shards' totals prove that no user has exhausted the resource. */
 export function mayBeExhausted(
   port: RulesPort,
@@ -129,11 +156,16 @@ export function mayBeExhausted(
   limits: PoolLimits,
   resource: StateResource,
 ): boolean {
-  if (!isByPrefix(resource)) return users.some((user) => user.limits[resource] !== undefined);
+  if (!isByPrefix(resource)) {
+    const hasKeysOnDisk =
+      resource in costs && summariesOf(port.replica).some(({ statistics }) => statistics.idempotencyEntries > 0);
+    return users.some((user) => user.limits[resource] !== undefined || (hasKeysOnDisk && !user.isAdmin));
+  }
   const totals = totalsOf(port, resource);
   const sum = totals.reduce((all, each) => all + each, 0);
   if (users.some((user) => sum >= (user.limits[resource] ?? Infinity))) return true;
   const someHaveShares = users.some((user) => hasShare(user) && user.write.length > 0);
+  if (someHaveShares && fillsMachines(port, limits, resource, sum)) return true;
   return someHaveShares && totals.some((each) => !isWithinShare(each, each, limits[pools[resource].max]));
 }
 
@@ -141,7 +173,12 @@ export function mayBeExhausted(
 export function roomLeft(port: RulesPort, limits: PoolLimits, resources: readonly StateResource[]): readonly number[] {
   return resources
     .filter(isByPrefix)
-    .map((resource) => limits[pools[resource].max] - Math.max(0, ...totalsOf(port, resource)));
+    .map((resource) =>
+      Math.min(
+        unitsLeft(port, limits, resource),
+        limits[pools[resource].max] - Math.max(0, ...totalsOf(port, resource)),
+      ),
+    );
 }
 
 function totalsOf({ replica }: RulesPort, resource: ByPrefix): readonly number[] {

@@ -148,12 +148,16 @@ export class Proposer {
   submit(
     batch: Batch,
     stampMs: number,
-    { level, epoch = firstEpoch }: { readonly level: number; readonly epoch?: number },
+    {
+      level,
+      epoch = firstEpoch,
+      shortages = 0,
+    }: { readonly level: number; readonly shortages?: number; readonly epoch?: number },
     clock: Pick<LogClock, "clockMs" | "isClockHeard">,
   ): void {
     invariant(this.hasRoom, `no room: ${this.#unresolved.length} records in flight`);
     batch.number = this.#nextNumber++;
-    const id = { ...this.#identity, number: batch.number, epoch };
+    const id = { ...this.#identity, number: batch.number, epoch, shortages };
     batch.record = batch.builder.finish(id, stampMs, level, clock.clockMs(), clock.isClockHeard);
     batch.submittedMs = this.#clock.monotonicMs();
     this.#unresolved.push(batch);

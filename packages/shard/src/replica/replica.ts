@@ -40,6 +40,7 @@ export class Replica implements ReplicaHandler {
   readonly splitPreparer: SplitPreparer;
   readonly #log: VirtualLog;
   readonly #clock: Clock;
+  readonly #gate: ReplicaOptions["gate"];
   readonly #newLogClock: () => LogClock;
   #logClock: LogClock;
   readonly #raiseIncarnation: ReplicaOptions["raiseIncarnation"];
@@ -81,6 +82,8 @@ export class Replica implements ReplicaHandler {
     this.machine = options.machine;
     this.#log = options.log;
     this.#clock = options.clock;
+    this.#gate = options.gate;
+    this.#gate?.replicas.add(this);
     this.#raiseIncarnation = options.raiseIncarnation;
     const isShared = options.isShared === true;
     this.#sharing = { isShared };
@@ -446,12 +449,18 @@ export class Replica implements ReplicaHandler {
 
   #submit(batch: Batch, stampMs: number): void {
     const { level } = this.#knownLevel;
-    this.#batcher.proposer.submit(batch, stampMs, { level, epoch: this.machine.epoch }, this.#logClock);
+    this.#batcher.proposer.submit(
+      batch,
+      stampMs,
+      { level, epoch: this.machine.epoch, shortages: this.#gate?.shortages ?? 0 },
+      this.#logClock,
+    );
   }
 
   #stop(error: QuipuError): void {
     if (this.#stoppedBecause !== undefined) return;
     this.#stoppedBecause = error;
+    this.#gate?.replicas.delete(this);
     this.#ticker.stop();
     this.#subscription?.close();
     this.#batcher.stop(error);

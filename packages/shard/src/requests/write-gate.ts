@@ -4,7 +4,7 @@
  * have begun still pass, and so do changes of the cluster's own data.
  */
 import type { QuipuError } from "@quipu/core";
-import { type Command, isRead, isStep, systemDatabase } from "@quipu/state";
+import { type Command, type CounterMachine, isRead, isStep, systemDatabase } from "@quipu/state";
 import type { HandlerRequest } from "./caller.ts";
 
 /** A part of the node that works on requests which have passed the gate. */
@@ -16,6 +16,10 @@ export interface Admitted {
 export class WriteGate {
   /** The parts of the node that have unanswered requests. Each part adds and removes itself. */
   readonly admitted: Set<Admitted> = new Set();
+  /** The `shortageBits` that the node's replicas report in their records. The state machines do the refusing. */
+  shortages = 0;
+  /** The replicas of the node, which add and remove themselves. An idle one has to write a record to report anything. */
+  readonly replicas: Set<{ moveTime(): void; readonly machine: Pick<CounterMachine, "memoryBytes"> }> = new Set();
   /** The error for clients after a standby has been promoted in place of this cluster. */
   replaced: QuipuError | undefined;
   /**

@@ -21,6 +21,7 @@ import {
 import { overUserLimit, ownerBytesOf, ownerOf, resourceBits } from "@quipu/tables/common/owners";
 import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
 import type { TransactionOnce } from "@quipu/tables/common/transaction-id";
+import { shortageBits } from "@quipu/tables/common/shortage";
 import type { State } from "@quipu/tables/state";
 import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
@@ -208,6 +209,7 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
   }
   const lacking = state.exhausted & (resourceBits.idempotencyKeys | resourceBits.replyBytes);
   if (lacking === 0) return null;
+  if ((state.exhausted & shortageBits.disk) !== 0) return overUserLimit(shortageBits.disk);
   return ownerOf(bytes, idStart, idEnd) === undefined ? failure("OVERLOADED") : overUserLimit(lacking);
 }
 

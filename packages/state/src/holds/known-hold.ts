@@ -2,11 +2,11 @@
 import { keySlot } from "@quipu/routing";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
-import { holdReleased, holdSettled, partMark, partsOf } from "@quipu/tables/holds/hold";
+import { holdReleased, holdSettled, type HoldState, partMark, partsOf } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 
 /**
- * Returns the entry id of a hold, open or ended, or -1. First ends the hold if it is due, which can be left over if
+ * Returns the entry id of a hold in memory, or -1. First ends the hold if it is due, which can be left over if
  * many holds expired at once.
  */
 export function findHold(state: State, database: number, name: Uint8Array): number {
@@ -90,8 +90,15 @@ export function forbiddenHold(name: Uint8Array): OutcomeValue {
   return failure("NOT_PERMITTED", { type: "forbiddenHold", id: idOf(name) });
 }
 
-export function unknownHold(name: Uint8Array): OutcomeValue {
-  return failure("NO_HOLD", { type: "hold", id: idOf(name) });
+/** Returns HOLD_ENDED if a hold that {@link findHold} does not find was settled or released, otherwise undefined. */
+export function closedHold({ holds }: State, { database, key }: KeyName): OutcomeValue | undefined {
+  const closed = holds.closed.find(database, key);
+  return closed && ended(key, closed.state, closed.endedAtMs);
+}
+
+/** Returns the error for a hold that {@link findHold} does not find. */
+export function unknownHold(state: State, name: KeyName): OutcomeValue {
+  return closedHold(state, name) ?? failure("NO_HOLD", { type: "hold", id: idOf(name.key) });
 }
 
 /** Returns the error for an open hold whose counter no longer exists. */
@@ -101,7 +108,10 @@ export function goneCounter(name: Uint8Array, key: Uint8Array): OutcomeValue {
 
 /** Returns HOLD_ENDED for entry `id`, with how and when the hold has ended. */
 export function endedHold({ holds }: State, id: number): OutcomeValue {
-  const state = holds.state(id);
+  return ended(holds.name(id), holds.state(id), holds.endsAtMs(id));
+}
+
+function ended(name: Uint8Array, state: HoldState, atMs: number): OutcomeValue {
   const how = state === holdSettled ? "settled" : state === holdReleased ? "released" : "expired";
-  return failure("HOLD_ENDED", { type: "endedHold", id: idOf(holds.name(id)), how, atMs: holds.endsAtMs(id) });
+  return failure("HOLD_ENDED", { type: "endedHold", id: idOf(name), how, atMs });
 }

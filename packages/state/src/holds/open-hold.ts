@@ -19,7 +19,7 @@ import { refusalOfAdd } from "../access/apply-run.ts";
 import { effectiveBound } from "../access/bounds.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import type { Hold } from "./commands.ts";
-import { endedHold, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
+import { closedHold, endedHold, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x68; // h
@@ -35,6 +35,8 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   const fingerprint = operation.spread?.request ?? holdFingerprint(operation);
   const known = findWhole(state, operation) ?? findHold(state, database, name);
   if (known >= 0) return answerAgain(state, known, operation, fingerprint);
+  const closed = closedHold(state, operation);
+  if (closed !== undefined) return closed;
 
   const amounts: Amount[] = [];
   let newKeys = 0;

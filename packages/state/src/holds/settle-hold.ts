@@ -44,7 +44,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   if (amounts !== null && (amounts.length > limits.holdCountersMax || !areDistinct(amounts)))
     return failure("INVALID_ARGUMENT");
   const id = findHold(state, database, name);
-  if (id < 0) return unknownHold(name);
+  if (id < 0) return unknownHold(state, operation);
   const before = holds.state(id);
   if (before !== holdOpen && before !== holdExpired) return endedHold(state, id);
   spendOnHold(state, id);

@@ -78,6 +78,15 @@ export abstract class MachineView {
     return statisticsOf(this.state);
   }
 
+  /** Estimates the memory that the entries take, at the sizes in docs/operate/sizing.md. */
+  get memoryBytes(): number {
+    const { counters, holds, locks } = this.state;
+    // An entry has room for 24 bytes of its key.
+    const ofCounters = 69 * counters.size + Math.max(0, counters.storedBytes - 24 * counters.size);
+    const ofOthers = 100 * holds.size + holds.storedBytes + 300 * locks.places;
+    return ofCounters + 20 * counters.expiry.size + 200 * counters.objectCount + ofOthers;
+  }
+
   /** Statistics of the databases that have keys, except the system database. */
   get databases(): readonly DatabaseStatistics[] {
     return databasesOf(this.state);
@@ -322,7 +331,7 @@ export interface MachineStatistics {
   readonly sessions: number;
   readonly idempotencyEntries: number;
   readonly openHolds: number;
-  /** Open holds, and ended ones that are remembered. */
+  /** Open holds, and expired ones that can still be settled. */
   readonly holds: number;
   /** Locks with holders or waiters. */
   readonly locks: number;

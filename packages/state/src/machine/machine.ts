@@ -22,6 +22,7 @@ import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { Lookahead } from "@quipu/tables/counters/lookahead";
 import type { RetainedTable } from "@quipu/tables/retained/retained-table";
 import type { Admission } from "@quipu/tables/sessions/writers";
+import { noteShortages } from "@quipu/tables/common/shortage";
 import { State } from "@quipu/tables/state";
 import type { Waiting } from "@quipu/tables/storage/intents";
 import { encodeStepAnswer, type StepAnswer } from "@quipu/tables/transactions/answers";
@@ -136,6 +137,8 @@ export class CounterMachine extends MachineView {
   #failure: ApplyFailure | undefined;
   /** {@link State.exhausted} for each command of the record. Undefined if it is 0 for all. */
   #exhausted: readonly number[] | undefined;
+  /** The part of {@link State.exhausted} that all commands of the record have. */
+  #shortages = 0;
 
   constructor(options: MachineOptions = {}) {
     const { seed = 0, failpoint, beforeApply, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
@@ -237,6 +240,7 @@ export class CounterMachine extends MachineView {
     state.exhausted = 0;
     this.#exhausted = this.#header.hasExhausted ? this.#readExhausted() : undefined;
     endDue(state);
+    state.exhausted = this.#shortages = noteShortages(state.shortageEnds, this.#header.shortages, state.logTimeMs);
     state.noteOverdue();
     this.#remaining = this.#header.commandCount;
     this.#inRecord = true;
@@ -255,7 +259,8 @@ export class CounterMachine extends MachineView {
   applyNext(): 0 | 1 | 2 {
     invariant(this.#remaining > 0, "no command left in the record");
     this.#remaining--;
-    if (this.#exhausted !== undefined) this.state.exhausted = this.#exhausted[this.#commandIndex] ?? 0;
+    if (this.#exhausted !== undefined)
+      this.state.exhausted = (this.#exhausted[this.#commandIndex] ?? 0) | this.#shortages;
     if (!this.#broken) {
       const { source, position, end } = this.#reader;
       try {
@@ -326,6 +331,7 @@ export class CounterMachine extends MachineView {
     const state = this.state;
     state.outcomeBytesLeft = state.limits.outcomeBytesMax;
     state.budget.begin();
+    state.holds.moveClosed();
     const start = reader.position;
     const opcode = reader.u8();
     // If the key has no intent, this check is all that transactions cost a command. For a field, `hash` is the hash
@@ -449,6 +455,7 @@ export class CounterMachine extends MachineView {
     if (this.#failure !== undefined) throw this.#failure;
     try {
       if (this.state.waitQueue.hasCandidates) while (this.resumeNext() !== undefined);
+      this.state.holds.moveClosed();
       if (this.state.counters.fields.leftovers > 0) endLeftovers(this.state);
       this.#inRecord = false;
       this.#crossings.endRecord();
@@ -535,6 +542,8 @@ export class CounterMachine extends MachineView {
     invariant(!this.#inRecord && byMs >= 0, `ends move by ${byMs} ms`);
     this.state.retained.postpone(byMs);
     this.state.holds.postpone(byMs);
+    // The nodes that were short of room are gone.
+    Object.assign(this.state.shortageEnds, { memoryMs: 0, diskMs: 0 });
   }
 
   /**

@@ -164,7 +164,7 @@ export const release: WriteKind<Release> = {
     const { database, key, parts } = operation;
     const { holds } = state;
     const id = findHold(state, database, key);
-    if (id < 0) return unknownHold(key);
+    if (id < 0) return unknownHold(state, operation);
     const isOpen = holds.isOpen(id);
     if (!isOpen && holds.state(id) !== holdExpired) return endedHold(state, id);
     spendOnHold(state, id);
@@ -206,7 +206,7 @@ export const extend: WriteKind<Extend> = {
     const isValid = lifetimeMs > 0 && lifetimeMs <= limits.holdLifetimeMaxMs && Number.isSafeInteger(wanted.clockMs);
     if (!isValid) return failure("INVALID_ARGUMENT");
     const id = findHold(state, database, key);
-    if (id < 0) return unknownHold(key);
+    if (id < 0) return unknownHold(state, operation);
     if (holds.state(id) !== holdOpen) return endedHold(state, id);
     spendOnHold(state, id);
     if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
@@ -277,7 +277,10 @@ export const holdHead: ReadKind<HoldHead> = {
   evaluate(state, { database, key }) {
     const { holds } = state;
     const id = holds.find(database, key);
-    if (id < 0) return nil;
+    if (id < 0) {
+      const closed = holds.closed.find(database, key);
+      return closed === undefined ? nil : array([zero, integer(closed.endedAtMs), array([]), array([]), array([])]);
+    }
     const isLarge = isLargeHold(state, id);
     if (isLarge && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
     const { amounts, spread } = holds.hasContent(id) ? holds.content(id) : { amounts: [], spread: null };

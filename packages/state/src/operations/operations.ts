@@ -174,6 +174,10 @@ export function readOperation(reader: ByteReader, opcode: number = reader.u8()):
  * replica could start. Instead the command gets an error: INDOUBT if it may have changed something.
  */
 export function applyOperation(state: State, operation: Operation): OutcomeValue {
+  // Users and settings must be changeable on a full node too.
+  if (state.exhausted !== 0 && operation.database === systemDatabase) {
+    return state.exempt(state.exhausted, () => applyOperation(state, operation));
+  }
   let outcome: OutcomeValue;
   try {
     outcome = outcomeOf(state, operation);

@@ -145,7 +145,7 @@ export class RecordBuilder {
    * in force. For `clockMs` and `isClockHeard`, see {@link RecordHeader}.
    */
   finish(
-    { node, incarnation, number, epoch = firstEpoch, isRemote = false }: RecordOrigin,
+    { node, incarnation, number, epoch = firstEpoch, isRemote = false, shortages = 0 }: RecordOrigin,
     stampMs: number,
     level: number = firstFeatureLevel,
     clockMs: number = 0,
@@ -174,6 +174,7 @@ export class RecordBuilder {
       commandCount,
       usersBytes,
       hasExhausted,
+      shortages,
     };
     writeHeader(record, header);
     return record;

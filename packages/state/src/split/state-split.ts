@@ -97,9 +97,9 @@ export class StateSplit<Child extends NewShard> {
     const [state, prepared, { leaving, base }] = [this.#state, this.#prepared, this.split];
     while (prepared.next(this.#left)) yield;
     prepared.close();
-    const { logTimeMs, keyLagMs, featureLevel, epoch, counters, retained } = state;
+    const { logTimeMs, keyLagMs, featureLevel, epoch, counters, retained, shortageEnds } = state;
     const meta = metaEntry(
-      { logTimeMs, keyLagMs, featureLevel, epoch, retained, expiredKeys: 0, slots: leaving },
+      { logTimeMs, keyLagMs, featureLevel, epoch, retained, shortageEnds, expiredKeys: 0, slots: leaving },
       base,
     );
     prepared.put(meta.key, meta.value);

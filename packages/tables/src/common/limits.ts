@@ -41,7 +41,7 @@ export interface MachineLimits {
    * The most that the time in an idempotency key may be ahead of log time. Its entry is kept longer by the same amount.
    */
   readonly idempotencyBornAheadMaxMs: number;
-  /** Holds that are open, or ended so recently that their ids are still remembered. One more gets OVERLOADED. */
+  /** Holds that are open, or expired so recently that they can still be settled. One more gets OVERLOADED. */
   readonly holdsMax: number;
   /** Longest id and longest owner of a hold, in bytes. */
   readonly holdNameBytesMax: number;
@@ -101,8 +101,8 @@ export interface MachineLimits {
 const hourMs = 3_600_000;
 
 export const defaultLimits: MachineLimits = {
-  keysMax: 20_000_000, // About 2 GB of memory with short keys. A shard of this size should be split.
-  storedBytesMax: 8 * 1024 ** 3, // 400 bytes for each of keysMax. Without it, long keys and texts could need 21 TB.
+  keysMax: 1_000_000_000, // Ids have 30 bits. The memory of the machine is the real limit: see shortage.ts.
+  storedBytesMax: 1024 ** 4, // More than the memory of a machine, as keysMax.
   expiriesPerRecordMax: 50_000, // About 50 ms for keys, up to 300 ms for holds. If a million keys expire at once, other commands continue in between.
   flushedAtOnceMax: 10_000, // A few milliseconds.
   keyBytesMax: 65_535, // The name of a field has two bytes for the length of its key. A longer key is a mistake.
@@ -114,7 +114,7 @@ export const defaultLimits: MachineLimits = {
   idempotencyIdBytesMax: 255, // As long as the Idempotency-Key header that payment services accept.
   idempotencyRefusalRetentionMs: 60_000, // Copies of the request arrive earlier, and customers can soon buy what is in stock again.
   idempotencyBornAheadMaxMs: 24 * hourMs, // Clocks are wrong by less, and the memory stays limited.
-  holdsMax: 10_000_000, // 2,700 a second, each remembered for an hour. About 2 GB.
+  holdsMax: 1_000_000_000, // As keysMax.
   holdNameBytesMax: 255, // As idempotencyIdBytesMax.
   holdCountersMax: 128, // The lines of a large basket.
   holdKeyBytesMax: 128 * 1024, // A short command that names only the id of the hold visits them all.

@@ -30,6 +30,9 @@ const hasUsers = 8;
 const hasVoided = 16;
 /** One of the users who sent the commands has exhausted a resource (docs/design/security.md#user-isolation). */
 const ofExhausted = 32;
+/** The two highest flags are the `shortageBits` of the writer (shortage.ts). */
+const shortageFlags = 192;
+const shortageShift = 2;
 const voidedBytes = 12;
 const voidedCountBytes = 4;
 const noneVoided: readonly CommandPlace[] = [];
@@ -54,6 +57,8 @@ export interface RecordId {
 export interface RecordOrigin extends RecordId {
   /** The epoch of the shard when the commands were sent to it. Defaults to the first epoch. */
   readonly epoch?: number;
+  /** The `shortageBits` of a writer that has a replica of the shard. Default: none. */
+  readonly shortages?: number;
 }
 
 /** A header read in place; reused. */
@@ -78,6 +83,7 @@ export class RecordHeader {
   usersBytes = 0;
   /** True if the marks of users can change outcomes. */
   hasExhausted = false;
+  shortages = 0;
   /** The commands to skip while this record is applied: its own, or earlier ones that resume during it. */
   voided: readonly CommandPlace[] = noneVoided;
 
@@ -107,6 +113,7 @@ export class RecordHeader {
     if ((flags & hasVoided) !== 0 && !this.#readVoided(reader)) return false;
     if ((flags & hasClock) !== 0 && !this.#readClock(reader)) return false;
     this.usersBytes = 0;
+    this.shortages = (flags & shortageFlags) << shortageShift;
     this.hasExhausted = (flags & ofExhausted) !== 0;
     if ((flags & hasUsers) !== 0 && !this.#passUsers(reader)) return false;
     // Every command has at least one byte, so a wrong count cannot cause a long loop.
@@ -151,7 +158,7 @@ export class RecordHeader {
 }
 
 function areFlags(flags: number): boolean {
-  const clock = flags & ~(ofForwarder | hasUsers | hasVoided | ofExhausted);
+  const clock = flags & ~(ofForwarder | hasUsers | hasVoided | ofExhausted | shortageFlags);
   return clock === 0 || clock === hasClock || clock === (hasClock | isHeard);
 }
 
@@ -211,7 +218,7 @@ export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHead
   view.setUint8(0, recordFormat);
   const clock = clockMs === 0 ? 0 : isClockHeard ? hasClock | isHeard : hasClock;
   const users = (header.usersBytes > 0 ? hasUsers : 0) | (header.hasExhausted ? ofExhausted : 0);
-  view.setUint8(flagsOffset, clock | (isRemote ? ofForwarder : 0) | users);
+  view.setUint8(flagsOffset, clock | (isRemote ? ofForwarder : 0) | users | (header.shortages >>> shortageShift));
   view.setUint16(featureLevelOffset, featureLevel, true);
   view.setUint32(4, node, true);
   view.setUint32(8, incarnation, true);

@@ -31,7 +31,7 @@ import { RuleTable } from "../rules/rule-table.ts";
 import { enterWindow, hasEnded } from "../rules/window-entry.ts";
 import { ByteTable, type EntryChunks, shapeField, tableKeyBytesMax } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
-import { Float64Column } from "../storage/columns.ts";
+import { Float64Column, IdMap } from "../storage/columns.ts";
 import { CopiedEntries, endDeparted, type LargeTable } from "../storage/copied-entries.ts";
 import {
   counterWords,
@@ -90,8 +90,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly #held = new HeldCounters();
   readonly heldNames: HeldNames = new HeldNames(this);
   readonly held: HeldTotals = new HeldTotals(this.#held, this.heldNames.amounts);
-  readonly #bigs = new Map<number, bigint>();
-  readonly #texts = new Map<number, Uint8Array>();
+  readonly #bigs = new IdMap<bigint>();
+  readonly #texts = new IdMap<Uint8Array>();
   /** The slot lists by database. Each is created for its first key, because a process may have hundreds of stores. */
   readonly #slotLists: (SlotLists | undefined)[] = [];
   readonly #databaseSizes: number[] = [];
@@ -132,6 +132,10 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   /** Size of live keys and byte strings, without tombstones: replicas delete those at different times. */
   get storedBytes(): number {
     return this.#storedBytes - sizeOf(this.departed, "allBytes");
+  }
+  /** The number of values that are objects: strings, and integers beyond 2^53. */
+  get objectCount(): number {
+    return this.#texts.size + this.#bigs.size;
   }
   databaseBytes(database: number): number {
     return (this.#databaseBytes[database] as number) - sizeOf(this.departed, "bytes", database);
@@ -747,7 +751,7 @@ function hashRest(store: CounterStore, table: ByteTable, id: number, hash: Conte
 class OwnBounds {
   /** The bounds as doubles. NaN means that the bound is in #bigs. */
   readonly #bounds = new Float64Column(2);
-  readonly #bigs = new Map<number, bigint>();
+  readonly #bigs = new IdMap<bigint>();
 
   /** Returns the bound. The counter must have one at this end. */
   get(id: number, end: BoundEnd): Int64 {

@@ -1,5 +1,6 @@
 /**
- * Holds, by database and id. Each is one entry under the slot of its id, open or ended.
+ * Holds, by database and id. Each is one entry under the slot of its id, open or expired. A settled or
+ * released one moves to closed-holds.ts after its command, when no undo journal can take that back.
  *
  * An open hold costs its id, its content and about 90 bytes. Its amounts are also in two sums at each counter
  * (held-counters.ts), so commands on counters never read holds.
@@ -13,6 +14,7 @@ import type { ContentHash, HashSum } from "../common/hash.ts";
 import { type KeyName, type Position, samePosition } from "../common/keys.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import type { CounterStore } from "../counters/counter-store.ts";
+import type { RetainedTable } from "../retained/retained-table.ts";
 import { ByteColumn } from "../storage/byte-column.ts";
 import { ByteTable, type EntryChunks, ownerField, shapeField } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
@@ -20,6 +22,7 @@ import { Int32Column } from "../storage/columns.ts";
 import { skipCost } from "../storage/copied-entries.ts";
 import { ExpiryHeap, type KeyOrder } from "../storage/expiry-heap.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
+import { ClosedHolds } from "./closed-holds.ts";
 import {
   type HeldAmount,
   type HoldContent,
@@ -56,6 +59,7 @@ export interface NewHold extends HoldContent {
 
 export interface HoldStoreOptions {
   readonly seed: number;
+  readonly retained: RetainedTable;
   readonly retentionMs: number;
   readonly failpoint: CounterFailpoint | undefined;
 }
@@ -79,6 +83,9 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly tracker: ChangeTracker;
   /** Parts that are due. Their shard has to ask the primary shard if the hold has ended. */
   readonly #overdueParts = new Set<number>();
+  readonly closed: ClosedHolds;
+  /** The ids of the entries that were closed since the last move. */
+  readonly #justClosed: number[] = [];
   #size = 0;
   #open = 0;
   #storedBytes = 0;
@@ -86,12 +93,13 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** `retentionMs` is the time for which an ended hold is remembered. */
   constructor(
     counters: CounterStore,
-    { seed, retentionMs, failpoint }: HoldStoreOptions,
+    { seed, retained, retentionMs, failpoint }: HoldStoreOptions,
     writer: ByteWriter,
     sum: HashSum,
   ) {
     this.#table = new ByteTable(seed, entryWords, 0);
     this.#counters = counters;
+    this.closed = new ClosedHolds(retained, retentionMs);
     this.#retentionMs = retentionMs;
     this.#failpoint = failpoint;
     this.#words = this.#table.entries;
@@ -101,7 +109,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.tracker = new ChangeTracker(this, sum);
   }
 
-  /** Open holds, and ended ones that are remembered. */
+  /** Open holds, and expired ones that are remembered. */
   get size(): number {
     return this.#size;
   }
@@ -345,6 +353,17 @@ export class HoldStore implements EndingTable, TrackedEntries {
     if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
     this.#words.setWord(id, fieldState, state);
     this.#setEnd(id, endAt(atMs + this.#retentionMs));
+    if (state !== holdExpired) this.#justClosed.push(id);
+  }
+
+  /** Moves the holds that were settled or released out of this table. Call it between commands. */
+  moveClosed(): void {
+    while (this.#justClosed.length > 0) {
+      const id = this.#justClosed.pop() as number;
+      if (!this.isPresent(id) || this.hasContent(id)) continue;
+      this.closed.add(this.database(id), this.name(id), { state: this.state(id), endedAtMs: this.endsAtMs(id) });
+      this.#remove(id);
+    }
   }
 
   #setEnd(id: number, end: HoldEnd): void {
@@ -423,6 +442,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#reader.reset(image);
     const id = this.#read(database, name, this.#reader);
     if (this.isOpen(id)) this.take(id, this.content(id).amounts);
+    if (!this.hasContent(id)) this.#justClosed.push(id);
   }
 
   hashEntry(id: number, hash: ContentHash): void {

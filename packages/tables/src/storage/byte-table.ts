@@ -9,7 +9,7 @@
 import { type ByteWriter, invariant } from "@quipu/core";
 import { computeDigest, ContentHash, type Digest, KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
 import { compareBytes } from "../common/store-key.ts";
-import { Int32Column } from "./columns.ts";
+import { IdMap, Int32Column } from "./columns.ts";
 import type { KeyOrder } from "./expiry-heap.ts";
 import { KeyArena } from "./key-arena.ts";
 
@@ -106,9 +106,9 @@ const scratch = new Int32Array(2 * touchedMax);
 export class ByteTable implements KeyOrder {
   readonly #hasher: KeyHasher;
   readonly #arena = new KeyArena();
-  readonly #longKeys = new Map<number, Uint8Array>();
+  readonly #longKeys = new IdMap<Uint8Array>();
   /** The hashes of the long keys, which scans and changes of an entry need again and again. */
-  readonly #longDigests = new Map<number, Digest>();
+  readonly #longDigests = new IdMap<Digest>();
   /** First id of each chain plus one; 0 if empty. */
   readonly #buckets = new Int32Column();
   #bucketCount = firstBuckets;

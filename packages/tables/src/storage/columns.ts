@@ -83,6 +83,27 @@ export class Uint8Column {
   }
 }
 
+/** Objects by entry id. One `Map` ends at 16 million entries, and pauses for as long as it takes to copy them all. */
+export class IdMap<Value extends {}> {
+  readonly #chunks: (Map<number, Value> | undefined)[] = [];
+  size = 0;
+
+  get(id: number): Value | undefined {
+    return this.#chunks[id >>> chunkBits]?.get(id);
+  }
+
+  set(id: number, value: Value): void {
+    while (this.#chunks.length <= id >>> chunkBits) this.#chunks.push(undefined);
+    const chunk = (this.#chunks[id >>> chunkBits] ??= new Map<number, Value>());
+    const before = chunk.size;
+    this.size += chunk.set(id, value).size - before;
+  }
+
+  delete(id: number): void {
+    if (this.size > 0 && this.#chunks[id >>> chunkBits]?.delete(id) === true) this.size--;
+  }
+}
+
 const noIds = new Uint32Array(0);
 const firstIds = 64;
 

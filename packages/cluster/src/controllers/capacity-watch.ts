@@ -1,0 +1,144 @@
+/**
+ * Watches how much memory and disk a node has left (docs/design/storage.md#limits). It says when each will be full, and
+ * has the node's replicas report a shortage before the operating system would end the process or refuse a write.
+ */
+import type { Clock, Logger } from "@quipu/core";
+import { Controller, type ControllerMonitor, type WriteGate } from "@quipu/shard";
+import { shortageBits, shortageMs } from "@quipu/state";
+import type { Capacity } from "../status/node-status.ts";
+
+/** What the operating system reports, in bytes. */
+export interface MachineReadings {
+  /** The memory of the machine or the container, or the part of it that the operator has given to this node. */
+  readonly memoryBytes: number;
+  readonly residentBytes: number;
+  /** The old generation of the JavaScript heap has a limit of its own. Strings, locks and sessions are there. */
+  readonly heapBytes: number;
+  readonly heapBytesMax: number;
+  readonly diskBytes: number;
+  readonly freeDiskBytes: number;
+}
+
+export interface CapacityWatchOptions {
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly gate: WriteGate;
+  readonly read: () => Promise<MachineReadings>;
+  readonly monitor?: ControllerMonitor | undefined;
+}
+
+const checkIntervalMs = 250;
+/** The rest of the memory is for clients, checkpoints, and the filters of idempotency keys, which go on growing. */
+const memoryShareMax = 0.85;
+/** Kept free on the disk, so that the log and checkpoints go on, and files of ended keys can be deleted. */
+const diskReserveBytesMax = 1024 ** 3;
+const diskReserveShare = 0.05;
+/** A process that has grown by this share of its limit has not reused the memory that was freed. */
+const regrowthShare = 0.02;
+
+const advice = {
+  memory:
+    "the memory is full, so new keys and holds are refused: delete keys, or give the node more memory, or add nodes",
+  disk: "the disk is nearly full, so new keys, holds and idempotency keys are refused: free some space, or enlarge the volume",
+} as const;
+
+export class CapacityWatch {
+  /** Empty until the first check. */
+  status: readonly Capacity[] = [];
+  readonly #options: CapacityWatchOptions;
+  readonly #controller: Controller;
+  readonly #trends = { memory: new Trend(), disk: new Trend() };
+  /** The size of the state when the process had its highest memory so far. */
+  #peak = { processBytes: 0, stateBytes: 0 };
+  #reportedMs = -Infinity;
+
+  constructor(options: CapacityWatchOptions) {
+    this.#options = options;
+    this.#controller = new Controller(options, {
+      name: "capacity",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.check(),
+    });
+  }
+
+  close(): Promise<void> {
+    return this.#controller.close();
+  }
+
+  /** Returns the bytes that are left below the limit. Infinity before the first check. */
+  roomOf(resource: Capacity["resource"]): number {
+    const found = this.status.find((each) => each.resource === resource);
+    return found === undefined ? Infinity : Math.max(0, found.limitBytes - found.usedBytes);
+  }
+
+  async check(): Promise<void> {
+    const { clock, gate, log, read } = this.#options;
+    const readings = await read().catch((error: unknown) => this.#controller.failed(error));
+    if (readings === undefined) return;
+    const { diskBytes, freeDiskBytes, memoryBytes } = readings;
+    const reserveBytes = Math.min(diskReserveBytesMax, diskReserveShare * diskBytes);
+    this.status = [
+      this.#capacity("memory", this.#usedMemory(readings), memoryShareMax * memoryBytes),
+      // Some file systems report no size.
+      ...(diskBytes > 0 ? [this.#capacity("disk", diskBytes - freeDiskBytes, diskBytes - reserveBytes)] : []),
+    ];
+    let shortages = 0;
+    for (const { resource, fullInSeconds, usedBytes, limitBytes } of this.status) {
+      const [isFull, wasFull] = [fullInSeconds === 0, (gate.shortages & shortageBits[resource]) !== 0];
+      if (isFull && !wasFull) log.warn({ usedBytes, limitBytes }, advice[resource]);
+      if (wasFull && !isFull) log.info({ usedBytes, limitBytes }, `the ${resource} has room again`);
+      if (!isFull) continue;
+      shortages |= shortageBits[resource];
+      this.#controller.failed(advice[resource]);
+    }
+    gate.shortages = shortages;
+    if (shortages === 0 || clock.monotonicMs() - this.#reportedMs < shortageMs / 4) return;
+    this.#reportedMs = clock.monotonicMs();
+    for (const replica of gate.replicas) replica.moveTime();
+  }
+
+  /** The process keeps the memory of deleted entries for new ones. So what was deleted since its peak counts as free. */
+  #usedMemory({ residentBytes, heapBytes, heapBytesMax, memoryBytes }: MachineReadings): number {
+    const stateBytes = [...this.#options.gate.replicas].reduce((sum, { machine }) => sum + machine.memoryBytes, 0);
+    const processBytes = Math.max(residentBytes, (heapBytes / heapBytesMax) * memoryBytes);
+    const peak = this.#peak;
+    if (stateBytes >= peak.stateBytes || processBytes > peak.processBytes + regrowthShare * memoryBytes) {
+      this.#peak = { processBytes, stateBytes };
+    }
+    return Math.max(0, Math.min(processBytes, this.#peak.processBytes - (this.#peak.stateBytes - stateBytes)));
+  }
+
+  #capacity(resource: Capacity["resource"], usedBytes: number, limitBytes: number): Capacity {
+    const perSecond = this.#trends[resource].add(this.#options.clock.monotonicMs(), usedBytes);
+    const fullInSeconds =
+      usedBytes >= limitBytes ? 0 : perSecond > 0 ? Math.ceil((limitBytes - usedBytes) / perSecond) : null;
+    return { resource, usedBytes: Math.round(usedBytes), limitBytes: Math.round(limitBytes), fullInSeconds };
+  }
+}
+
+const sampleMs = 10_000;
+const samplesMax = 360;
+const samplesMin = 6;
+
+/** The growth of a size. Merges and garbage make it go up and down, so only the low points count. */
+class Trend {
+  readonly #samples: number[] = [];
+  #nextMs = -Infinity;
+  #perSecond = 0;
+
+  /** Takes the present size, and returns the growth in bytes a second. */
+  add(nowMs: number, bytes: number): number {
+    if (nowMs < this.#nextMs) return this.#perSecond;
+    this.#nextMs = nowMs + sampleMs;
+    const samples = this.#samples;
+    if (samples.push(bytes) > samplesMax) samples.shift();
+    if (samples.length < samplesMin) return 0;
+    const third = Math.floor(samples.length / 3);
+    const [early, middle, late] = [3, 2, 1].map((back) =>
+      Math.min(...samples.slice(-back * third).slice(0, third)),
+    ) as [number, number, number];
+    // One step, such as an import, is no trend.
+    this.#perSecond = Math.min(middle - early, late - middle) / ((third * sampleMs) / 1000);
+    return this.#perSecond;
+  }
+}

@@ -1,0 +1,64 @@
+/** When a node calls its memory or its disk full, and when it expects that. */
+import { WriteGate } from "@quipu/shard";
+import { ManualClock } from "@quipu/shard/testing";
+import { shortageBits } from "@quipu/state";
+import { expect, test, vi } from "vitest";
+import { CapacityWatch } from "../src/mod.ts";
+
+function watched() {
+  const [clock, gate] = [new ManualClock(), new WriteGate()];
+  const readings = {
+    memoryBytes: 1000,
+    residentBytes: 100,
+    heapBytes: 0,
+    heapBytesMax: 100,
+    diskBytes: 100_000,
+    freeDiskBytes: 90_000,
+  };
+  const replica = { moveTime: vi.fn<() => void>(), machine: { memoryBytes: 0 } };
+  gate.replicas.add(replica);
+  const log = { info: () => undefined, warn: () => undefined, error: () => undefined };
+  const watch = new CapacityWatch({ clock, gate, log, read: () => Promise.resolve(readings) });
+  void watch.close();
+  const shortagesAt = async (
+    changes: Partial<typeof readings>,
+    stateBytes = replica.machine.memoryBytes,
+  ): Promise<number> => {
+    Object.assign(readings, changes);
+    replica.machine.memoryBytes = stateBytes;
+    clock.advance(10_000);
+    await watch.check();
+    return gate.shortages;
+  };
+  return { watch, replica, shortagesAt };
+}
+
+test("memory is full at 85 %, and has room after deletions although the process does not shrink", async () => {
+  const { replica, shortagesAt } = watched();
+  expect(await shortagesAt({ residentBytes: 840 }, 700)).toBe(0);
+  expect(replica.moveTime).not.toHaveBeenCalled();
+  expect(await shortagesAt({ residentBytes: 860 }, 720)).toBe(shortageBits.memory);
+  expect(replica.moveTime).toHaveBeenCalledOnce();
+  expect(await shortagesAt({}, 300)).toBe(0);
+  expect(await shortagesAt({}, 715)).toBe(shortageBits.memory);
+});
+
+test("memory is full again if new entries do not reuse what was freed", async () => {
+  const { shortagesAt } = watched();
+  await shortagesAt({ residentBytes: 860 }, 720);
+  expect(await shortagesAt({}, 0)).toBe(0);
+  expect(await shortagesAt({ residentBytes: 890 }, 30)).toBe(shortageBits.memory);
+});
+
+test("a full heap counts as full memory, and the disk keeps a reserve", async () => {
+  expect(await watched().shortagesAt({ heapBytes: 90 })).toBe(shortageBits.memory);
+  expect(await watched().shortagesAt({ freeDiskBytes: 5_001 })).toBe(0);
+  expect(await watched().shortagesAt({ freeDiskBytes: 5_000 })).toBe(shortageBits.disk);
+});
+
+test("steady growth gives a forecast, and one step does not", async () => {
+  const { watch, shortagesAt } = watched();
+  for (let step = 1; step <= 30; step++)
+    await shortagesAt({ freeDiskBytes: 90_000 - 100 * step, residentBytes: step < 15 ? 100 : 500 });
+  expect(watch.status.map(({ fullInSeconds }) => fullInSeconds)).toEqual([null, 8_200]);
+});
