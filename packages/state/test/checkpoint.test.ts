@@ -1,8 +1,11 @@
 /** Tests frozen changes and snapshots: they write the state at the freeze, whatever is applied meanwhile. */
 import fc from "fast-check";
-import { QuipuError } from "@quipu/core";
+import { ByteWriter, QuipuError } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
+import { eachEntry } from "@quipu/tables/common/store-entry";
+import { isRetainedPrefix } from "@quipu/tables/retained/retained-entry";
 import { describe, expect, test } from "vitest";
+import type { FrozenChanges } from "../src/machine/checkpoint.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import { Bench, bytes } from "./bench.ts";
 
@@ -10,12 +13,16 @@ import { Bench, bytes } from "./bench.ts";
 class Store {
   readonly entries: Map<string, Uint8Array> = new Map();
 
-  put(key: Uint8Array, value: Uint8Array): void {
-    this.entries.set(Buffer.from(key).toString("hex"), value.slice());
-  }
-
-  delete(key: Uint8Array): void {
-    this.entries.delete(Buffer.from(key).toString("hex"));
+  /** Stores up to `count` entries, and the retained ones after the last. True if there are more. */
+  take(frozen: FrozenChanges, count: number): boolean {
+    const out = new ByteWriter();
+    const hasMore = frozen.next(count, out);
+    if (!hasMore) for (const memtable of frozen.memtables) out.raw(memtable.bytes);
+    eachEntry(out.bytes(), ({ key, value, isDeletion }) => {
+      if (isDeletion) this.entries.delete(Buffer.from(key).toString("hex"));
+      else this.entries.set(Buffer.from(key).toString("hex"), value);
+    });
+    return hasMore;
   }
 
   load(): CounterMachine {
@@ -75,7 +82,7 @@ describe("frozen changes", () => {
             const staged = new Store();
             for (const [key, value] of store.entries) staged.entries.set(key, value);
             for (let slice = 0; slice < slices; slice++) {
-              frozen.next(1, staged);
+              staged.take(frozen, 1);
               const during = steps[6 + slice];
               if (during !== undefined) change(bench, during[0], during[1]);
             }
@@ -83,7 +90,7 @@ describe("frozen changes", () => {
               frozen.release(false);
               continue;
             }
-            while (frozen.next(3, staged)) if (steps[0] !== undefined) change(bench, 0, steps[0][1]);
+            while (staged.take(frozen, 3)) if (steps[0] !== undefined) change(bench, 0, steps[0][1]);
             frozen.release();
             store.entries.clear();
             for (const [key, value] of staged.entries) store.entries.set(key, value);
@@ -91,7 +98,8 @@ describe("frozen changes", () => {
             expect(snapshotOf(loaded)).toEqual(expected);
             expect(loaded.stateHash()).toBe(hash);
             expect(loaded.appliedLsn).toBe(frozen.position);
-            expect(loaded.dirtyCount).toBe(0);
+            // Retained entries are dirty until they are in a file.
+            expect(loaded.dirtyCount).toBe(loaded.retained.dirtyCount);
           }
         },
       ),
@@ -106,7 +114,7 @@ describe("frozen changes", () => {
     change(bench, 0, 1);
     change(bench, 1, 1);
     const frozen = bench.machine.freezeChanges();
-    expect(frozen.next(1_000, store)).toBe(false);
+    expect(store.take(frozen, 1_000)).toBe(false);
     frozen.release();
     const prefixes = [...store.entries.keys()].map((key) => Buffer.from(key.slice(0, 2), "hex").toString());
     expect(prefixes.sort()).toEqual(["c", "m", "r", "w"]);
@@ -117,7 +125,7 @@ describe("frozen changes", () => {
     change(bench, 0, 1);
     change(bench, 0, 2);
     const frozen = bench.machine.freezeChanges();
-    expect(frozen.next(1, new Store())).toBe(true);
+    expect(new Store().take(frozen, 1)).toBe(true);
     expect(bench.machine.dirtyCount).toBe(0);
     frozen.release();
     expect(bench.machine.dirtyCount).toBe(3); // Two keys, and the writer of their records.
@@ -130,7 +138,8 @@ describe("loading", () => {
     for (let kind = 0; kind < 6; kind++) change(bench, kind, kind);
     change(bench, 0, 3);
     change(bench, 1, 3);
-    return [...bench.machine.snapshot()];
+    // A start does not load retained entries. The tests of the store damage those.
+    return bench.machine.snapshot().filter(({ key }) => !isRetainedPrefix(key[0] as number));
   };
 
   test("an entry that does not decode is reported as corrupt, never skipped", () => {
@@ -176,9 +185,9 @@ test("a changed bit in the entry with position, log time and feature level is da
 test("the memory of many deleted keys is freed in slices, and a key that comes back meanwhile stays", () => {
   const bench = new Bench();
   const store = new Store();
-  const checkpoint = (): ReturnType<CounterMachine["freezeChanges"]> => {
+  const checkpoint = (): FrozenChanges => {
     const frozen = bench.machine.freezeChanges();
-    while (frozen.next(1_000, store));
+    while (store.take(frozen, 1_000));
     frozen.release();
     return frozen;
   };

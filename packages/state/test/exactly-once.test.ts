@@ -47,22 +47,13 @@ describe("idempotency keys", () => {
     expect(bench.get("k")).toBe("4");
   });
 
-  test("full: OVERLOADED, nothing changed, known ids still answered", () => {
-    const bench = new Bench({ idempotencyEntriesMax: 1 });
+  test("they and their outcomes take none of the room for keys", () => {
+    const bench = new Bench({ keysMax: 1, storedBytesMax: 1 });
     expect(once(bench, "a", add(1))).toBe("1");
-    expect(once(bench, "b", add(1))).toBe("OVERLOADED");
+    expect(once(bench, "b", { type: "getMany", database: 0, keys: [bytes("k")] })).toEqual(["1"]);
+    expect(once(bench, "c", add(1))).toBe("2");
     expect(once(bench, "a", add(1))).toBe("1");
-    expect(bench.get("k")).toBe("1");
-  });
-
-  test("stored outcomes are bounded in bytes, and expiry gives them back", () => {
-    const bench = new Bench({ idempotencyOutcomeBytesMax: 1 });
-    const exists: Operation = { type: "getMany", database: 0, keys: [bytes("k")] };
-    expect(once(bench, "a", exists)).toEqual([null]);
-    expect(once(bench, "b", add(1))).toBe("OVERLOADED");
-    expect(once(bench, "a", exists)).toEqual([null]);
-    bench.tick(1_000);
-    expect(once(bench, "b", add(1))).toBe("1");
+    expect(bench.machine.statistics).toMatchObject({ idempotencyEntries: 3, storedBytes: 1 });
   });
 
   test("every kind of outcome comes back as it was", () => {

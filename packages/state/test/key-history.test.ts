@@ -3,8 +3,9 @@
  * everything.
  */
 import fc from "fast-check";
-import { type Lsn, lsn } from "@quipu/core";
+import { ByteWriter, type Lsn, lsn } from "@quipu/core";
 import { isFullEffort } from "@quipu/processes/testing";
+import { eachEntry, writeEntry } from "@quipu/tables/common/store-entry";
 import { expect, test } from "vitest";
 import { versionAt } from "../src/access/version.ts";
 import { type KeyChange, KeyHistory } from "../src/history/key-history.ts";
@@ -57,7 +58,9 @@ test.each([
         for (const isWhole of key === keyNames[0] ? [true, false] : [false]) {
           const changes: KeyChange[] = [];
           const history = historyOf(key, isWhole, changes);
-          for (const entry of snapshot) history.loadEntry(entry.key, entry.value);
+          const stored = new ByteWriter();
+          for (const entry of snapshot) writeEntry(stored, entry.key, entry.value);
+          eachEntry(stored.bytes(), (entry) => history.load(entry));
           history.finishLoad();
           const first = shown(history.value);
           for (const { position, record } of log) history.apply(position, record);

@@ -208,12 +208,9 @@ describe("refusals", () => {
     storedBytesMax: 12,
     keyBytesMax: 3,
     valueBytesMax: 4,
-    idempotencyEntriesMax: 2,
     sessionsMax: 1,
     sessionRepliesMax: 2,
   };
-  /** The longest idempotency key in this test. */
-  const idBytesMax = 8;
   /** Under an idempotency key these refuse the request itself; any other error is an outcome, and is stored. */
   const refusesOnce = new Set(["OVERLOADED", "IDEMPOTENCY_MISMATCH", "IDEMPOTENCY_EXPIRED"]);
 
@@ -236,8 +233,7 @@ describe("refusals", () => {
               expect.fail(`${shown(command)} answered ${replyText(outcome)}`);
           }
           expect(machine.statistics.keys).toBeLessThanOrEqual(limits.keysMax);
-          expect(machine.statistics.storedBytes).toBeLessThanOrEqual(limits.storedBytesMax + idBytesMax);
-          expect(machine.statistics.idempotencyEntries).toBeLessThanOrEqual(limits.idempotencyEntriesMax);
+          expect(machine.statistics.storedBytes).toBeLessThanOrEqual(limits.storedBytesMax);
           expect(machine.statistics.sessions).toBeLessThanOrEqual(limits.sessionsMax);
         }
         expect(showReads(twin)).toEqual(showReads(machine));

@@ -2,6 +2,8 @@
  * Tests for mistakes that other implementations made in their state machines, one test each, named by the case. Similar
  * tests are in the packages consensus, log and cluster.
  */
+import { ByteWriter } from "@quipu/core";
+import { eachEntry } from "@quipu/tables/common/store-entry";
 import { describe, expect, test } from "vitest";
 import { CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
@@ -80,7 +82,9 @@ describe("etcd 13766: the applied index was durable without the state, or the st
       else bench.tick(5);
       const frozen = bench.machine.freezeChanges();
       const entries: Entry[] = [];
-      while (frozen.next(1, { put: (key, value) => entries.push({ key, value }), delete: () => undefined }));
+      const out = new ByteWriter();
+      while (frozen.next(1, out));
+      eachEntry(out.bytes(), ({ key, value }) => entries.push({ key, value }));
       frozen.release();
       expect(frozen.position).toBe(bench.lsn);
       expect(entries.filter(saysHowFar).length).toBeGreaterThan(1);

@@ -282,7 +282,6 @@ test.each([
   const limits = fc.record({
     keysMax: fc.constantFrom(3, 1_000),
     storedBytesMax: fc.constantFrom(12, 1_000_000),
-    idempotencyEntriesMax: fc.constantFrom(2, 1_000),
     expiriesPerRecordMax: fc.constantFrom(1, 1_000),
   });
   fc.assert(

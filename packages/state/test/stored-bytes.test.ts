@@ -38,7 +38,7 @@ function restored(machine: CounterMachine, storedBytesMax: number): CounterMachi
   return copy;
 }
 
-test("keys and byte strings count, integers do not, and what is removed is free again", () => {
+test("keys and byte strings count, integers and idempotency keys do not, and what is removed is free again", () => {
   const bench = new Bench();
   bench.run(set("abc", "text"));
   expect(stored(bench)).toBe(7);
@@ -48,7 +48,7 @@ test("keys and byte strings count, integers do not, and what is removed is free 
   expect(stored(bench)).toBe(3);
   bench.run(add("xy"));
   once(bench, "id", add("xy"));
-  expect(stored(bench)).toBe(7);
+  expect(stored(bench)).toBe(5);
   bench.tick(100);
   expect(stored(bench)).toBe(5);
   bench.run({ type: "flush", database: null });
@@ -68,7 +68,7 @@ test("nothing that creates a key or grows a value goes past the limit; everythin
   expect(bench.run({ type: "compareAndSet", database: 0, key, expected, value: 1 })).toBe("OVERLOADED");
   expect(bench.run({ type: "bound", database: 0, key, minimum: 0, maximum: "keep", force: false })).toBe("OVERLOADED");
   expect(bench.run({ type: "addDecimal", database: 0, key: bytes("n"), increment: bytes("0.25") })).toBe("OVERLOADED");
-  expect(once(bench, "long id", add("n"))).toBe("OVERLOADED");
+  expect(once(bench, "long id", add("new"))).toBe("OVERLOADED");
   for (let index = 0; index < 3; index++) bench.builder.add(0, key, 0, key.length, 1);
   expect(bench.applyAll()).toEqual(["OVERLOADED", "OVERLOADED", "OVERLOADED"]);
   expect([bench.get("abc"), bench.get("n"), bench.get("new"), stored(bench)]).toEqual(["text", "1", null, 8]);
@@ -97,12 +97,12 @@ test("a restored replica counts the same, also past a limit that was lowered, an
   bench.run(set("de", "18014398509481984"));
   once(bench, "id", set("f", "value"));
   bench.run(remove("de"));
-  expect(stored(bench)).toBe(15);
+  expect(stored(bench)).toBe(13);
   const copy = restored(bench.machine, 20);
-  expect(copy.statistics.storedBytes).toBe(15);
+  expect(copy.statistics.storedBytes).toBe(13);
   expect(copy.stateHash()).toBe(bench.machine.stateHash());
   const lowered = restored(bench.machine, 4);
-  expect(lowered.statistics.storedBytes).toBe(15);
+  expect(lowered.statistics.storedBytes).toBe(13);
   expect(lowered.stateHash()).toBe(bench.machine.stateHash());
 });
 

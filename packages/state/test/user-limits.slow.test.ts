@@ -44,7 +44,13 @@ function once(owner: string | undefined, id: string, command: Operation): Comman
   return { type: "once", id: ownedId(owner, bytesOf(id)), retentionMs: 60_000, bornAtMs: null, command };
 }
 
-function batch(owner: string, id: string, operation: Operation, number = 1, expiresAtMs = epochMs + 600_000): Command {
+function batch(
+  owner: string | undefined,
+  id: string,
+  operation: Operation,
+  number = 1,
+  expiresAtMs = epochMs + 600_000,
+): Command {
   const session = ownedId(owner, bytesOf(id));
   return { type: "session", session, expiresAtMs, number, lowestOpen: number, operations: [operation] };
 }
@@ -95,26 +101,18 @@ function reloaded(machine: CounterMachine): CounterMachine {
 }
 
 describe("a user gets three quarters of what the others leave", () => {
-  test.each([
-    ["sessions", { sessionsMax: 400 }, (owner: string, n: number) => batch(owner, `s${n}`, get("k"))],
-    ["idempotency keys", { idempotencyEntriesMax: 400 }, (owner: string, n: number) => once(owner, `k${n}`, get("k"))],
-  ] as const)("of the %s", (_, limits, command) => {
-    const feed = feedWith(limits);
+  test("of the sessions", () => {
+    const command = (owner: string, n: number): Command => batch(owner, `s${n}`, get("k"));
+    const feed = feedWith({ sessionsMax: 400 });
     const got = ["a", "b", "c"].map((owner) => countDone(feed, 500, (n) => command(owner, n)));
     expect(got).toEqual([300, 75, 19]);
     // What was done is still answered.
     expect(countDone(feed, 500, (n) => command("a", n))).toBe(300);
   });
 
-  test.each([
-    ["sessions", { sessionsReplyBytesMax: 400_000 }, (owner: string, n: number) => batch(owner, `s${n}`, get("long"))],
-    [
-      "idempotency keys",
-      { idempotencyOutcomeBytesMax: 400_000 },
-      (owner: string, n: number) => once(owner, `k${n}`, get("long")),
-    ],
-  ] as const)("of the room for the replies of %s", (_, limits, command) => {
-    const feed = feedWith(limits);
+  test("of the room for the replies of sessions", () => {
+    const command = (owner: string, n: number): Command => batch(owner, `s${n}`, get("long"));
+    const feed = feedWith({ sessionsReplyBytesMax: 400_000 });
     feed.apply([set("long", "x".repeat(10_000))], epochMs);
     expect(["a", "b"].map((owner) => countDone(feed, 50, (n) => command(owner, n)))).toEqual([30, 8]);
   });
@@ -130,9 +128,7 @@ describe("a user gets three quarters of what the others leave", () => {
   });
 
   test("but what has no owner may fill the pool", () => {
-    expect(countDone(feedWith({ idempotencyEntriesMax: 400 }), 500, (n) => once(undefined, `k${n}`, get("k")))).toBe(
-      400,
-    );
+    expect(countDone(feedWith({ sessionsMax: 400 }), 500, (n) => batch(undefined, `k${n}`, get("k")))).toBe(400);
   });
 });
 
@@ -237,19 +233,16 @@ test("counters that holds may create count as keys", () => {
 
 test.each<[StateResource, Partial<MachineLimits>, (index: number) => Command]>([
   ["sessions", { sessionsMax: 8 }, (n) => batch("a", `s${n}`, get("k"))],
-  ["idempotencyKeys", { idempotencyEntriesMax: 8 }, (n) => once("a", `k${n}`, add("k"))],
   ["replyBytes", { sessionsReplyBytesMax: 80 }, (n) => batch("a", `s${n}`, get("k"))],
-  ["replyBytes", { idempotencyOutcomeBytesMax: 80 }, (n) => once("a", `k${n}`, get("text"))],
 ])("the usage tells when a user is refused because of its share of %s: %o", (resource, limits, command) => {
   const feed = feedWith(limits);
-  feed.apply([set("text", "ten bytes!")], epochMs);
   expect(usageOf(feed.machine, "a").usedUpShares).toBe(0);
   expect(countDone(feed, 20, command)).toBeLessThan(20);
   expect(["a", "b"].map((name) => usageOf(feed.machine, name).usedUpShares)).toEqual([resourceBits[resource], 0]);
 });
 
-test("transactions over shards that a user begins at once cannot fill the room for replies, and none is applied again", () => {
-  const state = new State({ ...defaultLimits, idempotencyOutcomeBytesMax: 2_000 }, 1, undefined);
+test("transactions over shards that a user begins at once all keep their replies, and take no room from others", () => {
+  const state = new State({ ...defaultLimits, storedBytesMax: 2_000 }, 1, undefined);
   const onceOf = (owner: string, n: number): TransactionOnce => ({
     ...{ id: ownedId(owner, bytesOf(`k${n}`)), retentionMs: 60_000, bornAtMs: null },
     ...{ first: at("k"), fingerprint: { low: 1, high: 2 } },
@@ -260,7 +253,7 @@ test("transactions over shards that a user begins at once cannot fill the room f
   for (const each of begun) storeOnce(state, 0, each, reply);
   expect(answerOnce(state, 0, onceOf("b", 0))).toBeNull();
   const repeated = begun.map((each) => answerOnce(state, 0, each));
-  expect([repeated[15], repeated[29]]).toMatchObject([reply, { code: "INDOUBT" }]);
+  expect(repeated).toEqual(begun.map(() => reply));
 });
 
 describe("the search for usage", () => {

@@ -5,7 +5,7 @@
 import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
-import { ByteTable } from "../src/storage/byte-table.ts";
+import { ByteTable, ownerField } from "../src/storage/byte-table.ts";
 
 /** Few distinct keys of each length, so that removals and reuse meet; lengths on both sides of every limit. */
 const key = fc
@@ -81,13 +81,13 @@ describe("ByteTable", () => {
     const table = new ByteTable(1, 4, 4);
     for (let number = 0; number < 5_000; number++) {
       const id = insert(table, new Uint8Array([number & 255, number >>> 8]));
-      table.entries.setWord(id, 4, -number);
-      table.entries.setDouble(id, 6, number + 0.5);
+      table.entries.setWord(id, ownerField, -number);
+      table.entries.setDouble(id, ownerField + 2, number + 0.5);
     }
     for (let number = 0; number < 5_000; number++) {
       const id = table.find(0, new Uint8Array([number & 255, number >>> 8]), 0, 2);
-      expect(table.entries.word(id, 4)).toBe(-number | 0);
-      expect(table.entries.double(id, 6)).toBe(number + 0.5);
+      expect(table.entries.word(id, ownerField)).toBe(-number | 0);
+      expect(table.entries.double(id, ownerField + 2)).toBe(number + 0.5);
     }
   });
 });

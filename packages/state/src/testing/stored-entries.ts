@@ -70,7 +70,7 @@ function contentOf(machine: CounterMachine, storeKey: Uint8Array, storeValue: Ui
  * every request.
  */
 export function storedEntries(machine: CounterMachine): readonly StoredEntry[] {
-  const { tables, counters, holds } = machine["state"];
+  const { tables, counters, holds, retained } = machine["state"];
   const { removals } = counters;
   const all: StoredEntry[] = [];
   for (const table of tables) {
@@ -86,6 +86,14 @@ export function storedEntries(machine: CounterMachine): readonly StoredEntry[] {
       all.push({ table: String.fromCharCode(prefix), storeKey: latin1(key), storeValue: latin1(value), content });
     }
   }
+  retained.eachInMemory(({ prefix, key, value }) => {
+    all.push({
+      table: String.fromCharCode(prefix),
+      storeKey: latin1(key),
+      storeValue: latin1(value),
+      content: undefined,
+    });
+  });
   return all;
 }
 

@@ -1,6 +1,8 @@
-/** A store in memory and a checkpointer that can stop anywhere: each checkpoint is one atomic batch. */
-import { type Lsn, lsn } from "@quipu/core";
+/** A store in memory and a checkpointer that can stop anywhere: each checkpoint is atomic. */
+import { ByteWriter, type Lsn, lsn } from "@quipu/core";
 import { bytesOf, textOf } from "@quipu/state/testing";
+import { eachEntry, type EntryCursor } from "@quipu/tables/common/store-entry";
+import { endOf, isRetainedPrefix } from "@quipu/tables/retained/retained-entry";
 import type { FrozenChanges } from "../../src/machine/checkpoint.ts";
 import { CounterMachine } from "../../src/machine/machine.ts";
 import { refusalRetentionMs } from "./harness.ts";
@@ -28,7 +30,9 @@ export class MemoryStore {
   /** Applied position of what is stored. */
   position: Lsn = lsn(0);
   #frozen: FrozenChanges | undefined;
-  #batch: (readonly [key: string, value: Uint8Array | undefined])[] = [];
+  readonly #batch = new ByteWriter();
+  /** Tells if the frozen state needs a retained entry. */
+  #needs: (entry: EntryCursor) => boolean = () => true;
 
   entries(): Entry[] {
     return [...this.#stored.keys()]
@@ -40,8 +44,7 @@ export class MemoryStore {
   act(machine: CounterMachine, action: Action, count: number): void {
     switch (action) {
       case "freeze":
-        this.#frozen ??= machine.freezeChanges();
-        return;
+        return this.#freeze(machine);
       case "slice":
         if (!this.#slice(count)) this.#commit();
         return;
@@ -62,21 +65,28 @@ export class MemoryStore {
     }
   }
 
+  #freeze(machine: CounterMachine): void {
+    if (this.#frozen !== undefined) return;
+    const [{ nowMs }, { slots }] = [machine.retained, machine];
+    this.#frozen = machine.freezeChanges();
+    this.#needs = (entry) => endOf(entry) > nowMs && slots?.has(entry.slot) !== false;
+  }
+
   #slice(count: number): boolean {
-    return (
-      this.#frozen?.next(count, {
-        put: (key, value) => this.#batch.push([textOf(key), value.slice()]),
-        delete: (key) => this.#batch.push([textOf(key), undefined]),
-      }) ?? false
-    );
+    return this.#frozen?.next(count, this.#batch) ?? false;
   }
 
   #commit(): void {
     if (this.#frozen === undefined) return;
-    for (const [key, value] of this.#batch) {
-      if (value === undefined) this.#stored.delete(key);
-      else this.#stored.set(key, value);
-    }
+    if (this.#frozen.isWhole) this.#stored.clear();
+    // The machine gets no files, so its memtables always have all retained entries.
+    for (const key of this.#stored.keys()) if (isRetainedPrefix(key.charCodeAt(0))) this.#stored.delete(key);
+    for (const { bytes } of this.#frozen.memtables) this.#batch.raw(bytes);
+    eachEntry(this.#batch.bytes(), (entry) => {
+      const isGone = entry.isDeletion || (isRetainedPrefix(entry.prefix) && !this.#needs(entry));
+      if (isGone) this.#stored.delete(textOf(entry.key));
+      else this.#stored.set(textOf(entry.key), entry.value.slice());
+    });
     this.position = this.#frozen.position;
     this.#frozen.release();
     this.#forget();
@@ -84,6 +94,6 @@ export class MemoryStore {
 
   #forget(): void {
     this.#frozen = undefined;
-    this.#batch = [];
+    this.#batch.reset();
   }
 }
