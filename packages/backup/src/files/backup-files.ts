@@ -218,10 +218,36 @@ export class BackupFiles {
     if (names.length === 0) return 0;
     const { clusters, unreadable } = await this.catalog();
     const listed = new Set([...clusters.values()].flat().flatMap(({ parts }) => parts.map(({ name }) => name)));
-    // A manifest that is unreadable here, as with another key, may list state files.
-    const unused = names.filter((name) => !listed.has(name) && !(unreadable.size > 0 && statePartPattern.test(name)));
-    for (const name of unused) await this.#place.blobs.remove(name);
-    return unused.length;
+    const mayHaveOurKey = await this.#mayHaveOurKey(unreadable);
+    let removed = 0;
+    for (const name of names.filter((each) => !listed.has(each))) {
+      // An unreadable manifest may list state files, but only those with its own key.
+      const isInDoubt = unreadable.size > 0 && statePartPattern.test(name);
+      if (isInDoubt && (mayHaveOurKey || !(await this.#opens(name)))) continue;
+      await this.#place.blobs.remove(name);
+      removed++;
+    }
+    return removed;
+  }
+
+  /** False if all these backups have another key. That looks like a damaged manifest, but their parts do not open either. */
+  async #mayHaveOurKey(unreadable: Catalog["unreadable"]): Promise<boolean> {
+    for (const [id, { code }] of unreadable) {
+      const [part] = await this.#place.blobs.list(`parts/${id}/`);
+      if (code === "VERSION_TOO_OLD" || part === undefined || (await this.#opens(part))) return true;
+    }
+    return false;
+  }
+
+  /** True if the beginning of a part can be read with the key of this place. */
+  async #opens(name: string): Promise<boolean> {
+    const bytes = await this.#place.blobs.get(name);
+    try {
+      return bytes !== undefined && chunksOfPart(name, bytes, this.#place.key).next().done !== true;
+    } catch (error) {
+      if (!isUnreadable(error)) throw error;
+      return false;
+    }
   }
 
   /** Reads all parts of a backup, and returns a description of each damaged one. */

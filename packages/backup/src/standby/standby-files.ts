@@ -95,7 +95,7 @@ export class StandbyFiles {
 
   /**
    * Copies the state of the primary cluster, and removes the previous copy once the new one is complete. Resolves to
-   * the size in bytes.
+   * its size in bytes, including the files that it has taken over.
    */
   async copy(source: BackupSource): Promise<number> {
     const writer = this.#files.create();
@@ -111,7 +111,7 @@ export class StandbyFiles {
     // From here on, keep the new copy even after a failure, since the old one may be gone.
     for (const id of await this.#files.ids()) if (id !== writer.id) await this.#files.remove(id);
     await this.#archive(copied.cluster).trim(new Map(copied.shards.map(({ shard, position }) => [shard, position])));
-    return writer.byteLength;
+    return (await this.#files.manifest(writer.id)).parts.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
   /** Reads all files that a promotion would read. Rejects with BACKUP_CORRUPT if one is damaged. */
