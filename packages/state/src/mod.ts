@@ -35,6 +35,7 @@ export {
 export { hashValue } from "@quipu/tables/common/counter-entry";
 export type { Database, KeyName, Position } from "@quipu/tables/common/keys";
 export { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
+export { HashingMachine } from "./machine/hashing-machine.ts";
 export {
   commandHasOutcome,
   commandWaits,
@@ -78,7 +79,7 @@ export {
 } from "@quipu/tables/common/record-header";
 export { ApplyFailure, commandPlaceText } from "./apply/apply-failure.ts";
 export { removalPlace } from "@quipu/tables/counters/removals";
-export { hasSplit, readBehindCut } from "./machine/cut.ts";
+export { hasSplit, readableCommandsOf, readBehindCut } from "./machine/cut.ts";
 export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
 export { OldestHoldsSearch, type OldHold } from "./searches/oldest-holds.ts";

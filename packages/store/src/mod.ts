@@ -1,6 +1,7 @@
 /** The state store: the states of shards as immutable files of blocks (docs/design/storage.md). */
 export { Compactor } from "./checkpoint/compactor.ts";
 export { loadCheckpoint, loadIntoMemory, loadMachine, readCheckpoint } from "./checkpoint/load.ts";
+export { verifyCheckpoint } from "./checkpoint/verify.ts";
 export { Workspace } from "./checkpoint/workspace.ts";
 export { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./checkpoint/write.ts";
 export type { StoreFailpoint, StoreSettings } from "./files/settings.ts";

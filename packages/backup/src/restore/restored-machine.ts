@@ -216,9 +216,7 @@ export async function* replayed(
   for (let next = pending.shift(); next !== undefined; next = pending.shift()) {
     const after = next.split === undefined ? undefined : backup.beginsAfter?.(next.shard);
     if (after !== undefined && after > next.machine.appliedLsn) {
-      throw damaged(
-        `the archive lacks the first changes of shard ${next.shard}, which was split from shard ${shard.shard}`,
-      );
+      throw firstChangesMissing(next.shard, shard.shard);
     }
     yield { ...next, ...(await replay(backup, next, cutMs, options, pending)) };
   }
@@ -248,8 +246,7 @@ async function loadState(
     await (workspace?.load(machine, shard, chunksOf) ?? loadIntoMemory(filesFrom(chunksOf), shard, machine));
     return machine;
   } catch (cause) {
-    if (!(cause instanceof QuipuError) || cause.code !== "STORE_CORRUPT") throw cause;
-    throw damaged(`the state of shard ${shard.shard}: ${cause.message}`);
+    throw errorOfState(shard.shard, cause);
   }
 }
 
@@ -362,7 +359,17 @@ function skipAhead(
   });
 }
 
-function damaged(what: string): QuipuError {
+/** Turns STORE_CORRUPT into BACKUP_CORRUPT. Other errors stay as they are. */
+export function errorOfState(shard: number, cause: unknown): unknown {
+  const isDamage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT";
+  return isDamage ? damaged(`the state of shard ${shard}: ${cause.message}`) : cause;
+}
+
+export function firstChangesMissing(child: number, parent: number): QuipuError {
+  return damaged(`the archive lacks the first changes of shard ${child}, which was split from shard ${parent}`);
+}
+
+export function damaged(what: string): QuipuError {
   return new QuipuError("BACKUP_CORRUPT", `the backup is damaged: ${what}`);
 }
 

@@ -12,6 +12,9 @@ A backup shows all shards at one moment. It goes to a directory, or to an S3-com
 AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, if it is not Amazon's, AWS_ENDPOINT_URL. If the servers require a token, set
 QUIPU_TOKEN to that of an admin. quipu restore makes a data directory of a backup.
 
+Backups share the files that have not changed. Remove them only with quipu backup remove or schedule, never by hand or by a
+lifecycle rule of the bucket.
+
 Examples:
   quipu backup create --to /backups/shop
   quipu backup create --to s3://backups/shop --key-file backup-key    # encrypted; openssl rand -hex 32 makes a key
@@ -93,8 +96,14 @@ function listCommand(): Command {
 }
 
 function verifyCommand(): Command {
-  return placeOptions(new Command("verify").description("read every byte of a backup, and load its data"))
+  return placeOptions(
+    new Command("verify").description("read every byte of a backup, and check it; needs little memory and no disk"),
+  )
     .argument("[ID]", "id of the backup; default: the newest, with the archive after it")
+    .option(
+      "--trial-restore",
+      "also apply the log, as a restore does; needs the memory of the largest shard, and room for its files in TMPDIR",
+    )
     .addOption(clusterOption())
     .addOption(outputOption())
     .action(async (id: string | undefined, options) => {

@@ -1,5 +1,6 @@
 /** Cleans up when Ctrl-C or SIGTERM interrupts a command that would otherwise leave partial results. */
 import { constants } from "node:os";
+import { withWorkspace } from "@quipu/platform/ports/threaded-store";
 
 /** If a signal ends the process while `work` runs, `undo` runs first. A second signal ends it at once. */
 export async function undoneIfInterrupted<Result>(
@@ -21,3 +22,10 @@ export async function undoneIfInterrupted<Result>(
     if (!isUndoing) process.off("SIGINT", handle).off("SIGTERM", handle);
   }
 }
+
+/** Like {@link withWorkspace}. A signal becomes an orderly exit, at which the workspace deletes its directory. */
+export const withTemporaryWorkspace: typeof withWorkspace = (action) =>
+  undoneIfInterrupted(
+    () => withWorkspace(action),
+    () => undefined,
+  );

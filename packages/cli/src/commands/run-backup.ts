@@ -16,14 +16,14 @@ import {
   restoreMachines,
   type StoredBackup,
   timeOf,
+  verifyBackup,
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { withWorkspace } from "@quipu/platform/ports/threaded-store";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { CreateProgress, ReadProgress } from "./backup-progress.ts";
-import { undoneIfInterrupted } from "./interrupt.ts";
+import { undoneIfInterrupted, withTemporaryWorkspace } from "./interrupt.ts";
 import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
 
@@ -58,7 +58,7 @@ export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions
   const seconds = Math.round((performance.now() - startMs) / 100) / 10;
   const result = { id, createdAt, shards, bytes, seconds };
   printResult(output, result, () => {
-    const what = `${countOf(shards, "shard")}, ${sizeText(bytes)}, ${seconds} s`;
+    const what = `${countOf(shards, "shard")}, ${sizeText(bytes)} written, ${seconds} s`;
     const check = `quipu backup verify --from ${to}${keyFile === undefined ? "" : ` --key-file ${keyFile}`} ${id}`;
     return `Backup ${id} is complete: ${what}.\nCheck it with: ${check}`;
   });
@@ -181,24 +181,36 @@ export async function runRemove(
   process.stdout.write(`Removed ${what}.\n`);
 }
 
-export async function runVerify(given: string | undefined, options: PlaceOptions & ClusterSelector): Promise<void> {
-  const { from, keyFile, output } = options;
+interface VerifyOptions extends PlaceOptions, ClusterSelector {
+  readonly trialRestore?: boolean;
+}
+
+/** Checks a backup, and resolves to its number of keys. */
+type Check = (backup: StoredBackup) => Promise<number>;
+
+export async function runVerify(given: string | undefined, options: VerifyOptions): Promise<void> {
+  const { from, keyFile, output, trialRestore = false } = options;
   const progress = new ReadProgress();
   const place = { ...(await openPlace(from, keyFile)), onRead: progress.onRead };
   const files = new BackupFiles(place);
   const id = given ?? (await newestOf(place, options));
+  const check: Check = (backup) => {
+    progress.begin([backup]);
+    return trialRestore ? restoreOnTrial(backup) : verifyBackup(backup);
+  };
   const result =
     given === undefined
-      ? await loadedWithArchive(files, place, id, progress)
-      : await loaded(files, id, await files.open(id), progress);
+      ? await verifiedWithArchive(files, place, id, check)
+      : await verified(files, id, await files.open(id), check);
   progress.finish();
   const { keys, shards, moment, notes = [] } = result;
   const what = moment === undefined ? "is sound" : `and the archive after it, up to ${moment}, are sound`;
-  const text = `Backup ${id} ${what}: ${formatCount(keys)} keys in ${countOf(shards, "shard")}.`;
+  const when = moment === undefined || trialRestore ? "" : " at the time of the backup";
+  const text = `Backup ${id} ${what}: ${formatCount(keys)} keys in ${countOf(shards, "shard")}${when}.`;
   printResult(output, { id, ...result }, () => [text, ...notes].join("\n"));
 }
 
-interface Loaded {
+interface Verified {
   readonly shards: number;
   readonly keys: number;
   /** The latest moment that the archive can restore. */
@@ -210,12 +222,12 @@ interface Loaded {
  * Reads everything that a restore to the latest moment would read. Rejects with BACKUP_CORRUPT if the archive is
  * incomplete.
  */
-async function loadedWithArchive(
+async function verifiedWithArchive(
   files: BackupFiles,
   place: BackupPlace,
   id: string,
-  progress: ReadProgress,
-): Promise<Loaded> {
+  check: Check,
+): Promise<Verified> {
   const backup = await files.open(id);
   const archive = new ArchiveFiles({ ...place, cluster: backup.description.cluster });
   for (;;) {
@@ -223,7 +235,7 @@ async function loadedWithArchive(
     const { later, problems } = await archive.since(backup, Infinity);
     const moment = later && new Date(later.description.cutMs).toISOString();
     try {
-      const found = await loaded(files, id, later ?? backup, progress);
+      const found = await verified(files, id, later ?? backup, check);
       const notes = plainFileNotes([archive]);
       if (problems.length === 0) return { ...found, notes, ...(moment === undefined ? {} : { moment }) };
     } catch (error) {
@@ -237,23 +249,25 @@ async function loadedWithArchive(
   }
 }
 
-/**
- * Loads a backup as a restore would, with its files in a temporary directory. If the backup is damaged, the error names all damaged files.
- */
-async function loaded(files: BackupFiles, id: string, backup: StoredBackup, progress: ReadProgress): Promise<Loaded> {
-  progress.begin([backup]);
-  const { shards } = backup.description;
+/** Restores one shard after another, with its files in a temporary directory. Resolves to the number of keys. */
+async function restoreOnTrial(backup: StoredBackup): Promise<number> {
   let keys = 0;
+  for (const shard of backup.description.shards) {
+    await withTemporaryWorkspace(async (replay) => {
+      const options = { ...replay, backup, shard, initialMember: 1, ageMs: 0, skip: 0 };
+      for await (const { machine } of restoreMachines(options)) {
+        for (const database of machine.databases) keys += database.keys;
+        await replay.workspace.drop(machine);
+      }
+    });
+  }
+  return keys;
+}
+
+/** Checks a backup. If it is damaged, the error names all damaged files. */
+async function verified(files: BackupFiles, id: string, backup: StoredBackup, check: Check): Promise<Verified> {
   try {
-    for (const shard of shards) {
-      await withWorkspace(async (replay) => {
-        const options = { ...replay, backup, shard, initialMember: 1, ageMs: 0, skip: 0 };
-        for await (const { machine } of restoreMachines(options)) {
-          for (const database of machine.databases) keys += database.keys;
-        }
-      });
-    }
-    return { shards: shards.length, keys };
+    return { shards: backup.description.shards.length, keys: await check(backup) };
   } catch (cause) {
     if (!(cause instanceof QuipuError) || cause.code !== "BACKUP_CORRUPT") throw cause;
     const damages = await files.damages(id);

@@ -11,14 +11,13 @@ import {
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { volumeEntries } from "@quipu/platform/data-directory/data-directory";
-import { withWorkspace } from "@quipu/platform/ports/threaded-store";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
-import { undoneIfInterrupted } from "./interrupt.ts";
+import { undoneIfInterrupted, withTemporaryWorkspace } from "./interrupt.ts";
 import { printResult } from "./output.ts";
 import type { PlaceOptions } from "./run-backup.ts";
 import path from "node:path";
@@ -89,7 +88,7 @@ async function restoreChosen(
   if (options.at !== undefined && options.logTime !== true) requireNothingLater(report, options.at);
   const laterUsers: (readonly UserAccess[])[] = [];
   for (const state of users.length > 0 ? successors : []) {
-    laterUsers.push(usersIn(await withWorkspace((replay) => lastSystemState(state, replay))));
+    laterUsers.push(usersIn(await withTemporaryWorkspace((replay) => lastSystemState(state, replay))));
   }
   const unrelated = read
     .filter(({ isUnrelated }) => isUnrelated === true && report.skipped.length > 0)

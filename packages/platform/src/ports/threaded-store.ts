@@ -2,7 +2,8 @@
  * The state store on a real disk. A worker thread sorts, merges and verifies its files, so clients do not wait for
  * that. The thread starts with the first large job and ends when it is idle, so a small server does not pay for it.
  */
-import { mkdtemp, rm } from "node:fs/promises";
+import { existsSync, mkdtempSync, renameSync, rmSync } from "node:fs";
+import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { Worker } from "node:worker_threads";
 import { type Clock, DiskError, type ErrorCode, QuipuError } from "@quipu/core";
@@ -42,8 +43,13 @@ export class ThreadedStore extends StateStore {
   constructor(root: string) {
     const [disk, thread] = [new NodeDisk(root), new JobThread(root)];
     super(disk, {
-      runJob: (job, signal) =>
-        hasThread && bytesOfJob(job) >= threadBytesMin ? thread.run(job, signal) : runJob(disk, job, signal),
+      runJob: async (job, signal) => {
+        if (!hasThread || bytesOfJob(job) < threadBytesMin) return await runJob(disk, job, signal);
+        const file = await thread.run(job, signal);
+        // A disk notices the loss only of files that it has opened.
+        if (job.type === "write") await (await disk.open(job.path, { create: "no" })).close();
+        return file;
+      },
     });
     this.#disk = disk;
     this.#thread = thread;
@@ -60,7 +66,7 @@ export class ThreadedStore extends StateStore {
   }
 }
 
-/** Runs `action` with a workspace in the system's directory for temporary files, and deletes it afterwards. */
+/** Runs `action` with a workspace in the directory for temporary files. Deletes it afterwards, or at `process.exit`. */
 export async function withWorkspace<Result>(
   action: (options: {
     readonly clock: Clock;
@@ -68,7 +74,13 @@ export async function withWorkspace<Result>(
     readonly workspace: Workspace;
   }) => Promise<Result>,
 ): Promise<Result> {
-  const root = await mkdtemp(path.join(tmpdir(), "quipu-"));
+  const root = mkdtempSync(path.join(tmpdir(), "quipu-"));
+  const removeNow = (): void => {
+    // Other threads still run, and could add a file under the old name.
+    if (existsSync(root)) renameSync(root, `${root}.removed`);
+    rmSync(`${root}.removed`, { recursive: true, force: true });
+  };
+  process.once("exit", removeNow);
   const store = new ThreadedStore(root);
   const clock = new NodeClock();
   const workspace = new Workspace(store, clock);
@@ -78,6 +90,7 @@ export async function withWorkspace<Result>(
     await workspace.close();
     await store.close();
     await rm(root, { recursive: true, force: true });
+    process.off("exit", removeNow);
   }
 }
 

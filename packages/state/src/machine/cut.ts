@@ -58,7 +58,8 @@ function hasOnlyUpRule(command: Command): boolean {
   );
 }
 
-function readableCommandsOf(record: Uint8Array): readonly Command[] {
+/** Returns the commands of a record, or none if they do not decode. */
+export function readableCommandsOf(record: Uint8Array): readonly Command[] {
   try {
     return commandsOf(record);
   } catch (error) {
