@@ -58,13 +58,7 @@ test("a disk that fails during a backup ends the node", async () => {
   await cluster.add(1, "a");
   const { store, fatal } = cluster.host(1);
   const broken = new DiskError("EIO", "write", "store");
-  const batch = store.batch.bind(store);
-  store.batch = () => ({
-    ...batch(),
-    put: () => undefined,
-    delete: () => undefined,
-    write: () => Promise.reject(broken),
-  });
+  store.write = () => Promise.reject(broken);
   await expect(backUp(cluster, 1)).rejects.toBe(broken);
   expect(fatal).toEqual([broken]);
 });

@@ -1,7 +1,9 @@
 /** The cut of a backup is one moment in log time on every shard, even if it falls within a record. */
-import { lsn, type Lsn } from "@quipu/core";
+import { lsn, SeededRandom } from "@quipu/core";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
+import { SimulatedDisk, storeOn } from "@quipu/simulator";
 import { type Command, CounterMachine, type Operation, RecordBuilder, type TransactionId } from "@quipu/state";
+import { type Checkpoint, type StateFile, writeCheckpoint } from "@quipu/store";
 import { describe, expect, test } from "vitest";
 import { ChunkBuilder } from "../src/format/backup.ts";
 import {
@@ -10,7 +12,9 @@ import {
   createBackup,
   type OpenedState,
   restoreMachines,
+  stateName,
   type StoredBackup,
+  verifyBackup,
 } from "../src/mod.ts";
 import { MemoryBackup } from "./memory-backup.ts";
 
@@ -21,23 +25,29 @@ const leaving = SlotSet.of([[keySlot(bytes("b")), keySlot(bytes("b"))]]);
 const staying = SlotSet.of([[0, slotCount - 1]]).without(leaving);
 const split: Command = { type: "split", child: 3, epoch: 2, base: lsn(100), leaving, staying };
 
-/** One shard: an empty state, and the records that a test writes. */
+function firstRecord(): Uint8Array {
+  const builder = new RecordBuilder();
+  builder.command(add("before", 1));
+  return builder.finish({ node: 1, incarnation: 1, number: 1 }, 1);
+}
+
+const store = storeOn(new SimulatedDisk({ random: new SeededRandom(1), complete: queueMicrotask }));
+const stored = new CounterMachine();
+stored.apply(lsn(1), firstRecord());
+await writeCheckpoint(store, 0, stored);
+const state = (await store.manifest(0)) as Checkpoint;
+const [stateFile] = state.files as readonly [StateFile];
+
+/** One shard: the state after the first record, and the records that a test writes. */
 class LoggedShard implements StoredBackup {
   readonly #machine = new CounterMachine();
   readonly #log = new ChunkBuilder();
-  readonly #state = new ChunkBuilder();
-  readonly #position: Lsn;
-  readonly #stateHash: string;
   readonly #cutMs: number;
-  #number = 0;
+  #number = 1;
 
   constructor(cutMs: number) {
     this.#cutMs = cutMs;
-    this.write(1, add("before", 1));
-    this.#log.take();
-    for (const { key, value } of this.#machine.snapshot()) this.#state.entry(key, value);
-    this.#position = this.#machine.appliedLsn;
-    this.#stateHash = this.#machine.stateHash();
+    this.#machine.apply(lsn(1), firstRecord());
   }
 
   /** Writes a record with this log time. */
@@ -55,12 +65,12 @@ class LoggedShard implements StoredBackup {
   }
 
   get description(): BackupDescription {
-    const shard = { shard: 0, position: this.#position, stateHash: this.#stateHash };
+    const shard = { shard: 0, ...state };
     return { cluster: "7", cutMs: this.#cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards: [shard] };
   }
 
   async *read(name: string): AsyncIterableIterator<Uint8Array> {
-    if (name === "shard-0/state") yield this.#state.take();
+    if (name === stateName(stateFile)) yield* store.chunksOf(stateFile);
     if (name === "shard-0/log-0") yield this.#log.take();
   }
 
@@ -77,8 +87,8 @@ class LoggedShard implements StoredBackup {
 
   /** The state, for a backup that has its cut where this one has. */
   open(): OpenedState {
-    const chunks = this.read("shard-0/state");
-    return { position: this.#position, stateHash: this.#stateHash, logTimeMs: this.#cutMs, epoch: 1, chunks };
+    const chunks = this.read(stateName(stateFile));
+    return { ...state, logTimeMs: this.#cutMs, epoch: 1, sent: state.files, chunks };
   }
 
   restored(...keys: readonly string[]): Promise<readonly unknown[]> {
@@ -202,4 +212,36 @@ test.each(["state", "log"])("a backup fails if the %s has a split that the node'
     readLog: () => shard.read("shard-0/log-0"),
   };
   await expect(createBackup(source, new MemoryBackup())).rejects.toMatchObject({ code: "CONFLICT" });
+});
+
+describe("verifying a backup with a later split", () => {
+  /** The archive has these records of the new shard, above position `begin`. */
+  function verify(begin: number | undefined, positions: readonly number[], record = firstRecord()): Promise<number> {
+    const shard = new LoggedShard(105);
+    shard.write(100, split);
+    shard.write(101);
+    const chunk = new ChunkBuilder();
+    for (const position of positions) chunk.record(lsn(position), record);
+    return verifyBackup({
+      description: shard.description,
+      async *read(name) {
+        yield* name === "shard-3/log-1" ? [chunk.take()] : shard.read(name);
+      },
+      beginsAfter: () => begin,
+      requireArchived: (child, timeMs) => {
+        throw new Error(`shard ${child} is needed from ${timeMs} on`);
+      },
+    });
+  }
+
+  test("reads the log of the new shard", async () => {
+    expect(await verify(100, [101, 103])).toBe(1);
+    await expect(verify(100, [102, 101])).rejects.toThrow("position 101 follows 102");
+    await expect(verify(100, [101], new Uint8Array(3))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
+  });
+
+  test("needs that log from its beginning", async () => {
+    await expect(verify(101, [102])).rejects.toThrow("lacks the first changes of shard 3");
+    await expect(verify(undefined, [])).rejects.toThrow("shard 3 is needed from 100 on");
+  });
 });

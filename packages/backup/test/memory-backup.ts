@@ -16,11 +16,16 @@ import {
   type RestoreBackupOptions,
   type RestoreReport,
   type StoredBackup,
+  verifyBackup,
 } from "../src/mod.ts";
 
 export class MemoryBackup implements BackupSink, StoredBackup {
   readonly parts = new Map<string, Uint8Array[]>();
   #description: BackupDescription | undefined;
+
+  reusable(): Promise<readonly string[]> {
+    return Promise.resolve([]);
+  }
 
   async write(name: string, chunks: Chunks): Promise<void> {
     const part: Uint8Array[] = [];
@@ -104,7 +109,7 @@ export async function backUp(cluster: TestCluster, number: number): Promise<Memo
   return backup;
 }
 
-/** Restores into the first host of `cluster`, which is empty, and starts its node. */
+/** Verifies the backup, restores it into the first host of `cluster`, which is empty, and starts its node. */
 export async function restoreInto(
   cluster: TestCluster,
   backup: StoredBackup,
@@ -114,6 +119,7 @@ export async function restoreInto(
   const { disk, store } = host;
   const { clock } = cluster;
   const random = new SeededRandom(99);
+  await verifyBackup(backup);
   const restoring = restoreBackup({ backup, disk, store, clock, random, skip: 1_000, ...options });
   const report = await during(cluster, restoring);
   await startRestored(cluster);

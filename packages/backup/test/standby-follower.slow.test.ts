@@ -4,6 +4,7 @@ import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
+import { SimulatedDisk, storeOn } from "@quipu/simulator";
 import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import type { Operation, ReadOperation } from "@quipu/state";
 import { describe, expect, test } from "vitest";
@@ -101,8 +102,8 @@ class Link implements FollowedCluster {
     return this.#source.cluster();
   }
 
-  openState(shard: number): ReturnType<FollowedCluster["openState"]> {
-    return this.#source.openState(shard);
+  openState(shard: number, known: readonly string[]): ReturnType<FollowedCluster["openState"]> {
+    return this.#source.openState(shard, known);
   }
 
   async *readLog(shard: number, after: number, pastMs: number): Chunks {
@@ -151,6 +152,7 @@ class Replica {
       StandbyFollower.load(stored, {
         source: link,
         sink: stored,
+        store: storeOn(new SimulatedDisk({ random: new SeededRandom(6), complete: queueMicrotask })),
         clock: cluster.clock,
         random: new SeededRandom(5),
         readOnly: () => new QuipuError("READ_ONLY", "this cluster follows another one"),

@@ -1,7 +1,7 @@
 /** `quipu backup create` while a shard is split. */
 import { BackupFiles, type BackupSource } from "@quipu/backup";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
+import { chunksOf, noState } from "@quipu/testkit/fixtures/written-cluster";
 import { placeOf } from "quipudb/backup/place";
 import { expect, test } from "vitest";
 import { create } from "../src/commands/run-backup.ts";
@@ -22,7 +22,7 @@ test("it waits for the split to end before it begins again", async () => {
     openState: () => {
       opened++;
       looks = 0;
-      return Promise.resolve({ position: 1, stateHash: "0", logTimeMs: 1, epoch: 1, chunks: chunksOf() });
+      return Promise.resolve({ position: 1, ...noState, sent: [], logTimeMs: 1, epoch: 1, chunks: chunksOf() });
     },
     readLog: () => chunksOf(),
   };

@@ -1,8 +1,9 @@
 /** The backup commands show their progress in percent: as a bar on a terminal, and as lines in a log. */
+import { createHash } from "node:crypto";
 import path from "node:path";
-import { type BackupSource, ChunkBuilder, createBackup } from "@quipu/backup";
+import { type BackupSource, createBackup } from "@quipu/backup";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { add, chunksOf, printedBy, WrittenCluster } from "@quipu/testkit/fixtures/written-cluster";
+import { add, chunksOf, printedBy, WrittenCluster, noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test, vi } from "vitest";
 import { CreateProgress } from "../src/commands/backup-progress.ts";
 import { runVerify } from "../src/commands/run-backup.ts";
@@ -18,24 +19,21 @@ function hastyClock(): () => number {
 
 const percentsIn = (text: string): readonly number[] => [...text.matchAll(/\((\d+)%\)/g)].map(([, n]) => Number(n));
 
-/**
- * Returns the progress output of a backup of two shards. Each has two chunks of five entries, and reports
- * `said.entries` as its total.
- */
-async function shownByCreate(isTTY: boolean, said: { readonly entries?: number }): Promise<string> {
-  const builder = new ChunkBuilder();
-  for (let i = 0; i < 5; i++) builder.entry(Uint8Array.of(i), Uint8Array.of(i));
-  const chunk = builder.take();
+/** Returns the progress output of a backup of two shards. Each sends a file of two chunks, and leaves out a known one. */
+async function shownByCreate(isTTY: boolean): Promise<string> {
+  const chunk = new Uint8Array(2 ** 20);
+  const file = { name: createHash("sha256").update(chunk).update(chunk).digest("hex"), bytes: 2 ** 21, entries: 1 };
+  const state = { ...noState, files: [{ ...file, name: "0".repeat(64) }, file], sent: [file] };
   const ranges = [0, 1].map((shard) => [shard, shard * 8_192, shard * 8_192 + 8_191] as const);
   const source: BackupSource = {
     cluster: () => Promise.resolve({ cluster: "7", map: { epoch: 1, ranges } }),
-    openState: () =>
-      Promise.resolve({ position: 1, stateHash: "0", logTimeMs: 1, epoch: 1, ...said, chunks: chunksOf(chunk, chunk) }),
+    openState: () => Promise.resolve({ position: 1, logTimeMs: 1, epoch: 1, ...state, chunks: chunksOf(chunk, chunk) }),
     readLog: () => chunksOf(),
   };
   let shown = "";
   const progress = new CreateProgress({ output: { isTTY, write: (text) => (shown += text) }, nowMs: hastyClock() });
   await createBackup(progress.counting(source), {
+    reusable: () => Promise.resolve([]),
     write: async (_, chunks) => {
       for await (const each of chunks) expect(each).toBe(chunk);
     },
@@ -46,14 +44,10 @@ async function shownByCreate(isTTY: boolean, said: { readonly entries?: number }
 }
 
 test("create shows a bar over all shards on a terminal, and plain lines without one", async () => {
-  const bar = await shownByCreate(true, { entries: 10 });
+  const bar = await shownByCreate(true);
   expect(percentsIn(bar)).toEqual([25, 50, 75, 99, 100]);
-  expect(bar).toMatch(/entries stored \[#{14}\.{14}\] 10 \(50%\)/);
-  expect(await shownByCreate(false, { entries: 10 })).toMatch(/^(entries stored: \d+ \(\d+%\), \d+\/s\n){4}$/);
-});
-
-test("create only counts if the nodes do not say how many entries they have", async () => {
-  expect(await shownByCreate(false, {})).toMatch(/^(entries stored: \d+, \d+\/s\n){4}$/);
+  expect(bar).toMatch(/MiB stored \[#{14}\.{14}\] 2 \(50%\)/);
+  expect(await shownByCreate(false)).toMatch(/^(MiB stored: \d+ \(\d+%\), \d+\/s\n){4}$/);
 });
 
 test.each([

@@ -4,9 +4,10 @@ import { BackupFiles, createBackup, restoreBackup, type RestoreReport } from "@q
 import { takeDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { bytesOf, entriesIn } from "@quipu/store";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { connect } from "quipudb-client";
+import { type Client, connect } from "quipudb-client";
 import { openPlace, placeOf } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import type { QuipuServer } from "quipudb/node/node";
@@ -33,19 +34,27 @@ async function restore(id: string, data: string): Promise<RestoreReport> {
 
 const url = ({ endpoints }: QuipuServer): string => `quipu://127.0.0.1:${endpoints.resp.port}`;
 
-test("a server goes on from a backup, with more shards; invoice numbers jump ahead", async () => {
+test("a server goes on from a backup, with more shards; retries count once, and invoice numbers jump ahead", async () => {
   const node = await openNodeIn(path.join(root, "first"));
   const client = await connect(url(node));
   for (let i = 0; i < 50; i++) await client.counter(`key ${i}`).set(BigInt(i));
   await client.setRule("invoice:", { onlyUp: true });
   await client.counter("invoice:2026").add(41n);
+  const orders = Array.from({ length: 30 }, (_, i) => i);
+  const order = (at: Client, i: number): Promise<bigint> =>
+    at.counter(`key ${i}`).add(5n, { idempotencyKey: `order ${i}` });
+  const replies = await Promise.all(orders.map((i) => order(client, i)));
+  await Promise.all(orders.map((i) => client.counter(`key ${i}`).add(-5n)));
   const writer = files.create();
   const source = new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {});
-  await createBackup(source, writer);
-  // The total of the progress bar: the keys, and what the session of the client has left.
-  const { entries, chunks } = await source.openState(0);
-  for await (const chunk of chunks) expect(chunk.length).toBeGreaterThan(0);
-  expect(entries).toBeGreaterThanOrEqual(51);
+  const { shards } = await createBackup(source, writer);
+  expect(entriesIn(shards.flatMap(({ retained }) => retained))).toBeGreaterThanOrEqual(orders.length);
+  // The total of the progress bar.
+  const { sent, chunks } = await source.openState(0, []);
+  let received = 0;
+  for await (const chunk of chunks) received += chunk.length;
+  expect(received).toBe(bytesOf(sent));
+  expect(entriesIn(sent)).toBeGreaterThanOrEqual(51);
   await client.close();
   await node.close();
 
@@ -54,6 +63,7 @@ test("a server goes on from a backup, with more shards; invoice numbers jump ahe
   expect(report).toMatchObject({ shards: 3, keys: 51, skipped: [{ from: "41", to: "541" }] });
   const restored = await openNodeIn(data);
   const other = await connect(url(restored));
+  expect(await Promise.all(orders.map((i) => order(other, i)))).toEqual(replies);
   for (let i = 0; i < 50; i++) expect(await other.counter(`key ${i}`).get()).toBe(BigInt(i));
   expect(await other.counter("invoice:2026").add(1n)).toBe(542n);
   await other.close();

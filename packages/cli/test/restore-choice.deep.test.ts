@@ -44,10 +44,7 @@ beforeAll(async () => {
   await node.close();
   backups = ids;
   // The server makes a backup by itself if it is earlier than the test.
-  for (const kind of ["backups", "parts"]) {
-    const others = readdirSync(path.join(original, kind)).filter((id) => !ids.includes(id));
-    for (const id of others) rmSync(path.join(original, kind, id), { recursive: true });
-  }
+  for (const id of await files.ids()) if (!ids.includes(id)) await files.remove(id);
 });
 
 beforeEach(() => {
@@ -129,8 +126,8 @@ describe("a restore", () => {
   });
 
   test("takes an older backup and the archive if the newest backup is damaged", async () => {
-    const directory = path.join(from, "parts", backups[1] ?? "", "shard-0", "state");
-    flipBit(path.join(directory, readdirSync(directory)[0] ?? ""));
+    const directory = path.join(from, "parts", backups[1] ?? "", "state");
+    flipBit(path.join(directory, readdirSync(directory)[0] ?? "", "000000"));
     expect(await restore()).toBe(7);
     flipBit(path.join(from, "backups", backups[1] ?? ""));
     expect(await restore()).toBe(7);

@@ -5,7 +5,7 @@
 import { ArchiveFiles, BackupFiles } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
+import { chunksOf, noState } from "@quipu/testkit/fixtures/written-cluster";
 import { placeOf } from "quipudb/backup/place";
 import { expect, test } from "vitest";
 import { Schedule } from "../src/commands/run-schedule.ts";
@@ -56,7 +56,7 @@ class World {
 
   /** Each backup is ten positions after the one before. */
   async backUp(): Promise<void> {
-    const shards = [{ shard: 0, position: this.position + 10, stateHash: "0" }];
+    const shards = [{ shard: 0, position: this.position + 10, ...noState }];
     const [cutMs, map] = [this.nowMs + this.ahead.clusterMs, { epoch: 1, ranges: [[0, 0, 16_383] as const] }];
     await this.files.create(this.nowMs + this.ahead.machineMs).finish({ cluster: this.cluster, cutMs, map, shards });
     this.position += 10;

@@ -1,11 +1,11 @@
-/** The real ports: disk, clock, randomness, LevelDB. */
+/** The real ports: disk, clock, randomness, and the lock of a directory. */
 import path from "node:path";
 import { readdirSync, rmSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
+import { lockDirectory } from "../src/data-directory/directory-lock.ts";
 import { CryptoRandom } from "../src/ports/crypto-random.ts";
-import { LevelStore } from "../src/ports/level-store.ts";
 import { NodeClock, timerDelayMsMax } from "../src/ports/node-clock.ts";
 import { NodeDisk } from "../src/ports/node-disk.ts";
 
@@ -110,113 +110,25 @@ test("random numbers stay below their limit", () => {
   expect(random.chance(1, 1)).toBe(true);
 });
 
-test("the store stores batches, and lists ranges in order and in pages", async () => {
-  const directory = path.join(root, "store");
-  const store = await LevelStore.open(directory);
-  const batch = store.batch();
-  for (let index = 0; index < 2500; index++) batch.put(Uint8Array.of(1, index >> 8, index & 255), bytes(`v${index}`));
-  batch.put(Uint8Array.of(2), bytes("outside"));
-  await batch.write({ sync: false });
-  const removal = store.batch();
-  removal.delete(Uint8Array.of(1, 0, 0));
-  await removal.write({ sync: true });
-  const given = store.batch();
-  given.put(Uint8Array.of(1, 0, 0), bytes("never"));
-  await given.abandon();
-  await store.close();
-
-  const again = await LevelStore.open(directory);
-  const pages: number[] = [];
-  let last = -1;
-  for await (const page of again.entries(Uint8Array.of(1), Uint8Array.of(2))) {
-    pages.push(page.length);
-    for (const [key] of page) {
-      const index = ((key[1] as number) << 8) | (key[2] as number);
-      expect(index).toBeGreaterThan(last);
-      last = index;
-    }
-  }
-  expect(pages.length).toBeGreaterThan(2);
-  expect(pages.reduce((sum, length) => sum + length, 0)).toBe(2499);
-  expect(text(await again.get(Uint8Array.of(2)))).toBe("outside");
-  expect(await again.get(Uint8Array.of(1, 0, 0))).toBeUndefined();
-  await again.close();
-});
-
-test("a reopened store keeps its content, accepts batches and holds its lock", async () => {
-  const directory = path.join(root, "reopened");
-  const store = await LevelStore.open(directory);
-  for (const key of [1, 2]) {
-    const batch = store.batch();
-    batch.put(Uint8Array.of(key), bytes(`v${key}`));
-    await batch.write({ sync: true });
-    await store.reopen();
-  }
-  expect(text(await store.get(Uint8Array.of(1)))).toBe("v1");
-  expect(text(await store.get(Uint8Array.of(2)))).toBe("v2");
-  await expect(LevelStore.open(directory)).rejects.toMatchObject({ code: "DATA_DIRECTORY_IN_USE" });
-  await store.close();
-});
-
-test("a view of the store does not change, and ends when the store is reopened", async () => {
-  const store = await LevelStore.open(path.join(root, "viewed"));
-  const put = async (value: string): Promise<void> => {
-    const batch = store.batch();
-    for (let key = 1; key <= 3; key++) batch.put(Uint8Array.of(key), new TextEncoder().encode(value));
-    await batch.write({ sync: true });
-  };
-  await put("old");
-  const [view, closed] = [store.view(), store.view()];
-  await put("new");
-  const read = async (from: number, of = view): Promise<(string | undefined)[]> => {
-    const values: (string | undefined)[] = [];
-    for await (const page of of.entries(Uint8Array.of(from), Uint8Array.of(9))) {
-      for (const [, value] of page) values.push(text(value));
-    }
-    return values;
-  };
-  for (let time = 0; time < 2; time++) expect(await read(2)).toEqual(["old", "old"]);
-  await closed.close();
-  await expect(read(1, closed)).rejects.toThrow();
-  await store.reopen();
-  await expect(read(1)).rejects.toThrow();
-  await view.close();
-  expect(await read(1, store.view())).toEqual(["new", "new", "new"]);
-  await store.close();
-});
-
-test("a view comes in short pages, because clients wait for each", async () => {
-  const store = await LevelStore.open(path.join(root, "paged"));
-  const batch = store.batch();
-  for (let key = 0; key < 1_000; key++) batch.put(Uint8Array.of(1, key >> 8, key & 0xff), Uint8Array.of(1));
-  await batch.write({ sync: false });
-  const view = store.view();
-  const lengths: number[] = [];
-  for await (const page of view.entries(Uint8Array.of(1), Uint8Array.of(2))) lengths.push(page.length);
-  expect(lengths.reduce((sum, length) => sum + length)).toBe(1_000);
-  expect(Math.max(...lengths)).toBeLessThanOrEqual(128);
-  for await (const page of view.entries(Uint8Array.of(1), Uint8Array.of(2), () => 20)) expect(page).toHaveLength(20);
-  await view.close();
-  await store.close();
-});
-
-test("a store that is open cannot be opened again", async () => {
+test("a directory that is locked cannot be locked again", async () => {
   const directory = path.join(root, "locked");
-  const store = await LevelStore.open(directory);
-  await expect(LevelStore.open(directory)).rejects.toMatchObject({ code: "DATA_DIRECTORY_IN_USE" });
-  await store.close();
-  await (await LevelStore.open(directory)).close();
+  const lock = await lockDirectory(directory);
+  await expect(lockDirectory(directory)).rejects.toMatchObject({ code: "DATA_DIRECTORY_IN_USE" });
+  await lock.close();
+  await (await lockDirectory(directory)).close();
 });
 
-test("a store without its manifest is corrupt", async () => {
-  const directory = path.join(root, "manifest-gone");
-  await (await LevelStore.open(directory)).close();
-  for (const name of readdirSync(directory)) if (name.startsWith("MANIFEST")) rmSync(path.join(directory, name));
-  await expect(LevelStore.open(directory)).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+test("a lock whose files are damaged is made again", async () => {
+  const guard = path.join(root, "damaged", "guard");
+  await (await lockDirectory(path.dirname(guard))).close();
+  for (const name of readdirSync(guard)) if (name.startsWith("MANIFEST")) rmSync(path.join(guard, name));
+  const lock = await lockDirectory(path.dirname(guard));
+  expect(await lock.findLost()).toBeUndefined();
+  await lock.close();
 });
 
-test("the error for a store that cannot be created has a reason", async () => {
-  const failure = await LevelStore.open(path.join(root, "store", "CURRENT", "below-a-file")).catch((error) => error);
-  expect(failure).toBeInstanceOf(QuipuError);
-  expect(failure.code).toBe("DATA_DIRECTORY_UNUSABLE");
+test("the error for a lock that cannot be created has a reason", async () => {
+  const locking = lockDirectory(path.join(import.meta.filename, "below-a-file"));
+  await expect(locking).rejects.toBeInstanceOf(QuipuError);
+  await expect(locking).rejects.toMatchObject({ code: "DATA_DIRECTORY_UNUSABLE" });
 });

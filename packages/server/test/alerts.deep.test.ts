@@ -8,12 +8,11 @@ import path from "node:path";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { BackupFiles } from "@quipu/backup";
 import { ChildServer, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
-import { LevelStore } from "@quipu/platform/ports/level-store";
-import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { createCertificates } from "@quipu/platform/tls/create-certificates";
 import { type Alert, Prometheus, prometheusMissing } from "@quipu/processes";
-import { loadMachine } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
+import { filesFrom, type Manifest, readCheckpoint, writeCheckpoint } from "@quipu/store";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { openLink } from "@quipu/testkit/chaos/peer-proxy";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -175,7 +174,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     // Without a majority the log cannot move on. Otherwise the victim might get a snapshot before it compares its state.
     other.server.signal("SIGSTOP");
     await cluster.stop(victim);
-    await loseCounter(path.join(victim.dataDirectory, "store"), "lost");
+    await loseCounter(victim.dataDirectory, "lost");
     await cluster.restart(victim).finally(() => other.server.signal("SIGCONT"));
     // Nodes compare the states of a busy shard every second, those of an idle one twice a minute.
     const writing = setInterval(() => void write(leader, "busy").catch(() => undefined), 100);
@@ -329,22 +328,20 @@ function startPrometheus(nodes: readonly string[], small: string): Promise<Prome
  * state.
  */
 async function loseCounter(directory: string, name: string): Promise<void> {
-  const store = await LevelStore.open(directory);
-  const change = store.batch();
+  const store = new ThreadedStore(directory);
+  const manifest = (await store.manifest(0)) as Manifest;
+  const machine = new CounterMachine();
   let lost = 0;
-  for await (const page of store.entries(new Uint8Array(0), Uint8Array.of(0xff))) {
-    for (const [key] of page) {
-      if (!Buffer.from(key).toString("latin1").endsWith(`\0${name}`)) continue;
-      change.delete(key);
-      lost += 1;
-    }
-  }
+  await readCheckpoint(
+    filesFrom((file) => store.chunksOf(file)),
+    manifest,
+    (entry) => {
+      if (Buffer.from(entry.key).toString("latin1").endsWith(`\0${name}`)) lost += 1;
+      else machine.load(entry);
+    },
+  );
   expect(lost).toBe(1);
-  await change.write({ sync: true });
-  const machine = new CounterMachine({});
-  await expect(loadMachine(store, machine, new NodeClock())).rejects.toMatchObject({ code: "STORE_CORRUPT" });
-  const hash = store.batch();
-  hash.put(Buffer.from("\u00ffhash", "latin1"), Buffer.from(`${machine.appliedLsn} ${machine.stateHash()}`));
-  await hash.write({ sync: true });
+  machine.finishLoad("snapshot");
+  await writeCheckpoint(store, 0, machine, { logStart: manifest.logStart });
   await store.close();
 }

@@ -16,6 +16,7 @@ import type { BlobStore } from "@quipu/log";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { isFullEffort } from "@quipu/processes/testing";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 
@@ -26,7 +27,7 @@ const descriptionOf = (...positions: readonly number[]): BackupDescription => ({
   cluster: "7",
   cutMs,
   map: { epoch: 1, ranges: positions.map((_, shard) => [shard, shard, shard]) },
-  shards: positions.map((position, shard) => ({ shard, position, stateHash: "0" })),
+  shards: positions.map((position, shard) => ({ shard, position, ...noState })),
 });
 
 async function* nothing(): AsyncGenerator<Uint8Array, void> {}

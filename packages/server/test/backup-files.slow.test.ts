@@ -7,7 +7,7 @@ import { ArchiveFiles, type BackupDescription, BackupFiles, chunksOfPart, PartWr
 import type { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
+import { chunksOf, noState } from "@quipu/testkit/fixtures/written-cluster";
 import { describe, expect, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 
@@ -85,7 +85,7 @@ const description: BackupDescription = {
   cluster: "7",
   cutMs: 1_700_000_000_000,
   map: { epoch: 1, ranges: [[0, 0, 16_383]] },
-  shards: [{ shard: 0, position: 9, stateHash: "0" }],
+  shards: [{ shard: 0, position: 9, ...noState }],
 };
 
 describe.each([

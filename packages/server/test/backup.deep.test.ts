@@ -128,9 +128,7 @@ async function createBucket(endpoint: string, bucket: string): Promise<void> {
 }
 
 async function expectDamageNamed(place: string): Promise<void> {
-  const name = readdirSync(place, { recursive: true, encoding: "utf8" }).find((each) =>
-    each.includes("shard-2/state/0"),
-  );
+  const name = readdirSync(place, { recursive: true, encoding: "utf8" }).find((each) => /\/state\/\w+\/0+$/.test(each));
   const file = path.join(place, name ?? "");
   const bytes = readFileSync(file);
   bytes[60] = (bytes[60] as number) ^ 4;

@@ -16,6 +16,7 @@ import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import type { Log } from "@quipu/platform/process/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
+import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 
@@ -63,7 +64,7 @@ async function placeWith(
   const place = placeOf(blobs, backupKey);
   await new BackupFiles(place).create(cutMs).finish({
     ...{ cluster, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] } },
-    shards: [{ shard: 0, position: 8, stateHash: "0" }],
+    shards: [{ shard: 0, position: 8, ...noState }],
   });
   const sink = new ArchiveFiles({ ...place, cluster }).sink(1);
   for (const [after, end] of pieces) {

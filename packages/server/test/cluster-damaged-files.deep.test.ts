@@ -2,7 +2,7 @@
  * Damages the files of a stopped node of a real cluster, one after another. The node must start each time and have
  * every counter again.
  */
-import { readdirSync, rmSync } from "node:fs";
+import { readdirSync, rmSync, truncateSync } from "node:fs";
 import path from "node:path";
 import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
@@ -34,11 +34,11 @@ function fileOf(node: LocalNode, pattern: RegExp): string {
 }
 
 test.each<[string, RegExp, (file: string) => void]>([
-  ["a flipped bit in CURRENT of the store", /^store\/CURRENT$/u, flipBit],
-  ["CURRENT of the store is missing", /^store\/CURRENT$/u, (file) => rmSync(file)],
-  ["a flipped bit in the manifest of the store", /^store\/MANIFEST/u, flipBit],
-  ["a flipped bit in a table of the store", /^store\/.*ldb$/u, flipBit],
-  ["a flipped bit in the log of the store", /^store\/.*\.log$/u, flipBit],
+  ["a flipped bit in the manifest of the store", /^store\/shard-0$/u, flipBit],
+  ["the manifest of the store is missing", /^store\/shard-0$/u, (file) => rmSync(file)],
+  ["a flipped bit in a state file", /^store\/\w{64}$/u, flipBit],
+  ["a state file is missing", /^store\/\w{64}$/u, (file) => rmSync(file)],
+  ["a state file is shortened", /^store\/\w{64}$/u, (file) => truncateSync(file, 20)],
   ["a flipped bit in CURRENT of the lock's store", /^guard\/CURRENT$/u, flipBit],
   ["a flipped bit in the metadata", /^metadata\/metadata$/u, flipBit],
   ["the last sector of the write-ahead log contains zeroes", /^wal\/wal-\d+$/u, loseLastSector],
@@ -46,7 +46,7 @@ test.each<[string, RegExp, (file: string) => void]>([
 ])("%s", { timeout: 180_000 }, async (_name, pattern, damage) => {
   const leader = await cluster.leader();
   const victim = cluster.nodes.find((node) => node !== leader) as LocalNode;
-  // A second start moves the content of the store's log into a table.
+  // Each stop writes a checkpoint, so the store has files of several ages.
   for (let incarnation = 0; incarnation < 2; incarnation++) {
     await cluster.until("a change", async () => {
       const replies = await Promise.all(keys.map((key) => ask(leader, "INCR", key)));

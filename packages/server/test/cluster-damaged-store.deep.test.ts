@@ -1,7 +1,9 @@
-/** Damages the LevelDB files of a stopped follower. It must recover completely, from its log and the other nodes. */
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+/** Damages the state store of a stopped follower. It must recover completely, from its log and the other nodes. */
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
+import { type Manifest, verifyCheckpoint } from "@quipu/store";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
@@ -39,7 +41,7 @@ function damage(node: LocalNode, pattern: RegExp): number {
   return files.length;
 }
 
-test("a follower with damaged tables, then with a damaged manifest, recovers every counter", async () => {
+test("a follower with damaged state files, then with a damaged manifest, recovers every counter", async () => {
   const cluster = await LocalCluster.start({
     directory: path.join(root, "damaged"),
     nodes: 3,
@@ -50,15 +52,11 @@ test("a follower with damaged tables, then with a damaged manifest, recovers eve
   const add = (): Promise<unknown> =>
     Promise.all(Array.from({ length: keys }, (_, i) => client.counter(`key ${i}`).add()));
   let rounds = 0;
-  for (const pattern of [/\.ldb$/, /^MANIFEST-/]) {
+  for (const pattern of [/^\w{64}$/, /^shard-/]) {
     await add();
     await whole(cluster);
     const leader = await cluster.leader();
     const victim = cluster.nodes.find((node) => node !== leader) as LocalNode;
-    // Opening LevelDB moves the content of its log into a table, so there is a table after the second stop.
-    await victim.server.stop("SIGTERM");
-    await victim.server.restart();
-    await whole(cluster);
     await victim.server.stop("SIGTERM");
     await add();
     rounds += 2;
@@ -72,7 +70,13 @@ test("a follower with damaged tables, then with a damaged manifest, recovers eve
       expect(await connection.take(reply)).toBe(reply);
     }
     connection.socket.destroy();
-    expect(existsSync(path.join(victim.dataDirectory, "store.damaged"))).toBe(true);
+    // The files are repaired too, and not only the memory.
+    await victim.server.stop("SIGTERM");
+    const store = new ThreadedStore(victim.dataDirectory);
+    const manifest = (await store.manifest(0)) as Manifest;
+    expect(await verifyCheckpoint(manifest, (file) => store.chunksOf(file))).toMatchObject({ keys });
+    await store.close();
+    await victim.server.restart();
   }
   await client.close();
 });

@@ -1,19 +1,19 @@
 /**
- * A node is killed while it receives the state from another node, and again while it replaces its own state with it.
+ * A node is killed while it receives the state from another node, and again as soon as its manifest names that state.
  */
 import { randomBytes } from "node:crypto";
-import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
-import { LevelStore } from "@quipu/platform/ports/level-store";
 import { freePorts } from "@quipu/processes";
+import { bytesOf, decodeManifest, filesOf, type StateFile } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 120_000;
-/** Together 40 MB: the node writes them in 40 synced batches, so there is time to kill it in between. */
+/** Together 40 MB: the node syncs them in several steps, so there is time to kill it in between. */
 const keys = 40_000;
 const value = "x".repeat(1_000);
 const keysPerCommand = 100;
@@ -34,37 +34,29 @@ async function fill(port: number): Promise<void> {
   connection.close();
 }
 
-/** LevelDB appends each batch to a log file, as it is. */
-function hasWritten(store: string, what: string): boolean {
-  try {
-    const logs = readdirSync(store).filter((name) => name.endsWith(".log"));
-    return logs.some((name) => readFileSync(path.join(store, name)).includes(`\u00ff${what}`, 0, "latin1"));
-  } catch {
-    return false; // The directory is not there yet, or the file not any more.
-  }
+/** Returns the files that the manifest names, if there is one. */
+function namedIn(store: string): readonly StateFile[] {
+  const manifest = path.join(store, "shard-0");
+  return existsSync(manifest) ? filesOf(decodeManifest(readFileSync(manifest), manifest)) : [];
 }
 
-/** Starts the node, and kills it as soon as its store has an entry with this name. */
-async function killAt(server: ChildServer, store: string, name: string): Promise<void> {
+const isInstalled = (store: string): boolean => bytesOf(namedIn(store)) > keys * value.length;
+
+function isReceiving(store: string): boolean {
+  const unfinished = existsSync(store) ? readdirSync(store).filter((name) => name.startsWith("unfinished-")) : [];
+  return unfinished.some((name) => (statSync(path.join(store, name), { throwIfNoEntry: false })?.size ?? 0) > 100_000);
+}
+
+/** Starts the node, and kills it as soon as the condition holds. */
+async function killAt(server: ChildServer, isDue: () => boolean): Promise<void> {
   let isOver = false;
   const started = server.restart().then(
     () => (isOver = true),
     () => (isOver = true),
   );
-  while (!isOver && !hasWritten(store, name)) await new Promise((resolve) => setTimeout(resolve, 1));
+  while (!isOver && !isDue()) await new Promise((resolve) => setTimeout(resolve, 1));
   await server.stop("SIGKILL");
   await started;
-}
-
-/** Returns the names in the store that are not part of the state. */
-async function namesBeside(directory: string): Promise<ReadonlySet<string>> {
-  const store = await LevelStore.open(directory);
-  const names = new Set<string>();
-  for await (const page of store.entries(Uint8Array.of(0xff), Uint8Array.of(0xff, 0xff))) {
-    for (const [key] of page) names.add(/^[a-zA-Z]+/.exec(Buffer.from(key.subarray(1)).toString("latin1"))?.[0] ?? "");
-  }
-  await store.close();
-  return names;
 }
 
 test(
@@ -94,12 +86,11 @@ test(
     let [hasReceived, hasReplaced] = [false, false];
     for (let attempt = 0; attempt < attemptsMax && !(hasReceived && hasReplaced); attempt++) {
       rmSync(path.join(root, "two"), { recursive: true, force: true });
-      await killAt(two, store, "chunk");
-      const received = await namesBeside(store);
-      hasReceived = received.has("chunk") && !received.has("replacement") && !received.has("hash");
+      await killAt(two, () => isReceiving(store));
+      hasReceived = isReceiving(store) && !isInstalled(store);
       if (!hasReceived) continue;
-      await killAt(two, store, "replacement");
-      hasReplaced = (await namesBeside(store)).has("replacement");
+      await killAt(two, () => isInstalled(store));
+      hasReplaced = isInstalled(store);
     }
     expect([hasReceived, hasReplaced]).toEqual([true, true]);
 
@@ -113,6 +104,6 @@ test(
     connection.close();
     expect(await RawConnection.askOnce(one.respPort, "GET", "count")).toBe("1");
     await two.stop("SIGTERM");
-    expect([...(await namesBeside(store))]).toEqual(["hash", "logStart"]);
+    expect(new Set(readdirSync(store))).toEqual(new Set(["shard-0", ...namedIn(store).map(({ name }) => name)]));
   },
 );

@@ -21,7 +21,7 @@ let values: unknown;
 const ask = (node: QuipuServer, ...words: readonly string[]): Promise<unknown> =>
   RawConnection.askOnce(node.endpoints.resp.port, ...words);
 
-/** Three runs, so that the store has tables of several ages and a log, and the write-ahead log was trimmed. */
+/** Three runs, so that the store has files of several ages, and the write-ahead log was trimmed. */
 beforeAll(async () => {
   for (let incarnation = 1; incarnation <= 3; incarnation++) {
     const node = await openNodeIn(whole);
@@ -42,7 +42,7 @@ const damages: Readonly<Record<string, (file: string) => void>> = {
   "the last sector lost": loseLastSector,
 };
 
-/** All files except LevelDB's own text log. */
+/** All files except the text log of the lock. */
 const files = (): readonly string[] =>
   readdirSync(whole, { recursive: true, encoding: "utf8" }).filter(
     (name) => !/\/LOG(\.old)?$/u.test(name) && statSync(path.join(whole, name)).isFile(),
@@ -89,7 +89,7 @@ test(
     }
     const repaired = Object.entries(outcomes).filter(([, outcome]) => outcome === "whole");
     // Files that only contain locations or describe the process are created again.
-    for (const name of ["guard/CURRENT", "store/CURRENT", "store/LOCK", "lock"]) {
+    for (const name of ["guard/", "lock"]) {
       for (const [what, outcome] of Object.entries(outcomes))
         if (what.startsWith(name)) expect(outcome, what).toBe("whole");
     }

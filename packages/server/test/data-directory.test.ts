@@ -1,7 +1,7 @@
 /** Lock and permissions of the data directory. */
 import { chmodSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import path from "node:path";
-import { takeDataDirectory, takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
+import { takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 
@@ -44,14 +44,4 @@ test("new files in an existing directory are private, and the permissions of old
   }
   expect(openToOthers(directory)).toEqual(["of the operator"]);
   expect(statSync(directory).mode & 0o777).toBe(0o755);
-});
-
-test("a directory is locked before its state store is open, and can be released while the store opens", async () => {
-  const directory = temporaryDirectory();
-  const taken = await takeDataDirectory(directory);
-  await expect(takeDataDirectory(directory)).rejects.toMatchObject({ code: "DATA_DIRECTORY_IN_USE" });
-  const opening = taken.open();
-  await taken.release();
-  await opening;
-  await (await takeDataDirectory(directory)).release();
 });

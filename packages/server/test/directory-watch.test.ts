@@ -2,15 +2,18 @@
  * The data directory or a part of it disappears while the process runs. No change may be acknowledged that the next
  * start would not find.
  */
-import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import { type DataDirectory, takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { silentLog } from "@quipu/platform/process/log";
+import { CounterMachine } from "@quipu/state";
+import { loadMachine } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
+import { storeCounters } from "./stored-counters.ts";
 
 const root = temporaryDirectory();
 let directories = 0;
@@ -19,18 +22,22 @@ interface Opened {
   readonly directory: string;
   readonly data: DataDirectory;
   readonly watch: DirectoryWatch;
+  /** The files with counters, oldest first. */
+  readonly files: readonly string[];
   /** Fires the timer of the watch and waits for the result. */
   second(): Promise<QuipuError | undefined>;
 }
 
-/** A directory with an open log, metadata and a table in the store, and a simulated clock. */
-async function open(): Promise<Opened> {
+/** A directory with an open log, metadata and two checkpoints in the store, and a simulated clock. */
+async function open(counters: number = 1): Promise<Opened> {
   const directory = path.join(root, String(++directories));
   const filled = await takeDataDirectory(directory);
-  await put(filled, "before");
+  await storeCounters(filled.store, new CounterMachine(), 1);
   await filled.release();
-  // Opening LevelDB moves the content of its log into a table.
   const data = await takeDataDirectory(directory);
+  const machine = new CounterMachine();
+  await loadMachine(data.store, 0, machine);
+  const { files } = await storeCounters(data.store, machine, counters);
   const disk = new NodeDisk(directory);
   await disk.makeDirectory("wal");
   await disk.makeDirectory("metadata");
@@ -58,13 +65,7 @@ async function open(): Promise<Opened> {
     expect(told).toBe(watch.lost);
     return watch.lost;
   };
-  return { directory, data, watch, second };
-}
-
-async function put(data: DataDirectory, key: string): Promise<void> {
-  const batch = data.store.batch();
-  batch.put(new TextEncoder().encode(key), Uint8Array.of(1));
-  await batch.write({ sync: true });
+  return { directory, data, watch, second, files: files.map(({ name }) => `store/${name}`) };
 }
 
 const moved = (directory: string): void => renameSync(directory, `${directory}.moved`);
@@ -72,8 +73,6 @@ const replaced = (directory: string): void => {
   moved(directory);
   cpSync(`${directory}.moved`, directory, { recursive: true });
 };
-const firstTable = (directory: string): string =>
-  path.join(directory, "store", readdirSync(path.join(directory, "store")).find((name) => name.endsWith(".ldb")) ?? "");
 
 test.each<[string, (directory: string) => void, RegExp]>([
   ["the directory is removed", (directory) => rmSync(directory, { recursive: true }), /is gone/],
@@ -96,10 +95,9 @@ test.each<[string, (directory: string) => void, RegExp]>([
   [
     "the store is replaced",
     (directory) => replaced(path.join(directory, "store")),
-    /store\/ was replaced by another directory/,
+    /store\/\w+ was replaced by another file/,
   ],
-  ["a table of the store is removed", (directory) => rmSync(firstTable(directory)), /store\/\d+\.ldb is gone/],
-  ["CURRENT of the store is removed", (directory) => rmSync(path.join(directory, "store/CURRENT")), /CURRENT is gone/],
+  ["the manifest is removed", (directory) => rmSync(path.join(directory, "store/shard-0")), /shard-0 is gone/],
   [
     "the lock is removed, so that another process could open the directory",
     (directory) => rmSync(path.join(directory, "guard/LOCK")),
@@ -120,6 +118,18 @@ test.each<[string, (directory: string) => void, RegExp]>([
   expect(lost?.message).toContain(directory);
   expect(lost?.message).toMatch(message);
   await watch.stop();
+  await data.release();
+});
+
+test.each([
+  ["of an earlier start", 0, 1],
+  ["of a small checkpoint", 1, 1],
+  ["that the worker thread has written", 1, 500],
+])("a state file %s is removed: found within a second", async (_name, place, counters) => {
+  const { directory, data, second, files } = await open(counters);
+  expect(await second()).toBeUndefined();
+  rmSync(path.join(directory, files[place] ?? ""));
+  expect((await second())?.message).toContain(`${files[place]} is gone`);
   await data.release();
 });
 
@@ -147,10 +157,9 @@ test("ignores files that the process itself removes, renames or compacts", async
   await disk.rename("wal", "wal.damaged-000001");
   rmSync(path.join(directory, "wal.damaged-000001"), { recursive: true });
   expect(await disk.findLost()).toBeUndefined();
-  await data.store.renew();
-  expect(existsSync(path.join(directory, "store.damaged"))).toBe(true);
+  await storeCounters(data.store, new CounterMachine(), 2);
   expect(await data.findLost()).toBeUndefined();
-  await data.store.reopen();
+  await data.store.remove(0);
   expect(await data.findLost()).toBeUndefined();
   await data.release();
 });

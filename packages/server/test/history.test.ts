@@ -12,6 +12,7 @@ import { ByteWriter, lsn } from "@quipu/core";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { type Command, CounterMachine, fieldName, RecordBuilder } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { writeState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 import { historyDocument, historyTable } from "../src/history/history-document.ts";
@@ -69,25 +70,13 @@ class Shard {
 
   async backup(minute: number): Promise<void> {
     const { machine } = this;
-    const writer = new ByteWriter(1_000);
-    for (const entry of machine.snapshot()) {
-      writer.bytesWithLength(entry.key);
-      writer.bytesWithLength(entry.value);
-    }
-    const chunk = writer.copy();
     const files = new BackupFiles(this.#place).create(startMs + minute * 60_000);
-    await files.write(
-      `shard-${this.#shard}/state`,
-      (async function* () {
-        yield chunk;
-      })(),
-    );
     const description: BackupDescription = {
       cluster: this.#place.cluster,
       ancestors: this.#place.ancestors,
       cutMs: machine.logTimeMs,
       map: { epoch: 1, ranges: [[this.#shard, 0, slotCount - 1]] },
-      shards: [{ shard: this.#shard, position: machine.appliedLsn, stateHash: machine.stateHash() }],
+      shards: [{ shard: this.#shard, ...(await writeState(machine, files)) }],
     };
     await files.finish(description);
   }

@@ -1,16 +1,18 @@
 /** A node that is still loading its log and state: its ports answer, and it can be stopped. */
 import path from "node:path";
-import { LevelStore } from "@quipu/platform/ports/level-store";
 import type { WatchedDisk } from "@quipu/platform/ports/node-disk";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePort } from "@quipu/processes";
+import { CounterMachine } from "@quipu/state";
+import { loadMachine } from "@quipu/store";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
+import { storeCounters } from "./stored-counters.ts";
 
 const root = temporaryDirectory();
 
@@ -98,28 +100,22 @@ test("a cancelled startup leaves nothing open", async () => {
   await (await again.opening).close();
 });
 
-test("the event loop runs between two pages of the state store", async () => {
-  const store = await LevelStore.open(path.join(root, "pages"));
-  const batch = store.batch();
-  for (let key = 0; key < 5000; key++) batch.put(Buffer.from(`k${key}`), Buffer.from("value"));
-  await batch.write({ sync: false });
+test("the event loop runs between two reads of the state store", async () => {
+  const store = new ThreadedStore(temporaryDirectory());
+  await storeCounters(store, new CounterMachine(), 7_000);
   let turns = 0;
-  let pages = 0;
   let isOver = false;
   const count = (): void => {
     turns += 1;
     if (!isOver) setImmediate(count);
   };
   setImmediate(count);
-  const turnsAt: number[] = [];
-  for await (const page of store.entries(Buffer.from("k"), Buffer.from("l"))) {
-    pages += 1;
-    expect(page.length).toBeLessThanOrEqual(1000);
-    turnsAt.push(turns);
-  }
+  const loadedAt = new Map<number, number>();
+  await loadMachine(store, 0, new CounterMachine(), { onProgress: (entries) => void loadedAt.set(turns, entries) });
   isOver = true;
-  expect(pages).toBeGreaterThanOrEqual(5);
-  expect(new Set(turnsAt).size).toBe(pages);
-  await until(() => turns > 0);
+  const loaded = [...loadedAt.values()];
+  expect(loaded.length).toBeGreaterThanOrEqual(5);
+  // A read has 256 KiB, and each key has 200 bytes.
+  for (const [at, entries] of loaded.entries()) expect((entries - (loaded[at - 1] ?? 0)) * 200).toBeLessThan(2 ** 18);
   await store.close();
 });

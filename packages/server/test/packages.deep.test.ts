@@ -7,9 +7,11 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import { decodeManifest } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { stop as stopEsbuild, transform } from "esbuild";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const application = temporaryDirectory();
@@ -216,4 +218,28 @@ test("types are found by TypeScript, in modules of both kinds", async () => {
   expect(await run(tsc, [...options, "--module", "esnext", "--moduleResolution", "bundler", "types.mts"])).toBe("");
   const commonJs = options.filter((option) => option !== "--verbatimModuleSyntax");
   expect(await run(tsc, [...commonJs, "--module", "nodenext", "types.cts"])).toBe("");
+});
+
+test.each([
+  ["the bundle", path.join(repository, "packages/server/bin/quipu")],
+  ["the package", path.join(application, "node_modules/.bin/quipudb")],
+])("the worker thread of %s writes files that survive kill -9", async (name, program) => {
+  const dataDirectory = path.join(application, name);
+  const own = await ChildServer.start({ dataDirectory, program: [program] });
+  onTestFinished(() => own.killNow());
+  const keys = Array.from({ length: 300 }, (_, i) => `key ${i}`.padEnd(200, "."));
+  const order = (): Promise<unknown> => RawConnection.askOnce(own.respPort, "Q.ONCE", "order", "INCR", "stock");
+  expect(await order()).toBe(1);
+  await RawConnection.askOnce(own.respPort, "MSET", ...keys.flatMap((key) => [key, key]));
+  // A backup makes the server write a checkpoint. Only the thread writes a file of this size.
+  await run(program, ["backup", "create", "--endpoint", own.httpUrl, "--to", `${name} backups`]);
+  await own.stop("SIGKILL");
+  const { files } = decodeManifest(readFileSync(path.join(dataDirectory, "store/shard-0")), name);
+  expect(Math.max(...files.map(({ bytes }) => bytes))).toBeGreaterThan(100_000);
+  await own.restart();
+  expect(await RawConnection.askOnce(own.respPort, "MGET", ...keys)).toEqual(keys);
+  expect(await order()).toBe(1);
+  expect(await run(program, ["backup", "verify", "--from", `${name} backups`, "--trial-restore"])).toContain(
+    "301 keys",
+  );
 });

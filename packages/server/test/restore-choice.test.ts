@@ -10,6 +10,7 @@ import {
 } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 
@@ -41,7 +42,7 @@ async function filledPlace(name: string, incarnations: readonly Incarnation[]): 
   for (const { cluster, from, until, ahead = 0, position = 8 } of incarnations) {
     const cutMs = beginMs + from * hourMs;
     const writer = files.create(cutMs + ahead * hourMs);
-    const shards = [{ shard: 0, position, stateHash: "0" }];
+    const shards = [{ shard: 0, position, ...noState }];
     await writer.finish({ cluster, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
     ids.push(writer.id);
     if (until === undefined) continue;
@@ -100,7 +101,12 @@ test.each([
 });
 
 test.each([
-  ["a part of another backup", { parts: [{ name: "parts/20200101T000000Z-000000/shard-0/state/000000", bytes: 1 }] }],
+  ["a part of another backup", { parts: [{ name: "parts/20200101T000000Z-000000/shard-0/log-0/000000", bytes: 1 }] }],
+  [
+    "a path that leaves a shared file",
+    { parts: [{ name: `parts/0/state/${"0".repeat(64)}/0/../../../../../secret`, bytes: 1 }] },
+  ],
+  ["a shared file outside the parts", { parts: [{ name: `parts/../state/${"0".repeat(64)}/000000`, bytes: 1 }] }],
   ["a file outside the place", { parts: [{ name: "parts/ID/shard-0/state/../../../../../secret", bytes: 1 }] }],
   ["an archive outside the place", { cluster: "../../elsewhere" }],
   ["no map", { map: {} }],

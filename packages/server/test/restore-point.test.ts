@@ -6,6 +6,7 @@ import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { ControllerMonitor } from "@quipu/shard";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
+import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 
@@ -26,7 +27,7 @@ test("the moment follows the archive, and stands still when a shard is not archi
           ],
         },
       },
-      shards: [0, 1].map((shard) => ({ shard, position: 8, stateHash: "0" })),
+      shards: [0, 1].map((shard) => ({ shard, position: 8, ...noState })),
     });
   const archive = async (shard: number, after: number, end: number, untilMs: number): Promise<void> => {
     const sink = new ArchiveFiles({ ...place, cluster: "7" }).sink(shard + 1);

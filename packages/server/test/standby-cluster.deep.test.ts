@@ -3,12 +3,14 @@
  */
 import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
+import { BackupFiles } from "@quipu/backup";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
+import { placeOf } from "../src/backup/place.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;
@@ -67,6 +69,10 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   await client.counter("stock").add(-4n);
   replica = await ChildServer.start({ dataDirectory, startTimeoutMs, extraArguments });
   const again = await clientOf(replica.url);
+  // The standby finds the key in a file, or it would apply the retry.
+  const { clusters } = await new BackupFiles(placeOf(path.join(dataDirectory, "standby"))).catalog();
+  expect([...clusters.values()].flat()[0]?.description.shards.flatMap(({ retained }) => retained)).toHaveLength(1);
+  expect(await client.counter("stock").add(-3n, order)).toBe(-3n);
   expect(await again.counter("stock").get()).toBe(-7n);
   const promote = ["cluster", "promote-standby", "--endpoint", replica.httpUrl];
   expect((await runCli(promote)).stderr).toContain("still serves");

@@ -3,6 +3,7 @@ import path from "node:path";
 import { ArchiveFiles, type BackupSource, PrimaryCluster, StandbyFiles } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test, vi } from "vitest";
 import { standbyDirectoryAt } from "../src/standby/standby-runtime.ts";
 
@@ -62,7 +63,7 @@ test("a new copy stays if what is older cannot be removed", async () => {
   async function* nothing(): AsyncGenerator<Uint8Array, void> {}
   const source: BackupSource = {
     cluster: () => Promise.resolve({ cluster: "7", map: { epoch: 1, ranges: [[0, 0, 16_383]] } }),
-    openState: () => Promise.resolve({ position: 8, stateHash: "0", logTimeMs: 1, epoch: 1, chunks: nothing() }),
+    openState: () => Promise.resolve({ position: 8, ...noState, sent: [], logTimeMs: 1, epoch: 1, chunks: nothing() }),
     readLog: nothing,
   };
   const files = new StandbyFiles(standbyDirectoryAt(path.join(root, "renewed")));

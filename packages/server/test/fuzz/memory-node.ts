@@ -8,9 +8,10 @@ import { type Clock, SeededRandom } from "@quipu/core";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { type RequestHandler, KeyEvents, machinesOf } from "@quipu/shard";
-import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
+import { SimulatedDisk, storeOn } from "@quipu/simulator";
 import type { CounterMachine, CounterFailpoint } from "@quipu/state";
 import { storedEntries, type StoredEntry } from "@quipu/state/testing";
+import { verifyCheckpoint } from "@quipu/store";
 import type { RedisClusterView } from "../../src/resp/base/cluster-view.ts";
 import { embeddedRespServer, type RespServer } from "../../src/resp/resp-server.ts";
 import { keepRules } from "../../src/rules/keep-rules.ts";
@@ -132,7 +133,6 @@ export class MemoryNode {
   readonly #options: MemoryNodeOptions;
   readonly #random = new SeededRandom(1);
   #disk = new SimulatedDisk({ random: this.#random, complete: queueMicrotask });
-  #store = new SimulatedKeyValueStore({ random: this.#random, complete: queueMicrotask });
   #clock: SteppedClock;
   #incarnation: Incarnation | undefined;
   readonly #entries = new WeakMap<CounterMachine, { at: string; entries: readonly StoredEntry[] }>();
@@ -177,11 +177,11 @@ export class MemoryNode {
   async start(): Promise<void> {
     const { shards, requestBytesMax, thrown, failpoint } = this.#options;
     const isFirst = this.#incarnation === undefined;
-    if (!isFirst) [this.#disk, this.#store] = [this.#disk.crash("all"), this.#store.crash("all")];
+    if (!isFirst) this.#disk = this.#disk.crash("all");
     const clock = (this.#clock = new SteppedClock(this.nowMs));
     const random = this.#random;
     const node = new ClusterNode({
-      ...{ disk: this.#disk, store: this.#store, clock, random, cluster: 7, node: 1, initialEngine: "local" },
+      ...{ disk: this.#disk, store: storeOn(this.#disk), clock, random, cluster: 7, node: 1, initialEngine: "local" },
       ...(isFirst ? { shards } : {}),
       failpoints: failpoint === undefined ? {} : { counters: failpoint },
       bootstrap: { type: "create", initialMembers: [1] },
@@ -232,6 +232,14 @@ export class MemoryNode {
 
   async checkpoint(): Promise<void> {
     await this.#finish(this.#up.node.checkpoint(), "a checkpoint");
+    // As `quipu backup verify` does, but with each slot apart: no entry's hash may depend on another slot or table.
+    const store = storeOn(this.#disk);
+    for (const shard of this.#up.node.shards.map.shards) {
+      if (!(await store.has(shard))) continue;
+      const pins = store.pin();
+      await verifyCheckpoint(await store.pinManifest(shard, pins), (file) => store.chunksOf(file), 0);
+      pins.release();
+    }
   }
 
   /**
