@@ -39,7 +39,14 @@ export async function loadCheckpoint(
   options: LoadOptions = {},
 ): Promise<void> {
   machine.retained.setFiles(await store.openRetained(checkpoint.retained));
-  await loadIntoMemory(filesOn(store.disk), { ...checkpoint, retained: [] }, machine, options, "store");
+  try {
+    await loadIntoMemory(filesOn(store.disk), { ...checkpoint, retained: [] }, machine, options, "store");
+  } catch (error) {
+    // A foreign file may have good blocks. Only its hash tells which one it is.
+    if (error instanceof QuipuError && error.code === "STORE_CORRUPT")
+      for (const file of checkpoint.files) await store.verify(file);
+    throw error;
+  }
 }
 
 /** The most entries for which room is made in advance, so that a forged number cannot take the memory. */

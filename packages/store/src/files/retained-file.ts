@@ -92,6 +92,9 @@ export class OpenRetainedFile implements RetainedFile {
     try {
       for (let at = blockHeadBytes; at < length; at = entry.end) {
         entry.moveTo(bytes, at, length);
+        if (at === blockHeadBytes && headOf(bytes, entry.keyStart) !== this.#index.heads[block]) {
+          throw damagedAt(this.file, offset, "the block belongs to another file");
+        }
         const order = entry.compareKey(key.bytes, 0, key.length);
         if (order > 0) return at === blockHeadBytes ? "before" : undefined;
         if (order < 0) continue;

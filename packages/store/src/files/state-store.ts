@@ -196,7 +196,7 @@ export class StateStore {
     entry.pins = this.pin(manifest && filesOf(manifest));
     entry.manifest = manifest;
     pins.release();
-    if (wasDamaged) void this.#deleteUnused(this.#present);
+    if (wasDamaged) void this.#deleteLeftovers();
   }
 
   #read(): Promise<void> {
@@ -375,6 +375,10 @@ export class StateStore {
     await this.#read();
     if (!(await this.disk.exists(storeDirectory))) await this.disk.makeDirectory(storeDirectory);
     await this.disk.syncDirectory(".");
+    await this.#deleteLeftovers();
+  }
+
+  async #deleteLeftovers(): Promise<void> {
     // The files of a damaged manifest stay until it is replaced: they may be the only copy.
     const isDamaged = [...this.#shards.values()].some(({ manifest }) => manifest instanceof QuipuError);
     await this.#deleteUnused([...this.#present].filter((name) => !isDamaged || name.startsWith(unfinishedPrefix)));
