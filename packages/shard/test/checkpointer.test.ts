@@ -1,72 +1,13 @@
-import {
-  DiskError,
-  InvariantViolation,
-  type KeyValueBatch,
-  type KeyValueView,
-  type Lsn,
-  QuipuError,
-} from "@quipu/core";
+import { type Lsn, QuipuError } from "@quipu/core";
 import { CounterMachine, RecordBuilder } from "@quipu/state";
-import type { StateStore } from "@quipu/store";
+import { loadMachine, type Manifest, StateStore } from "@quipu/store";
 import { expect, test } from "vitest";
-import { Checkpointer, loadMachine } from "../src/mod.ts";
+import { Checkpointer } from "../src/mod.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
+import { failWrites, newDisk, settleWithDisks } from "./disks.ts";
 import { ScriptedLog } from "./scripted-log.ts";
 
 const diskFull = (): QuipuError => new QuipuError("DISK_FULL", "no space");
-
-/** Like LevelDB: after a failed batch, it accepts no more until it is reopened. */
-class BrittleStore implements StateStore {
-  readonly entriesByKey = new Map<string, Uint8Array>();
-  /** The errors of the next batch and of the next reopening. */
-  failure: Error | undefined;
-  reopened = 0;
-  #broken = false;
-
-  get(key: Uint8Array): Promise<Uint8Array | undefined> {
-    return Promise.resolve(this.entriesByKey.get(String(key)));
-  }
-
-  batch(): KeyValueBatch {
-    if (this.#broken) throw new InvariantViolation("a batch after a failed one");
-    const changes: [string, Uint8Array | undefined][] = [];
-    return {
-      put: (key, value) => void changes.push([String(key), value.slice()]),
-      delete: (key) => void changes.push([String(key), undefined]),
-      write: async () => {
-        await Promise.resolve();
-        this.#broken = this.failure !== undefined;
-        if (this.failure !== undefined) throw this.failure;
-        for (const [key, value] of changes) {
-          if (value === undefined) this.entriesByKey.delete(key);
-          else this.entriesByKey.set(key, value);
-        }
-      },
-      abandon: () => Promise.resolve(),
-    };
-  }
-
-  async *entries(from: Uint8Array, to: Uint8Array): AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]> {
-    await Promise.resolve();
-    const all = [...this.entriesByKey].map(([key, value]) => [Uint8Array.from(key.split(","), Number), value] as const);
-    yield all.filter(([key]) => Buffer.compare(key, from) >= 0 && Buffer.compare(key, to) < 0);
-  }
-
-  view(): KeyValueView {
-    return { entries: (from, to) => this.entries(from, to), close: () => Promise.resolve() };
-  }
-
-  async reopen(): Promise<void> {
-    await Promise.resolve();
-    if (this.failure !== undefined) throw this.failure;
-    this.reopened += 1;
-    this.#broken = false;
-  }
-
-  close(): Promise<void> {
-    return Promise.resolve();
-  }
-}
 
 class TrimmedLog extends ScriptedLog {
   readonly trims: number[] = [];
@@ -83,7 +24,8 @@ class TrimmedLog extends ScriptedLog {
 }
 
 class World {
-  readonly store = new BrittleStore();
+  readonly disk = newDisk();
+  readonly store = new StateStore(this.disk);
   readonly log = new TrimmedLog();
   readonly clock = new ManualClock();
   readonly machine = new CounterMachine();
@@ -93,6 +35,7 @@ class World {
   logStart: Uint8Array | undefined = Uint8Array.of(1);
   readonly checkpointer = new Checkpointer({
     store: this.store,
+    shard: 0,
     log: this.log,
     clock: this.clock,
     machine: this.machine,
@@ -112,22 +55,22 @@ class World {
 
   async interval(): Promise<void> {
     this.clock.advance(6_000);
-    await this.clock.settle();
+    await settleWithDisks(this.clock);
   }
 
   async stored(): Promise<string> {
     const copy = new CounterMachine();
-    await loadMachine(this.store, copy, { endOfTurn: queueMicrotask });
+    await loadMachine(new StateStore(this.disk.clone().crash("none")), 0, copy);
     return copy.stateHash();
   }
 }
 
 test("a checkpoint on a full disk is abandoned and repeated later; the log is not trimmed until then", async () => {
   const world = new World();
-  const { store, log, checkpointer, machine } = world;
+  const { disk, log, checkpointer, machine } = world;
   checkpointer.start();
   world.write("a");
-  store.failure = diskFull();
+  failWrites(disk, "ENOSPC");
   await world.interval();
   expect(world.givenUp).toHaveLength(1);
   expect(log.trims).toEqual([]);
@@ -135,9 +78,8 @@ test("a checkpoint on a full disk is abandoned and repeated later; the log is no
   world.write("b");
   await world.interval();
   expect(world.givenUp).toHaveLength(2);
-  store.failure = undefined;
+  disk.fault = undefined;
   await world.interval();
-  expect(store.reopened).toBe(1);
   expect(log.trims).toEqual([2]);
   expect(await world.stored()).toBe(machine.stateHash());
   expect(world.fatal).toEqual([]);
@@ -193,51 +135,48 @@ test("a stored state gets the start of the log when the log knows it, also if no
   const { checkpointer } = world;
   world.write("a");
   world.logStart = undefined;
-  expect((await checkpointer.viewState()).logStart).toBeUndefined();
+  expect((await checkpointer.pinState()).manifest.logStart).toBeUndefined();
   world.logStart = Uint8Array.of(2);
-  expect(await checkpointer.viewState()).toMatchObject({ position: 1, logStart: Uint8Array.of(2) });
+  expect((await checkpointer.pinState()).manifest).toMatchObject({
+    position: 1,
+    logStart: { bytes: Uint8Array.of(2) },
+  });
 });
 
 test("any other failure is fatal", async () => {
   const world = new World();
   world.checkpointer.start();
   world.write("a");
-  world.store.failure = new DiskError("EIO", "store", "write");
+  failWrites(world.disk, "EIO");
   await world.interval();
-  expect(world.fatal).toEqual([world.store.failure]);
+  expect(world.fatal).toMatchObject([{ code: "EIO" }]);
 });
 
 test("simultaneous checkpoints run one after another; stop waits for them and ignores their errors", async () => {
   const world = new World();
-  const { checkpointer, store } = world;
+  const { checkpointer, disk } = world;
   world.write("a");
   await Promise.all([checkpointer.checkpoint(), checkpointer.checkpoint(), checkpointer.checkpoint()]);
   expect(checkpointer.statistics.checkpoints).toBe(1);
   world.write("b");
-  store.failure = diskFull();
-  const failing = expect(checkpointer.checkpoint()).rejects.toThrow("no space");
+  failWrites(disk, "ENOSPC");
+  const failing = expect(checkpointer.checkpoint()).rejects.toMatchObject({ code: "DISK_FULL" });
   await checkpointer.stop();
   await failing;
 });
 
 test("a state store that has lost the hash of its state, or has that of an earlier one, is refused", async () => {
-  const hashKey = Uint8Array.of(0xff, ...new TextEncoder().encode("hash"));
   const world = new World();
   const { store, checkpointer } = world;
   checkpointer.start();
   world.write("a");
   await world.interval();
-  const earlier = (await store.get(hashKey)) as Uint8Array;
+  const earlier = (await store.manifest(0)) as Manifest;
   world.write("b");
   await world.interval();
-  const replaceHash = (change: (batch: KeyValueBatch) => void): Promise<void> => {
-    const batch = store.batch();
-    change(batch);
-    return batch.write({ sync: true });
-  };
-  await replaceHash((batch) => batch.put(hashKey, earlier));
-  await expect(world.stored()).rejects.toMatchObject({ code: "STORE_CORRUPT" });
-  await replaceHash((batch) => batch.delete(hashKey));
-  await expect(world.stored()).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+  for (const stateHash of [earlier.stateHash, ""]) {
+    await store.update(0, (present) => ({ ...(present as Manifest), stateHash }));
+    await expect(world.stored()).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+  }
   await checkpointer.stop();
 });

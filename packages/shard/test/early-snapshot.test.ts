@@ -1,12 +1,13 @@
 /** A shard learns that it lacks a part of the log before it has read its store. */
 import { SeededRandom } from "@quipu/core";
-import { SimulatedKeyValueStore } from "@quipu/simulator";
+import { storeOn } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import { Shard, type SnapshotLink } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { ClusterLog, CommonLog } from "./cluster-log.ts";
+import { newDisk, settleWithDisks } from "./disks.ts";
 
 test("a state store that is recent enough is not replaced, even if a snapshot is offered early", async () => {
   const clock = new ManualClock();
@@ -19,14 +20,13 @@ test("a state store that is recent enough is not replaced, even if a snapshot is
     send: () => undefined,
     handle: () => undefined,
   };
-  const complete = (action: () => void): void => queueMicrotask(action);
-  let store = new SimulatedKeyValueStore({ random: new SeededRandom(1), complete, pageEntries: 5 });
+  let disk = newDisk();
   let incarnation = 0;
   const start = async (log: ClusterLog): Promise<Shard> => {
     const shard = new Shard({
       shard: 0,
       log,
-      store,
+      store: storeOn(disk),
       clock,
       random: new SeededRandom(1),
       link,
@@ -38,7 +38,7 @@ test("a state store that is recent enough is not replaced, even if a snapshot is
     void shard.start();
     // Called before the store has answered.
     log.needSnapshot(2, log.start);
-    await clock.settle();
+    await settleWithDisks(clock);
     return shard;
   };
   const logBefore = new ClusterLog(common);
@@ -51,10 +51,10 @@ test("a state store that is recent enough is not replaced, even if a snapshot is
     end: 1,
     delta: 1,
   });
-  await clock.settle();
+  await settleWithDisks(clock);
   await before.checkpoint();
   const { appliedLsn } = before.machine;
-  store = store.crash("none");
+  disk = disk.crash("none");
   logBefore.connected = false;
   const log = new ClusterLog(common);
   log.start = appliedLsn;

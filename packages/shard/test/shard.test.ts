@@ -1,13 +1,18 @@
 /** A shard on a log to which several nodes write: its restarts, and what callers see of them. */
-import { InvariantViolation, QuipuError, SeededRandom } from "@quipu/core";
+import { InvariantViolation, SeededRandom } from "@quipu/core";
 import type { PeerMessage } from "@quipu/protocol";
-import { SimulatedKeyValueStore } from "@quipu/simulator";
+import { type SimulatedDisk, storeOn } from "@quipu/simulator";
+import { CounterMachine } from "@quipu/state";
+import { loadMachine, type Manifest } from "@quipu/store";
 import { describe, expect, test } from "vitest";
 import { Shard, type ShardOptions, type SnapshotLink } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { ClusterLog, CommonLog } from "./cluster-log.ts";
+import { failWrites, newDisk } from "./disks.ts";
+
+const dayMs = 24 * 3_600_000;
 
 type Handler = (from: never, message: never) => void;
 
@@ -53,9 +58,10 @@ class World {
 class Node {
   readonly world: World;
   readonly log: ClusterLog;
-  readonly store: SimulatedKeyValueStore;
+  readonly disk: SimulatedDisk;
   readonly shard: Shard;
   readonly fatal: unknown[] = [];
+  readonly warnings: string[] = [];
   readonly recoveredAt: number[] = [];
   incarnation = 0;
   readonly outcome: { started?: boolean; error?: unknown } = {};
@@ -63,12 +69,11 @@ class Node {
   constructor(world: World, member: number, options: Partial<ShardOptions>) {
     this.world = world;
     this.log = new ClusterLog(world.common);
-    const complete = (action: () => void): void => queueMicrotask(action);
-    this.store = new SimulatedKeyValueStore({ random: new SeededRandom(member), complete, pageEntries: 5 });
+    this.disk = newDisk(member);
     this.shard = new Shard({
       shard: 0,
       log: this.log,
-      store: this.store,
+      store: storeOn(this.disk),
       clock: world.clock,
       random: new SeededRandom(member),
       link: world.links.of(member),
@@ -77,6 +82,7 @@ class Node {
       snapshots: { chunkBytes: 50, chunkTimeoutMs: 100, peerTimeoutMs: 500 },
       recovered: () => this.recoveredAt.push(this.shard.machine.appliedLsn),
       onFatal: (error) => this.fatal.push(error),
+      onGivenUp: ({ message }) => this.warnings.push(message),
       ...options,
     });
   }
@@ -101,6 +107,33 @@ class Node {
     });
     await this.world.settle(20);
     return caller;
+  }
+
+  /** Adds 1 to the key "n" under an idempotency key that is kept for a week. Resolves to the replies so far. */
+  async addOnce(id: string): Promise<readonly string[]> {
+    const caller = new RecordingCaller();
+    const add = { type: "add", database: 0, key: text("n"), delta: 1 } as const;
+    const command = { type: "once", id: text(id), retentionMs: 7 * dayMs, bornAtMs: null, command: add } as const;
+    this.shard.handler.submit(caller, 1, { type: "write", command });
+    await this.world.settle(20);
+    return caller.replies;
+  }
+
+  /** Writes a checkpoint, and flips a bit in the first block of its first file of a kind. Resolves to the report. */
+  async damage(kind: "files" | "retained"): Promise<string> {
+    await this.shard.checkpoint();
+    const manifest = (await storeOn(this.disk).manifest(0)) as Manifest;
+    const path = `store/${manifest[kind][0]?.name}`;
+    this.disk.flipBit(path, 8 * 20);
+    return `${path} is damaged at offset 0`;
+  }
+
+  /** Checks that a start after a power cut would find a state without damage. */
+  async expectSoundStore(): Promise<void> {
+    const store = storeOn(this.disk.clone().crash("none"));
+    const { retained } = (await loadMachine(store, 0, new CounterMachine())) as Manifest;
+    for (const file of retained) await store.verify(file);
+    expect(this.fatal).toEqual([]);
   }
 }
 
@@ -246,20 +279,13 @@ describe("restarts of a shard", () => {
   });
 
   test("if the disk is full while a snapshot is installed, the shard waits for space", async () => {
-    let isFull = true;
     const { world, two } = await oneBehind();
-    const batch = two.store.batch.bind(two.store);
-    two.store.batch = () => {
-      const inner = batch();
-      const write = inner.write.bind(inner);
-      inner.write = (options) => (isFull ? Promise.reject(new QuipuError("DISK_FULL", "no room")) : write(options));
-      return inner;
-    };
+    failWrites(two.disk, "ENOSPC");
     two.log.connected = true;
     two.log.deliver();
     await world.settle(3_000);
     expect(two.shard.status.phase).toBe("fetching");
-    isFull = false;
+    two.disk.fault = undefined;
     await world.settle(3_000);
     expect(two.shard.status).toMatchObject({ phase: "serving", snapshotsInstalled: 1 });
     expect(two.fatal).toEqual([]);
@@ -281,6 +307,81 @@ describe("restarts of a shard", () => {
     expect(one.fatal[0]).toBeInstanceOf(InvariantViolation);
     expect(one.shard.status.phase).toBe("stopped");
     expect(caller.replies).toEqual(["1:!INDOUBT/unknown"]);
+  });
+});
+
+describe("damage to the store of a running shard", () => {
+  async function pair(): Promise<{ world: World; one: Node; two: Node }> {
+    const world = new World();
+    const options = { checkpoints: { intervalMs: 1_000 } };
+    const [one, two] = [await world.node(1, options).start(), await world.node(2, options).start()];
+    for (const id of ["a", "b"]) await one.addOnce(id);
+    return { world, one, two };
+  }
+
+  test.each(["the same file", "other files"])(
+    "a retry that finds a damaged block is not counted again, and a peer with %s repairs it",
+    async (has) => {
+      const { world, one, two } = await pair();
+      const report = await two.damage("retained");
+      if (has === "the same file") await one.shard.checkpoint();
+      await one.addOnce("c");
+      world.links.passes = () => false;
+      expect(await one.addOnce("a")).toEqual(["1:1"]);
+      expect(two.shard.failure?.message).toContain(report);
+      world.links.passes = () => true;
+      await world.settle(3_000);
+      expect(two.shard.status).toMatchObject({ phase: "serving", snapshotsInstalled: 1 });
+      expect([await two.addOnce("a"), await two.addOnce("d")]).toEqual([["1:1"], ["1:4"]]);
+      expect(two.shard.machine.stateHash()).toBe(one.shard.machine.stateHash());
+      await two.expectSoundStore();
+    },
+  );
+
+  test("a damaged block that nobody asks for is found within a day, and repaired from a peer", async () => {
+    const { world, two } = await pair();
+    const report = await two.damage("retained");
+    world.clock.advance(dayMs);
+    await world.settle(3_000);
+    expect(two.warnings).toEqual([expect.stringContaining(report)]);
+    expect(two.shard.status).toMatchObject({ phase: "serving", snapshotsInstalled: 1, applyFailures: 0 });
+    expect(await two.addOnce("a")).toEqual(["1:1"]);
+    await two.expectSoundStore();
+  });
+
+  test("the only copy reports a damaged block and goes on counting, but stops before it counts a retry again", async () => {
+    const world = new World();
+    const one = await world.node(1).start();
+    await one.addOnce("a");
+    const report = await one.damage("retained");
+    world.clock.advance(dayMs);
+    await world.settle(1_000);
+    expect(one.warnings[0]).toContain(report);
+    expect(await one.addOnce("b")).toEqual(["1:2"]);
+    expect(await one.addOnce("a")).toEqual(["1:!INDOUBT/unknown"]);
+    expect(one.shard.failure?.message).toContain(report);
+  });
+
+  test("a damaged file of counters is written again from memory, without a restart", async () => {
+    const { world, two } = await pair();
+    const report = await two.damage("files");
+    world.clock.advance(dayMs);
+    await world.settle(3_000);
+    expect(two.warnings).toEqual([expect.stringContaining(report)]);
+    expect(two.shard.status).toMatchObject({ phase: "serving", incarnations: 1 });
+    await two.expectSoundStore();
+  });
+
+  test("a damaged file of counters at the only source does not keep another replica from catching up", async () => {
+    const { world, one, two } = await oneBehind();
+    await one.damage("files");
+    await one.add("key 1");
+    two.log.connected = true;
+    two.log.deliver();
+    await world.settle(5_000);
+    expect(two.shard.status).toMatchObject({ phase: "serving", snapshotsInstalled: 1 });
+    expect(two.shard.machine.stateHash()).toBe(one.shard.machine.stateHash());
+    await one.expectSoundStore();
   });
 });
 

@@ -87,7 +87,7 @@ describe("a source of snapshots", () => {
       await world.clock.settle();
     }
     expect(world.sent).toEqual(["2: 10+0", "3: 20+0", "4: busy"]);
-    const first = (await offered(10, 1_000, 10)).bytes;
+    const first = offered(10, 1_000, 10).bytes;
     const { totalBytes, checksum } = first;
     world.source.onRequest(member(2), { ...anyRequest, position: 10, totalBytes, checksum, offset: 64 });
     await world.clock.settle();

@@ -112,6 +112,8 @@ export class SnapshotPublisher {
     if (snapshot === undefined) return;
     this.#snapshotBytes = snapshot.bytes.totalBytes;
     try {
+      // Nobody reads this snapshot before the log below it is trimmed.
+      await snapshot.bytes.verify();
       if (this.#loop.isClosed || !(await repository.publish(snapshot))) return;
     } finally {
       snapshot.bytes.close();

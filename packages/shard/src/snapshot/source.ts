@@ -30,6 +30,8 @@ export interface SnapshotSourceOptions {
 }
 
 interface Transfer {
+  /** The id in the last request. */
+  id?: number;
   lastMs: number;
   /** The snapshot that this member is receiving. */
   snapshot: OfferedSnapshot | undefined;
@@ -47,6 +49,7 @@ export class SnapshotSource {
   #kept: OfferedSnapshot[] = [];
   readonly #transfers: Map<MemberId, Transfer> = new Map();
   #isMaking = false;
+  #isVerifying = false;
   #cancelSweep: (() => void) | undefined;
   #closed = false;
   #made = 0;
@@ -82,6 +85,8 @@ export class SnapshotSource {
       this.#refuse(from, request, "busy");
       return;
     }
+    if (transfer.snapshot !== undefined && transfer.id !== request.transfer) this.#verify(transfer.snapshot);
+    transfer.id = request.transfer;
     const snapshot = this.#find(request, transfer);
     if (snapshot !== undefined) void this.#sendChunk(from, request, transfer, snapshot);
     else if (request.totalBytes > 0) this.#refuse(from, request, "unavailable");
@@ -179,6 +184,16 @@ export class SnapshotSource {
       data,
     };
     this.#options.link.send(from, chunk);
+  }
+
+  /** Checks a snapshot with which a member starts over. If it has found damage, it would get the same again for ever. */
+  #verify(snapshot: OfferedSnapshot): void {
+    if (this.#isVerifying) return;
+    this.#isVerifying = true;
+    void snapshot.bytes
+      .verify()
+      .catch((error: unknown) => this.#lose(snapshot, error))
+      .finally(() => (this.#isVerifying = false));
   }
 
   /**

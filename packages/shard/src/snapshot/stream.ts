@@ -39,12 +39,18 @@ export function isSameSnapshot(left: SnapshotIdentity, right: SnapshotIdentity):
 export interface SnapshotBytes extends SnapshotIdentity {
   /** Returns `length` bytes from `offset` on; fewer only at the end. Rejects if a file cannot be read. */
   read(offset: number, length: number): Promise<Uint8Array>;
+  /** Checks all files, which `read` does not. Rejects with STORE_CORRUPT. */
+  verify(): Promise<void>;
   /** Must be called when the snapshot is no longer needed. */
   close(): void;
 }
 
 /** Returns the snapshot of a checkpoint whose files are pinned until `release` is called. */
-export function snapshotOf(store: StateStore, checkpoint: Checkpoint, release: () => void): SnapshotBytes {
+export function snapshotOf(
+  store: Pick<StateStore, "chunksOf" | "verify">,
+  checkpoint: Checkpoint,
+  release: () => void,
+): SnapshotBytes {
   const manifest = encodeManifest(checkpointOf(checkpoint));
   const head = new ByteWriter();
   head.u32(manifest.length);
@@ -65,6 +71,9 @@ export function snapshotOf(store: StateStore, checkpoint: Checkpoint, release: (
     totalBytes: head.length + bytesOf(all),
     checksum: crc32(manifest),
     read,
+    verify: async () => {
+      for (const file of all) await store.verify(file);
+    },
     close: release,
   };
 }
