@@ -1,8 +1,9 @@
 /** A fixture of nodes that bootstrap or join a cluster, with simulated disks and a clock that the test controls. */
 import { type Random, SeededRandom } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
-import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
+import { SimulatedDisk, storeOn } from "@quipu/simulator";
 import { clockOfProcess } from "@quipu/simulator/testing";
+import type { StateStore } from "@quipu/store";
 import { type ClusterMembership, type BootstrapLink, BootstrapResponder, prepareCluster } from "../src/mod.ts";
 
 const delayMsMax = 50;
@@ -16,7 +17,6 @@ interface Incarnation {
 export class BootstrapHost {
   readonly name: string;
   disk: SimulatedDisk;
-  store: SimulatedKeyValueStore;
   incarnation: Incarnation | undefined;
   membership: ClusterMembership | undefined;
   error: unknown;
@@ -25,7 +25,10 @@ export class BootstrapHost {
   constructor(name: string, seed: number) {
     this.name = name;
     this.disk = new SimulatedDisk({ random: new SeededRandom(seed), complete });
-    this.store = new SimulatedKeyValueStore({ random: new SeededRandom(seed), complete, pageEntries: 7 });
+  }
+
+  get store(): StateStore {
+    return storeOn(this.disk);
   }
 }
 
@@ -88,14 +91,12 @@ export class BootstrapWorld {
     host.incarnation = undefined;
     host.membership = undefined;
     host.disk = host.disk.crash("random");
-    host.store = host.store.crash("random");
   }
 
   wipe(host: BootstrapHost): void {
     this.crash(host);
     const fresh = new BootstrapHost(host.name, this.#seed++);
     host.disk = fresh.disk;
-    host.store = fresh.store;
   }
 
   async run(ms: number): Promise<void> {

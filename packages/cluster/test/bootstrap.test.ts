@@ -33,7 +33,7 @@ test("a node that is not in the node registry gets instructions how to add it", 
   world.start(world.host("n1"));
   await world.until(() => world.host("n1").membership !== undefined);
   const both = new BootstrapWorld({ seed: 3, names: ["n1", "n9"] });
-  Object.assign(both.host("n1"), { disk: world.host("n1").disk, store: world.host("n1").store });
+  both.host("n1").disk = world.host("n1").disk;
   // The cluster only knows the names with which it was bootstrapped.
   both.start(both.host("n1"));
   await both.until(() => both.host("n1").membership !== undefined);

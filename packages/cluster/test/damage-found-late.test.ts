@@ -2,8 +2,8 @@
 import { SeededRandom } from "@quipu/core";
 import { type GroupWrite, WriteAheadLog } from "@quipu/log";
 import { groupStateBytesMax } from "@quipu/protocol";
-import { putLogStart } from "@quipu/shard";
 import { TestCluster, type TestHost } from "@quipu/simulator/testing";
+import type { Manifest } from "@quipu/store";
 import { expect, test } from "vitest";
 import { clusterWalDirectory } from "../src/mod.ts";
 
@@ -73,9 +73,8 @@ test("a store with an undecodable log start is replaced from another node", asyn
   const host = cluster.host(3);
   const { member } = host.up;
   cluster.crash(3);
-  const batch = host.store.batch();
-  putLogStart(batch, member, Uint8Array.of(255, 255));
-  await batch.write({ sync: true });
+  const logStart = { member, isOwn: false, bytes: Uint8Array.of(255, 255) };
+  await host.store.update(0, (present) => ({ ...(present as Manifest), logStart }));
   void cluster.start(3);
   await cluster.until(() => host.up.isServing);
   expect(host.up.shard.status.storesRejected).toBe(1);

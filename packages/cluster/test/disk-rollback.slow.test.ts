@@ -1,24 +1,18 @@
 /** Rolled-back disks: a machine was reset to a snapshot, or a data directory was replaced by an older copy. */
 import { nodeOf } from "@quipu/consensus";
 import { memoryEngine } from "@quipu/log";
-import type { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
+import type { SimulatedDisk } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 
-interface Image {
-  readonly disk: SimulatedDisk;
-  readonly store: SimulatedKeyValueStore;
-}
-
 /** Returns the disk as a power failure would leave it now, while the node continues to run. */
-function imageOf(cluster: TestCluster, number: number): Image {
-  const { disk, store } = cluster.host(number);
-  return { disk: disk.clone().crash("none"), store: store.clone().crash("none") };
+function imageOf(cluster: TestCluster, number: number): SimulatedDisk {
+  return cluster.host(number).disk.clone().crash("none");
 }
 
-function rollback(cluster: TestCluster, number: number, { disk, store }: Image): void {
+function rollback(cluster: TestCluster, number: number, image: SimulatedDisk): void {
   cluster.crash(number);
-  Object.assign(cluster.host(number), { disk: disk.clone(), store: store.clone() });
+  cluster.host(number).disk = image.clone();
 }
 
 async function restart(cluster: TestCluster, number: number): Promise<void> {

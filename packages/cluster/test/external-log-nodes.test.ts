@@ -255,3 +255,20 @@ describe("a service that is away", () => {
     await expect(started).rejects.toMatchObject({ code: "SHUTTING_DOWN" });
   });
 });
+
+test("a damaged state file is not published, so a new node can start after the log is trimmed", async () => {
+  world.settings = { ...world.settings, checkpoints: { intervalMs: 5_000 } };
+  const disk = world.disk();
+  const first = await world.start(disk);
+  await add(first, "x");
+  await first.checkpoint();
+  disk.files.flipBit(disk.files.paths()[0] as string, 100);
+  await addMany(first, "x", 20);
+  await world.until("a trim", isTrimmed);
+  await first.stop();
+  const second = world.make(world.disk());
+  second.start().catch(() => undefined);
+  await world.until("a snapshot", () => second.isServing || (second.openShard?.status.fetching.damaged ?? 0) > 0);
+  expect(second.openShard?.status).toMatchObject({ snapshotsInstalled: 1, fetching: { damaged: 0 } });
+  expect(await add(second, "x")).toBe(22);
+});

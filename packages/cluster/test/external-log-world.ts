@@ -6,17 +6,20 @@ import { type Int64, type QuipuError, sleep, SeededRandom } from "@quipu/core";
 import { externalEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import type { Caller } from "@quipu/shard";
 import { text } from "@quipu/shard/testing";
-import { ModelEnsemble, SimulatedKeyValueStore } from "@quipu/simulator";
+import { ModelEnsemble, SimulatedDisk } from "@quipu/simulator";
 import { RunningClock } from "@quipu/simulator/testing";
 import type { OutcomeValue } from "@quipu/state";
+import { StateStore } from "@quipu/store";
 import { ClusterNode, type ClusterNodeSettings } from "../src/mod.ts";
 
 export class ExternalLogDisk {
   metadata: MetadataStore = memoryMetadataStore();
-  store: SimulatedKeyValueStore;
+  readonly files: SimulatedDisk;
+  store: StateStore;
 
   constructor(seed: number) {
-    this.store = new SimulatedKeyValueStore({ random: new SeededRandom(seed), complete: queueMicrotask });
+    this.files = new SimulatedDisk({ random: new SeededRandom(seed), complete: queueMicrotask });
+    this.store = new StateStore(this.files);
   }
 }
 

@@ -116,7 +116,6 @@ class World {
     host.isAlive.value = false;
     host.node = 0;
     host.disk = host.disk.crash("random");
-    host.store = host.store.crash("random");
   }
 
   async run(ms: number): Promise<void> {

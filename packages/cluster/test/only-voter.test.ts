@@ -1,9 +1,7 @@
 /** If only one node of a cluster has the data, its damaged log is not moved aside. */
 import { memberId } from "@quipu/consensus";
-import { fileMetadataStore } from "@quipu/log";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { mayRefetch } from "../src/mod.ts";
 
 function damageLog(cluster: TestCluster, number: number): void {
   const { disk } = cluster.host(number);
@@ -28,10 +26,6 @@ async function refusedToStart(cluster: TestCluster, number: number): Promise<voi
   expect(cluster.host(number).disk.paths()).toEqual(before);
 }
 
-async function refetches(cluster: TestCluster, number: number): Promise<boolean> {
-  return await mayRefetch(await fileMetadataStore(cluster.host(number).disk, "metadata"));
-}
-
 async function changeVoters(cluster: TestCluster, number: number, voters: readonly number[]): Promise<void> {
   const group = cluster.host(number).up.logGroup;
   let isDone = false;
@@ -51,7 +45,6 @@ describe("a damaged log", () => {
     for (let i = 0; i < 5; i++) await cluster.add(1, "a");
     cluster.crash(1);
     damageLog(cluster, 1);
-    expect(await refetches(cluster, 1)).toBe(false);
     await refusedToStart(cluster, 1);
     await refusedToStart(cluster, 1);
   });
@@ -65,7 +58,6 @@ describe("a damaged log", () => {
     await cluster.add(1, "a");
     await cluster.run(100);
     for (const { number } of cluster.hosts) cluster.crash(number);
-    expect(await refetches(cluster, 1)).toBe(true);
     damageLog(cluster, 1);
     const damages: string[] = [];
     void cluster.start(1, false, { onDamage: (text) => damages.push(text) });
@@ -84,14 +76,25 @@ describe("a damaged log", () => {
     await cluster.until(() => cluster.leader > 0);
     const last = cluster.leader;
     await cluster.add(last, "a");
-    expect(await refetches(cluster, last)).toBe(true);
     const voter = cluster.host(last).member;
     await changeVoters(cluster, last, [voter]);
     for (const host of cluster.hosts) if (host.number !== last) cluster.crash(host.number);
     await cluster.add(last, "a");
     cluster.crash(last);
-    expect(await refetches(cluster, last)).toBe(false);
     damageLog(cluster, last);
     await refusedToStart(cluster, last);
   });
+});
+
+test("a damaged state store of the only voter stays in place, and the start names the file", async () => {
+  const cluster = new TestCluster(1);
+  await cluster.startAll();
+  await cluster.add(1, "a");
+  await cluster.stop(1);
+  const { disk } = cluster.host(1);
+  const stored = (): readonly string[] => disk.paths().filter((path) => path.startsWith("store/"));
+  const before = stored();
+  disk.flipBit(before[0] as string, 100);
+  await expect(cluster.result(cluster.start(1))).rejects.toThrow(`${before[0]} is damaged at offset 0`);
+  expect(stored()).toEqual(before);
 });

@@ -23,7 +23,7 @@ describe("etcd 14685, 17780: maintenance interrupted by a crash lost data or wen
         await trimAll(cluster, [1, 2]);
         const power = new Power(cluster, 3, keeps, operations);
         power.watch();
-        void cluster.start(3, false, { store: power.store });
+        void cluster.start(3, false, { store: power.slowStore() });
         await cluster.until(() => !power.isOn || cluster.host(3).node?.isServing === true);
         isOver = power.isOn;
         cluster.host(3).disk.fault = undefined;

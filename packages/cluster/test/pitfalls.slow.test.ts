@@ -5,6 +5,7 @@
 import type { QuipuError } from "@quipu/core";
 import { stride } from "@quipu/processes/testing";
 import { TestCluster } from "@quipu/simulator/testing";
+import type { StateStore } from "@quipu/store";
 import { describe, expect, test } from "vitest";
 import type { ClusterNodeOptions } from "../src/mod.ts";
 import { addMany, allFine, Power, settings, startAgain, storedPosition } from "./power-failures.ts";
@@ -35,14 +36,16 @@ class HashLedger {
 
 describe("etcd 13766: the applied index was durable without the state, and replicas differed undetected", () => {
   /** The power of node 3 fails during checkpoints, one I/O operation later each time. */
-  async function crashesInCheckpoints(options: Partial<ClusterNodeOptions>): Promise<HashLedger> {
+  async function crashesInCheckpoints(addBug?: (store: StateStore) => void): Promise<HashLedger> {
     const ledger = new HashLedger();
-    const cluster = new TestCluster(3, { settings, observeGroup: () => ledger.look(cluster), ...options });
+    const cluster = new TestCluster(3, { settings, observeGroup: () => ledger.look(cluster) });
     await cluster.startAll();
     for (let operations = 0, isOver = false; !isOver && ledger.differences.length === 0; operations++) {
       cluster.crash(3);
       const power = new Power(cluster, 3, operations % 2 === 0 ? "all" : "none", operations);
-      void cluster.start(3, false, { store: power.store });
+      const store = power.slowStore();
+      addBug?.(store);
+      void cluster.start(3, false, { store });
       await cluster.until(() => cluster.host(3).node?.isServing === true);
       await addMany(cluster, 1, 4);
       await cluster.hashes();
@@ -67,14 +70,19 @@ describe("etcd 13766: the applied index was durable without the state, and repli
   }
 
   test("if a checkpoint is interrupted at any I/O operation, replicas at the same position have the same state", async () => {
-    const { differences, compared } = await crashesInCheckpoints({});
+    const { differences, compared } = await crashesInCheckpoints();
     expect(differences).toEqual([]);
     expect(compared).toBeGreaterThan(20);
   });
 
-  test("writing position and state in two batches is detected by the hash of the state", async () => {
-    const failpoints = { checkpointer: "position-not-atomic-with-state" } as const;
-    const { differences } = await crashesInCheckpoints({ failpoints });
+  test("writing position and state in two steps is detected by the hash of the state", async () => {
+    const { differences } = await crashesInCheckpoints((store) => {
+      const update = store.update.bind(store);
+      store.update = async (shard, change, committed) => {
+        await update(shard, (present) => ({ ...change(present), files: present?.files ?? [] }));
+        await update(shard, change, committed);
+      };
+    });
     expect(differences).not.toEqual([]);
   });
 });
@@ -89,7 +97,7 @@ describe("etcd 14685, 17780: maintenance interrupted by a crash lost data or wen
       for (let operations = 0, isOver = false; !isOver; operations += stride()) {
         const power = new Power(cluster, 3, keeps, operations);
         cluster.crash(3);
-        void cluster.start(3, false, { store: power.store });
+        void cluster.start(3, false, { store: power.slowStore() });
         await cluster.until(() => cluster.host(3).node?.isServing === true);
         await cluster.add(1, "a");
         adds++;

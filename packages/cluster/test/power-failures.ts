@@ -2,12 +2,11 @@
  * Helpers for tests of power failures: a cluster whose logs are trimmed at once, and a node whose power fails when the
  * test says so.
  */
-import type { Clock, KeyValueBatch } from "@quipu/core";
+import { type Clock, sleep } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
-import { loadMachine } from "@quipu/shard";
 import type { TestCluster, TestHost } from "@quipu/simulator/testing";
 import { CounterMachine } from "@quipu/state";
-import type { StateStore } from "@quipu/store";
+import { loadMachine, StateStore } from "@quipu/store";
 import { expect } from "vitest";
 
 /**
@@ -36,7 +35,7 @@ export const trimAll = async (cluster: TestCluster, numbers: readonly number[]):
 
 const storeMs = 20;
 
-/** The power of a node: fails before the I/O operation, of disk or store, that the test chooses. */
+/** The power of a node: fails before the disk operation that the test chooses. */
 export class Power {
   readonly #clock: Pick<Clock, "setTimer">;
   readonly #host: TestHost;
@@ -59,31 +58,12 @@ export class Power {
     };
   }
 
-  /** The node's store, which fails with the power. */
-  get store(): StateStore {
-    const { store } = this.#host;
-    const batch = (): KeyValueBatch => {
-      const inner = store.batch();
-      return Object.assign(Object.create(inner) as KeyValueBatch, {
-        put: inner.put.bind(inner),
-        delete: inner.delete.bind(inner),
-        write: async (options: { readonly sync: boolean }) => {
-          this.#operation();
-          // Slower than the log, so that code that forgets to wait for the store does not succeed by luck.
-          await new Promise<void>((resolve) => void this.#clock.setTimer(storeMs, resolve));
-          this.#operation();
-          return inner.write(options);
-        },
-        abandon: () => inner.abandon(),
-      });
-    };
-    return {
-      get: (key) => store.get(key),
-      batch,
-      entries: (from, to) => store.entries(from, to),
-      view: () => store.view(),
-      close: () => store.close(),
-    };
+  /** Returns a store that is slower than the log, so that code that forgets to wait for it does not succeed by luck. */
+  slowStore(): StateStore {
+    const store = new StateStore(this.#host.disk);
+    const update = store.update.bind(store);
+    store.update = (...change) => sleep(this.#clock, storeMs).then(() => update(...change));
+    return store;
   }
 
   off(): void {
@@ -91,7 +71,6 @@ export class Power {
     this.isOn = false;
     const host = this.#host;
     host.disk = host.disk.crash(this.#keeps);
-    host.store = host.store.crash(this.#keeps);
     host.onFrame = undefined;
     host.node = undefined;
   }
@@ -104,7 +83,7 @@ export class Power {
 /** Resolves to the position of the state that the next start would find. */
 export const storedPosition = async (cluster: TestCluster, number: number): Promise<number> => {
   const machine = new CounterMachine();
-  await loadMachine(cluster.host(number).store.clone(), machine, { endOfTurn: queueMicrotask });
+  await loadMachine(new StateStore(cluster.host(number).disk.clone()), 0, machine);
   return machine.appliedLsn;
 };
 

@@ -2,7 +2,6 @@
  * Recovery from a lost majority in a cluster with placed shards: no remaining node has all shards, but two together do.
  */
 import { SeededRandom } from "@quipu/core";
-import { isStateRejected } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
@@ -62,7 +61,7 @@ test("one node is not enough, and it says who has the rest; with another one, th
   const toCluster = (report as RecoveryReport).toCluster as number;
 
   const next = new PlacedCluster(5);
-  Object.assign(next.host(4), { disk: four.disk, store: four.store });
+  next.host(4).disk = four.disk;
   void next.start(4, false, { cluster: toCluster });
   await next.until(() => next.host(4).node?.isServing === true);
   for (const key of keys) expect(await next.count(4, key)).toBe("1:5");
@@ -139,17 +138,13 @@ test("a recovery that fails while it replaces a shard by the newer copy of anoth
   for (const number of [1, 2]) cluster.crash(number);
   const [behind, ahead] = [cluster.host(3), cluster.host(1)];
   // The store fails as soon as the old state is given up.
-  const batch = behind.store.batch.bind(behind.store);
-  behind.store.batch = () => {
-    const made = batch();
-    const write: typeof made.write = async (options) => {
-      await made.write(options);
-      if (await isStateRejected(behind.store)) throw new Error("the power fails");
-    };
-    return { ...made, write };
+  const update = behind.store.update.bind(behind.store);
+  behind.store.update = async (...change) => {
+    await update(...change);
+    throw new Error("the power fails");
   };
   expect(await recover(cluster, behind, true, ahead)).toContain("the power fails");
-  behind.store.batch = batch;
+  behind.store.update = update;
   expect(await recover(cluster, behind, true)).toContain("lacks shard 0 (on node 1, node 2)");
   expect(await recover(cluster, behind, true, ahead)).toMatchObject({
     outcome: "recovered",

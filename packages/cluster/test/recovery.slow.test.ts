@@ -8,7 +8,7 @@ import { fileMetadataStore, memoryEngine } from "@quipu/log";
 import { isFullEffort, stride } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
-import type { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
+import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import {
@@ -24,12 +24,11 @@ const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 interface Left {
   readonly disk: SimulatedDisk;
-  readonly store: SimulatedKeyValueStore;
 }
 
 /** Returns a copy of the remaining data; can be called several times. */
-function copyOf({ disk, store }: Left): Left {
-  return { disk: disk.clone(), store: store.crash("all") };
+function copyOf({ disk }: Left): Left {
+  return { disk: disk.clone() };
 }
 
 function once(caller: RecordingCaller, handler: ClusterNode["handler"]): void {
@@ -68,8 +67,8 @@ async function lostQuorum(): Promise<{ readonly number: number; readonly left: L
   await cluster.run(100);
   expect(unheard.replies).toEqual([]);
   cluster.crash(number);
-  const { disk, store } = cluster.host(number);
-  return { number, left: { disk, store }, stored };
+  const { disk } = cluster.host(number);
+  return { number, left: { disk }, stored };
 }
 
 /** The result, with its data about the first shard. */
@@ -78,7 +77,7 @@ type Report = RecoveryReport & SurvivingShard;
 /** Runs until the action has ended, or hangs because the power failed. */
 async function recover(
   cluster: TestCluster,
-  { disk, store }: Left,
+  { disk }: Left,
   isConfirmed = true,
   limits: typeof wal = wal,
 ): Promise<Report | undefined> {
@@ -88,7 +87,7 @@ async function recover(
   const onFatal = (error: unknown): void => void fatal.push(error);
   const options = {
     disk,
-    store,
+    store: storeOn(disk),
     clock: cluster.clock,
     random: new SeededRandom(77),
     wal: limits,
@@ -106,10 +105,17 @@ async function recover(
 }
 
 /** Returns the result of a start of the node. */
-async function prepared(cluster: TestCluster, { disk, store }: Left): Promise<unknown> {
+async function prepared(cluster: TestCluster, { disk }: Left): Promise<unknown> {
   let outcome: unknown;
   const link = { name: "n", names: ["n", "o", "p"], send: () => undefined, onMessage: () => undefined };
-  const options = { disk, store, clock: cluster.clock, random: new SeededRandom(5), wal, onFatal: () => undefined };
+  const options = {
+    disk,
+    store: storeOn(disk),
+    clock: cluster.clock,
+    random: new SeededRandom(5),
+    wal,
+    onFatal: () => undefined,
+  };
   prepareCluster({ ...options, link }).then(
     (membership) => (outcome = membership),
     (error: unknown) => (outcome = error),
@@ -176,28 +182,26 @@ describe("recovery", () => {
     const seen = { before: 0, pending: 0, after: 0 };
     for (let survives = 0, isOver = false; !isOver; survives += stride()) {
       const world = new TestCluster(3);
-      let { disk, store } = copyOf(base);
-      const first = { disk, store };
+      let { disk } = copyOf(base);
+      const first = { disk };
       let remaining = survives;
       const fault = (): undefined => {
         if (remaining-- !== 0) return;
         disk = first.disk.crash("random");
-        store = first.store.crash("random");
       };
       first.disk.fault = fault;
-      const report = await recover(world, { disk: first.disk, store: faulty(first.store, fault) });
+      const report = await recover(world, first);
       isOver = remaining >= 0;
       if (isOver) {
         expect(report?.outcome).toBe("recovered");
-        ({ disk, store } = { disk: first.disk, store: first.store });
         disk.fault = undefined;
       } else {
-        const started = await prepared(world, { disk: disk.clone(), store });
+        const started = await prepared(world, { disk: disk.clone() });
         if ((started as Error).message?.includes("is not finished") === true) seen.pending += 1;
         else if ((started as { readonly cluster?: number }).cluster === 7) seen.before += 1;
         else seen.after += 1;
       }
-      const left = { disk, store };
+      const left = { disk };
       const again = isOver ? report : await recover(world, left);
       expect(again?.toCluster).not.toBe(7);
       // Simulating the whole cluster is slow, so do it only at the steps between which something becomes durable, and
@@ -235,7 +239,7 @@ describe("recovery", () => {
     const report = await recover(world, left);
     expect(report).toMatchObject({ outcome: "recovered", missing: { engine: "service" }, position: appliedLsn });
     // Start it again like a single server.
-    await goesOn(1, { disk: left.disk, store: left.store }, report?.toCluster as number, "local");
+    await goesOn(1, left, report?.toCluster as number, "local");
   });
 
   test("a log on one node's disk can be recovered only from that node", async () => {
@@ -334,8 +338,8 @@ describe("recovery of several shards", () => {
     await cluster.host(2).up.checkpoint();
     await addAll({ cluster, number: 2 });
     cluster.crash(2);
-    const { disk, store } = cluster.host(2);
-    return { disk, store };
+    const { disk } = cluster.host(2);
+    return { disk };
   }
 
   test("each shard continues from the node's data, even if the power fails during the recovery", async () => {
@@ -353,10 +357,10 @@ describe("recovery of several shards", () => {
       const first = left;
       let remaining = survives;
       const fault = (): undefined => {
-        if (remaining-- === 0) left = { disk: first.disk.crash("random"), store: first.store.crash("random") };
+        if (remaining-- === 0) left = { disk: first.disk.crash("random") };
       };
       first.disk.fault = fault;
-      await recover(new TestCluster(3), { disk: first.disk, store: faulty(first.store, fault) }, true, settings.wal);
+      await recover(new TestCluster(3), first, true, settings.wal);
       isOver = remaining >= 0;
       left.disk.fault = undefined;
       const report = await recover(new TestCluster(3), left, true, settings.wal);
@@ -379,19 +383,4 @@ describe("recovery of several shards", () => {
 function flipInLog(disk: SimulatedDisk): void {
   const segment = disk.paths().find((path) => path.startsWith("wal/")) as string;
   disk.flipBit(segment, 8 * (4096 + 64));
-}
-
-/** Calls `fault` before each operation of the store. */
-function faulty(store: SimulatedKeyValueStore, fault: () => undefined): SimulatedKeyValueStore {
-  const methods = new Set(["get", "batch", "entries"]);
-  return new Proxy(store, {
-    get: (target, property) => {
-      const value: unknown = Reflect.get(target, property, target);
-      if (typeof value !== "function") return value;
-      return (...parameters: unknown[]): unknown => {
-        if (methods.has(property as string)) fault();
-        return (value as (...all: unknown[]) => unknown).apply(target, parameters);
-      };
-    },
-  });
 }

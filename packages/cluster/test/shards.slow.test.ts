@@ -1,10 +1,8 @@
 /** Clusters with several shards: bootstrap, restarts, snapshots, damage, members, engines. */
 import { nodeOf } from "@quipu/consensus";
-import { QuipuError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
-import type { StateStore } from "@quipu/store";
 import { describe, expect, test } from "vitest";
 
 const shardCount = 4;
@@ -134,9 +132,8 @@ describe("one shard of several", () => {
     await addAll(cluster, 1);
     await trimAll(cluster, [1, 2, 3]);
     cluster.crash(2);
-    const batch = cluster.host(2).store.batch();
-    batch.put(Uint8Array.of(0xff, 0xff, 0, 3, ...new TextEncoder().encode("x what is this")), new Uint8Array(3));
-    await batch.write({ sync: true });
+    const { disk, store } = cluster.host(2);
+    disk.flipBit(`store/${(await store.manifest(3))?.files[0]?.name}`, 100);
     void cluster.start(2);
     await cluster.until(() => cluster.host(2).up.isServing);
     expect(installed(cluster, 2)).toEqual([0, 0, 0, 1]);
@@ -145,34 +142,16 @@ describe("one shard of several", () => {
     allFine(cluster);
   });
 
-  test("with an unreadable part of the store causes all shards to be fetched", async () => {
+  test("with an unreadable manifest is fetched once; the others keep their states", async () => {
     const cluster = newCluster();
     await cluster.startAll();
     await addAll(cluster, 1);
     await trimAll(cluster, [1, 2, 3]);
     cluster.crash(2);
-    const { store } = cluster.host(2);
-    const corrupt = new QuipuError("STORE_CORRUPT", "a table does not match its checksum");
-    let isDamaged = true;
-    const entries = store.entries.bind(store);
-    // Reading the third shard's keys fails until the files are moved aside.
-    store.entries = (from, to) => {
-      if (isDamaged && from[1] === 0xff && from[3] === 2) throw corrupt;
-      return entries(from, to);
-    };
-    const renewed: StateStore = Object.assign(store, {
-      renew: async (): Promise<void> => {
-        isDamaged = false;
-        const batch = store.batch();
-        for await (const page of entries(new Uint8Array(0), Uint8Array.of(0xff, 0xff, 0xff))) {
-          for (const [key] of page) batch.delete(key);
-        }
-        await batch.write({ sync: true });
-      },
-    });
-    void cluster.start(2, false, { store: renewed });
+    cluster.host(2).disk.cut("store/shard-2", 30);
+    void cluster.start(2);
     await cluster.until(() => cluster.host(2).up.isServing);
-    expect(installed(cluster, 2)).toEqual([1, 1, 1, 1]);
+    expect(installed(cluster, 2)).toEqual([0, 0, 1, 0]);
     expect(await addAll(cluster, 2)).toEqual(keys.map(() => "1:2"));
     await expectOneState(cluster);
     // A restart finds the same state.

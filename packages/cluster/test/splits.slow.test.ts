@@ -4,8 +4,10 @@ import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
+import { storeOn } from "@quipu/simulator";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import type { CounterMachine } from "@quipu/state";
+import { filesOf, type Manifest } from "@quipu/store";
 import { describe, expect, test, vi } from "vitest";
 import { requestSplit } from "../src/admin/split-shard.ts";
 import { ClusterHandler, recoverCluster, type RecoveryReport } from "../src/mod.ts";
@@ -316,8 +318,8 @@ test("one node that is left has both shards, also if no checkpoint has seen the 
   await cluster.startAll();
   const client = new Counting(cluster, 1, "");
   await splitUnder(cluster, 0, half, [client]);
-  const { disk, store } = cluster.host(cluster.leader === 0 ? 1 : cluster.leader);
-  const left = { disk: disk.crash("all"), store: store.crash("all") };
+  const disk = cluster.host(cluster.leader === 0 ? 1 : cluster.leader).disk.crash("all");
+  const left = { disk, store: storeOn(disk) };
   const random = new SeededRandom(7);
   const reports: RecoveryReport[] = [];
   const fatal: unknown[] = [];
@@ -332,7 +334,7 @@ test("one node that is left has both shards, also if no checkpoint has seen the 
   expect(reports[0]?.shards.map(({ shard }) => shard)).toEqual([0, 1]);
   const next = new PlacedCluster(3, { shards: 1 });
   const { node } = reports[0] as RecoveryReport;
-  Object.assign(next.host(node), left);
+  next.host(node).disk = disk;
   void next.start(node, false, { cluster: reports[0]?.toCluster ?? 0 });
   await next.until(() => next.host(node).node?.isServing === true);
   const after = new Counting(next, node, "");
@@ -353,7 +355,7 @@ test("a node whose state has a split that its shard map lacks is not recovered w
     .then(() => (isStored = true));
   await after.until(() => isStored);
   // This is what a node has that installed a snapshot before it heard of the split.
-  const left = { disk: before.host(1).disk.crash("all"), store: after.host(1).store.crash("all") };
+  const left = { disk: before.host(1).disk.crash("all"), store: storeOn(after.host(1).disk.crash("all")) };
   const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
   const ends: unknown[] = [];
   const end = (result: unknown): void => void ends.push(result);
@@ -368,7 +370,7 @@ test("a recovery that is repeated after a crash has a split child that was only 
   await cluster.startAll();
   const host = cluster.host(cluster.leader === 0 ? 1 : cluster.leader);
   for (const key of keys) await cluster.add(1, key);
-  const store = host.store.clone();
+  const store = storeOn(host.disk.clone());
   void requestSplit(host.up, 0, half);
   await cluster.until(() => host.up.openShards?.of(0).machine.epoch === 2);
   const disk = host.disk.crash("all");
@@ -382,10 +384,10 @@ test("a recovery that is repeated after a crash has a split child that was only 
     return ends[0];
   };
   // The process dies when it has stored one of the two shards.
-  const batch = store.batch.bind(store);
-  const dying = vi.spyOn(store, "batch").mockImplementation(() => {
+  const update = store.update.bind(store);
+  const dying = vi.spyOn(store, "update").mockImplementation((...change) => {
     if (dying.mock.calls.length > 1) throw new Error("power cut");
-    return batch();
+    return update(...change);
   });
   expect(String(await recover())).toContain("power cut");
   dying.mockRestore();
@@ -393,4 +395,53 @@ test("a recovery that is repeated after a crash has a split child that was only 
   expect(report).toMatchObject({ outcome: "recovered" });
   const counts = report.shards.map(({ machine }) => machine.databases[0]?.keys);
   expect(counts).toEqual([3, 4]);
+});
+
+test("a retry whose entry is on disk counts once after a split, a move of both halves, and a power cut", async () => {
+  const cluster = new PlacedCluster(3, { shards: 2 });
+  await cluster.startAll();
+  await cluster.place(1, [1, 2]);
+  await cluster.untilMoved(1, [1, 2]);
+  const expectReplies = async (number: number, id: string, value: number): Promise<void> => {
+    const caller = new RecordingCaller();
+    for (const key of keys) {
+      const add = { type: "add", database: 0, key: bytesOf(key), delta: 1 } as const;
+      const command = { type: "once", id: bytesOf(id), retentionMs: 3_600_000, bornAtMs: null, command: add } as const;
+      cluster.host(number).up.shards.handler(cluster.shardOf(key)).submit(caller, 1, { type: "write", command });
+    }
+    await cluster.until(() => caller.replies.length === keys.length);
+    expect(caller.replies).toEqual(keys.map(() => `1:${value}`));
+  };
+  const checkpoint = async (): Promise<void> => {
+    await expectOneState(cluster);
+    for (const number of [1, 2]) await cluster.result(cluster.host(number).up.checkpoint());
+    await cluster.run(2_500);
+  };
+  await expectReplies(1, "on disk", 1);
+  await checkpoint();
+  expect(cluster.host(1).up.openShards?.of(1).machine.retained.dirtyCount).toBe(0);
+  await expectReplies(1, "in memory", 2);
+  await splitUnder(cluster, 1, SlotSet.of([[8_192, 12_000]]), []);
+  expect(new Set(keys.map((key) => cluster.shardOf(key))).size).toBe(3);
+  await expectReplies(2, "on disk", 1);
+  await expectReplies(2, "in memory", 2);
+  await checkpoint();
+  for (const shard of [1, 2]) {
+    await cluster.place(shard, [3]);
+    await cluster.untilMoved(shard, [3]);
+    expect(cluster.host(3).up.openShards?.of(shard).status.snapshotsInstalled).toBe(1);
+  }
+  await expectReplies(3, "on disk", 1);
+  // The node that has given both halves away keeps only the files of shard 0.
+  const { disk, store } = cluster.host(1);
+  await cluster.until(() => store.shardCount === 1);
+  await cluster.run(100);
+  const kept = filesOf((await store.manifest(0)) as Manifest);
+  expect(disk.paths().filter((path) => path.startsWith("store/"))).toHaveLength(1 + kept.length);
+  for (const { number } of cluster.hosts) cluster.crash(number);
+  await cluster.startAll();
+  await expectReplies(3, "on disk", 1);
+  await expectReplies(3, "in memory", 2);
+  await expectReplies(3, "new", 3);
+  cluster.allFine();
 });
