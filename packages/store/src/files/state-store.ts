@@ -280,7 +280,11 @@ export class StateStore {
       append: (bytes) => incoming.append(bytes).catch(translate),
       finish: () =>
         this.#withUnfinished(async () => {
-          await incoming.sync().finally(() => incoming.close());
+          try {
+            await incoming.sync();
+          } finally {
+            await incoming.close();
+          }
           await this.#runJob({ type: "verify", path, file }, undefined);
           await this.#adopt(path, file, pins);
         }, path).catch(translate),
