@@ -2,7 +2,7 @@
  * Removes the data directory of real processes while they run. A single server rejects changes; a node of a cluster
  * exits and can return.
  */
-import { renameSync, rmSync } from "node:fs";
+import { existsSync, renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { ChildServer, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
@@ -63,7 +63,12 @@ test(
         const victim = await cluster.leader();
         const other = cluster.nodes.find((node) => node !== victim) as LocalNode;
         await ask(victim.server, "INCR", "orders");
-        rmSync(path.join(victim.dataDirectory, lost), { recursive: true });
+        await expect
+          .poll(() => existsSync(path.join(victim.dataDirectory, "store/shard-0")), { timeout: 60_000 })
+          .toBe(true);
+        // In one step, because a checkpoint may add files meanwhile.
+        renameSync(path.join(victim.dataDirectory, lost), path.join(root, "removed"));
+        rmSync(path.join(root, "removed"), { recursive: true });
         const { code, stderr } = await victim.server.exited;
         expect(code).toBe(1);
         expect(stderr).toContain("DATA_DIRECTORY_LOST");

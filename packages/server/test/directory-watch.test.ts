@@ -2,7 +2,7 @@
  * The data directory or a part of it disappears while the process runs. No change may be acknowledged that the next
  * start would not find.
  */
-import { cpSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import { type DataDirectory, takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
@@ -161,6 +161,16 @@ test("ignores files that the process itself removes, renames or compacts", async
   expect(await data.findLost()).toBeUndefined();
   await data.store.remove(0);
   expect(await data.findLost()).toBeUndefined();
+  await data.release();
+});
+
+test("the first checkpoint does not create a lost directory again", async () => {
+  const data = await takeDataDirectory(path.join(root, "new"));
+  moved(data.path);
+  await expect(storeCounters(data.store, new CounterMachine(), 1)).rejects.toMatchObject({
+    code: "DATA_DIRECTORY_LOST",
+  });
+  expect(existsSync(data.path)).toBe(false);
   await data.release();
 });
 

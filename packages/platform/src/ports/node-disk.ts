@@ -189,6 +189,8 @@ export class NodeDisk implements WatchedDisk {
   }
 
   async makeDirectory(name: string): Promise<void> {
+    // A data directory that was moved away must not come back as an empty one.
+    await settle<void>(name, "create", (done) => fs.access(this.#at("."), done as fs.NoParamCallback));
     await settle<string | undefined>(name, "create", (done) =>
       fs.mkdir(this.#at(name), { recursive: true, mode: directoryMode }, done),
     );
