@@ -297,7 +297,7 @@ const bootstrap: Readonly<Record<BootstrapFailpoint, Trap>> = {
 
 const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   "install-before-store-sync": ["trimmed-too-far", { ...snapshots, crashAtEffect: 100 }],
-  "snapshot-without-retained-files": ["state-hash", snapshots],
+  "snapshot-without-retained-files": ["retry-differs", { ...snapshots, workloads: ["sale", "repeats"] }],
   "snapshot-position-off-by-one": ["state-hash", snapshots],
   "rejoin-under-old-identity": ["durable-lost", damage],
   "rolled-back-disk-trusted": ["disk-rollback", { ...kills, setBacks: 3_000 }],

@@ -9,7 +9,7 @@ import { check } from "../failure.ts";
 import type { ChainCheckers } from "./chain-checkers.ts";
 import type { ConsensusChecker } from "./checker.ts";
 import { durableMetadataPosition, generationOf, metadataGroup } from "./metadata-checker.ts";
-import { durablePosition } from "./stored-position.ts";
+import { durablePosition } from "./durable-store.ts";
 
 export interface HostStoresOptions {
   readonly node: number;

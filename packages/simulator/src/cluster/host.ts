@@ -17,6 +17,7 @@ import { ClusterFaults } from "./cluster-faults.ts";
 import { ClusterLog } from "./cluster-log.ts";
 import { type ClusterState, statesInGroups } from "./cluster-state.ts";
 import { DiskPast } from "./disk-past.ts";
+import { checkStoreOrder, durablePosition } from "./durable-store.ts";
 import { DurableTime } from "./durable-time.ts";
 import { EngineFaults } from "./engine-faults.ts";
 import { describe, isDamage, rootOf } from "./error-text.ts";
@@ -26,7 +27,6 @@ import type { HostSurroundings } from "./host-surroundings.ts";
 import { LoneDisk } from "./lone-disk.ts";
 import type { NodeUnderTest } from "./node-under-test.ts";
 import type { ServiceHandle } from "./service.ts";
-import { durablePosition } from "./stored-position.ts";
 import { WholeNode } from "./whole-node.ts";
 
 /** A snapshot counts as in progress for this long after its last chunk. */
@@ -230,7 +230,10 @@ export class ClusterHost {
     const { faultyStartPercent } = this.#around.swarm;
     this.#isStartFaulty = faultyStartPercent === 100 || this.#random.chance(faultyStartPercent, 100);
     if (this.#incarnations > 1) this.#maybeDamage(isWhole);
-    this.disks.disk.fault = (operation) => this.#faults.onDisk(operation);
+    this.disks.disk.fault = (operation) => {
+      this.#around.guard(() => checkStoreOrder(this.disks.disk, operation));
+      return this.#faults.onDisk(operation);
+    };
     this.#around.note(`node ${this.node} starts, life ${this.#incarnations}`);
     const process = this.#makeNode(incarnation);
     this.#process = process;

@@ -134,7 +134,7 @@ export class StateStore {
       await this.#withUnfinished(async (path) => {
         const file = await NewFile.create(this.disk, path);
         try {
-          await file.append(encodeManifest(manifest));
+          await file.append(encodeManifest({ ...manifest, shard }));
           if (this.failpoint !== "manifest-not-synced") await file.sync();
         } finally {
           await file.close();
@@ -219,7 +219,10 @@ export class StateStore {
     try {
       const bytes = new Uint8Array(await file.size());
       await file.read(bytes, 0);
-      this.#set(this.#entryOf(shard), decodeManifest(bytes, manifestPath(shard)));
+      const { shard: named, ...manifest } = decodeManifest(bytes, manifestPath(shard));
+      if (named !== shard)
+        throw new QuipuError("STORE_CORRUPT", `${manifestPath(shard)} is the manifest of shard ${named}`);
+      this.#set(this.#entryOf(shard), manifest);
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
       this.#entryOf(shard).manifest = error;

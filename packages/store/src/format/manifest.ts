@@ -31,6 +31,8 @@ export interface StoredLogStart {
 
 /** A checkpoint in a store. */
 export interface Manifest extends Checkpoint {
+  /** The store writes it, so that a manifest under the name of another shard is noticed. */
+  readonly shard?: number | undefined;
   readonly logStart?: StoredLogStart | undefined;
   /** True if the state differs from that of a majority, and must never be used. */
   readonly isRejected?: boolean | undefined;
@@ -60,6 +62,7 @@ const bytesSchema = z.string().transform((text) => new Uint8Array(Buffer.from(te
 const manifestSchema = checkpointSchema.and(
   z.object({
     format: z.literal(format),
+    shard: count.optional(),
     logStart: z.object({ member: count, isOwn: z.boolean(), bytes: bytesSchema }).optional(),
     isRejected: z.boolean().optional(),
   }),
@@ -84,9 +87,9 @@ export function bytesOf(files: readonly StateFile[]): number {
 }
 
 export function encodeManifest(manifest: Manifest): Uint8Array {
-  const { logStart: start, isRejected } = manifest;
+  const { logStart: start, isRejected, shard } = manifest;
   const logStart = start && { ...start, bytes: Buffer.from(start.bytes).toString("base64") };
-  const text = JSON.stringify({ format, ...checkpointOf(manifest), logStart, isRejected });
+  const text = JSON.stringify({ format, ...checkpointOf(manifest), shard, logStart, isRejected });
   return new TextEncoder().encode(`${text}\n${crc32(text)}\n`);
 }
 

@@ -1,0 +1,35 @@
+/** Reads a node's state store as a crash right now would leave it, without the code under test. */
+import { crc32 } from "node:zlib";
+import type { DiskOperation, SimulatedDisk } from "../disk.ts";
+import { check } from "../failure.ts";
+
+/** Returns the position of the shard's durable state, or 0 if there is none. */
+export function durablePosition(disk: SimulatedDisk, shard: number): number {
+  const start = disk.durable(`store/shard-${shard}`)?.subarray(0, 64);
+  return Number(/"position":(\d+)/.exec(new TextDecoder().decode(start))?.[1] ?? 0);
+}
+
+/**
+ * Checks before an operation that no crash can leave a manifest without its files. A crash at just that moment is too
+ * rare to wait for.
+ */
+export function checkStoreOrder(disk: SimulatedDisk, { type, path }: DiskOperation): void {
+  if (!path.startsWith("store/")) return;
+  if (type === "rename") {
+    const early = filesNamedBy(disk.bytes(path)).find((file) => disk.durable(file) === undefined);
+    check(early === undefined, "promise-not-durable", () => `a new manifest names ${early}, which is not durable`);
+  } else if (type === "remove") {
+    const manifests = disk.paths().filter((each) => each.startsWith("store/shard-"));
+    const needing = manifests.find((each) => filesNamedBy(disk.durable(each)).includes(path));
+    check(needing === undefined, "promise-not-durable", () => `${path} is removed, and ${needing} names it`);
+  }
+}
+
+/** Returns the paths of the files in a manifest. There are none if it is damaged, or is not a manifest. */
+function filesNamedBy(bytes: Uint8Array | undefined): readonly string[] {
+  if (bytes?.[0] !== "{".charCodeAt(0)) return [];
+  const [text = "", checksum] = new TextDecoder().decode(bytes).split("\n");
+  return checksum === String(crc32(text))
+    ? [...text.matchAll(/"name":"(\w+)"/g)].map(([, name]) => `store/${name}`)
+    : [];
+}
