@@ -2,7 +2,7 @@
  * Bundles the nearly 700 modules of the `quipu` command into a few files, after `tsc -b`: finding and reading so many
  * modules takes Node.js longer than the start of the server itself. Names and lines in stack traces stay readable.
  */
-import { copyFileSync, readdirSync, rmSync, utimesSync, writeFileSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { build, type Plugin } from "esbuild";
 import { licensesOf } from "./packages/licenses.ts";
@@ -49,6 +49,27 @@ const { metafile } = await build({
   metafile: true,
   logLevel: "warning",
 });
+
+/**
+ * Declares the constants of our modules with `const` again. esbuild turns them into `var`, which V8 has to read at every
+ * use: that costs the tables a tenth of their speed. In a bundle, a comment with its path comes before each module.
+ */
+function withConstants(bundle: string): string {
+  const modules = bundle.split(/^(?=\/\/ \S+\n)/m).map((code) => {
+    const file = /^\/\/ (packages\/[\w-]+\/dist\/\S+\.js)\n/.exec(code)?.[1];
+    if (file === undefined) return code;
+    const variables =
+      readFileSync(file, "utf8")
+        .match(/^(?:export )?let .*/gm)
+        ?.join() ?? "";
+    // esbuild appends a number to a name that several modules have.
+    return code.replaceAll(/^var (?=(\w+?)\d* = )/gm, (same, name: string) =>
+      variables.includes(name) ? same : "const ",
+    );
+  });
+  return modules.join("");
+}
+for (const file of Object.keys(metafile.outputs)) writeFileSync(file, withConstants(readFileSync(file, "utf8")));
 
 // The page for browsers, which the server reads from these files (http/page.ts).
 const page = path.resolve(import.meta.dirname, "../packages/page/src");

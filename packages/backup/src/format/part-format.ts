@@ -76,6 +76,12 @@ function nonceOf(index: number): Uint8Array {
   return nonce;
 }
 
+interface Compressed {
+  /** The length before compression. */
+  readonly length: number;
+  readonly body: Promise<Uint8Array>;
+}
+
 /** Builds one part in memory. */
 export class PartWriter {
   readonly name: string;
@@ -85,7 +91,7 @@ export class PartWriter {
   #byteLength = 0;
   #chunks = 0;
   /** The newest chunk. It is held back until it is known whether it is the last one. */
-  #pending: Uint8Array | undefined;
+  #pending: Compressed | undefined;
 
   constructor(name: string, { key, random, deflate }: Pick<BackupPlace, "key" | "random" | "deflate">) {
     this.name = name;
@@ -101,17 +107,25 @@ export class PartWriter {
 
   async add(chunk: Uint8Array): Promise<void> {
     const before = this.#pending;
-    this.#pending = chunk;
+    this.#pending = this.#compress(chunk);
     if (before !== undefined) await this.#write(before, 0);
   }
 
   async finish(): Promise<Uint8Array> {
-    await this.#write(this.#pending ?? new Uint8Array(0), lastChunk);
+    await this.#write(this.#pending ?? this.#compress(new Uint8Array(0)), lastChunk);
     return Buffer.concat(this.#pieces);
   }
 
-  async #write(chunk: Uint8Array, flag: number): Promise<void> {
-    const body = await this.#deflate(chunk);
+  /** Begins to compress a chunk when the one before is done. Meanwhile the caller reads the next. */
+  #compress(chunk: Uint8Array): Compressed {
+    const body = Promise.resolve(this.#pending?.body).then(() => this.#deflate(chunk));
+    // The failure is reported when the chunk is written.
+    body.catch(() => undefined);
+    return { length: chunk.length, body };
+  }
+
+  async #write(chunk: Compressed, flag: number): Promise<void> {
+    const body = await chunk.body;
     const head = Buffer.alloc(chunkHeadBytes);
     head.writeUInt32LE(body.length + flag);
     head.writeUInt32LE(chunk.length, 4);

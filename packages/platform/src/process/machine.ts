@@ -10,7 +10,7 @@ export function machineMemoryBytes(): number {
 }
 
 /** The most that the young generation takes of the heap's limit: three times the semi-space of bin/quipu. */
-const youngBytesMax = 192 * 1024 ** 2;
+const youngBytesMax = 96 * 1024 ** 2;
 
 /** Returns the resident size of the process, and the use and the limit of the heap's old generation. */
 export function readMemory(): Readonly<Record<"residentBytes" | "heapBytes" | "heapBytesMax", number>> {

@@ -99,6 +99,8 @@ const quietRecordsMax = 1_000;
 const checkIntervalMs = 250;
 /** The interval at which a checkpoint that waits for a split checks if it may continue. */
 const heldPauseMs = 10;
+/** A checkpoint that has taken this long goes on without pauses. */
+const calmMsMax = 2_000;
 const idleCheckIntervalMs = 1_000;
 /** The number of entries hashed in one slice: about a millisecond. */
 const backlogEntriesPerSlice = 10_000;
@@ -362,9 +364,16 @@ export class Checkpointer {
 
   #pauses(): () => Promise<void> | undefined {
     const { sliceMs, hurriedSliceMs } = this.#settings;
+    // With pauses, the process stays mostly idle, and the operating system runs it at once when a request comes.
+    const [calm, hurried] = [
+      { sliceMs, pauseMs: 1 },
+      { sliceMs: hurriedSliceMs, pauseMs: 0 },
+    ];
+    const calmUntilMs = this.#options.clock.monotonicMs() + calmMsMax;
+    const isCalm = (): boolean => !this.#isPressed && this.#options.clock.monotonicMs() < calmUntilMs;
     return pausesOf(
       this.#options.clock,
-      () => (this.#isPressed ? hurriedSliceMs : sliceMs),
+      () => (isCalm() ? calm : hurried),
       (tookMs) => (this.#longestSliceMs = Math.max(this.#longestSliceMs, tookMs)),
     );
   }

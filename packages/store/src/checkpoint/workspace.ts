@@ -72,7 +72,9 @@ export class Workspace {
     if (machine.retained.dirtyCount * entryBytes < this.#store.settings.runBytes) return;
     const { number, compactor, pins } = this.#placeOf(machine);
     const horizon = horizonOf(machine);
-    await writeCheckpoint(this.#store, number, machine, { pause: pausesOf(this.#clock, () => 1) });
+    await writeCheckpoint(this.#store, number, machine, {
+      pause: pausesOf(this.#clock, () => ({ sliceMs: 1, pauseMs: 0 })),
+    });
     pins.release();
     compactor.stored(horizon);
     compactor.poll();

@@ -4,7 +4,7 @@
  * The changes are frozen in one step, and copied to a buffer in slices between which the machine keeps working. A job
  * sorts and writes that buffer. A hot counter is written once for each checkpoint.
  */
-import { ByteWriter, type Clock, QuipuError } from "@quipu/core";
+import { ByteWriter, type Clock, QuipuError, sleep } from "@quipu/core";
 import type { CounterMachine, FrozenChanges } from "@quipu/state";
 import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
@@ -23,10 +23,13 @@ export interface WriteOptions {
 
 const entriesPerStep = 64;
 
-/** Returns a {@link WriteOptions.pause} that lets the event loop read its input after each `sliceMs` of work. */
+/**
+ * Returns a {@link WriteOptions.pause} that ends a slice after `sliceMs` of work. The next one begins when the event loop
+ * has read its input, or after `pauseMs` if that is not 0.
+ */
 export function pausesOf(
-  clock: Pick<Clock, "monotonicMs" | "endOfTurn">,
-  sliceMs: () => number,
+  clock: Clock,
+  pace: () => { readonly sliceMs: number; readonly pauseMs: number },
   onSlice?: (tookMs: number) => void,
 ): () => Promise<void> | undefined {
   let startMs: number | undefined;
@@ -37,9 +40,10 @@ export function pausesOf(
       clock.endOfTurn(() => (startMs = undefined));
     }
     const tookMs = clock.monotonicMs() - startMs;
-    if (tookMs < sliceMs()) return undefined;
+    const { sliceMs, pauseMs } = pace();
+    if (tookMs < sliceMs) return undefined;
     onSlice?.(tookMs);
-    return new Promise((resolve) => clock.endOfTurn(resolve));
+    return pauseMs > 0 ? sleep(clock, pauseMs) : new Promise((resolve) => clock.endOfTurn(resolve));
   };
 }
 
