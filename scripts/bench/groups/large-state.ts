@@ -157,7 +157,11 @@ export async function benchmarkLargeState({ pairs, scale }: BenchOptions): Promi
     const restart = (server: Server): Promise<number> => server.kill().then(() => server.start(count));
     const starts = await times(pairs, async (): Promise<Pair> => [await restart(quipu), await restart(redis)]);
     compare("start after kill -9, s", starts, "≤ 0.7");
-    const copy = async (server: Server): Promise<number> => await server.start(count).finally(() => server.kill());
+    const copy = async (server: Server): Promise<number> => {
+      const seconds = await server.start(count);
+      await server.kill();
+      return seconds;
+    };
     const restored = await servers.add("quipu");
     const { seconds } = await runCommand(["restore", "--from", servers.at("backup"), "--data", restored.directory]);
     const redisStart = spread(starts.map(([, theirs]) => theirs)).median;
@@ -263,7 +267,8 @@ export async function benchmarkManyRetries({ pairs, scale }: BenchOptions): Prom
       const empty = await servers.add("quipu");
       await empty.start();
       await rate(empty, timed / 5);
-      const theirs = await rate(empty, timed).finally(() => empty.kill());
+      const theirs = await rate(empty, timed);
+      await empty.kill();
       return [await rate(full, timed), theirs];
     });
     compare("Q.ONCE, thousands a second, beside an empty server", rates, "≥ 0.7");

@@ -71,7 +71,11 @@ export interface RestoreReport {
  */
 export async function restoreBackup(options: RestoreBackupOptions): Promise<RestoreReport> {
   const workspace = new Workspace(options.store, options.clock);
-  return await restoreIn(workspace, options).finally(() => workspace.close());
+  try {
+    return await restoreIn(workspace, options);
+  } finally {
+    await workspace.close();
+  }
 }
 
 async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): Promise<RestoreReport> {

@@ -133,10 +133,12 @@ export class StandbyFollower implements ShardSet {
 
   /** Stops like {@link stop}, and then refuses reads with `error`. */
   async close(error: QuipuError): Promise<void> {
-    await this.stop().finally(() => {
+    try {
+      await this.stop();
+    } finally {
       for (const shard of this.#shards.values()) shard.close(error);
-      return this.#workspace?.close();
-    });
+      await this.#workspace?.close();
+    }
   }
 
   /**

@@ -5,7 +5,6 @@
 import type { Clock, Logger } from "@quipu/core";
 import { Controller, type ControllerMonitor, type WriteGate } from "@quipu/shard";
 import { shortageBits, shortageMs } from "@quipu/state";
-import type { Capacity } from "../status/node-status.ts";
 
 /** What the operating system reports, in bytes. */
 export interface MachineReadings {
@@ -17,6 +16,16 @@ export interface MachineReadings {
   readonly heapBytesMax: number;
   readonly diskBytes: number;
   readonly freeDiskBytes: number;
+}
+
+/** The use of the memory or the disk of a node. */
+export interface Capacity {
+  readonly resource: "memory" | "disk";
+  readonly usedBytes: number;
+  /** At this size, the node's shards refuse what would take more. */
+  readonly limitBytes: number;
+  /** The time until then, at the growth of the last hour: 0 if it is full, null if it does not grow. */
+  readonly fullInSeconds: number | null;
 }
 
 export interface CapacityWatchOptions {

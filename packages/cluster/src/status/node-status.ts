@@ -1,5 +1,6 @@
 /** The status of a node, as used by /v1/cluster, /metrics and `quipu status`. */
 import type { ControllerStatus } from "@quipu/shard";
+import type { Capacity } from "../controllers/capacity-watch.ts";
 import type { StoppedReplica } from "../peers/node-report.ts";
 
 export interface ListenAddress {
@@ -275,14 +276,4 @@ export interface ShardStatus {
   readonly isStopped: boolean;
   /** The number of exceptions while applying records since the start. */
   readonly applyFailures: number;
-}
-
-/** The use of the memory or the disk of a node. */
-export interface Capacity {
-  readonly resource: "memory" | "disk";
-  readonly usedBytes: number;
-  /** At this size, the node's shards refuse what would take more. */
-  readonly limitBytes: number;
-  /** The time until then, at the growth of the last hour: 0 if it is full, null if it does not grow. */
-  readonly fullInSeconds: number | null;
 }

@@ -118,16 +118,10 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   // Updated when the ports are open.
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
   const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock, monitor });
-  const { history } = outlets;
   const capacity = await watchCapacity(configuration, { clock, log, gate, monitor }, closers);
+  const sources = { promotion, settings, outlets, monitor, capacity };
   const status = (isHashed = false): NodeStatus =>
-    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), {
-      promotion,
-      settings,
-      outlets,
-      monitor,
-      capacity,
-    });
+    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), sources);
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
@@ -135,7 +129,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const servers: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the servers", async () => void (await Promise.all(servers.map((server) => server.close()))));
-  const events = new KeyEvents({ shards: () => runtime.watched, clock });
+  const [events, { history }] = [new KeyEvents({ shards: () => runtime.watched, clock }), outlets];
   const openHttp = async (): Promise<void> => {
     const { startHttpServer } = await import("../http/http-server.ts");
     const operations = operationsOf(runtime, promotion, settings, () => phase);

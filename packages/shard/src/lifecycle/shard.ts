@@ -621,7 +621,10 @@ export class Shard {
     if (this.machine.appliedLsn < atLeast) return undefined;
     try {
       const { store, manifest, release } = await checkpointer.pinState();
-      if (manifest.logStart === undefined) return void release();
+      if (manifest.logStart === undefined) {
+        release();
+        return undefined;
+      }
       const [bytes, recordBytesBefore] = [snapshotOf(store, manifest, release), this.#recordBytesApplied];
       return { bytes, logStart: manifest.logStart.bytes, recordBytesBefore };
     } catch (error) {

@@ -88,13 +88,17 @@ export class SpareMachine {
   }
 
   /** Empties the data directory, and restores a backup into it. */
-  restore(what: Pick<RestoreBackupOptions, "backup" | "skip" | "later">): Promise<RestoreReport> {
+  async restore(what: Pick<RestoreBackupOptions, "backup" | "skip" | "later">): Promise<RestoreReport> {
     this.disks.wipe();
     const { clock, random, disks } = this;
     const failpoint = this.#options.failpoints.backup;
     const ports = { disk: disks.disk, store: new WatchedStore(disks.disk, { random }), clock, random };
     const keepsLocks = !random.chance(1, restoresPerTokenJump);
-    return restoreBackup({ ...what, ...ports, keepsLocks, failpoint }).finally(() => ports.store.close());
+    try {
+      return await restoreBackup({ ...what, ...ports, keepsLocks, failpoint });
+    } finally {
+      await ports.store.close();
+    }
   }
 
   /** Starts a node on the data directory. Without `member`, it finds its cluster there, as a single server does. */

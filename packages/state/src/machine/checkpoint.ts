@@ -147,7 +147,10 @@ export function snapshotEntries(state: State, position: Lsn): readonly StoreEntr
 /** Adds an entry to the state. Returns the position if it is the meta entry. */
 export function loadEntry(state: State, reader: ByteReader, key: Uint8Array, value: Uint8Array): Lsn | undefined {
   try {
-    if (isRetainedPrefix(key[0] as number)) return void state.retained.load(key, value);
+    if (isRetainedPrefix(key[0] as number)) {
+      state.retained.load(key, value);
+      return undefined;
+    }
     reader.reset(value);
     const position = loadByPrefix(state, reader, key);
     if (reader.remaining !== 0) throw new DecodeError(`${reader.remaining} bytes too many`);
