@@ -50,6 +50,14 @@ test("memory is full again if new entries do not reuse what was freed", async ()
   expect(await shortagesAt({ residentBytes: 890 }, 30)).toBe(shortageBits.memory);
 });
 
+test("the memory that deletions take themselves does not keep the node full", async () => {
+  const { shortagesAt } = watched();
+  await shortagesAt({ residentBytes: 860 }, 720);
+  await shortagesAt({}, 0);
+  expect(await shortagesAt({ residentBytes: 920 }, 1)).toBe(0);
+  expect(await shortagesAt({}, 300)).toBe(0);
+});
+
 test("a full heap counts as full memory, and the disk keeps a reserve", async () => {
   expect(await watched().shortagesAt({ heapBytes: 90 })).toBe(shortageBits.memory);
   expect(await watched().shortagesAt({ freeDiskBytes: 5_001 })).toBe(0);

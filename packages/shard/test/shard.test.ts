@@ -362,6 +362,18 @@ describe("damage to the store of a running shard", () => {
     expect(one.shard.failure?.message).toContain(report);
   });
 
+  test("the only voter keeps its state despite a damaged block, because a learner may have none", async () => {
+    const { world, one } = await pair();
+    const both = one.log.configuration();
+    one.log.configuration = () => ({ ...both, voters: both.voters.slice(0, 1), learners: both.voters.slice(1) });
+    world.links.passes = () => false;
+    const report = await one.damage("retained");
+    world.clock.advance(dayMs);
+    await world.settle(3_000);
+    expect(one.warnings[0]).toContain(report);
+    expect(await one.addOnce("c")).toEqual(["1:3"]);
+  });
+
   test("a damaged file of counters is written again from memory, without a restart", async () => {
     const { world, two } = await pair();
     const report = await two.damage("files");

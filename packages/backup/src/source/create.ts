@@ -80,7 +80,8 @@ async function* chunksOfFile(shard: number, { name, bytes }: StateFile, chunks: 
     yield next.value;
   }
   if (hash.digest("hex") === name) return;
-  const next = "The node checks its files within ten minutes, and repairs them if it can; make the backup again then";
+  const next =
+    "Make the backup again in ten minutes. If the node cannot repair the file by then, quipu status says what to do";
   throw new QuipuError("STORE_CORRUPT", `store/${name} of shard ${shard} is damaged on the node that sent it. ${next}`);
 }
 

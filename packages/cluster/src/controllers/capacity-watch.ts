@@ -59,6 +59,8 @@ export class CapacityWatch {
   readonly #trends = { memory: new Trend(), disk: new Trend() };
   /** The size of the state when the process had its highest memory so far. */
   #peak = { processBytes: 0, stateBytes: 0 };
+  /** The smallest state since then, and the highest memory of the process before the state grew again. */
+  #low = this.#peak;
   #reportedMs = -Infinity;
 
   constructor(options: CapacityWatchOptions) {
@@ -110,9 +112,16 @@ export class CapacityWatch {
   #usedMemory({ residentBytes, heapBytes, heapBytesMax, memoryBytes }: MachineReadings): number {
     const stateBytes = [...this.#options.gate.replicas].reduce((sum, { machine }) => sum + machine.memoryBytes, 0);
     const processBytes = Math.max(residentBytes, (heapBytes / heapBytesMax) * memoryBytes);
-    const peak = this.#peak;
-    if (stateBytes >= peak.stateBytes || processBytes > peak.processBytes + regrowthShare * memoryBytes) {
-      this.#peak = { processBytes, stateBytes };
+    const [low, regrowthBytes] = [this.#low, regrowthShare * memoryBytes];
+    // Deletions and their checkpoint take memory too. Growth counts only if it comes with new entries.
+    const hasGrown = stateBytes > low.stateBytes + regrowthBytes / 4;
+    if (stateBytes >= this.#peak.stateBytes || (hasGrown && processBytes > low.processBytes + regrowthBytes)) {
+      this.#peak = this.#low = { processBytes, stateBytes };
+    } else if (!hasGrown) {
+      this.#low = {
+        processBytes: Math.max(low.processBytes, processBytes),
+        stateBytes: Math.min(low.stateBytes, stateBytes),
+      };
     }
     return Math.max(0, Math.min(processBytes, this.#peak.processBytes - (this.#peak.stateBytes - stateBytes)));
   }
@@ -127,7 +136,7 @@ export class CapacityWatch {
 
 const sampleMs = 10_000;
 const samplesMax = 360;
-const samplesMin = 6;
+const samplesMin = 30;
 
 /** The growth of a size. Merges and garbage make it go up and down, so only the low points count. */
 class Trend {

@@ -7,8 +7,8 @@ import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { Worker } from "node:worker_threads";
 import { type Clock, DiskError, type ErrorCode, QuipuError } from "@quipu/core";
-import { bytesOf, entriesIn, type StateFile, StateStore, Workspace } from "@quipu/store";
-import { bytesOfJob, type Job, runJob, type WriteJob } from "@quipu/store/jobs";
+import { type StateFile, StateStore, Workspace } from "@quipu/store";
+import { bytesOfJob, type Job, runJob } from "@quipu/store/jobs";
 import { readDisk } from "../process/machine.ts";
 import { NodeClock } from "./node-clock.ts";
 import { NodeDisk } from "./node-disk.ts";
@@ -107,9 +107,9 @@ class JobThread {
 
   async run(job: Job, signal: AbortSignal | undefined): Promise<StateFile> {
     // A merge that runs out of room would take the last bytes from the log.
-    if (job.type === "write" && !(job.from instanceof Uint8Array)) {
+    if (job.type === "write" && job.roomBytes !== undefined) {
       const disk = await readDisk(this.#root).catch(() => undefined);
-      const isTight = disk !== undefined && disk.diskBytes > 0 && disk.freeDiskBytes < mergedBytesOf(job.from, job);
+      const isTight = disk !== undefined && disk.diskBytes > 0 && disk.freeDiskBytes < job.roomBytes;
       if (isTight) throw new DiskError("ENOSPC", job.path, "merge files into");
     }
     signal?.throwIfAborted();
@@ -147,11 +147,6 @@ class JobThread {
       .on("message", (reply: JobReply) => this.#waiting.get(reply.id)?.(reply))
       .on("error", (error) => void this.end({ type: "bug", error }));
   }
-}
-
-/** Estimates the size of a merge's output. Changes mostly replace entries of the first file. */
-function mergedBytesOf(files: readonly StateFile[], { retained }: WriteJob): number {
-  return retained === undefined ? (files[0]?.bytes ?? 0) : (bytesOf(files) * retained.expected) / entriesIn(files);
 }
 
 function errorOf(failure: JobFailure): unknown {

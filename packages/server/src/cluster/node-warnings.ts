@@ -24,7 +24,7 @@ export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions): W
     onGivenUp: (error) => {
       checkpoints?.failed(error.message, configuration.checkpointSeconds * 1000);
       if (error.code === "STORE_CORRUPT") log.error({ error: error.message }, "the state store is damaged");
-      else log.warn({ error: error.message }, "no room for a checkpoint; it is tried again");
+      else log.warn({ error: error.message }, "no room for a checkpoint or a merge; it is tried again");
     },
     onTornTail: (torn) => warnOfTornTail(log, torn),
     onApplyFailure: (shard, { position, what, key, cause }) =>

@@ -142,7 +142,7 @@ class SettingTable {
       "Redis does the same with `maxmemory-clients`. The memory is the lowest of: memory of the machine, limit of the container, heap limit of Node.js.",
   };
   readonly "memory-mebibytes": Setting<number | undefined> = {
-    type: integer(128, 16_777_216),
+    type: integer(512, 16_777_216),
     defaultText: "that of the machine or the container",
     argument: "MIB",
     help: "memory that this node may use. At 85 % of it, new keys are refused, and existing ones go on counting",

@@ -89,9 +89,9 @@ export function diverged(position: Lsn, isFetched: boolean): QuipuError {
   return new QuipuError("STATE_DIVERGED", isFetched ? `${text}; it is fetched` : `${text}, again`);
 }
 
-/** The definite error of a replica that a bug has stopped. It goes to all clients of the shard, so it names no key. */
+/** The definite error of a replica that could not apply a record. It goes to all clients of the shard, so it names no key. */
 export function replicaStopped({ position }: ApplyFailure): QuipuError {
-  const what = `a bug has stopped the replica of this shard at position ${position}`;
+  const what = `a damaged file or a bug has stopped the replica of this shard at position ${position}`;
   return new QuipuError("REPLICA_STOPPED", `${what} (see quipu status)`);
 }
 

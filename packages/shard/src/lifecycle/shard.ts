@@ -275,6 +275,14 @@ export class Shard {
     return members.length === 1 && members[0] === own;
   }
 
+  /** True if all other members are learners, which may have no state yet. */
+  get #isOnlyVoter(): boolean {
+    const configuration = this.#replication?.configuration();
+    if (configuration === undefined) return true;
+    const voters = membersOf({ ...configuration, learners: [] });
+    return voters.length === 1 && voters[0] === this.#options.link.member;
+  }
+
   // Incarnations
 
   async #run(serving: () => void): Promise<void> {
@@ -501,7 +509,7 @@ export class Shard {
   }
 
   #reportDamage({ message }: QuipuError): void {
-    const next = this.#isOnlyCopy
+    const next = this.#isOnlyVoter
       ? "This is the only copy. A request that needs the block stops the shard: restore a backup, or that file from a copy"
       : "The state is fetched again from another replica";
     this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${message}. ${next}`));
@@ -511,7 +519,7 @@ export class Shard {
   #storeDamaged(error: QuipuError): void {
     if (this.#isStopped || this.#wanted !== undefined) return;
     this.#reportDamage(error);
-    if (this.#isOnlyCopy) return;
+    if (this.#isOnlyVoter) return;
     this.#storesRejected += 1;
     this.#checkpointer?.abandon();
     this.#source.forget();

@@ -7,9 +7,9 @@ import type { CounterMachine } from "@quipu/state";
 import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
 import type { Horizon } from "../format/jobs.ts";
-import { entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
+import { bytesOf, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
 import { pathOf, type StateFile } from "../format/state-file.ts";
-import { liveEntriesOf, nextRetainedMerge, nextStateMerge, type Span } from "./merge-policy.ts";
+import { liveEntriesOf, mergedBytesOf, nextRetainedMerge, nextStateMerge, type Span } from "./merge-policy.ts";
 import { retainedFilesOf } from "./write.ts";
 
 export interface CompactorOptions {
@@ -38,8 +38,7 @@ interface Lane {
 /** The most merges and checks of a node at the same time. Each merge needs room for its output. */
 const mergesMax = 3;
 const retryMsMin = 1_000;
-/** A merge that has filled the disk would do so again, and the log needs the room more. */
-const retryMsMax = 600_000;
+const retryMsMax = 60_000;
 const scrubIntervalMs = 24 * 3_600_000;
 /** The shortest interval between checks that copies of the state ask for. */
 const scrubIntervalMsMin = 600_000;
@@ -142,14 +141,15 @@ export class Compactor {
   }
 
   async #mergeState({ files }: Manifest, pins: Pins): Promise<boolean> {
-    const { store } = this.#options;
+    const { store, machine } = this.#options;
     const span = nextStateMerge(files, store.settings);
     if (span === undefined) return false;
     const inputs = files.slice(...span);
     pins.add(inputs);
     const from = store.failpoint === "merge-keeps-older-entries" ? inputs.toReversed() : inputs;
     const dropsDeletions = span[0] === 0 || store.failpoint === "merge-drops-deletions";
-    const output = await store.write({ from, dropsDeletions }, pins, this.#abort.signal);
+    const roomBytes = dropsDeletions ? mergedBytesOf(inputs, machine.memoryBytes) : bytesOf(inputs);
+    const output = await store.write({ from, dropsDeletions, roomBytes }, pins, this.#abort.signal);
     if (store.failpoint === "files-deleted-before-manifest") await store.disk.remove(pathOf(inputs[0] as StateFile));
     await this.#update((present) => {
       // A checkpoint may have replaced all files meanwhile.
@@ -169,7 +169,8 @@ export class Compactor {
     const live = inputs.filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
     const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(machine), 0);
     const from = live.map(({ file }) => file).slice(Number(store.failpoint === "merge-loses-retained-entries"));
-    const content = { from, dropsDeletions: true, retained: { ...horizon, expected } };
+    const roomBytes = (bytesOf(from) * expected) / Math.max(1, entriesIn(from));
+    const content = { from, roomBytes, dropsDeletions: true, retained: { ...horizon, expected } };
     const output = await store.openRetained(
       from.length === 0 ? [] : await store.write(content, pins, this.#abort.signal),
     );

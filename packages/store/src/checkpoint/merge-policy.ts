@@ -31,6 +31,15 @@ export function nextStateMerge(
   return similarFiles(sizes, mergeWidth, Math.max(smallFileBytes, mergedChangesMax * base.bytes));
 }
 
+/** The memory of the smallest entry, a counter with a short key. */
+const entryMemoryBytesMin = 64;
+
+/** Estimates the size of the file that replaces all `files` of a state that takes `memoryBytes` now. */
+export function mergedBytesOf(files: readonly StateFile[], memoryBytes: number): number {
+  const entryBytes = Math.max(...files.map(({ bytes, entries }) => bytes / Math.max(1, entries)));
+  return Math.min(bytesOf(files), memoryBytes, (memoryBytes / entryMemoryBytesMin) * entryBytes);
+}
+
 /** Files with their name in `damaged` are only ever deleted. */
 export function nextRetainedMerge(
   files: readonly OpenRetainedFile[],
