@@ -44,6 +44,7 @@ class World {
   readonly users: Users;
   /** The number of times that the keys of the second shard were counted. */
   keySearches = 0;
+  freeBytes = Infinity;
   /** Such a search ends when this does. */
   keySearchEnd: () => Promise<void> = () => Promise.resolve();
 
@@ -93,7 +94,7 @@ class World {
     for (const replica of replicas) replica.raiseFeatureLevel(featureLevelMax);
     const world = new World(...replicas);
     const { replica, clock, users } = world;
-    const limits = { ...defaultLimits, keysMax: 100 };
+    const limits = { ...defaultLimits, keysMax: 100, roomOf: () => world.freeBytes };
     const controller = new LimitController({ replica, clock, users, limits, log: silentLog, isInCharge: () => true });
     afterTest(() => [controller, ...replicas].forEach((each) => each.close()));
     await users.put("a", { read: [], write: ["a:"], isAdmin: false });
@@ -142,6 +143,19 @@ test("usage, limits and the release of holds include the shards of other nodes",
   expect(body).toMatchObject({ users: [{ usage: { keys: 5, holds: 2 }, exhausted: ["keys"] }] });
   expect(await releaseHoldsOf(world, users.get("a"))).toBe(2);
   await world.tick();
+  await until(() => world.exhausted === "");
+});
+
+test("a user with prefixes cannot take the last memory of the machine", async () => {
+  const world = await World.open();
+  await world.run(...Array.from({ length: 20 }, (_, n) => add(`${elsewhere}${n}`)));
+  await world.tick(2);
+  expect(world.exhausted).toBe("");
+  world.freeBytes = 300;
+  await world.tick(2);
+  await until(() => world.exhausted.includes("keys"));
+  world.freeBytes = Infinity;
+  await world.tick(2);
   await until(() => world.exhausted === "");
 });
 

@@ -74,7 +74,7 @@ describe.each([
 
   test("that the manifest has lost stops the start", async () => {
     const disk = sound.clone();
-    await replace(disk, manifestPath, encodeManifest({ ...manifest, [kind]: [] }));
+    await replace(disk, manifestPath, encodeManifest({ ...manifest, [kind]: [], shard: 0 }));
     expect(await corruptionOf(StoredShard.load(disk))).toContain("do not hold what was written");
   });
 
@@ -106,6 +106,12 @@ describe.each([
     expect((await shard.manifest())[kind][0]).toEqual(file);
     await expectNoLeaks(disk);
   });
+});
+
+test("the manifest of another shard is refused", async () => {
+  const disk = sound.clone();
+  await disk.rename(manifestPath, "store/shard-1");
+  expect(await corruptionOf(new StateStore(disk).manifest(1))).toBe("store/shard-1 is the manifest of shard 0");
 });
 
 describe("a block of retained entries", () => {
@@ -179,7 +185,7 @@ describe("a manifest", () => {
     ["that was rejected", { isRejected: true }],
   ])("%s stops the start, which deletes nothing", async (_, change) => {
     const disk = sound.clone();
-    await replace(disk, manifestPath, encodeManifest({ ...manifest, ...change }));
+    await replace(disk, manifestPath, encodeManifest({ ...manifest, shard: 0, ...change }));
     await corruptionOf(StoredShard.load(disk));
     await disksIdle();
     expect(disk.paths()).toEqual(sound.paths());
