@@ -1,6 +1,7 @@
 /** The real state store on a simulated disk, with files so small that a short run merges many of them. */
 import type { Disk, Random } from "@quipu/core";
-import { StateStore, type StoreFailpoint } from "@quipu/store";
+import { StateStore, type StoreFailpoint, retainedFilesOf } from "@quipu/store";
+import type { CounterMachine } from "@quipu/state";
 import { runJob } from "@quipu/store/jobs";
 import type { Effect } from "./effects.ts";
 
@@ -71,4 +72,9 @@ export function storeOn(disk: Disk): StateStore {
   const store = stores.get(disk) ?? new StateStore(disk);
   stores.set(disk, store);
   return store;
+}
+
+/** Files from before a split must be written again in the end. Until then, the usage of users is an estimate. */
+export function hasUnsplitFiles(machine: CounterMachine | undefined): boolean {
+  return machine !== undefined && retainedFilesOf(machine).some(({ file }) => (file.index?.epoch ?? 0) < machine.epoch);
 }

@@ -4,6 +4,7 @@
  * condition holds.
  */
 import type { Random } from "@quipu/core";
+import { hasUnsplitFiles } from "../state-store.ts";
 import { strayUsMax } from "../clock.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
@@ -231,7 +232,8 @@ export class Healing {
 
   #quiet(): void {
     const { checkStates, load, note, swarm, histories, archive } = this.#options;
-    if (!this.#isConverged() || archive?.isSettled === false) {
+    const isRewriting = this.#living.some(({ process }) => process?.machines.some(hasUnsplitFiles));
+    if (!this.#isConverged() || archive?.isSettled === false || isRewriting) {
       // A tick, or a disk error from before the healing: wait until it is quiet again.
       this.#step = "resolving";
       return;

@@ -11,7 +11,9 @@ import {
   RestoreChoice,
   type RestoreSelector,
 } from "@quipu/backup";
-import { QuipuError, type Random, SeededRandom } from "@quipu/core";
+import { QuipuError, type Random, SeededRandom, sleep } from "@quipu/core";
+import { check } from "../failure.ts";
+import { hasUnsplitFiles } from "../state-store.ts";
 import { readBehindCut, readRecordId } from "@quipu/state";
 import { type Files, placeOn } from "../blobs.ts";
 import type { SimulatedArchive } from "../cluster/archive-place.ts";
@@ -142,8 +144,12 @@ export class Restores {
     const { effects, swarm } = this.#options;
     // A shard whose log time is far behind that of others counts as a missing file.
     const mayRefuse = effects.get("archive complete") === 0 || swarm.wallJumps > 0;
-    await this.#restore(archive.files, {}, mayRefuse, (_, node, cutMs) => {
+    await this.#restore(archive.files, {}, mayRefuse, async ({ clock }, node, cutMs) => {
       if (cutMs <= lastChangeMs) return;
+      for (let seconds = 0; node.machines.some(hasUnsplitFiles); seconds++) {
+        check(seconds < 20, "archive", () => "a restored node keeps files from before a split");
+        await sleep(clock, 1_000);
+      }
       checkAll(node);
       effects.count("whole archive restored");
     });

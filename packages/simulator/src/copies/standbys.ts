@@ -13,8 +13,8 @@ import { StandbyServer } from "./standby-server.ts";
 const lookUsMax = 20_000;
 const looksMax = 200;
 const looksPerRestart = 100;
-/** The most checks after the clients have stopped, for a standby that has no state yet. */
-const lateLooksMax = 200;
+/** The most checks after the clients have stopped, for a standby that has no state yet, or nodes that are down. */
+const lateLooksMax = 600;
 const cutOffUsMax = 1_000_000;
 /** About the number of I/O operations from the request for a promotion until the node serves. */
 const promotionOperations = 200;
@@ -73,7 +73,7 @@ export class Standbys {
   /** Waits a while for every node, as a switchover needs them. They may still fail during it. */
   async #areAllUpSoon(): Promise<boolean> {
     const { hosts, asker } = this.#options;
-    for (let looks = looksMax; looks > 0; looks--) {
+    for (let looks = lateLooksMax; looks > 0; looks--) {
       if (hosts.every((host) => host.isRetired || (host.isReachable && !host.isPaused))) return true;
       await asker.pause(lookUsMax);
     }
