@@ -1,10 +1,10 @@
 /** A standby follows a primary cluster, answers reads, and is promoted from its stored data. */
 import { ClusterHandler, requestSplit } from "@quipu/cluster";
-import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { lsn, QuipuError, SeededRandom, sleep } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { SimulatedDisk, storeOn } from "@quipu/simulator";
+import { placeOn, SimulatedDisk, storeOn } from "@quipu/simulator";
 import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import type { Operation, ReadOperation } from "@quipu/state";
 import { describe, expect, test } from "vitest";
@@ -14,11 +14,13 @@ import {
   type ArchiveReach,
   type ArchiveSink,
   type BackupDescription,
+  Standby,
   StandbyFollower,
   type Chunks,
   type FollowedCluster,
   type StoredBackup,
 } from "../src/mod.ts";
+import type { StandbyOptions } from "../src/standby/standby.ts";
 import { backUp, during, type MemoryBackup, restoreInto, sourceOf } from "./memory-backup.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -246,6 +248,34 @@ describe("a standby cluster", () => {
     replica.link.isAway = false;
     await cluster.add(1, "stock");
     expect(await replica.ask("read", get("stock"))).toBe("4");
+  });
+
+  test("needs one copy, although loading it takes longer than the primary cluster keeps its log", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    const [files, { clock }, source] = [new Map<string, Uint8Array>(), cluster, sourceOf(cluster, 2)];
+    const place = placeOn(files, { clock, random: new SeededRandom(1) });
+    const [troubles, getAtOnce]: [unknown[], typeof place.blobs.get] = [[], place.blobs.get.bind(place.blobs)];
+    const note = (...what: unknown[]): void => void troubles.push(what);
+    place.blobs.get = (name) => sleep(clock, name.includes("/state/") ? 70_000 : 0).then(() => getAtOnce(name));
+    const options = {
+      directory: { place, exists: () => false, scratchStore: () => undefined },
+      link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
+      ...{ log: { info: () => undefined, warn: note }, onFatal: note, serve: () => undefined },
+    };
+    for (const start of ["with a new copy", "with the stored one"]) {
+      const standby = new Standby(options as unknown as StandbyOptions);
+      standby.open();
+      while (standby.follower === undefined) {
+        await cluster.add(1, "stock");
+        await cluster.run(3_000);
+      }
+      await cluster.run(2_000);
+      expect(troubles, start).toEqual([]);
+      expect(standby.follower.shards[0]?.machine.stateHash()).toBe(cluster.host(2).up.machine.stateHash());
+      expect([...files.keys()].filter((name) => name.startsWith("spool/"))).toEqual([]);
+      await during(cluster, standby.close());
+    }
   });
 
   test("counts as behind while its node is cut off, and after a restart", async () => {

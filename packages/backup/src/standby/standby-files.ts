@@ -4,6 +4,7 @@
  *
  *     standby/backups, standby/parts, standby/log   see files/
  *     standby/id                                    distinguishes this standby from others of the same cluster
+ *     standby/spool                                 see log-spool.ts
  *     standby/taking-over                           a promotion is in progress, or was interrupted
  *     standby/store                                 files of the state that serves reads; no start needs them
  *     took-over                                     the promotion is complete, and this is an independent cluster
@@ -91,6 +92,14 @@ export class StandbyFiles {
     if (id === undefined) return undefined;
     const backup = await this.#files.open(id);
     return (await this.#archive(backup.description.cluster).since(backup, Infinity)).later ?? backup;
+  }
+
+  /** Returns, by shard, a position near the end of the stored log. */
+  async storedEnds({ description }: StoredBackup): Promise<ReadonlyMap<number, number>> {
+    const known = [...description.shards, ...(await this.#archive(description.cluster).sink(1).readReaches())];
+    return new Map(
+      known.sort((left, right) => left.position - right.position).map(({ shard, position }) => [shard, position]),
+    );
   }
 
   /**

@@ -45,7 +45,7 @@ const storeMs = 1_000;
 const fetchedBytesMax = 8 * 1024 * 1024;
 
 export interface StandbyFollowerOptions {
-  readonly source: FollowedCluster;
+  readonly source: Pick<FollowedCluster, "readApplied" | "readLog">;
   readonly sink: ArchiveSink;
   /** The store for the files of the machines. If absent, retained entries stay in memory. */
   readonly store?: StateStore;

@@ -7,6 +7,7 @@ import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/
 import { type BackupLog, timeText } from "../common/context.ts";
 import { type FollowedCluster, serviceIdPrefix, type StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
+import { LogSpool } from "./log-spool.ts";
 import { type StandbyDirectory, StandbyFiles } from "./standby-files.ts";
 import { StandbyFollower, type StandbyFollowerOptions } from "./standby-follower.ts";
 
@@ -97,6 +98,7 @@ export class Standby {
   readonly #files: StandbyFiles;
   readonly #primary: PrimaryCluster;
   #follower: StandbyFollower | undefined;
+  #spool: LogSpool | undefined;
   #followed: string | undefined;
   #problem: string | undefined;
   /** The size of the stored state. */
@@ -148,6 +150,7 @@ export class Standby {
 
   async close(): Promise<void> {
     this.#isClosed = true;
+    this.#spool?.close();
     // A notice in progress may wait for a node that does not answer.
     void this.#notifying?.close();
     await this.#renewing?.close();
@@ -170,8 +173,11 @@ export class Standby {
     const stored = (await this.#files.stored()) ?? (await this.#copy(link));
     if (stored === undefined) return;
     const { cluster } = stored.description;
+    const ends = await this.#files.storedEnds(stored);
+    const spool = this.#spool ?? this.#newSpool();
+    for (const [shard, position] of ends) spool.collect(cluster, shard, position);
     const follower: StandbyFollower = await StandbyFollower.load(stored, {
-      ...{ source: link.ofCluster(cluster), sink: this.#files.sink(cluster), clock, random },
+      ...{ source: spool.forFollower(cluster), sink: this.#files.sink(cluster), clock, random },
       ...{ monitor, failpoint, store: directory.scratchStore() },
       readOnly: () => this.readOnly(),
       onHandler: serve,
@@ -199,6 +205,14 @@ export class Standby {
     log.info({ cluster, endpoints: link.endpoints }, "this server follows another cluster");
   }
 
+  #newSpool(): LogSpool {
+    const { directory, link } = this.#options;
+    this.#spool?.close();
+    this.#spool = new LogSpool(directory.place, (cluster) => link.ofCluster(cluster));
+    if (this.#isClosed) this.#spool.close();
+    return this.#spool;
+  }
+
   /**
    * Copies the state again if a restart would have to replay a log that is larger than the state. If that fails, the
    * old copy and its log stay valid.
@@ -217,7 +231,7 @@ export class Standby {
   async #copy(source: FollowedCluster): Promise<StoredBackup | undefined> {
     while (!this.#isClosed && !this.#isBecomingPrimary) {
       try {
-        this.#stateBytes = await this.#files.copy(source);
+        this.#stateBytes = await this.#files.copy(this.#newSpool().forCopy(source));
         this.#reportUnreachable(undefined);
         return await this.#files.stored();
       } catch (error) {
@@ -352,6 +366,7 @@ export class Standby {
     this.#isBecomingPrimary = true;
     try {
       await this.#copyingAgain;
+      this.#spool?.close();
       await this.#renewing?.close();
       await follower.stop();
       const storedMs = (await this.#files.stored())?.description.cutMs ?? 0;

@@ -472,7 +472,9 @@ class KeptLogs {
   expectAgain(shard: number, position: number, recordBytesBefore: number, clock: Pick<Clock, "setTimer">): void {
     if (position >= (this.#standbyPositions.get(shard) ?? Infinity)) return;
     this.#standbyPositions.set(shard, position);
-    const release = this.add(shard, position, recordBytesBefore);
+    // A standby that makes no progress gets no new allowance, or the log would grow until it refuses writes.
+    const earlier = [...(this.#kept.get(shard) ?? [])].find((kept) => kept.position === position);
+    const release = this.add(shard, position, earlier?.recordBytesBefore ?? recordBytesBefore);
     this.#standbyPositionCount += 1;
     // After this time, the standby's next request sets a newer position.
     clock.setTimer(absenceMsMax, () => this.#standbyPositions.delete(shard));
