@@ -3,8 +3,8 @@
  * others its state hashes at agreed positions and the feature level that it understands. Reports when a majority has
  * another state than this replica.
  *
- * Cost: one state hash per second, which takes about 0.1 µs for each entry that changed since the last one. If that
- * would be a noticeable pause, one hash in eight seconds. Nothing for a log that only one node stores.
+ * Cost: one state hash per second, which takes about 0.1 µs for each entry that changed since the last one. If these
+ * are many, one hash in eight seconds. The records before a hash share its work. Nothing for a log that only one node stores.
  */
 import { type Configuration, isQuorum, type MemberId } from "@quipu/consensus";
 import type { Clock, Lsn } from "@quipu/core";
@@ -124,7 +124,7 @@ export class StateComparison {
     const now = { position, logTimeMs: machine.logTimeMs };
     const occasion = occasionOf(last, now);
     replica.last = now;
-    if (occasion === "no") return;
+    if (occasion === "no") return hashAhead(machine, now);
     if (occasion === "seldom" || machine.hashPendingCount <= cheapEntriesMax) this.#take(replica);
   }
 
@@ -228,7 +228,7 @@ interface Moment {
 type Occasion = "no" | "often" | "seldom";
 
 const oftenMs = 1_000;
-/** Hashing 100,000 changed entries pauses the replica for 10 ms; once in this time, that is acceptable. */
+/** Hashing 100,000 changed entries takes 10 ms or more; once in this time, that is acceptable. */
 const seldomMs = 8_000;
 /** Logs grow by a few thousand records per second at most, so the time limits usually apply first. */
 const oftenPositions = 4_096;
@@ -252,6 +252,24 @@ function occasionOf(before: Moment, after: Moment): Occasion {
     Math.floor(before.position / positions) !== Math.floor(after.position / positions);
   if (!crosses(oftenMs, oftenPositions)) return "no";
   return crosses(seldomMs, seldomPositions) ? "seldom" : "often";
+}
+
+/** The number of entries that are hashed ahead for each millisecond or record: about a tenth of a millisecond. */
+const entriesPerStep = 256;
+/** The most that one record hashes ahead. */
+const aheadEntriesMax = 4_096;
+
+/**
+ * Hashes changed entries as the next occasion comes near, so that few are left for it. Doing so earlier would hash busy
+ * keys again and again.
+ */
+function hashAhead(machine: CounterMachine, { logTimeMs, position }: Moment): void {
+  const pending = machine.hashPendingCount;
+  if (pending <= entriesPerStep || machine.isSplitting) return;
+  const [ms, positions] = pending <= cheapEntriesMax ? [oftenMs, oftenPositions] : [seldomMs, seldomPositions];
+  const stepsLeft = Math.min(ms - (logTimeMs % ms), positions - (position % positions));
+  const excess = pending - stepsLeft * entriesPerStep;
+  if (excess > 0) machine.hashChanges(Math.min(excess, aheadEntriesMax));
 }
 
 /** A position at which other replicas have another state than this one. */
