@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { CounterMachine } from "@quipu/state";
 import { loadCheckpoint, StateStore, writeCheckpoint } from "@quipu/store";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { Checkpointer, type SnapshotBytes, snapshotOf, SnapshotReceiver } from "../src/mod.ts";
 import { applyBusy } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
@@ -65,6 +65,19 @@ describe("bytes of a snapshot", () => {
     machine.markUnstored();
     await checkpointer.checkpoint();
     expect((await machineFrom(snapshotOf(store, manifest, release))).stateHash()).toBe(hash);
+  });
+
+  test("a transfer that starts again does not read the files that it has checked, unless they are in doubt", async () => {
+    const [{ bytes }, store] = [await storeBusy(10), new StateStore(newDisk())];
+    const [receiver, verify] = [new SnapshotReceiver(store), vi.spyOn(store, "verify")];
+    for (let round = 0; round < 2; round++) await receive(receiver, bytes, 500);
+    expect(verify).not.toHaveBeenCalled();
+    receiver.distrustFiles();
+    await receive(receiver, bytes, 500);
+    expect(verify).toHaveBeenCalled();
+    await receiver.clear();
+    await store.remove(0);
+    await loadCheckpoint(store, await receive(receiver, bytes, 500), new CounterMachine());
   });
 
   test("any part of a snapshot is the same as in the whole, wherever it begins", async () => {

@@ -332,6 +332,7 @@ export class Shard {
       this.#phase = "serving";
       this.#failure = undefined;
       this.#agreement.served();
+      this.#receiver.distrustFiles();
       serving();
       await new Promise<void>((resolve) => {
         this.#endIncarnation = resolve;
@@ -478,6 +479,7 @@ export class Shard {
     const { link, shard, onApplyFailure } = this.#options;
     this.#failure = failure;
     this.#applyFailures += 1;
+    this.#receiver.distrustFiles();
     this.#phase = "failed";
     this.#checkpointer?.abandon();
     this.#checkpointer = undefined;
@@ -588,6 +590,7 @@ export class Shard {
         if (isNeedless()) return;
         if (isDamage(error)) {
           this.#snapshotsRejected += 1;
+          this.#receiver.distrustFiles();
           this.#wanted = { ...wanted, source: peerAfter(this.#options.link.peers(), wanted.source) };
           await this.#room.pause();
         } else if (error.code === "DISK_FULL") {

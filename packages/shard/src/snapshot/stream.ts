@@ -98,6 +98,11 @@ export class SnapshotReceiver {
   #pins: Pins;
   #newest: SnapshotSink | undefined;
   #incoming: IncomingFile | undefined;
+  /**
+   * The files that were compared with their names. To read gigabytes again for each newer snapshot would take longer
+   * than the sender keeps that snapshot and its log.
+   */
+  readonly #verified = new Set<string>();
   /** The checkpoint of the newest snapshot, once all its files are in the store. */
   received: Checkpoint | undefined;
 
@@ -132,6 +137,11 @@ export class SnapshotReceiver {
     });
   }
 
+  /** Makes later snapshots check the files that the store has, because one of them may be damaged. */
+  distrustFiles(): void {
+    this.#verified.clear();
+  }
+
   /** Yields the range that it wants next, and gets the first bytes of it. */
   async *#receive({ totalBytes, checksum }: SnapshotIdentity): AsyncGenerator<Wanted, Wanted, Uint8Array> {
     this.received = undefined;
@@ -152,7 +162,8 @@ export class SnapshotReceiver {
     earlier.release();
     let start = head.length;
     for (const file of all) {
-      yield* this.#receiveFile(file, start);
+      if (!this.#verified.has(file.name) || !this.#store.hasFile(file)) yield* this.#receiveFile(file, start);
+      this.#verified.add(file.name);
       start += file.bytes;
     }
     this.received = checkpointOf(checkpoint);

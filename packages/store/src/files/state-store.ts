@@ -267,6 +267,11 @@ export class StateStore {
     );
   }
 
+  /** True if a pinned file is on the disk, damaged or not. */
+  hasFile({ name }: StateFile): boolean {
+    return this.#present.has(name);
+  }
+
   /** Reads a pinned file completely. Rejects with STORE_CORRUPT if it is missing or damaged. */
   async verify(file: StateFile, signal?: AbortSignal): Promise<void> {
     await this.#runJob({ type: "verify", path: pathOf(file), file }, signal).catch(translate);
