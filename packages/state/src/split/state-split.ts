@@ -6,10 +6,11 @@
  * it, the shard applies none until the rest is divided. The new shard gets all copies first, and only then are the
  * entries removed here. So until then, reads see the state from before the split.
  */
-import { invariant } from "@quipu/core";
+import { ByteWriter, invariant } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
+import { EntryCursor } from "@quipu/tables/common/store-entry";
 import { storeKeyHeadBytes } from "@quipu/tables/common/store-key";
 import { metaEntry } from "@quipu/tables/meta-entry";
 import type { State } from "@quipu/tables/state";
@@ -21,6 +22,7 @@ import { type Put, SplitRange, splittersOf, type TableSplitter } from "./table-s
 /** The methods by which a machine loads the state of the new shard. */
 interface NewShard {
   loadEntry(key: Uint8Array, value: Uint8Array): void;
+  load(entry: EntryCursor): void;
   finishLoad(from: "snapshot"): void;
 }
 
@@ -43,8 +45,15 @@ export class SplitPreparation<Child extends NewShard> {
     this.childState = childState;
     for (const { entries } of childState.tables) entries.tracker.expectUnstored();
     this.put = (key, value) => child.loadEntry(key, value);
+    const [buffer, entry] = [new ByteWriter(), new EntryCursor()];
     this.counters = new EarlyCopy({
-      put: this.put,
+      copy: (id) => {
+        buffer.truncate(0);
+        counters.writeEntry(id, buffer);
+        entry.moveTo(buffer.buffer, 0, buffer.length);
+        child.load(entry);
+        return buffer.length;
+      },
       missesChanges: failpoint === "split-misses-changes",
       table: counters,
       leaves: (id) => range.hasKey(counters.database(id), counters.slot(id)),
@@ -58,7 +67,9 @@ export class SplitPreparation<Child extends NewShard> {
     // First sweep the departed entries of an earlier split or a flush, because a table has only one set of them.
     let left = this.#state.counters.departed?.sweep(count) ?? count;
     left = this.#state.holds.lostNames.sweep(left);
-    return left <= 0 || this.counters.next(left) <= 0;
+    const hasMore = left <= 0 || this.counters.next(left) <= 0;
+    this.childState.counters.linkLoaded();
+    return hasMore;
   }
 
   close(): void {
@@ -138,7 +149,8 @@ export interface EarlyCopyOptions {
   readonly leaves: (id: number) => boolean;
   /** False if other entries depend on the entry. It is then moved together with them, at the split. */
   readonly standsAlone: (id: number) => boolean;
-  readonly put: (key: Uint8Array, value: Uint8Array) => void;
+  /** Gives the new shard a copy of an entry, and returns its size in bytes. */
+  readonly copy: (id: number) => number;
   /** Takes an entry back from the new shard, by its key in the store. */
   readonly takeBack: (key: Uint8Array) => void;
   /** A failpoint: changed entries are not copied again. */
@@ -228,17 +240,16 @@ class EarlyCopy {
 
   /** Copies one entry if it leaves, and returns the cost. */
   #copyIfLeaving(id: number): number {
-    const { table, leaves, standsAlone, put } = this.#options;
+    const { table, leaves, standsAlone, copy } = this.#options;
     const { entries } = table;
     if (!entries.isPresent(id) || !leaves(id)) return checkCost;
     if (!standsAlone(id)) {
       this.#list(this.late, id);
       return checkCost;
     }
-    const [key, value] = [entries.storeKey(id), entries.storeValue(id)];
-    put(key, value);
+    const bytes = copy(id);
     this.copied.add(id);
     // Each 4 KiB take about as long as a short entry.
-    return 1 + ((key.length + value.length) >> 12);
+    return 1 + (bytes >> 12);
   }
 }

@@ -619,7 +619,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   /**
    * Like {@link CounterStore.load}, but three times as fast, for the entries of files. It leaves two checks to the state
-   * hash: that the key is new, and that it has this slot. No lookup finds the key before the load is finished.
+   * hash: that the key is new, and that it has this slot. No lookup finds the key before `linkLoaded`.
    */
   loadNext(entry: EntryCursor, reader: ByteReader): void {
     const { bytes, keyStart, keyEnd, slot } = entry;
@@ -678,9 +678,14 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     if (content.warned !== 0) this.setWarned(id, content.warned);
   }
 
-  finishLoad(): void {
+  /** Lets lookups find the keys that {@link CounterStore.loadNext} has added. */
+  linkLoaded(): void {
     this.#endRun();
     this.#table.linkAppended();
+  }
+
+  finishLoad(): void {
+    this.linkLoaded();
     this.fields.finishLoad();
   }
 
