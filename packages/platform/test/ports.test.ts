@@ -1,6 +1,6 @@
 /** The real ports: disk, clock, randomness, and the lock of a directory. */
 import path from "node:path";
-import { readdirSync, rmSync } from "node:fs";
+import fs, { readdirSync, rmSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
@@ -50,6 +50,34 @@ test("writeAndSync writes, syncs and reports how long the sync took; a failed on
   expect(await next.size()).toBe(0);
   await next.close();
 });
+
+test("a large write is not synced on the event loop", async () => {
+  const inline = vi.spyOn(fs, "fdatasyncSync");
+  const file = await new NodeDisk(root, { nowMs: () => 0 }).open("zeros", { create: "new" });
+  for (const size of [2 ** 20, 512]) expect(await file.writeAndSync(new Uint8Array(size), 0)).toBe(size);
+  await file.close();
+  expect(inline).toHaveBeenCalledOnce();
+  inline.mockRestore();
+});
+
+test.each([
+  ["nobody needs it", 1],
+  ["it has another link", 5],
+  ["it is still open", 5],
+])(
+  "if a file of 5 MiB is removed and %s, it is shortened to %i MiB before the rest is freed",
+  async (what, mebibytes) => {
+    const [disk, file] = [new NodeDisk(root), path.join(root, "large")];
+    fs.writeFileSync(file, new Uint8Array(5 * 2 ** 20));
+    const watched = fs.openSync(file, "r");
+    if (what === "it has another link") fs.linkSync(file, `${file}.copy`);
+    const opened = what === "it is still open" ? await disk.open("large", { create: "no" }) : undefined;
+    await disk.remove("large");
+    expect([fs.existsSync(file), fs.fstatSync(watched).size]).toEqual([false, mebibytes * 2 ** 20]);
+    fs.closeSync(watched);
+    await opened?.close();
+  },
+);
 
 test("failures carry the POSIX code", async () => {
   const disk = new NodeDisk(root);

@@ -167,6 +167,6 @@ describe("a directory of backups", () => {
 test("a command that was started with nice keeps that priority", () => {
   const module = JSON.stringify(new URL("../../cli/src/commands/low-priority.ts", import.meta.url));
   const script = `import(${module}).then(({ lowerPriority }) => (lowerPriority(), console.log(String(os.getPriority()))))`;
-  const printed = execFileSync("nice", ["-n", "10", process.execPath, "--import", "tsx", "-e", script]);
-  expect(Number(printed)).toBeGreaterThanOrEqual(10);
+  const printed = execFileSync("nice", ["-n", "15", process.execPath, "--import", "tsx", "-e", script]);
+  expect(Number(printed)).toBeGreaterThanOrEqual(15);
 });

@@ -19,4 +19,4 @@ export {
   type StoredLogStart,
 } from "./format/manifest.ts";
 export { filesFrom } from "./format/reader.ts";
-export { type StateFile, storeDirectory } from "./format/state-file.ts";
+export { type StateFile, storeDirectory, unsyncedBytesMax } from "./format/state-file.ts";

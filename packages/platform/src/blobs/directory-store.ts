@@ -5,6 +5,7 @@ import { mkdir, open, readdir, readFile, rename, rm } from "node:fs/promises";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { unsyncedBytesMax } from "@quipu/store";
 import { undefinedIfMissing } from "../ports/known-files.ts";
 import { fileProblem } from "../process/file-problem.ts";
 
@@ -94,7 +95,11 @@ async function makeDirectory(directory: string): Promise<void> {
 async function writeSynced(file: string, bytes: Uint8Array): Promise<void> {
   const handle = await open(file, "wx", 0o600);
   try {
-    await handle.writeFile(bytes);
+    // The log of a server may be on the same disk.
+    for (let at = 0; at < bytes.length; at += unsyncedBytesMax) {
+      if (at > 0) await handle.datasync();
+      await handle.writeFile(bytes.subarray(at, at + unsyncedBytesMax));
+    }
     await handle.sync();
   } finally {
     await handle.close();

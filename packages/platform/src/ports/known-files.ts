@@ -34,6 +34,10 @@ export class KnownFiles {
     this.#open.delete(file);
   }
 
+  isOpen(name: string): boolean {
+    return [...this.#open].some((file) => file.name === name);
+  }
+
   /** Call this before removing the file on the disk. */
   removing(name: string): void {
     this.#names.get(path.dirname(name))?.delete(path.basename(name));

@@ -8,7 +8,9 @@ import { type Disk, DiskError, type DiskFile } from "@quipu/core";
 import { KnownFiles } from "./known-files.ts";
 
 import fs, { type Stats, constants } from "node:fs";
+import { type FileHandle, open, stat } from "node:fs/promises";
 import path from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 
 /** Only the owner may read and write: counters may be private. */
 const fileMode = 0o600;
@@ -108,6 +110,7 @@ class NodeDiskFile implements DiskFile {
     // write.
     const written = this.#now("write", () => fs.writeSync(this.#open("write"), bytes, 0, bytes.length, position));
     if (written < bytes.length) return written;
+    if (written >= pooledBytesMin) return await this.sync().then(() => written);
     if (this.#syncPolicy.inline) this.#now("sync", () => fs.fdatasyncSync(this.#open("sync")));
     else await this.#syncInPool();
     const elapsedMs = this.#nowMs() - startMs;
@@ -202,9 +205,20 @@ export class NodeDisk implements WatchedDisk {
     renamed();
   }
 
-  remove(name: string): Promise<void> {
+  /** The space of a very large file becomes free only some time after the promise has resolved. */
+  async remove(name: string): Promise<void> {
     this.#files.removing(name);
-    return settle<void>(name, "remove", (done) => fs.unlink(this.#at(name), done as fs.NoParamCallback));
+    const large = this.#files.isOpen(name) ? undefined : await openIfLarge(this.#at(name));
+    try {
+      await settle<void>(name, "remove", (done) => fs.unlink(this.#at(name), done as fs.NoParamCallback));
+      if (large === undefined) return;
+      // Otherwise a crash could bring the file back, shortened.
+      await this.syncDirectory(path.dirname(name));
+    } catch (error) {
+      await large?.close();
+      throw error;
+    }
+    await new Promise<void>((resolve) => void freeInSteps(large, resolve));
   }
 
   async syncDirectory(directory: string): Promise<void> {
@@ -224,12 +238,48 @@ export class NodeDisk implements WatchedDisk {
 }
 
 /**
+ * The part of a deleted file that is freed at once. A file system that discards free blocks lets every sync of the log
+ * wait meanwhile: 0.6 ms for each MiB on a virtual disk, and so seconds for a whole state file.
+ */
+const freedBytesAtOnce = 2 * 1024 * 1024;
+/** A removal waits for this much, so that the log on a full disk can use the space of its last segment at once. */
+const awaitedBytes = 64 * 1024 * 1024;
+
+function openIfLarge(file: string): Promise<FileHandle | undefined> {
+  return stat(file)
+    .then(({ size }) => (size > freedBytesAtOnce ? open(file, "r+") : undefined))
+    .catch(() => undefined);
+}
+
+/** Shortens a deleted file step by step, and closes it. Calls `onEnough` when nobody needs to wait longer. Never rejects. */
+async function freeInSteps(file: FileHandle, onEnough: () => void): Promise<void> {
+  try {
+    // A file with another link is part of somebody's copy.
+    const { size, nlink } = await file.stat();
+    for (let freed = freedBytesAtOnce; nlink === 0 && freed < size; freed += freedBytesAtOnce) {
+      await file.truncate(size - freed);
+      if (freed >= awaitedBytes) onEnough();
+      await pause(1, undefined, { ref: freed < awaitedBytes });
+    }
+  } catch {
+    // Closing frees the rest.
+  }
+  await file.close().catch(() => undefined);
+  onEnough();
+}
+
+/**
  * If the average sync is slower than this, syncs go to the pool. On the event loop, each commit blocks for about this
  * long. On a machine with busy cores, every sync looks slower, and the pool is slower still, so below this value the
  * pool gains nothing. Three nodes that shared two cores and one disk had syncs of 0.8 ms: 12k increments/s through the
  * pool, 14k on the event loop.
  */
 const inlineAverageMsMax = 2;
+/**
+ * A write of this size is always synced in the pool, and says nothing about the speed of commits. A new segment of the
+ * log is a series of such writes, between which the event loop would otherwise get no turn.
+ */
+const pooledBytesMin = 1024 * 1024;
 /** After one sync this slow on the event loop, the next ones go to the pool at once. */
 const inlineOutlierMs = 10;
 /**

@@ -67,8 +67,8 @@ export async function openStateFile(disk: Disk, file: StateFile, path: string = 
   throw damagedAt(file, Math.min(size, file.bytes), `it has ${size} bytes instead of ${file.bytes}`);
 }
 
-/** Unsynced data of this size is synced. A sync of the log may have to wait for all of it. */
-const unsyncedBytesMax = 4 * 1024 * 1024;
+/** Unsynced data of this size is synced. A sync of the log may have to wait for all of it, about 2 ms. */
+export const unsyncedBytesMax: number = 1024 * 1024;
 
 /** A new file that is written from its start to its end. */
 export class NewFile {
