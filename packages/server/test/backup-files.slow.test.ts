@@ -18,7 +18,7 @@ const chunks = [Buffer.from("first"), Buffer.alloc(5_000, "second "), Buffer.fro
 async function partOf(name: string, withKey: Uint8Array | undefined): Promise<Uint8Array> {
   const part = new PartWriter(name, placeOf(root, withKey));
   for (const chunk of chunks) await part.add(chunk);
-  return await part.finish();
+  return part.finish();
 }
 
 async function read(name: string, bytes: Uint8Array, withKey: Uint8Array | undefined): Promise<Buffer> {
@@ -67,7 +67,7 @@ test("an encrypted part shows nothing of its content, and only its own key opens
   const part = new PartWriter("a", placeOf(root, key));
   const secret = randomBytes(64);
   await part.add(secret);
-  const bytes = Buffer.from(await part.finish());
+  const bytes = Buffer.from(part.finish());
   expect(bytes.includes(secret.subarray(0, 16))).toBe(false);
   await expect(read("a", bytes, Buffer.from("another key of more than 32 characters"))).rejects.toThrow("key");
   await expect(read("a", bytes, undefined)).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });

@@ -119,7 +119,7 @@ test.each([
     const text = JSON.stringify({ ...manifest, parts, description: { ...manifest.description, ...forged } });
     const part = new PartWriter(`backups/${id}`, placeOf(root));
     await part.add(Buffer.from(text.replace("/ID/", `/${id}/`)));
-    await place.blobs.put(part.name, await part.finish());
+    await place.blobs.put(part.name, part.finish());
     await expect(files.open(id)).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
   },
 );

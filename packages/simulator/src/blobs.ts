@@ -1,5 +1,4 @@
 /** A simulated directory or bucket, in which the real code stores backups, archives and the files of a standby. */
-import { deflateRawSync } from "node:zlib";
 import type { BackupPlace } from "@quipu/backup";
 import type { Clock, Random } from "@quipu/core";
 
@@ -14,15 +13,13 @@ export interface PlaceOptions {
   readonly onPut?: (name: string, bytes: Uint8Array) => void;
 }
 
-/** No compression: it takes time, and its result may depend on the version of zlib. */
-const uncompressed = { level: 0, memLevel: 1, windowBits: 9, chunkSize: 1_024 };
-
 /** Returns one process's access to `files`. */
 export function placeOn(files: Files, options: PlaceOptions): BackupPlace {
   const { clock, random, onPut, request = (action) => Promise.resolve(action()) } = options;
   return {
     ...{ clock, random, key: undefined, version: "simulated" },
-    deflate: (bytes) => Promise.resolve(deflateRawSync(bytes, uncompressed)),
+    // Compression takes time, and its result may depend on the version of Node.js.
+    compress: (bytes) => Promise.resolve(bytes),
     blobs: {
       put: (name, bytes) =>
         request(() => {

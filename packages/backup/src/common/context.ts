@@ -18,8 +18,8 @@ export interface BackupPlace {
   readonly clock: Clock;
   /** The source of ids and salts. Outside tests it must be cryptographically strong, or keys of files would repeat. */
   readonly random: Random;
-  /** Compresses to raw DEFLATE (RFC 1951). It is a port because a server does it on another thread. */
-  readonly deflate: (bytes: Uint8Array) => Promise<Uint8Array>;
+  /** Compresses with Brotli (RFC 7932), or returns its argument. A server does this on another thread. */
+  readonly compress: (bytes: Uint8Array) => Promise<Uint8Array>;
   /** Called with the progress of reading each file. */
   readonly onRead?: OnRead;
 }

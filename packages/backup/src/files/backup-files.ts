@@ -365,7 +365,7 @@ export class BackupWriter implements BackupSink {
   }
 
   async #store(part: PartWriter): Promise<void> {
-    const bytes = await part.finish();
+    const bytes = part.finish();
     await this.#place.blobs.put(part.name, bytes);
     this.#parts.push({ name: part.name, bytes: bytes.length });
   }

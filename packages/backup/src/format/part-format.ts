@@ -5,7 +5,7 @@
  * detected.
  */
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, timingSafeEqual } from "node:crypto";
-import { inflateRawSync, type ZlibOptions } from "node:zlib";
+import { brotliDecompressSync } from "node:zlib";
 import { QuipuError } from "@quipu/core";
 import { type BackupKey, type BackupPlace, type OnRead, randomBytes } from "../common/context.ts";
 
@@ -79,23 +79,23 @@ function nonceOf(index: number): Uint8Array {
 interface Compressed {
   /** The length before compression. */
   readonly length: number;
-  readonly body: Promise<Uint8Array>;
+  readonly body: Uint8Array;
 }
 
 /** Builds one part in memory. */
 export class PartWriter {
   readonly name: string;
   readonly #seal: Seal;
-  readonly #deflate: BackupPlace["deflate"];
+  readonly #compress: BackupPlace["compress"];
   readonly #pieces: Uint8Array[] = [];
   #byteLength = 0;
   #chunks = 0;
   /** The newest chunk. It is held back until it is known whether it is the last one. */
   #pending: Compressed | undefined;
 
-  constructor(name: string, { key, random, deflate }: Pick<BackupPlace, "key" | "random" | "deflate">) {
+  constructor(name: string, { key, random, compress }: Pick<BackupPlace, "key" | "random" | "compress">) {
     this.name = name;
-    this.#deflate = deflate;
+    this.#compress = compress;
     const salt = randomBytes(random, saltBytes);
     this.#seal = new Seal(name, salt, key);
     this.#push(Buffer.concat([magic, Uint8Array.of(formatVersion, key === undefined ? 0 : encryptedFlag), salt]));
@@ -106,29 +106,20 @@ export class PartWriter {
   }
 
   async add(chunk: Uint8Array): Promise<void> {
-    const before = this.#pending;
-    this.#pending = this.#compress(chunk);
-    if (before !== undefined) await this.#write(before, 0);
+    if (this.#pending !== undefined) this.#write(this.#pending, 0);
+    const compressed = await this.#compress(chunk);
+    this.#pending = { length: chunk.length, body: compressed.length < chunk.length ? compressed : chunk };
   }
 
-  async finish(): Promise<Uint8Array> {
-    await this.#write(this.#pending ?? this.#compress(new Uint8Array(0)), lastChunk);
+  finish(): Uint8Array {
+    this.#write(this.#pending ?? { length: 0, body: new Uint8Array(0) }, lastChunk);
     return Buffer.concat(this.#pieces);
   }
 
-  /** Begins to compress a chunk when the one before is done. Meanwhile the caller reads the next. */
-  #compress(chunk: Uint8Array): Compressed {
-    const body = Promise.resolve(this.#pending?.body).then(() => this.#deflate(chunk));
-    // The failure is reported when the chunk is written.
-    body.catch(() => undefined);
-    return { length: chunk.length, body };
-  }
-
-  async #write(chunk: Compressed, flag: number): Promise<void> {
-    const body = await chunk.body;
+  #write({ length, body }: Compressed, flag: number): void {
     const head = Buffer.alloc(chunkHeadBytes);
     head.writeUInt32LE(body.length + flag);
-    head.writeUInt32LE(chunk.length, 4);
+    head.writeUInt32LE(length, 4);
     const [sealed, tag] = this.#seal.close(this.#chunks++, head, body);
     for (const piece of [head, sealed, tag]) this.#push(piece);
   }
@@ -143,7 +134,7 @@ export class PartWriter {
 export async function putPart(place: BackupPlace, name: string, chunks: readonly Uint8Array[]): Promise<void> {
   const part = new PartWriter(name, place);
   for (const chunk of chunks) await part.add(chunk);
-  await place.blobs.put(name, await part.finish());
+  await place.blobs.put(name, part.finish());
 }
 
 export interface PartReading {
@@ -186,17 +177,16 @@ export function* chunksOfPart(
     at = chunk.end;
     isLast = chunk.isLast;
     if (isLast && at < file.length) throw damaged(name, `${file.length - at} bytes follow after its end`);
-    // Inflate into one buffer; by default, Node.js joins pieces of 16 KiB. The extra byte keeps it from allocating a
-    // second buffer.
-    const chunkSize = Math.max(chunkSizeMin, fullLength + 1);
-    if (!isOnlyChecked) yield inflated(name, body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
+    if (!isOnlyChecked) yield body.length === fullLength ? body : decompressed(name, body, fullLength);
     onRead?.(name, at);
   }
 }
 
-function inflated(name: string, body: Uint8Array, options: ZlibOptions): Uint8Array {
+function decompressed(name: string, body: Uint8Array, fullLength: number): Uint8Array {
   try {
-    return inflateRawSync(body, options);
+    // By default, Node.js joins pieces of 16 KiB. The extra byte keeps it from allocating a second buffer.
+    const chunkSize = Math.max(chunkSizeMin, fullLength + 1);
+    return brotliDecompressSync(body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
   } catch {
     throw damaged(name, "it has its checksum, but cannot be decompressed");
   }

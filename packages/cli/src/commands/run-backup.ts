@@ -20,7 +20,7 @@ import {
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { openPlace } from "quipudb/backup/place";
+import { compressInline, openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { CreateProgress, ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted, withTemporaryWorkspace } from "./interrupt.ts";
@@ -49,7 +49,7 @@ const splitCheckMs = 200;
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
   lowerPriority();
   const progress = new CreateProgress();
-  const files = new BackupFiles(await openPlace(to, keyFile));
+  const files = new BackupFiles({ ...(await openPlace(to, keyFile)), compress: compressInline });
   await files.requireKeyIfUsed();
   const source = progress.counting(new RemoteSource([endpoint], process.env));
   const startMs = performance.now();

@@ -1,4 +1,5 @@
 /** The thread that runs the jobs of a state store: see threaded-store.ts. */
+import { getPriority, setPriority } from "node:os";
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { DiskError, QuipuError } from "@quipu/core";
 import { runJob } from "@quipu/store/jobs";
@@ -7,6 +8,13 @@ import type { JobFailure, JobReply, JobRequest } from "./threaded-store.ts";
 
 const port = parentPort as MessagePort;
 const running = new Map<number, AbortController>();
+
+try {
+  // Clients come first. Only on Linux does a priority belong to one thread.
+  if (process.platform === "linux") setPriority(Math.min(19, getPriority() + 5));
+} catch {
+  // A sandbox may forbid it.
+}
 
 function failureOf(error: unknown): JobFailure {
   if (error instanceof DiskError) return { type: "disk", code: error.code, path: error.path, message: error.message };

@@ -2,7 +2,7 @@
  * Opens the location of backups, which is a directory or `s3://bucket/prefix`, and reads the key of encrypted backups.
  */
 import { promisify } from "node:util";
-import { deflateRaw } from "node:zlib";
+import { brotliCompress, brotliCompressSync, type BrotliOptions, constants } from "node:zlib";
 import type { BackupKey, BackupPlace } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
@@ -15,9 +15,14 @@ import { version } from "../version.ts";
 /** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
 const keyCharactersMin = 32;
 
-/** Levels above 1 take much longer, and save little. */
-const compressionLevel = 1;
-const compress = promisify(deflateRaw);
+/** These take half the time of the fastest DEFLATE, for the same size. */
+const params = { [constants.BROTLI_PARAM_QUALITY]: 1, [constants.BROTLI_PARAM_LGWIN]: 16 };
+const optionsFor = ({ length }: Uint8Array): BrotliOptions => ({ params, chunkSize: Math.max(16_384, length) });
+const compress: BackupPlace["compress"] = (bytes) => promisify(brotliCompress)(bytes, optionsFor(bytes));
+
+/** For commands: with one busy thread they disturb a server on the same machine less than with five, and are as fast. */
+export const compressInline: BackupPlace["compress"] = (bytes) =>
+  Promise.resolve(brotliCompressSync(bytes, optionsFor(bytes)));
 
 /**
  * True if `place` is a URL and not a directory. A mistyped s3:/bucket counts as a URL, because a local directory of
@@ -35,9 +40,7 @@ export async function openPlace(place: string, keyFile?: string): Promise<Backup
 /** Returns the place of backups in a blob store or a directory, with the real clock and randomness. */
 export function placeOf(store: BlobStore | string, key?: BackupKey): BackupPlace {
   const blobs = typeof store === "string" ? new DirectoryStore(store) : store;
-  const deflate = (bytes: Uint8Array): Promise<Uint8Array> =>
-    compress(bytes, { level: compressionLevel, chunkSize: Math.max(16_384, bytes.length) });
-  return { blobs, key, version, clock: new NodeClock(), random: new CryptoRandom(), deflate };
+  return { blobs, key, version, clock: new NodeClock(), random: new CryptoRandom(), compress };
 }
 
 async function openStore(place: string): Promise<BlobStore> {

@@ -23,7 +23,11 @@ export function compareRanges(
 ): number {
   const common = Math.min(leftEnd - leftStart, rightEnd - rightStart);
   let at = 0;
-  while (at + 4 <= common && left.getInt32(leftStart + at, true) === right.getInt32(rightStart + at, true)) at += 4;
+  for (; at + 4 <= common; at += 4) {
+    const one = left.getUint32(leftStart + at);
+    const other = right.getUint32(rightStart + at);
+    if (one !== other) return one < other ? -1 : 1;
+  }
   for (; at < common; at++) {
     const difference = left.getUint8(leftStart + at) - right.getUint8(rightStart + at);
     if (difference !== 0) return difference;
