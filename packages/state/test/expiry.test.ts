@@ -14,6 +14,19 @@ const order = {
 
 const never = { ifNone: false, ifSome: false, ifLater: false, ifEarlier: false };
 
+test("the heap keeps the changes that are made while it grows", () => {
+  const [heap, model] = [new ExpiryHeap(order), new Map<number, number>()];
+  for (let id = 0; id < 5_000; id++) {
+    for (const each of [id, (id * 7) >> 4]) {
+      model.set(each, (id * 7_919 + each) % 1_009);
+      heap.set(each, model.get(each) as number);
+    }
+  }
+  const ended: number[][] = [];
+  for (let left = heap.size; left > 0; left--, heap.remove(heap.nextId)) ended.push([heap.nextId, heap.nextMs]);
+  expect(ended).toEqual([...model].sort((left, right) => left[1] - right[1] || left[0] - right[0]));
+});
+
 test("the heap gives times in order, through changes and removals", () => {
   const step = fc.tuple(fc.nat(40), fc.option(fc.nat(100), { nil: -1 }));
   fc.assert(

@@ -15,7 +15,15 @@ export interface KeyOrder {
   compareKeys(left: number, right: number): number;
 }
 
+interface HeapArrays {
+  readonly times: Float64Array;
+  readonly ties: Int32Array;
+  readonly ids: Int32Array;
+}
+
 const firstCapacity = 64;
+/** Each of the last insertions that fit into the arrays copies this many places to larger ones. */
+const placesPerStep = 64;
 /** The place of an entry after {@link ExpiryHeap.retire}. */
 const retired = -1;
 const noTimes = new Float64Array(0);
@@ -26,6 +34,9 @@ export class ExpiryHeap {
   #times: Float64Array = noTimes;
   #ties: Int32Array = noWords;
   #ids: Int32Array = noWords;
+  /** The next arrays, while the heap grows. They have the places below `#copied`. */
+  #larger: HeapArrays | undefined = undefined;
+  #copied = 0;
   #size = 0;
   /** Place of each entry in the heap plus one; 0 if it has no time. */
   readonly #places = new Int32Column();
@@ -90,7 +101,7 @@ export class ExpiryHeap {
     if (this.#places.get(id) === retired) this.remove(id);
     let place = this.#places.get(id) - 1;
     if (place === -1) {
-      if (this.#size === this.#ids.length) this.#grow();
+      if ((this.#ids.length - this.#size) * placesPerStep <= this.#ids.length) this.#grow();
       place = this.#size++;
     }
     this.#settle(place, id, timeMs, this.#order.keyTie(id));
@@ -132,6 +143,7 @@ export class ExpiryHeap {
     this.#ties[place] = tie;
     this.#ids[place] = id;
     this.#places.set(id, place + 1);
+    if (place < this.#copied) this.#copyToLarger(place);
   }
 
   #isAfterPlace(place: number, other: number): boolean {
@@ -153,18 +165,29 @@ export class ExpiryHeap {
     this.#ties[to] = this.#ties[from] as number;
     this.#ids[to] = id;
     this.#places.set(id, to + 1);
+    if (to < this.#copied) this.#copyToLarger(to);
   }
 
+  /** Does one step of doubling the arrays. All at once would pause for a second with fifty million entries. */
   #grow(): void {
-    const capacity = Math.max(firstCapacity, this.#size * 2);
-    const times = new Float64Array(capacity);
-    times.set(this.#times);
-    this.#times = times;
-    const ties = new Int32Array(capacity);
-    ties.set(this.#ties);
-    this.#ties = ties;
-    const ids = new Int32Array(capacity);
-    ids.set(this.#ids);
-    this.#ids = ids;
+    const capacity = Math.max(firstCapacity, this.#ids.length * 2);
+    this.#larger ??= {
+      times: new Float64Array(capacity),
+      ties: new Int32Array(capacity),
+      ids: new Int32Array(capacity),
+    };
+    const end = Math.min(this.#ids.length, this.#copied + placesPerStep);
+    while (this.#copied < end) this.#copyToLarger(this.#copied++);
+    if (end < this.#ids.length) return;
+    ({ times: this.#times, ties: this.#ties, ids: this.#ids } = this.#larger);
+    this.#larger = undefined;
+    this.#copied = 0;
+  }
+
+  #copyToLarger(place: number): void {
+    const { times, ties, ids } = this.#larger as HeapArrays;
+    times[place] = this.#times[place] as number;
+    ties[place] = this.#ties[place] as number;
+    ids[place] = this.#ids[place] as number;
   }
 }
