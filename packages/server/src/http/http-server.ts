@@ -63,7 +63,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
   addRoutes(application, options, "holds", holdRoutes);
   addRoutes(application, options, "locks", lockRoutes);
   addRoutes(application, options, "transactions", transactionRoutes);
-  registerStatus(application, options.status, options.metrics);
+  registerStatus(application, options.status, options.metrics, options.watched);
   addRoutes(application, options, "node", clusterRoutes);
   addRoutes(application, options, "rules", ruleRoutes);
   addRoutes(application, options, "users", userRoutes);

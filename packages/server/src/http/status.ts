@@ -1,6 +1,8 @@
 /** /healthz, /readyz, /v1/cluster, /metrics: the state of the node. */
+import { setImmediate } from "node:timers/promises";
 import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import type { WatchedShards } from "@quipu/shard";
 import { healthOf } from "quipudb-client/admin";
 import { z } from "zod";
 import { problemReply, problems } from "../clients/http-problem.ts";
@@ -237,6 +239,7 @@ export function registerStatus(
   application: HttpApplication,
   status: (isHashed?: boolean) => NodeStatus,
   metrics: Metrics,
+  watched: (() => WatchedShards | undefined) | undefined,
 ): void {
   application.get(
     "/healthz",
@@ -269,9 +272,22 @@ export function registerStatus(
         response: { 200: nodeStatusSchema, ...problems },
       },
     },
-    () => status(true),
+    () => hashAhead(watched?.()).then(() => status(true)),
   );
   application.get("/metrics", { schema: { hide: true } }, async (_request, reply) =>
     reply.type(metrics.contentType).send(await metrics.text()),
   );
+}
+
+/** Hashing this many changed entries takes less than a millisecond. */
+const entriesPerSlice = 2_048;
+
+/** Hashes the changes so far in slices, so that other clients do not wait for the state hashes of a status. */
+async function hashAhead(shards: WatchedShards | undefined): Promise<void> {
+  for (const shard of shards?.map.shards ?? []) {
+    for (let left = shards?.machineOf(shard)?.hashPendingCount ?? 0; left > entriesPerSlice; left -= entriesPerSlice) {
+      shards?.machineOf(shard)?.hashChanges(entriesPerSlice);
+      await setImmediate();
+    }
+  }
 }
