@@ -15,13 +15,15 @@ import { runCommand } from "../command-run.ts";
 import { fill } from "../fill.ts";
 import { atFixedRate, type FixedRateRun } from "../fixed-rate.ts";
 import { spread } from "../pairs.ts";
-import { residentMegabytes } from "../process-usage.ts";
+import { cpuSecondsOfOne, residentMegabytes } from "../process-usage.ts";
 import { type BenchOptions, print, withRange } from "../report.ts";
 
 const addsPerSecond = 10_000;
 /** Long enough for two checkpoints. */
 const steadyMs = 12_000;
+/** A server is at rest when it has hardly worked for this long. */
 const settleMs = 8_000;
+const restingCpuShare = 0.03;
 
 /** A key of 22 bytes. */
 const keyOf = (index: number): string => `customer:${String(index).padStart(9, "0")}:api`;
@@ -57,6 +59,17 @@ class Server {
 
   ask(...words: readonly string[]): Promise<unknown> {
     return RawConnection.askOnce(this.ports.resp, ...words);
+  }
+
+  /** Resolves when the merges and rewrites after a load have ended. */
+  async untilAtRest(): Promise<void> {
+    const cpuSeconds = (): Promise<number> => cpuSecondsOfOne(this.#process?.pid ?? 0);
+    for (
+      let before = -Infinity;
+      (await cpuSeconds()) - before > (restingCpuShare * settleMs) / 1000;
+      await pause(settleMs)
+    )
+      before = await cpuSeconds();
   }
 
   async residentBytes(): Promise<number> {
@@ -122,13 +135,18 @@ function bytesIn(directory: string): number {
   );
 }
 
-/** Starts an empty server, sends it `count` commands, and resolves to the memory that each has taken. */
-async function bytesForEach(server: Server, count: number, command: (index: number) => string): Promise<number> {
+/** Starts an empty server, sends it `count` commands, and resolves to the memory for each: at the end, and at rest. */
+async function bytesForEach(
+  server: Server,
+  count: number,
+  command: (index: number) => string,
+): Promise<Readonly<Record<"busy" | "resting", number>>> {
   await server.start();
   const emptyBytes = await server.residentBytes();
   await fill(server.ports.resp, count, command);
-  await pause(settleMs);
-  return ((await server.residentBytes()) - emptyBytes) / count;
+  const busy = ((await server.residentBytes()) - emptyBytes) / count;
+  await server.untilAtRest();
+  return { busy, resting: ((await server.residentBytes()) - emptyBytes) / count };
 }
 
 async function untilSaved(redis: Server): Promise<void> {
@@ -148,11 +166,9 @@ export async function benchmarkLargeState({ pairs, scale }: BenchOptions): Promi
       `\n### ${count.toLocaleString("en")} counters\n\n| what | ours | Redis | ratio | target |\n|---|--:|--:|--:|--:|`,
     );
     const create = (index: number): string => `INCRBY ${keyOf(index)} ${1 + (index % 1000)}\r\n`;
-    compare(
-      "memory for each, bytes",
-      [[await bytesForEach(quipu, count, create), await bytesForEach(redis, count, create)]],
-      "≤ 1",
-    );
+    const memory = [await bytesForEach(quipu, count, create), await bytesForEach(redis, count, create)] as const;
+    compare("memory for each, bytes", [[memory[0].resting, memory[1].resting]], "≤ 1");
+    compare("with the buffers of a load at full speed", [[memory[0].busy, memory[1].busy]], "–");
     await underLoad(quipu, redis, { count, pairs, place: servers.at("backup") });
     const restart = (server: Server): Promise<number> => server.kill().then(() => server.start(count));
     const starts = await times(pairs, async (): Promise<Pair> => [await restart(quipu), await restart(redis)]);
@@ -257,11 +273,12 @@ export async function benchmarkManyRetries({ pairs, scale }: BenchOptions): Prom
   };
   try {
     const full = await servers.add("quipu");
-    const bytes = await bytesForEach(full, count, send);
+    const { busy, resting: bytes } = await bytesForEach(full, count, send);
     print(
       `\n### ${count.toLocaleString("en")} idempotency keys\n\n| what | ours | beside | ratio | target |\n|---|--:|--:|--:|--:|`,
     );
     print(`| memory for each, bytes | ${bytes.toFixed(1)} | | | ≤ 8${bytes > 8 ? ": **missed**" : ""} |`);
+    print(`| with the buffers of a load at full speed | ${busy.toFixed(1)} | | | – |`);
     print(`| disk for each, bytes | ${(bytesIn(full.directory) / count).toFixed(0)} | | | – |`);
     const rates = await times(pairs, async (): Promise<Pair> => {
       const empty = await servers.add("quipu");
