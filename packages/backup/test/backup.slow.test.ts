@@ -5,7 +5,8 @@ import { sample } from "@quipu/processes/testing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import type { Command, Operation } from "@quipu/state";
-import { describe, expect, test } from "vitest";
+import { Workspace } from "@quipu/store";
+import { describe, expect, test, vi } from "vitest";
 import { backUp, during, restoreInto, sourceOf } from "./memory-backup.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -50,6 +51,22 @@ describe("a backup", () => {
     expect(await other.read(1, "stock")).toBe("1:-3");
     expect(other.host(1).fatal).toEqual([]);
   });
+});
+
+test("a restore with an ONLYUP rule has the shard in memory only once at a time", async () => {
+  const cluster = new TestCluster(1);
+  await cluster.startAll();
+  const list = { version: 1, rules: [{ database: 0, prefix: bytes("invoice"), onlyUp: true }] };
+  await ask(cluster, cluster.host(1).up, { type: "adoptRules", database: null, list });
+  await cluster.add(1, "invoice");
+  const [backup, other] = [await backUp(cluster, 1), new TestCluster(1)];
+  other.isAlone = true;
+  const [load, drop] = [vi.spyOn(Workspace.prototype, "load"), vi.spyOn(Workspace.prototype, "drop")];
+  const { skipped } = await restoreInto(other, backup);
+  const [firstDrop = Infinity, secondLoad = 0] = [drop.mock.invocationCallOrder[0], load.mock.invocationCallOrder[1]];
+  vi.restoreAllMocks();
+  expect(skipped).toMatchObject([{ from: "1", to: "1001" }]);
+  expect(firstDrop).toBeLessThan(secondLoad);
 });
 
 test("a disk that fails during a backup ends the node", async () => {

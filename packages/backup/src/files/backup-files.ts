@@ -65,7 +65,9 @@ const manifestSchema: z.ZodType<BackupManifest> = z.object({
     ancestors: z.array(clusterId).optional(),
     cutMs: count.max(dateMsMax),
     map: z.custom<BackupDescription["map"]>(isStoredMap),
-    shards: z.array(checkpointSchema.and(z.object({ shard: count, keys: count.optional() }))),
+    shards: z.array(
+      checkpointSchema.and(z.object({ shard: count, keys: count.optional(), hasOnlyUp: z.boolean().optional() })),
+    ),
   }),
   parts: z.array(z.object({ name: z.string(), bytes: count })),
 });

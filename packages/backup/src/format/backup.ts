@@ -11,6 +11,8 @@ export interface BackupShard extends Checkpoint {
   readonly shard: number;
   /** The approximate number of keys. It helps operators to tell clusters apart. */
   readonly keys?: number | undefined;
+  /** True if the shard had an ONLYUP rule. It only decides the order in which a restore does its work. */
+  readonly hasOnlyUp?: boolean | undefined;
 }
 
 /** External-log nodes have no cluster id. In backups, their id is this prefix followed by the id of their log. */

@@ -104,7 +104,8 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   const { backup, initialMember, ageMs, skip } = options;
   const { cutMs } = backup.description;
   const upToMs = options.failpoint === "restore-without-logs" ? 0 : cutMs;
-  let withOwnLog: Numbers | undefined;
+  // Doing this first, where the need is known, keeps the shard from being in memory twice.
+  let withOwnLog = skip > 0 && options.shard.hasOnlyUp === true ? await numbersGiven(options) : undefined;
   for await (const { shard, split, machine, late, mayHaveLateNumbers, lateByClock } of replayed(options, upToMs)) {
     if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);

@@ -53,7 +53,7 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
       map,
       shards: shards.map((shard) => {
         const state = states.get(shard) as OpenedState;
-        return { shard, ...checkpointOf(state), keys: state.keys };
+        return { shard, ...checkpointOf(state), keys: state.keys, hasOnlyUp: state.hasOnlyUp };
       }),
     };
     for (const shard of shards) {

@@ -71,9 +71,10 @@ export class NodeBackupSource implements FollowedCluster {
         release();
         pinned.release();
       });
-      const { logTimeMs, epoch, databases } = replica.machine;
+      const { logTimeMs, epoch, databases, rules } = replica.machine;
       const keys = databases.reduce((sum, database) => sum + database.keys, 0);
-      return { ...checkpointOf(pinned.manifest), keys, logTimeMs, epoch, sent, chunks };
+      const hasOnlyUp = rules.list.rules.some(({ onlyUp }) => onlyUp === true);
+      return { ...checkpointOf(pinned.manifest), keys, hasOnlyUp, logTimeMs, epoch, sent, chunks };
     } catch (error) {
       release();
       // The caller would take DISK_FULL for its own store, and remove old backups.

@@ -45,7 +45,7 @@ export const rulesMax = 1_000;
 export const prefixBytesMax = 1_024;
 /**
  * The longest retention that a rule may set. It is longer than any retry, and all idempotency keys of that period stay
- * in memory.
+ * on disk.
  */
 export const retentionMsMax: number = 366 * 24 * 3_600_000;
 
