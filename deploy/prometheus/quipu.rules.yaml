@@ -157,7 +157,7 @@ groups:
         for: 0s
         labels: { severity: critical }
         annotations:
-          summary: "a bug has stopped the replica of shard {{ $labels.shard }} on {{ $labels.instance }}"
+          summary: "a bug or a damaged file has stopped the replica of shard {{ $labels.shard }} on {{ $labels.instance }}"
           meaning: It could not apply a record of the log. If another replica could, it copies that state. Otherwise the shard serves nobody.
           action: Run quipu status, which says whether you have to void the command. Report the bug with the line from the log.
 

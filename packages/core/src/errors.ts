@@ -217,7 +217,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   REPLICA_STOPPED: definite(
     503,
     "OVERLOADED",
-    "A bug has stopped the replica of the shard on this node; nothing was done. Other shards still work.",
+    "A bug or a damaged file has stopped the replica of the shard on this node; nothing was done. Other shards still work.",
   ),
   INTERNAL: definite(500, "SERVERERROR", "A bug in the server ended the request; nothing changed."),
   VERSION_TOO_OLD: definite(

@@ -344,12 +344,37 @@ describe("damage to the store of a running shard", () => {
     world.clock.advance(dayMs);
     await world.settle(3_000);
     expect(two.warnings).toEqual([expect.stringContaining(report)]);
-    expect(two.shard.status).toMatchObject({ phase: "serving", snapshotsInstalled: 1, applyFailures: 0 });
+    expect(two.shard.status).toMatchObject({ phase: "serving", incarnations: 1, applyFailures: 0 });
     expect(await two.addOnce("a")).toEqual(["1:1"]);
     await two.expectSoundStore();
   });
 
-  test("the only copy reports a damaged block and goes on counting, but stops before it counts a retry again", async () => {
+  test("a replica serves while its peer is away, and then repairs its file from other files", async () => {
+    const { world, one, two } = await pair();
+    await two.damage("retained");
+    await one.addOnce("c");
+    world.links.passes = () => false;
+    world.clock.advance(dayMs);
+    await world.settle(2_000);
+    expect([await two.addOnce("a"), await two.addOnce("d")]).toEqual([["1:!OVERLOADED/definite"], ["1:4"]]);
+    world.links.passes = () => true;
+    await world.settle(3_000);
+    expect([await two.addOnce("a"), await two.addOnce("c")]).toEqual([["1:1"], ["1:3"]]);
+    expect(two.shard.status).toMatchObject({ phase: "serving", incarnations: 1 });
+    expect(two.shard.machine.retained.dropped).toBe(0);
+    await two.expectSoundStore();
+  });
+
+  test("replicas that are all damaged go on serving, and send each other nothing", async () => {
+    const { world, one, two } = await pair();
+    for (const node of [one, two]) await node.damage("retained");
+    world.clock.advance(dayMs);
+    await world.settle(3_000);
+    expect([await one.addOnce("c"), await two.addOnce("d")]).toEqual([["1:3"], ["1:4"]]);
+    expect(one.shard.status.chunksSent + two.shard.status.chunksSent).toBe(0);
+  });
+
+  test("the only copy reports a damaged block, goes on counting, refuses its retries, and is sound when they have ended", async () => {
     const world = new World();
     const one = await world.node(1).start();
     await one.addOnce("a");
@@ -358,8 +383,15 @@ describe("damage to the store of a running shard", () => {
     await world.settle(1_000);
     expect(one.warnings[0]).toContain(report);
     expect(await one.addOnce("b")).toEqual(["1:2"]);
-    expect(await one.addOnce("a")).toEqual(["1:!INDOUBT/unknown"]);
-    expect(one.shard.failure?.message).toContain(report);
+    expect(await one.addOnce("a")).toEqual(["1:!OVERLOADED/definite"]);
+    const untilMs = Date.parse(/until (\S+),/.exec(one.shard.damage ?? "")?.[1] ?? "");
+    expect((untilMs - world.clock.wallMs()) / dayMs).toBeCloseTo(6);
+    world.clock.advance(6 * dayMs);
+    await world.settle(100);
+    await one.shard.checkpoint();
+    await world.settle(1_500);
+    expect(one.shard.damage).toBeUndefined();
+    await one.expectSoundStore();
   });
 
   test("the only voter keeps its state despite a damaged block, because a learner may have none", async () => {

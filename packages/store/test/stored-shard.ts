@@ -18,7 +18,12 @@ import {
 import { pathOf } from "../src/format/state-file.ts";
 
 /** So small that a few entries give several blocks, and two checkpoints a merge. */
-export const smallFiles: StoreSettings = { blockBytes: 128, runBytes: 1_024, mergeWidth: 2, smallFileBytes: 4_096 };
+export const smallFiles: Partial<StoreSettings> = {
+  blockBytes: 128,
+  runBytes: 1_024,
+  mergeWidth: 2,
+  smallFileBytes: 4_096,
+};
 
 export function newDisk(seed: number = 1): SimulatedDisk {
   return new SimulatedDisk({ random: new SeededRandom(seed), complete: queueMicrotask });

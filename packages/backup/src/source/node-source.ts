@@ -3,7 +3,7 @@ import { type NodeShards, toStoredMap } from "@quipu/cluster";
 import { type Clock, lsn, type Lsn, QuipuError, waitUntil } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { notYet, type Replica, replicaStopped } from "@quipu/shard";
-import { checkpointOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
+import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { readSome } from "../archive/log-reader.ts";
 import { ancestorsOf, ChunkBuilder, type FollowedCluster, type OpenedState } from "../format/backup.ts";
@@ -67,6 +67,11 @@ export class NodeBackupSource implements FollowedCluster {
     try {
       const pinned = await checkpointer.pinState();
       const sent = filesOf(pinned.manifest).filter(({ name }) => !known.includes(name));
+      if (damagedFilesOf(replica.machine).some(({ file }) => sent.some(({ name }) => name === file.name))) {
+        pinned.release();
+        // With this code, the caller tries another node.
+        throw new QuipuError("OVERLOADED", shards.find(shard)?.damage ?? notYet().message);
+      }
       const chunks = chunksOf(pinned.store, sent, () => {
         release();
         pinned.release();

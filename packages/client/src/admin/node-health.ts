@@ -75,7 +75,7 @@ function archiveText({ archive }: NodeStatus): string {
 }
 
 export function healthOf(status: NodeStatus): NodeHealth {
-  const warnings = status.ready ? warningsOfStatus(status) : [];
+  const warnings = status.ready ? warningsOfStatus(status) : controllerWarnings(status);
   const health = healthOfService(status, warnings.length === 0);
   return { ...health, sentence: [health.sentence, ...warnings].join(" ") };
 }
@@ -131,7 +131,7 @@ function onlyCopyOf({ shards }: NodeStatus, { name, nodes }: ClusterStatus): str
 function stoppedHealth({ stoppedReplicas: all = [], shards, cluster }: NodeStatus): NodeHealth | undefined {
   const [first] = all;
   if (first === undefined) return undefined;
-  const { shard, position, command, what } = first;
+  const { shard, position, command, what, damage } = first;
   const stopped = all.filter((each) => each.shard === shard).map(({ node }) => node);
   const replicas = cluster?.shards.find((each) => each.shard === shard)?.replicas ?? [];
   const isLeft = ({ name, isReachable }: ClusterPeerStatus): boolean =>
@@ -140,15 +140,17 @@ function stoppedHealth({ stoppedReplicas: all = [], shards, cluster }: NodeStatu
   const others = new Set(all.map((each) => each.shard).filter((each) => each !== shard));
   const more = others.size === 0 ? "" : ` Replicas of ${shardNames([...others])} have stopped too.`;
   const where = cluster === null || cluster.nodes.length === 1 ? "" : ` on ${stopped.join(", ")}`;
-  const problem = `A bug has stopped shard ${shard}${where} at position ${position}, in ${what}.`;
+  const stop = `has stopped shard ${shard}${where} at position ${position}, in ${what}`;
+  const problem = damage === undefined ? `A bug ${stop}.` : `A damaged file ${stop}: ${damage}.`;
   if (left.length > 0) {
     const acceptsChanges = !shards.some(({ isStopped }) => isStopped);
     return { acceptsChanges, sentence: `${problem} It waits for a copy of the state from ${names(left)}.${more}` };
   }
+  const cure = damage === undefined ? "Install a version that fixes the bug" : "Restore a backup (quipu restore)";
   const todo =
     command === null
-      ? "This cannot be voided: install a version of Quipu that fixes the bug."
-      : `Install a version that fixes the bug, or go on without the command: quipu shards void ${shard} ${command}`;
+      ? `This cannot be voided. ${cure}.`
+      : `${cure}, or go on without the command: quipu shards void ${shard} ${command}`;
   return { acceptsChanges: false, sentence: `${problem}${more} ${todo}` };
 }
 

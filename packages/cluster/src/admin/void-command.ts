@@ -191,7 +191,8 @@ function notStoppedAt(shard: number, command: string, answers: readonly ReplicaP
   if (other === undefined) return refuse(`no replica of shard ${shard} is stopped`);
   if (other.command !== null) return refuse(`shard ${shard} has stopped at ${other.what}, not at command ${command}`);
   const why = "Steps of transactions, splits and expiries cannot be voided, because other data relies on them";
-  return refuse(`shard ${shard} has stopped at ${other.what}. ${why}: install a version of Quipu that fixes the bug`);
+  const todo = other.damage === undefined ? "install a version of Quipu that fixes the bug" : "restore a backup";
+  return refuse(`shard ${shard} has stopped at ${other.what}. ${why}: ${todo}`);
 }
 
 /**

@@ -60,7 +60,7 @@ export interface NodeReport {
   readonly cluster?: PeerAddress | undefined;
 }
 
-/** A replica that a bug has stopped while it applied a record. */
+/** A replica that a bug or a damaged file has stopped while it applied a record. */
 export interface StoppedReplica {
   readonly shard: number;
   /** The position of the record. */
@@ -69,6 +69,8 @@ export interface StoppedReplica {
   readonly command: string | null;
   /** A readable description of what the replica was applying. */
   readonly what: string;
+  /** The file and the offset, if damage has stopped it. */
+  readonly damage?: string | undefined;
 }
 
 /** The load of a process. */
@@ -107,6 +109,7 @@ export const stoppedReplicaSchema: z.ZodType<StoppedReplica> = z.object({
   position: z.string(),
   command: z.string().nullable(),
   what: z.string(),
+  damage: z.string().optional(),
 });
 
 const workReportSchema: z.ZodType<WorkReport> = z.object({
@@ -161,8 +164,9 @@ export function cutRemarks(remarks: readonly string[]): readonly string[] {
 export function stoppedReplicas(node: ClusterNode | undefined): readonly StoppedReplica[] {
   return [...(node?.openShards?.entries() ?? [])].flatMap(([shard, { failure }]) => {
     if (failure === undefined) return [];
-    const { position, place, what } = failure;
-    return [{ shard, position: String(position), command: place === undefined ? null : commandPlaceText(place), what }];
+    const { position, place, what, damage } = failure;
+    const command = place === undefined ? null : commandPlaceText(place);
+    return [{ shard, position: String(position), command, what, damage }];
   });
 }
 

@@ -15,6 +15,7 @@ type Warnings = Required<
 
 export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions): Warnings {
   const checkpoints = monitor?.healthOf("checkpoints");
+  const files = monitor?.healthOf("state files");
   return {
     onPublishFailure: (error) => {
       // If the external service is unavailable, every request already reports that.
@@ -22,15 +23,21 @@ export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions): W
       log.warn({ error: error.message }, "no snapshot could be published; until then the log is not trimmed");
     },
     onGivenUp: (error) => {
+      if (error.code === "STORE_CORRUPT") {
+        if (files?.status().lastError !== error.message)
+          log.error({ error: error.message }, "the state store is damaged");
+        return files?.failed(error.message, 0, true);
+      }
       checkpoints?.failed(error.message, configuration.checkpointSeconds * 1000);
-      if (error.code === "STORE_CORRUPT") log.error({ error: error.message }, "the state store is damaged");
-      else log.warn({ error: error.message }, "no room for a checkpoint or a merge; it is tried again");
+      log.warn({ error: error.message }, "no room for a checkpoint or a merge; it is tried again");
     },
     onTornTail: (torn) => warnOfTornTail(log, torn),
-    onApplyFailure: (shard, { position, what, key, cause }) =>
+    onApplyFailure: (shard, { position, what, key, cause, damage }) =>
       log.error(
         { shard, position, what, key: keyTextOf(key), error: cause instanceof Error ? cause.stack : String(cause) },
-        "a bug has stopped the replica of this shard; quipu status says what to do. Please report it",
+        damage === undefined
+          ? "a bug has stopped the replica of this shard; quipu status says what to do. Please report it"
+          : "a damaged file has stopped the replica of this shard; quipu status says what to do",
       ),
     onDivergence: ({ whose, ...report }) =>
       log.error(report, `replicas differ in their state: ${divergenceText[whose]}`),
@@ -58,7 +65,7 @@ export function tellIgnoredSettings(log: Log, node: ClusterNode, { shards, repli
 export function loggingMonitor(clock: Pick<Clock, "monotonicMs">, log: Log): ControllerMonitor {
   return new ControllerMonitor(clock, ({ name: controller, needsAttention, lastError: error }) => {
     if (!needsAttention) log.info({ controller }, "background work succeeds again");
-    else log.warn({ controller, error }, "background work has been failing for a minute; it is tried again");
+    else log.warn({ controller, error }, "background work keeps failing; it is tried again");
   });
 }
 

@@ -44,7 +44,7 @@ const shardSchema = z
     longestCheckpointSliceMs: z.number(),
     checkpointedAtMs: count.nullable().describe("When the last checkpoint ended; null: there was none since the start"),
     engineSwitches: count.describe("Times that the log moved to another engine since the start"),
-    isStopped: z.boolean().describe("A bug has stopped this replica"),
+    isStopped: z.boolean().describe("A bug or a damaged file has stopped this replica"),
     applyFailures: count.describe("Times that this has happened since the start"),
   })
   .meta({ id: "ShardStatus" });
@@ -173,11 +173,12 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
           position: z.string(),
           command: z.string().nullable().describe("As the request voidCommand takes it; null: it cannot be voided"),
           what: z.string(),
+          damage: z.string().optional().describe("The file and the offset, if damage has stopped it"),
         }),
       )
       .readonly()
       .exactOptional()
-      .describe("Replicas that a bug has stopped while they applied a record"),
+      .describe("Replicas that a bug or a damaged file has stopped while they applied a record"),
     capacity: z
       .array(
         z.object({
@@ -196,7 +197,7 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
           failures: count.describe("Since the process started"),
           lastError: z.string().nullable(),
           failingMs: z.number().describe("From the first to the last failure of the current series; 0 if it works"),
-          needsAttention: z.boolean().describe("It has been failing for a minute or more"),
+          needsAttention: z.boolean().describe("It has been failing for a minute or more, or has found damage"),
         }),
       )
       .readonly()

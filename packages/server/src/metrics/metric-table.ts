@@ -225,8 +225,11 @@ const log: Families = [
       "This machine's clock less the time by which keys expire; negative: it is behind.",
       (s) => seconds(s.clockOffsetMs),
     ],
-    quipu_shard_stopped: ["1 while a bug has stopped this replica.", (s) => s.isStopped],
-    quipu_apply_failures_total: ["Times that a bug has stopped this replica.", (s) => s.applyFailures],
+    quipu_shard_stopped: ["1 while a bug or a damaged file has stopped this replica.", (s) => s.isStopped],
+    quipu_apply_failures_total: [
+      "Times that a bug or a damaged file has stopped this replica.",
+      (s) => s.applyFailures,
+    ],
     quipu_engine_switches_total: [
       "Times that the log moved to another engine since the start.",
       (s) => s.engineSwitches,

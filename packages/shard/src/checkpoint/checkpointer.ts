@@ -9,6 +9,7 @@ import type { VirtualLog } from "@quipu/log";
 import type { CounterMachine } from "@quipu/state";
 import {
   Compactor,
+  type CompactorOptions,
   horizonOf,
   type Manifest,
   pausesOf,
@@ -19,7 +20,7 @@ import {
   writeCheckpoint,
 } from "@quipu/store";
 import type { CheckpointerFailpoint } from "../common/failpoint.ts";
-import { isDamage, isForOperator, isTemporary } from "../common/log-errors.ts";
+import { isForOperator, isTemporary } from "../common/log-errors.ts";
 
 export interface CheckpointerOptions {
   readonly store: StateStore;
@@ -37,8 +38,9 @@ export interface CheckpointerOptions {
   readonly isHeld?: (() => boolean) | undefined;
   /** Called when a checkpoint or a merge is given up for a reason that may pass, such as a full disk. */
   readonly onGivenUp?: ((error: QuipuError) => void) | undefined;
-  /** Called if a file of retained entries is damaged. Only another replica has them. */
-  readonly onDamage?: ((error: QuipuError) => void) | undefined;
+  /** Called from time to time while a file of retained entries is damaged. Only another replica has them. */
+  readonly onDamage?: (() => void) | undefined;
+  readonly fetchCopy?: CompactorOptions["fetchCopy"];
   readonly settings?: Partial<CheckpointSettings> | undefined;
   /** The position of the state in the store. Default: the machine's applied position. */
   readonly storedUpTo?: Lsn;
@@ -85,7 +87,7 @@ export interface PinnedState {
 }
 
 /** Error codes after which a checkpoint is tried again later. The cause may pass, and the log still has all changes. */
-const forLater: ReadonlySet<string> = new Set(["DISK_FULL", "DATA_DIRECTORY_LOST"]);
+const forLater: ReadonlySet<string> = new Set(["DISK_FULL", "DATA_DIRECTORY_LOST", "STORE_CORRUPT"]);
 /**
  * The most checkpoints that the quiet shards of a node write in one interval, because each takes four syncs. A shard is
  * quiet while a start would replay its new records in a moment.
@@ -148,12 +150,12 @@ export class Checkpointer {
     this.#lastMs = options.clock.monotonicMs();
     this.#checkpointedUpTo = options.storedUpTo ?? options.machine.appliedLsn;
     this.#trimmedUpTo = this.#checkpointedUpTo;
-    const { store, shard, machine, clock } = options;
+    const { store, shard, machine, clock, fetchCopy } = options;
     this.#compactor = new Compactor({
-      ...{ store, shard, machine, clock },
+      ...{ store, shard, machine, clock, fetchCopy },
       isHeld: () => this.#isHeld(),
       onDamage: (file, error) => this.#damaged(file, error),
-      onFailure: (error) => (isDamage(error) ? options.onGivenUp?.(error as QuipuError) : this.#failed(error)),
+      onFailure: (error) => this.#failed(error),
     });
     const isStored = this.#checkpointedUpTo === machine.appliedLsn;
     this.#inherited = store.pin(isStored ? [] : retainedFilesOf(machine).map(({ file }) => file));
@@ -282,15 +284,14 @@ export class Checkpointer {
   }
 
   #failed(error: unknown): void {
-    const { onGivenUp, onDamage, onFatal } = this.#options;
+    const { onGivenUp, onFatal } = this.#options;
     if (!(error instanceof QuipuError)) onFatal(error);
     else if (forLater.has(error.code)) onGivenUp?.(error);
-    else if (error.code === "STORE_CORRUPT") (onDamage ?? onFatal)(error);
     else if (error.code !== "STATE_DIVERGED" && !(error.code === "SHUTTING_DOWN" && this.#isRetired)) onFatal(error);
   }
 
   #damaged(file: StateFile, error: QuipuError): void {
-    if (file.index !== undefined) return this.#failed(error);
+    if (file.index !== undefined) return this.#options.onDamage?.();
     this.#mustRewrite = true;
     this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${error.message}. It is written again from memory`));
   }

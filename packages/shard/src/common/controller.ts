@@ -107,7 +107,7 @@ export interface ControllerStatus {
   readonly lastError: string | null;
   /** The time from the first to the last failure of the current series. 0 if the controller works. */
   readonly failingMs: number;
-  /** True if the series has lasted for a minute or more. */
+  /** True if the series has lasted for a minute or more, or has a failure that does not pass by itself. */
   readonly needsAttention: boolean;
 }
 
@@ -147,6 +147,7 @@ export class ControllerHealth {
   /** The monotonic times of the first and the last failure of the current series, and its end if no more follow. */
   #series: { readonly firstMs: number; readonly lastMs: number; readonly endMs: number } | undefined;
   #inProgress = 0;
+  #needsAttention = false;
 
   constructor(name: string, clock: Pick<Clock, "monotonicMs">, listener: ControllerListener) {
     this.#name = name;
@@ -163,20 +164,23 @@ export class ControllerHealth {
     this.#inProgress -= 1;
   }
 
-  failed(text: string, pauseMs: number): void {
+  /** If `isUrgent`, the series needs attention at once. */
+  failed(text: string, pauseMs: number, isUrgent: boolean = false): void {
     this.#endSeriesIfQuiet();
-    const [beforeMs, nowMs] = [this.#failingMs, this.#clock.monotonicMs()];
+    const nowMs = this.#clock.monotonicMs();
     this.#failures += 1;
     this.#lastError = text;
     const endMs = Math.max(this.#series?.endMs ?? 0, nowMs + pauseMs + quietMs);
     this.#series = { firstMs: this.#series?.firstMs ?? nowMs, lastMs: nowMs, endMs };
-    if (beforeMs < failingMsMax && this.#failingMs >= failingMsMax) this.#listener(this.status());
+    if (this.#needsAttention || (!isUrgent && this.#failingMs < failingMsMax)) return;
+    this.#needsAttention = true;
+    this.#listener(this.status());
   }
 
   status(): ControllerStatus {
     this.#endSeriesIfQuiet();
     const failingMs = this.#failingMs;
-    const needsAttention = failingMs >= failingMsMax;
+    const needsAttention = this.#needsAttention;
     return { name: this.#name, failures: this.#failures, lastError: this.#lastError, failingMs, needsAttention };
   }
 
@@ -188,7 +192,8 @@ export class ControllerHealth {
   #endSeriesIfQuiet(): void {
     if (this.#series === undefined || this.#inProgress > 0) return;
     if (this.#clock.monotonicMs() < this.#series.endMs) return;
-    const wasReported = this.#failingMs >= failingMsMax;
+    const wasReported = this.#needsAttention;
+    this.#needsAttention = false;
     this.#series = undefined;
     if (wasReported) this.#listener(this.status());
   }

@@ -90,8 +90,8 @@ export function diverged(position: Lsn, isFetched: boolean): QuipuError {
 }
 
 /** The definite error of a replica that could not apply a record. It goes to all clients of the shard, so it names no key. */
-export function replicaStopped({ position }: ApplyFailure): QuipuError {
-  const what = `a damaged file or a bug has stopped the replica of this shard at position ${position}`;
+export function replicaStopped({ position, damage }: ApplyFailure): QuipuError {
+  const what = `${damage === undefined ? "a bug" : "a damaged file"} has stopped the replica of this shard at position ${position}`;
   return new QuipuError("REPLICA_STOPPED", `${what} (see quipu status)`);
 }
 

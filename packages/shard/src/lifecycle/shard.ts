@@ -15,7 +15,7 @@ import { type MemberId, membersOf } from "@quipu/consensus";
 import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
-import { type Checkpoint, loadMachine } from "@quipu/store";
+import { type Checkpoint, damagedFilesOf, loadMachine, type Pins } from "@quipu/store";
 import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
 import { Checkpointer } from "../checkpoint/checkpointer.ts";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
@@ -36,6 +36,7 @@ import { installSnapshot, restoreLogStart } from "../snapshot/install.ts";
 import { defaultSnapshotSettings, type SnapshotSettings } from "../snapshot/settings.ts";
 import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
 import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
+import { damageText, refusalOfDamaged } from "./damage.ts";
 import type { ShardOptions } from "./shard-options.ts";
 
 /** "failed": applying a record has thrown, and the shard waits for the state of another replica, or for an operator. */
@@ -163,6 +164,12 @@ export class Shard {
     return this.#failure;
   }
 
+  /** Describes damaged idempotency keys and ended holds for an operator, with what to do. Undefined if none is known. */
+  get damage(): string | undefined {
+    const text = damageText(this.machine, this.#isOnlyCopy);
+    return text && `shard ${this.#options.shard}: ${text}`;
+  }
+
   get status(): ShardStatus {
     return {
       phase: this.#phase,
@@ -275,14 +282,6 @@ export class Shard {
     return members.length === 1 && members[0] === own;
   }
 
-  /** True if all other members are learners, which may have no state yet. */
-  get #isOnlyVoter(): boolean {
-    const configuration = this.#replication?.configuration();
-    if (configuration === undefined) return true;
-    const voters = membersOf({ ...configuration, learners: [] });
-    return voters.length === 1 && voters[0] === this.#options.link.member;
-  }
-
   // Incarnations
 
   async #run(serving: () => void): Promise<void> {
@@ -314,6 +313,7 @@ export class Shard {
     this.#phase = "replaying";
     const replica = this.#newReplica(identity, installed !== undefined);
     this.#replica = replica;
+    this.#noteDamage();
     replica.remembered.listener = this.#service;
     if (this.#isShared) this.#agreement.begin(this.machine, identity);
     // Serve snapshots of the store from here on: the quorum that this start waits for may need them.
@@ -371,7 +371,8 @@ export class Shard {
       // A stored log start that the log cannot decode counts as damage too.
       if (!isDamage(error) || this.#isOnlyCopy) throw error;
       this.#storesRejected += 1;
-      this.#reportDamage(error as QuipuError);
+      const next = "The state is fetched again from another replica. If none has it, restore a backup";
+      this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${(error as Error).message}. ${next}`));
       this.#held = this.#newMachine();
       this.#lacks(undefined, 0);
     }
@@ -401,7 +402,8 @@ export class Shard {
       storedUpTo: this.#isSplitChild ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
-      onDamage: (error) => this.#storeDamaged(error),
+      onDamage: () => this.#noteDamage(),
+      fetchCopy: (pins, signal) => this.#fetchCopy(pins, signal),
       onFatal: (error) => {
         // Ignore the error of a checkpoint that was in progress when applying broke the state.
         if (machine.failure === undefined || error instanceof DiskError) this.#fail(error);
@@ -510,22 +512,29 @@ export class Shard {
     }
   }
 
-  #reportDamage({ message }: QuipuError): void {
-    const next = this.#isOnlyVoter
-      ? "This is the only copy. A request that needs the block stops the shard: restore a backup, or that file from a copy"
-      : "The state is fetched again from another replica";
-    this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${message}. ${next}`));
+  /** If stored entries that are not in memory are damaged, reports that, and keeps their requests out of the log. */
+  #noteDamage(): void {
+    const { damage, machine } = this;
+    if (damage === undefined) return;
+    this.#replica?.screenWith((request) => refusalOfDamaged(machine, request));
+    this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", damage));
   }
 
-  /** Handles damage of stored entries that are not in memory. */
-  #storeDamaged(error: QuipuError): void {
-    if (this.#isStopped || this.#wanted !== undefined) return;
-    this.#reportDamage(error);
-    if (this.#isOnlyVoter) return;
-    this.#storesRejected += 1;
-    this.#checkpointer?.abandon();
-    this.#source.forget();
-    this.#lacks(undefined, 0);
+  /** Fetches the files of another replica for a repair, while this one serves. The end of the incarnation aborts it. */
+  async #fetchCopy(pins: Pins, signal: AbortSignal): Promise<Checkpoint | undefined> {
+    if (this.#isOnlyCopy) return undefined;
+    const { link } = this.#options;
+    const cancel = (): void => this.#fetcher.cancel(stopping());
+    signal.addEventListener("abort", cancel);
+    try {
+      await this.#fetcher.fetch(peerAfter(link.peers(), link.member), this.machine.appliedLsn);
+      const copy = this.#receiver.received as Checkpoint;
+      pins.add(copy.retained);
+      return copy;
+    } finally {
+      signal.removeEventListener("abort", cancel);
+      await this.#receiver.clear();
+    }
   }
 
   /** Marks the stored state as rejected. Best effort: if the disk is full, a restart detects the divergence again. */
@@ -629,7 +638,7 @@ export class Shard {
   async makeSnapshot(atLeast: number): Promise<OfferedSnapshot | undefined> {
     const checkpointer = this.#checkpointer;
     if (checkpointer === undefined || this.#replication === undefined) return undefined;
-    if (this.machine.appliedLsn < atLeast) return undefined;
+    if (this.machine.appliedLsn < atLeast || damagedFilesOf(this.machine).length > 0) return undefined;
     try {
       const { store, manifest, release } = await checkpointer.pinState();
       if (manifest.logStart === undefined) {

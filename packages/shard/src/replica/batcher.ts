@@ -59,6 +59,8 @@ export interface BatcherOptions {
 
 export class Batcher implements Admitted {
   readonly proposer: Proposer;
+  /** If set, returns the error for a request that must not get into the log. */
+  screen: ((request: OrderedRequest) => QuipuError | undefined) | undefined;
   readonly #options: BatcherOptions;
   readonly #clock: Clock;
   readonly #limits: ReplicaLimits;
@@ -121,7 +123,9 @@ export class Batcher implements Admitted {
   /** Adds a request to the open batch. A request that cannot be encoded fails alone. */
   #take(caller: Caller, tag: number, request: OrderedRequest): void {
     try {
-      this.#encode(caller, tag, request);
+      const refusal = this.screen?.(request);
+      if (refusal === undefined) this.#encode(caller, tag, request);
+      else this.#batches.open.pushFailure(caller, tag, refusal);
     } catch (error) {
       const batch = this.#batches.open;
       batch.builder.dropUnfinished();

@@ -214,6 +214,11 @@ export class Replica implements ReplicaHandler {
     }
   }
 
+  /** From now on, refuses the ordered requests for which `screen` returns an error. */
+  screenWith(screen: Batcher["screen"]): void {
+    this.#batcher.screen = screen;
+  }
+
   readableNow(): CounterMachine | undefined {
     if (this.#isOver || this.machine.keysWithIntents > 0) return undefined;
     const tail = this.#log.tailNow();

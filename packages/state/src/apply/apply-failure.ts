@@ -1,5 +1,5 @@
-/** Describes an exception while a record is applied. It is always a bug, and leaves a state that must not be used. */
-import type { Lsn } from "@quipu/core";
+/** Describes an exception while a record is applied. A bug or a damaged file has left a state that must not be used. */
+import { type Lsn, QuipuError } from "@quipu/core";
 import { shownKey } from "@quipu/tables/common/field-name";
 import type { CommandPlace } from "@quipu/tables/common/resumed";
 import { eachKey } from "../operations/operations.ts";
@@ -29,6 +29,8 @@ export class ApplyFailure extends Error {
   readonly what: string;
   /** The beginning of the command's first key, for admins only. */
   readonly key: Uint8Array | undefined;
+  /** The file and the offset, if the cause is a damaged file and not a bug. */
+  readonly damage: string | undefined;
 
   constructor(position: Lsn, work: FailedWork, cause: unknown) {
     const what = typeof work === "string" ? work : `command ${commandPlaceText(work.place)} (${kindOf(work.command)})`;
@@ -37,6 +39,7 @@ export class ApplyFailure extends Error {
     });
     this.position = position;
     this.what = what;
+    this.damage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT" ? cause.message : undefined;
     const isVoidable = typeof work !== "string" && !isStep(work.command) && work.command.type !== "split";
     this.place = isVoidable ? work.place : undefined;
     this.key = typeof work === "string" ? undefined : firstKeyOf(work.command);

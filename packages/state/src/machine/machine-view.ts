@@ -1,11 +1,11 @@
 /** The read-only interface of a state machine. */
-import type { Int64 } from "@quipu/core";
-import type { SlotSet } from "@quipu/routing";
+import { type Int64, QuipuError } from "@quipu/core";
+import { keySlot, type SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
 import { databaseEnd } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
-import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { CommandPlace } from "@quipu/tables/common/resumed";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
@@ -16,13 +16,17 @@ import type { State } from "@quipu/tables/state";
 import type { WarningStore } from "@quipu/tables/warnings/warning-store";
 import { findForRead } from "../access/overdue.ts";
 import { versionAt } from "../access/version.ts";
+import { scopeOf } from "../apply/apply-once.ts";
 import { evaluateRead, lookupsOf, type ReadOperation } from "../operations/operations.ts";
+import { type Command, operationsOf } from "../record/command.ts";
 import { waitingBefore } from "../transactions/needs.ts";
 import { hasPreparedChange, type TransactionInProgress, transactionsInProgress } from "../transactions/view.ts";
 import type { FoundChange } from "../watch/change-search.ts";
 import { watchedValue } from "../watch/key-watch.ts";
 import { hashChanges, hashPendingCountOf, stateHashOf } from "./checkpoint.ts";
 import { nextTickMs, removeDueKeys } from "./end-due.ts";
+
+const namingHolds: ReadonlySet<string> = new Set(["hold", "settle", "release", "extend", "holdHead"]);
 
 export abstract class MachineView {
   protected readonly state: State;
@@ -246,10 +250,30 @@ export abstract class MachineView {
     // Log time stops while no record is written, but the remaining time of a key does not.
     const nowMs = operation.type === "timeToLive" || operation.type === "readScript" ? this.presentMs : state.logTimeMs;
     state.budget.begin();
-    const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
-    // Reads of the system database do not count, because the cluster reads its own documents all the time.
-    if (operation.database !== systemDatabase) this.lookups.count(operation, outcome);
-    return outcome;
+    try {
+      const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
+      // Reads of the system database do not count, because the cluster reads its own documents all the time.
+      if (operation.database !== systemDatabase) this.lookups.count(operation, outcome);
+      return outcome;
+    } catch (error) {
+      // The store has noted the damage, and a read has changed nothing.
+      if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return failure("OVERLOADED");
+      throw error;
+    }
+  }
+
+  /** Looks up the idempotency key and the ended holds that a command names. Throws STORE_CORRUPT as applying it would. */
+  readRetainedOf(command: Command): void {
+    const { idempotency, holds } = this.state;
+    if (command.type === "once") {
+      const scope = scopeOf(command.command);
+      idempotency.find(scope === undefined ? 0 : keySlot(scope.key), command.id, 0, command.id.length);
+    } else if ("once" in command && command.once !== null) {
+      idempotency.find(command.transaction.primarySlot, command.once.id, 0, command.once.id.length);
+    }
+    for (const each of operationsOf(command)) {
+      if (namingHolds.has(each.type) && "key" in each) holds.closed.find(each.database, each.key);
+    }
   }
 
   /** The time from which relative expiry times count. Without a replica, log time. */

@@ -1,14 +1,14 @@
 /**
- * Looks after the files of one shard while its machine runs: merges them, deletes those whose entries have ended, and
- * reads all of them from time to time, so that damage is found before a client or a start needs the block.
+ * Looks after the files of one shard while its machine runs: merges them, deletes those whose entries have ended, reads
+ * all of them from time to time, so that damage is found before a client or a start needs the block, and repairs them.
  */
 import { type Clock, QuipuError, sleep } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
 import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
-import type { Horizon } from "../format/jobs.ts";
-import { bytesOf, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
-import { pathOf, type StateFile } from "../format/state-file.ts";
+import type { FileContent, Horizon } from "../format/jobs.ts";
+import { bytesOf, type Checkpoint, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
+import { isDamage, pathOf, type StateFile } from "../format/state-file.ts";
 import { liveEntriesOf, mergedBytesOf, nextRetainedMerge, nextStateMerge, type Span } from "./merge-policy.ts";
 import { retainedFilesOf } from "./write.ts";
 
@@ -21,6 +21,11 @@ export interface CompactorOptions {
   readonly isHeld: () => boolean;
   /** Called with a damaged file, and again from time to time while the manifest names it. */
   readonly onDamage: (file: StateFile, error: QuipuError) => void;
+  /**
+   * Copies the files of another replica's checkpoint to the store, and pins them. Its position is not below the machine's
+   * at the time of the call. Resolves to undefined if there is no other replica.
+   */
+  readonly fetchCopy?: ((pins: Pins, signal: AbortSignal) => Promise<Checkpoint | undefined>) | undefined;
   /** Called with any other failure. The work is tried again later. */
   readonly onFailure: (error: unknown) => void;
 }
@@ -39,7 +44,6 @@ interface Lane {
 const mergesMax = 3;
 const retryMsMin = 1_000;
 const retryMsMax = 60_000;
-const scrubIntervalMs = 24 * 3_600_000;
 /** The shortest interval between checks that copies of the state ask for. */
 const scrubIntervalMsMin = 600_000;
 const heldPauseMs = 50;
@@ -50,6 +54,7 @@ export class Compactor {
   readonly #options: CompactorOptions;
   readonly #abort = new AbortController();
   readonly #scrubbing: Lane;
+  readonly #repairing: Lane;
   readonly #lanes: readonly Lane[];
   /**
    * The horizon of the stored state, or undefined while the store has no state of this machine. The machine's own is
@@ -60,7 +65,7 @@ export class Compactor {
   #toVerify: Set<string>;
   #scrubbedMs = -Infinity;
   #nextScrubMs: number;
-  readonly #damaged = new Map<string, QuipuError>();
+  #nextReportMs = -Infinity;
 
   constructor(options: CompactorOptions) {
     this.#options = options;
@@ -72,14 +77,16 @@ export class Compactor {
       notBeforeMs: -Infinity,
     });
     this.#scrubbing = lane((manifest, pins) => this.#scrub(manifest, pins));
+    this.#repairing = lane((_, pins) => this.#repair(pins));
     this.#lanes = [
       lane((manifest, pins) => this.#mergeState(manifest, pins)),
       lane((_, pins) => this.#mergeRetained(pins)),
       this.#scrubbing,
+      this.#repairing,
     ];
     // The load has read the other files.
     this.#toVerify = new Set(retainedFilesOf(options.machine).map(({ file }) => file.name));
-    this.#nextScrubMs = options.clock.monotonicMs() + scrubIntervalMs;
+    this.#nextScrubMs = options.clock.monotonicMs() + options.store.settings.scrubIntervalMs;
   }
 
   /** Reports that the store has a state of the machine with this horizon. */
@@ -97,11 +104,23 @@ export class Compactor {
   poll(): void {
     const nowMs = this.#options.clock.monotonicMs();
     if (this.#horizon === undefined) return;
-    this.#scrubbing.mayHaveWork ||= nowMs >= this.#nextScrubMs || this.#damaged.size > 0;
+    this.#scrubbing.mayHaveWork ||= nowMs >= this.#nextScrubMs;
+    this.#repairing.mayHaveWork = this.#report();
     for (const lane of this.#lanes) {
       if (!lane.mayHaveWork || nowMs < lane.notBeforeMs) continue;
       lane.running ??= this.#run(lane).finally(() => (lane.running = undefined));
     }
+  }
+
+  /** Reports a damaged file of retained entries if that is due. Returns true if there is one. */
+  #report(): boolean {
+    const { machine, clock, onDamage } = this.#options;
+    const [first] = damagedFilesOf(machine);
+    if (first?.damage === undefined || this.#abort.signal.aborted) return false;
+    if (clock.monotonicMs() < this.#nextReportMs) return true;
+    this.#nextReportMs = clock.monotonicMs() + damageReportMs;
+    onDamage(first.file, first.damage);
+    return true;
   }
 
   /** Resolves when the work in progress has ended. */
@@ -162,7 +181,7 @@ export class Compactor {
   async #mergeRetained(pins: Pins): Promise<boolean> {
     const { store, machine } = this.#options;
     const horizon = this.#horizon as Horizon;
-    const span = nextRetainedMerge(retainedFilesOf(machine), horizon, this.#damaged, store.settings);
+    const span = nextRetainedMerge(retainedFilesOf(machine), horizon, store.settings);
     if (span === undefined) return false;
     const inputs = retainedFilesOf(machine).slice(...span);
     pins.add(inputs.map(({ file }) => file));
@@ -171,17 +190,59 @@ export class Compactor {
     const from = live.map(({ file }) => file).slice(Number(store.failpoint === "merge-loses-retained-entries"));
     const roomBytes = (bytesOf(from) * expected) / Math.max(1, entriesIn(from));
     const content = { from, roomBytes, dropsDeletions: true, retained: { ...horizon, expected } };
-    const output = await store.openRetained(
-      from.length === 0 ? [] : await store.write(content, pins, this.#abort.signal),
-    );
-    const dropped = entriesIn(inputs) - entriesIn(output);
-    // Checkpoints only append, so the span still has the inputs.
-    const after = (): readonly OpenRetainedFile[] => replaced(retainedFilesOf(machine), span, output);
-    await this.#update(
-      (present) => ({ dropped: present.dropped + dropped, retained: after().map(({ file }) => file) }),
-      () => machine.retained.setFiles(after(), dropped),
-    );
+    await this.#replaceRetained(inputs, content, pins);
     return true;
+  }
+
+  /**
+   * Writes damaged files of retained entries again, from the files of another replica (docs/design/storage.md#damage).
+   * Those are divided differently, so the filter of each damaged file selects its keys.
+   */
+  async #repair(pins: Pins): Promise<boolean> {
+    const { store, machine } = this.#options;
+    const damaged = damagedFilesOf(machine);
+    if (damaged.length === 0) return false;
+    // The other replicas may be away for long, and waiting for them must not keep other shards from merging.
+    store.merges--;
+    const copy = await this.#olderCopy(pins).finally(() => store.merges++);
+    if (copy === undefined) return false;
+    for (const open of damaged.filter(({ damage }) => damage !== undefined)) {
+      const retained = { ...(this.#horizon as Horizon), expected: open.entries };
+      const content = { from: copy.retained, roomBytes: open.file.bytes, dropsDeletions: true, retained };
+      await this.#replaceRetained([open], { ...content, onlyKeysOf: open.indexBytes }, pins);
+    }
+    return true;
+  }
+
+  /** Fetches a copy, and waits until the stored state is as new. A replay must not find entries of its own future. */
+  async #olderCopy(pins: Pins): Promise<Checkpoint | undefined> {
+    const { store, shard, clock, fetchCopy } = this.#options;
+    const { signal } = this.#abort;
+    signal.throwIfAborted();
+    const copy = await fetchCopy?.(pins, signal);
+    while (((await store.manifest(shard))?.position ?? 0) < (copy?.position ?? 0)) {
+      await sleep(clock, heldPauseMs);
+      signal.throwIfAborted();
+    }
+    return copy;
+  }
+
+  /** Replaces adjacent files by a new one, unless other work has replaced one of them meanwhile. */
+  async #replaceRetained(inputs: readonly OpenRetainedFile[], content: FileContent, pins: Pins): Promise<void> {
+    const { store, machine } = this.#options;
+    const output = await store.openRetained(
+      content.from.length === 0 ? [] : await store.write(content, pins, this.#abort.signal),
+    );
+    let after: readonly OpenRetainedFile[] = [];
+    let dropped = 0;
+    const change = (present: Manifest): Partial<Manifest> => {
+      const before = retainedFilesOf(machine);
+      const from = before.findIndex((_, first) => inputs.every((input, at) => before[first + at] === input));
+      after = from < 0 ? before : replaced(before, [from, from + inputs.length], output);
+      dropped = entriesIn(before) - entriesIn(after);
+      return { dropped: present.dropped + dropped, retained: after.map(({ file }) => file) };
+    };
+    await this.#update(change, () => machine.retained.setFiles(after, dropped));
   }
 
   #update(change: (present: Manifest) => Partial<Manifest>, committed?: () => void): Promise<void> {
@@ -199,33 +260,26 @@ export class Compactor {
     if (nowMs >= this.#nextScrubMs) {
       this.#toVerify = new Set(files.map(({ name }) => name));
       this.#scrubbedMs = nowMs;
-      this.#nextScrubMs = nowMs + scrubIntervalMs;
+      this.#nextScrubMs = nowMs + store.settings.scrubIntervalMs;
     }
     const next = files.find(({ name }) => this.#toVerify.has(name));
-    if (next !== undefined) {
-      pins.add([next]);
-      this.#damaged.delete(next.name);
-      await store.verify(next, this.#abort.signal).catch((error: unknown) => {
-        if (!isDamage(error)) throw error;
-        this.#damaged.set(next.name, error);
-      });
-      this.#toVerify.delete(next.name);
-    }
-    for (const [name, error] of this.#damaged) {
-      const file = files.find((each) => each.name === name);
-      // The next checkpoint replaces a file whose entries are in memory, perhaps under the same name.
-      if (file?.index === undefined) this.#damaged.delete(name);
-      if (file !== undefined && !this.#abort.signal.aborted) onDamage(file, error);
-      this.#scrubbing.notBeforeMs = nowMs + damageReportMs;
-    }
-    return next !== undefined;
+    if (next === undefined) return false;
+    pins.add([next]);
+    await store.verify(next, this.#abort.signal).catch((error: unknown) => {
+      if (!isDamage(error)) throw error;
+      if (next.index !== undefined) this.#report();
+      else if (!this.#abort.signal.aborted) onDamage(next, error);
+    });
+    this.#toVerify.delete(next.name);
+    return true;
   }
+}
+
+/** Returns the machine's files of retained entries that are known to be damaged. */
+export function damagedFilesOf(machine: CounterMachine): readonly OpenRetainedFile[] {
+  return retainedFilesOf(machine).filter(({ damage }) => damage !== undefined);
 }
 
 function replaced<Item>(items: readonly Item[], [from, to]: Span, by: readonly Item[]): readonly Item[] {
   return items.toSpliced(from, to - from, ...by);
-}
-
-function isDamage(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && error.code === "STORE_CORRUPT";
 }

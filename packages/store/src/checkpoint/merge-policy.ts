@@ -40,23 +40,22 @@ export function mergedBytesOf(files: readonly StateFile[], memoryBytes: number):
   return Math.min(bytesOf(files), memoryBytes, (memoryBytes / entryMemoryBytesMin) * entryBytes);
 }
 
-/** Files with their name in `damaged` are only ever deleted. */
+/** Damaged files are only ever deleted. */
 export function nextRetainedMerge(
   files: readonly OpenRetainedFile[],
   horizon: Horizon,
-  damaged: ReadonlyMap<string, unknown>,
   { mergeWidth, smallFileBytes }: StoreSettings,
 ): Span | undefined {
   const alone = (isChosen: (open: OpenRetainedFile) => boolean): Span | undefined => {
     const at = files.findIndex(isChosen);
     return at < 0 ? undefined : [at, at + 1];
   };
-  const sizes = files.map(({ file }) => (damaged.has(file.name) ? Infinity : file.bytes));
+  const sizes = files.map(({ file, damage }) => (damage === undefined ? file.bytes : Infinity));
   const share = retainedFileMax * bytesOf(files.map(({ file }) => file));
   return (
     alone(({ counts }) => counts.lastEndMs <= horizon.nowMs) ??
     similarFiles(sizes, mergeWidth, Math.min(retainedBytesMax, Math.max(16 * smallFileBytes, share))) ??
-    alone((open) => !damaged.has(open.file.name) && isWasteful(open, horizon))
+    alone((open) => open.damage === undefined && isWasteful(open, horizon))
   );
 }
 

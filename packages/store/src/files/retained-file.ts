@@ -1,6 +1,6 @@
 /** An open file of retained entries, in which the state machine looks up keys. */
 import { crc32 } from "node:zlib";
-import { DecodeError, type Disk, type DiskFile, invariant } from "@quipu/core";
+import { DecodeError, type Disk, type DiskFile, invariant, type QuipuError } from "@quipu/core";
 import { EntryCursor } from "@quipu/tables/common/store-entry";
 import type { RetainedCounts, RetainedKey } from "@quipu/tables/retained/retained-entry";
 import type { RetainedFile, RetainingShard } from "@quipu/tables/retained/retained-table";
@@ -10,6 +10,7 @@ import {
   blockHeadBytes,
   damagedAt,
   type IndexPlace,
+  isDamage,
   openStateFile,
   type StateFile,
   u32At,
@@ -25,6 +26,8 @@ export class OpenRetainedFile implements RetainedFile {
   readonly file: StateFile;
   readonly entries: number;
   readonly counts: RetainedCounts;
+  /** Set once a lookup or a check has found the file damaged. Its other blocks can still be read. */
+  damage: QuipuError | undefined;
   readonly #place: IndexPlace;
   readonly #index: FileIndex;
   #opened: DiskFile | undefined;
@@ -63,7 +66,18 @@ export class OpenRetainedFile implements RetainedFile {
 
   /** Throws STORE_CORRUPT if a block is damaged: that must never look like a key that is not there. */
   find(key: RetainedKey): EntryCursor | undefined {
-    return this.#index.mayHave(key.hash.low, key.hash.high) ? this.#search(key) : undefined;
+    if (!this.#index.mayHave(key.hash.low, key.hash.high)) return undefined;
+    try {
+      return this.#search(key);
+    } catch (error) {
+      if (isDamage(error)) this.damage ??= error;
+      throw error;
+    }
+  }
+
+  /** The bytes of the index, as they were when the file was opened. */
+  get indexBytes(): ArrayBuffer {
+    return this.#index.heads.buffer as ArrayBuffer;
   }
 
   #search(key: RetainedKey): EntryCursor | undefined {
@@ -120,6 +134,7 @@ export class OpenRetainedFile implements RetainedFile {
   async close(replacement?: DiskFile): Promise<void> {
     const opened = this.#opened;
     this.#opened = replacement;
+    this.damage = undefined;
     await opened?.close();
   }
 }

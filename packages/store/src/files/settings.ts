@@ -9,6 +9,8 @@ export interface StoreSettings {
   readonly mergeWidth: number;
   /** Below this size, a file is cheap to write again and to back up again. */
   readonly smallFileBytes: number;
+  /** The interval at which all files are compared with their names. */
+  readonly scrubIntervalMs: number;
 }
 
 export const defaultStoreSettings: StoreSettings = {
@@ -16,6 +18,7 @@ export const defaultStoreSettings: StoreSettings = {
   runBytes: 8 * 1024 * 1024,
   mergeWidth: 4,
   smallFileBytes: 1024 * 1024,
+  scrubIntervalMs: 24 * 3_600_000,
 };
 
 /** Deliberate bugs, which the simulator must catch (docs/testing.md). */

@@ -11,7 +11,7 @@
 import { type Disk, DiskError, invariant, QuipuError } from "@quipu/core";
 import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
 import { decodeManifest, encodeManifest, fileNamePattern, filesOf, type Manifest } from "../format/manifest.ts";
-import { NewFile, openStateFile, pathOf, type StateFile, storeDirectory } from "../format/state-file.ts";
+import { isDamage, NewFile, openStateFile, pathOf, type StateFile, storeDirectory } from "../format/state-file.ts";
 import { OpenRetainedFile } from "./retained-file.ts";
 import { defaultStoreSettings, type StoreFailpoint, type StoreSettings } from "./settings.ts";
 
@@ -274,7 +274,11 @@ export class StateStore {
 
   /** Reads a pinned file completely. Rejects with STORE_CORRUPT if it is missing or damaged. */
   async verify(file: StateFile, signal?: AbortSignal): Promise<void> {
-    await this.#runJob({ type: "verify", path: pathOf(file), file }, signal).catch(translate);
+    await this.#runJob({ type: "verify", path: pathOf(file), file }, signal).catch((error: unknown) => {
+      const open = this.#open.get(file.name);
+      if (open !== undefined && isDamage(error)) open.damage ??= error;
+      translate(error);
+    });
   }
 
   /** Begins to receive a file, and pins it. Resolves to undefined if the store has a good copy already. */
@@ -428,7 +432,7 @@ function translate(cause: unknown): never {
 }
 
 function falseIfDamaged(error: unknown): false {
-  if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return false;
+  if (isDamage(error)) return false;
   throw error;
 }
 

@@ -6,10 +6,10 @@ import { createHash } from "node:crypto";
 import { type Disk, QuipuError } from "@quipu/core";
 import { type Slots, SlotSet } from "@quipu/routing";
 import { EntryCursor } from "@quipu/tables/common/store-entry";
-import { endOf } from "@quipu/tables/retained/retained-entry";
-import { IndexBuilder } from "./file-index.ts";
+import { endOf, keyHashOffset } from "@quipu/tables/retained/retained-entry";
+import { FileIndex, IndexBuilder } from "./file-index.ts";
 import { filesOn, readMerged } from "./reader.ts";
-import { damagedAt, NewFile, openStateFile, type StateFile } from "./state-file.ts";
+import { damagedAt, NewFile, openStateFile, type StateFile, u32At } from "./state-file.ts";
 import { sortEntries } from "./sort.ts";
 import { FileWriter } from "./writer.ts";
 
@@ -32,6 +32,8 @@ export interface FileContent {
   readonly dropsDeletions: boolean;
   /** Set for a file of retained entries. `expected` estimates how many it will have. */
   readonly retained?: Horizon & { readonly expected: number };
+  /** The index of a damaged file that this one replaces. Only the entries that pass its filter are written. */
+  readonly onlyKeysOf?: ArrayBuffer;
 }
 
 export interface WriteJob extends FileContent {
@@ -74,6 +76,7 @@ export function bytesOfJob(job: Job): number {
 async function write(disk: Disk, job: WriteJob, checkSignal: () => void): Promise<StateFile> {
   const { from, retained, dropsDeletions } = job;
   const slots = retained?.slots && SlotSet.of(retained.slots);
+  const only = job.onlyKeysOf && new FileIndex(job.onlyKeysOf);
   const file = await NewFile.create(disk, job.path);
   try {
     const writer = new FileWriter(
@@ -84,7 +87,8 @@ async function write(disk: Disk, job: WriteJob, checkSignal: () => void): Promis
     const add = (entry: EntryCursor): void => {
       if (entry.isDeletion && dropsDeletions) return;
       if (retained !== undefined && (endOf(entry) <= retained.nowMs || slots?.has(entry.slot) === false)) return;
-      writer.add(entry);
+      const hashAt = entry.keyStart + keyHashOffset;
+      if (only?.mayHave(u32At(entry.bytes, hashAt), u32At(entry.bytes, hashAt + 4) | 0) !== false) writer.add(entry);
     };
     if (from instanceof Uint8Array) {
       const [entry, starts] = [new EntryCursor(), sortEntries(from)];

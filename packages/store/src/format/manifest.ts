@@ -52,7 +52,8 @@ const isPossible = (each: StateFile): boolean => each.entries < each.bytes && (e
 export const checkpointSchema: z.ZodType<Checkpoint> = z.object({
   position: count,
   stateHash: z.string(),
-  dropped: count,
+  // A repaired file may repeat a few entries of other files, so this can be negative.
+  dropped: z.number().int(),
   files: z.array(z.object(file).refine(isPossible)),
   retained: z.array(z.object({ ...file, index }).refine(isPossible)),
 });

@@ -55,6 +55,10 @@ export function damagedAt(file: StateFile, offset: number, what: string): QuipuE
   return new QuipuError("STORE_CORRUPT", `${pathOf(file)} is damaged at offset ${offset}: ${what}`);
 }
 
+export function isDamage(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && error.code === "STORE_CORRUPT";
+}
+
 /** Opens a state file. Rejects with STORE_CORRUPT if it is missing or has another size. */
 export async function openStateFile(disk: Disk, file: StateFile, path: string = pathOf(file)): Promise<DiskFile> {
   const opened = await disk.open(path, { create: "no" }).catch(async (cause: unknown) => {

@@ -1,0 +1,48 @@
+/** What operators and clients are told while a file of retained entries is damaged (docs/design/storage.md#damage). */
+import { QuipuError } from "@quipu/core";
+import type { Command, CounterMachine } from "@quipu/state";
+import { damagedFilesOf } from "@quipu/store";
+import { isDamage } from "../common/log-errors.ts";
+import type { HandlerRequest, OnceAddRequest } from "../requests/caller.ts";
+
+/** The latest time that a Date can have. A retention may be longer. */
+const dateMsMax = 8.64e15;
+
+/** Says where the damage is, until when it matters, and what to do. Returns undefined if none is known. */
+export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string | undefined {
+  const files = damagedFilesOf(machine);
+  if (files.length === 0) return undefined;
+  const leftMs = Math.max(...files.map(({ counts }) => counts.lastEndMs)) - machine.retained.nowMs;
+  const until = new Date(Math.min(dateMsMax, machine.logTimeMs + leftMs)).toISOString();
+  return [
+    `${files[0]?.damage?.message}${files.length > 1 ? ` (one of ${files.length} damaged files)` : ""}`,
+    `It has idempotency keys and ended holds until ${until}, and is deleted then`,
+    "Meanwhile, requests that need a damaged block are refused, and backups and new replicas cannot copy the shard from this node",
+    isOnlyCopy ? "This is the only copy" : "It is repaired as soon as a replica without damage answers",
+    "If you cannot wait, restore a backup into a new data directory (quipu restore)",
+  ].join(". ");
+}
+
+/** Returns a definite error if the request needs a damaged block. In the log, it would stop the replica. */
+export function refusalOfDamaged(machine: CounterMachine, request: HandlerRequest): QuipuError | undefined {
+  if ((request.type !== "write" && request.type !== "onceAdd") || damagedFilesOf(machine).length === 0)
+    return undefined;
+  try {
+    machine.readRetainedOf(request.type === "write" ? request.command : commandOf(request));
+    return undefined;
+  } catch (error) {
+    if (!isDamage(error)) throw error;
+    const text = "a file is damaged, so this node cannot tell whether the request was made before (see quipu status)";
+    return new QuipuError("OVERLOADED", text);
+  }
+}
+
+function commandOf({
+  id,
+  retentionMs,
+  bornAtMs,
+  add: { database, bytes, start, end, delta },
+}: OnceAddRequest): Command {
+  const command = { type: "add", database, key: bytes.subarray(start, end), delta } as const;
+  return { type: "once", id: id.bytes.subarray(id.start, id.end), retentionMs, bornAtMs, command };
+}
