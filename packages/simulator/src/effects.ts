@@ -16,6 +16,7 @@ export type Effect =
   | "state files merged"
   | "retained files merged"
   | "retry found on disk"
+  | "damaged file repaired"
   | "backup restored"
   | "archive complete"
   | "whole archive restored"

@@ -8,6 +8,8 @@ import type { Effect } from "./effects.ts";
 export interface WatchedStoreOptions {
   readonly random: Random;
   readonly failpoint?: StoreFailpoint | undefined;
+  /** True if damage should be found within a run. */
+  readonly scrubsOften?: boolean;
   readonly count?: (effect: Effect) => void;
 }
 
@@ -17,19 +19,21 @@ export class WatchedStore extends StateStore {
   readonly #watched = new WeakSet<object>();
   #updates = 0;
 
-  constructor(disk: Disk, { random, failpoint, count }: WatchedStoreOptions) {
+  constructor(disk: Disk, { random, failpoint, count, scrubsOften }: WatchedStoreOptions) {
     const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
     const settings = {
       blockBytes: pick(64, 512, 4096),
       runBytes: pick(4096, 1 << 20, 1 << 20),
       mergeWidth: pick(2, 3, 4),
       smallFileBytes: pick(512, 1 << 20),
+      ...(scrubsOften === true ? { scrubIntervalMs: pick(1_000, 4_000) } : {}),
     };
     super(disk, {
       ...{ settings, failpoint },
       runJob: async (job, signal) => {
         const file = await runJob(disk, job, signal);
-        if (job.type === "write" && !(job.from instanceof Uint8Array)) {
+        if (job.type === "write" && job.onlyKeysOf !== undefined) count?.("damaged file repaired");
+        else if (job.type === "write" && !(job.from instanceof Uint8Array)) {
           count?.(job.retained === undefined ? "state files merged" : "retained files merged");
         }
         return file;
@@ -54,11 +58,21 @@ export class WatchedStore extends StateStore {
     const opened = await super.openRetained(...files);
     for (const open of opened.filter((each) => !this.#watched.has(each))) {
       this.#watched.add(open);
+      const close = open.close.bind(open);
+      open.close = (replacement) => {
+        if (replacement !== undefined && open.damage !== undefined) this.#count?.("damaged file repaired");
+        return close(replacement);
+      };
       const find = open.find.bind(open);
       open.find = (key) => {
-        const entry = find(key);
-        if (entry !== undefined) this.#count?.("retry found on disk");
-        return entry;
+        try {
+          const entry = find(key);
+          if (entry !== undefined) this.#count?.("retry found on disk");
+          return entry;
+        } catch (error) {
+          if (this.failpoint === "damaged-block-counts-as-absent") return undefined;
+          throw error;
+        }
       };
     }
     return opened;

@@ -159,6 +159,7 @@ export class Chaos {
     if (happens(swarm.placements)) this.#do("place", this.#target());
     if (happens(swarm.splits)) this.#do("split", this.#target());
     if (happens(swarm.setBacks)) this.#do("setBack", this.#target());
+    if (happens(swarm.badBlocks)) this.#anyHost().damageBlock();
     if (happens(swarm.adminRequests)) this.#request(this.#anyHost());
     if (happens(swarm.outages)) this.#outage();
     if (happens(swarm.checkpoints)) this.#anyHost().checkpoint();
@@ -216,7 +217,7 @@ export class Chaos {
         others.map(({ disks }) => disks),
       )
     ) {
-      if (random.chance(1, 2)) host.past.keep(host.disks, host.member);
+      if (random.chance(1, 2) && !host.disks.hasBadBlock) host.past.keep(host.disks, host.member);
       return;
     }
     host.met("disk rolled back");
@@ -394,7 +395,7 @@ export class Chaos {
     const shard = 1 + random.below(Math.max(1, this.#options.shards() - 1));
     const drawn = [1, 2, 3, 3, 3, 5][random.below(6)] as number;
     // A shard with fewer than three replicas cannot survive a lost disk, and a damaged disk may not be detected yet.
-    const count = hosts.some(({ isDamaged }) => isDamaged) ? Math.max(3, drawn) : drawn;
+    const count = hosts.some(({ isUnsound }) => isUnsound) ? Math.max(3, drawn) : drawn;
     // The cluster refuses nodes that it knows to be down, so most requests name none.
     const joined = hosts.filter(({ isRetired, member }) => !isRetired && member !== undefined);
     const running = joined.filter(({ incarnation }) => incarnation.alive);
@@ -469,7 +470,7 @@ export class Chaos {
   #changeMembers(): void {
     const leader = this.#raftLeader();
     const { random, hosts, swarm } = this.#options;
-    if (leader === undefined || hosts.some((host) => host.isDamaged)) return;
+    if (leader === undefined || hosts.some((host) => host.isUnsound)) return;
     const { configuration } = leader.group.inspect();
     const { voters, learners } = configuration;
     const living = hosts.map(({ member }) => member).filter((member) => member !== undefined) as MemberId[];

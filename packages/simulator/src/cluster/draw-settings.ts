@@ -11,6 +11,7 @@ import { type ClusterSwarm, drawClusterSwarm, type Features } from "./swarm.ts";
 /** Arbitrary constants that derive separate random streams from a run's seed. */
 const featureSeed = 0xfea7;
 const laterSeed = 0xa2c1;
+const badBlockSeed = 0xbadb;
 const pipelineSeed = 0x919e;
 const externalLogSeed = 0xe871;
 
@@ -30,10 +31,12 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
   const archives = later.chance(2, 5) && mayArchive;
   const hasUsers = later.chance(45, 100) && others.workloads.length > 0;
   const hasPipelines = new SeededRandom((seed ^ pipelineSeed) >>> 0).chance(1, 2) && others.workloads.length > 0;
+  const hasBadBlocks = new SeededRandom((seed ^ badBlockSeed) >>> 0).chance(1, 2) && others.workloads.length > 0;
   const features: Features = {
     ...others,
     archives,
     isExternalLog: false,
+    badBlocks: hasBadBlocks && fixed.isExternalLog !== true && fixed.nodes !== 1 ? 5_000 : 0,
     separatesHashes: later.chance(9, 10),
     disturbsBootstrap: later.chance(1, 4),
     adminRequests: later.chance(1, 3) ? 2_000 : 0,

@@ -25,11 +25,17 @@ export function checkStoreOrder(disk: SimulatedDisk, { type, path }: DiskOperati
   }
 }
 
-/** Returns the paths of the files in a manifest. There are none if it is damaged, or is not a manifest. */
-function filesNamedBy(bytes: Uint8Array | undefined): readonly string[] {
+/** Returns the paths of the files that durable manifests name: all of them, or only those of retained entries. */
+export function durableFiles(disk: SimulatedDisk, areRetained: boolean): readonly string[] {
+  const manifests = disk.paths().filter((each) => each.startsWith("store/shard-"));
+  return manifests.flatMap((each) => filesNamedBy(disk.durable(each), areRetained ? '"retained"' : ""));
+}
+
+/** Returns the paths of the files in a manifest, after the text `from`. There are none if it is damaged, or is no manifest. */
+function filesNamedBy(bytes: Uint8Array | undefined, from: string = ""): readonly string[] {
   if (bytes?.[0] !== "{".charCodeAt(0)) return [];
   const [text = "", checksum] = new TextDecoder().decode(bytes).split("\n");
   return checksum === String(crc32(text))
-    ? [...text.matchAll(/"name":"(\w+)"/g)].map(([, name]) => `store/${name}`)
+    ? [...text.slice(text.indexOf(from)).matchAll(/"name":"(\w+)"/g)].map(([, name]) => `store/${name}`)
     : [];
 }

@@ -23,6 +23,7 @@ import type {
   UserFailpoint,
   TransactionFailpoint,
 } from "@quipu/state";
+import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
 import { externalLogSwarm } from "./external-log-swarm.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
@@ -582,6 +583,21 @@ const sdk: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
   "once-entry-not-stored": ["applied-too-often", { ...splits, workloads: ["sdk"], splits: 0 }],
 };
 
+const badBlocks: Favours = {
+  ...turns,
+  workloads: ["tallies", "repeats"],
+  badBlocks: 5_000,
+  thinkUs: 60_000,
+  shards: 1,
+  tickMs: 50,
+  checkpointIntervalMs: 300,
+};
+
+const repairs: Readonly<Partial<Record<StoreFailpoint, Trap>>> = {
+  "damaged-block-counts-as-absent": ["retry-differs", badBlocks],
+  "repair-loses-entries": ["retry-differs", badBlocks],
+};
+
 function casesOf<Name extends string>(
   table: Readonly<Partial<Record<Name, Trap>>>,
   failpoints: (name: Name) => ClusterFailpointSet,
@@ -611,6 +627,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(log, (name) => ({ log: name })),
   ...casesOf(replica, (name) => ({ replica: name })),
   ...casesOf(checkpointer, (name) => ({ checkpointer: name })),
+  ...casesOf(repairs, (name) => ({ store: name })),
   ...casesOf(counters, (name) => ({ counters: name })),
   ...casesOf(transactions, (name) => ({ counters: name }), "transactions: "),
   ...casesOf(backups, (name) => ({ backup: name })),

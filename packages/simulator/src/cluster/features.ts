@@ -33,6 +33,7 @@ export function drawFeatures(
   | "separatesHashes"
   | "tidyMs"
   | "keysPerTurn"
+  | "badBlocks"
   | "disturbsBootstrap"
   | "adminRequests"
 > {
@@ -93,6 +94,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "state files merged": ({ checkpointIntervalMs }) => checkpointIntervalMs <= 1_000,
   "retained files merged": (swarm) => runs("repeats")(swarm) && swarm.checkpointIntervalMs <= 1_000,
   "retry found on disk": runs("repeats"),
+  "damaged file repaired": hasBadBlocks,
   "backup restored": ({ backsUp }) => backsUp,
   "archive complete": ({ archives }) => archives,
   "whole archive restored": ({ archives }) => archives,
@@ -162,4 +164,9 @@ export class EffectSummary {
     const lines = this.rows.map((row) => line(row.effect, row.possibleRuns, row.runs, row.total));
     return [line("effect", "possible in runs", "happened in runs", "times"), ...lines].join("\n");
   }
+}
+
+/** Only a node that the others can do without gets damage, and only after a checkpoint. Calmer runs get there. */
+function hasBadBlocks({ badBlocks, nodes, checkpointIntervalMs, opportunism }: ClusterSwarm): boolean {
+  return badBlocks > 0 && opportunism === 0 && nodes >= 3 && checkpointIntervalMs <= 1_000;
 }

@@ -18,7 +18,7 @@ import type { Growth } from "./growth.ts";
 import type { ClusterHost } from "./host.ts";
 import type { Load } from "./load.ts";
 import type { SimulatedNetwork } from "./network.ts";
-import { type DirectedLink, drawLastingCut } from "./partitions.ts";
+import { type DirectedLink, drawLastingCut, shuffled } from "./partitions.ts";
 import type { ClusterService } from "./service.ts";
 import type { Standing } from "./standing.ts";
 import type { ClusterSwarm } from "./swarm.ts";
@@ -66,6 +66,7 @@ export class Healing {
   readonly #options: HealingOptions;
   #step: Step = "resolving";
   #sinceUs = 0;
+  #hasDamaged = false;
   /** The permanent cut, until it is made. */
   #cut: readonly DirectedLink[] = [];
 
@@ -162,6 +163,7 @@ export class Healing {
         if (swarm.memberChanges > 0) chaos.letIn(living);
         if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
         if (!load.isResolved || !this.#isConverged()) return;
+        this.#damageOnce();
         load.finish?.();
         if (!load.isResolved) return;
         this.#step = "quiet";
@@ -185,12 +187,21 @@ export class Healing {
     }
   }
 
+  /** Damages a state file before the last requests. During the faults, the other nodes are seldom sound enough for that. */
+  #damageOnce(): void {
+    const { swarm, hosts, random } = this.#options;
+    if (swarm.badBlocks === 0 || this.#hasDamaged || hosts.some((host) => host.isRetired && !host.hasLeft)) return;
+    this.#hasDamaged = true;
+    for (const host of shuffled(hosts, random)) host.damageBlock();
+  }
+
   /** True if all nodes serve, have applied everything and are voters again, and nothing is in progress. */
   #isConverged(): boolean {
     const { histories, load, standing, chains, growth, swarm } = this.#options;
     const isUpToDate = (host: ClusterHost): boolean => {
       const machines = host.process?.machines ?? [];
-      if (!host.isReachable || machines.length !== histories.length) return false;
+      if (!host.isReachable || host.disks.hasBadBlock || machines.length !== histories.length) return false;
+      if (machines.some((machine) => machine?.failure !== undefined)) return false;
       const isPlacedRight = histories.every(({ lastLsn }, shard) => {
         return machines[shard]?.appliedLsn === (chains.placements.isOn(shard, host.node) ? lastLsn : undefined);
       });

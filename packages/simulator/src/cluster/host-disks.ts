@@ -5,6 +5,7 @@ import { type Damage, flipSomeBit, loseEnd } from "../disk-damage.ts";
 import { type CrashKeeps, SimulatedDisk } from "../disk.ts";
 import { storeOn } from "../state-store.ts";
 import type { DiskImage } from "./disk-past.ts";
+import { durableFiles } from "./durable-store.ts";
 
 export interface HostDisksOptions {
   readonly split: () => Random;
@@ -17,6 +18,8 @@ export interface HostDisksOptions {
 export class HostDisks implements DiskImage {
   readonly #options: HostDisksOptions;
   disk: SimulatedDisk;
+  /** The first wrong byte that {@link HostDisks.damageBlock} has left. */
+  #bad: { readonly path: string; readonly at: number; readonly byte: number | undefined } | undefined;
 
   constructor(options: HostDisksOptions) {
     this.#options = options;
@@ -56,6 +59,29 @@ export class HostDisks implements DiskImage {
     const losesEnd = isWhole && random.chance(1, 2);
     const text = losesEnd ? loseEnd(this.disk, random, "wal") : flipSomeBit(this.disk, random, () => true);
     return text === undefined ? undefined : { name: losesEnd ? "lost end of the log" : "bit flip", text };
+  }
+
+  /** Damages one byte or a range of a state file, mostly of retained entries. Returns a description if there was one. */
+  damageBlock(random: Random): string | undefined {
+    const paths = durableFiles(this.disk, random.chance(9, 10));
+    // Lookups need the largest file most often.
+    const bySize = paths.toSorted((left, right) => this.disk.bytes(right).length - this.disk.bytes(left).length);
+    const path = bySize[random.chance(2, 3) ? 0 : random.below(Math.max(1, paths.length))];
+    if (path === undefined) return undefined;
+    const bytes = this.disk.bytes(path);
+    const at = random.chance(1, 2) ? 0 : random.below(bytes.length);
+    const wrong = bytes.slice(at, at + (random.chance(1, 4) ? 1 : 4_096)).map((byte) => byte ^ 1);
+    this.disk.overwrite(path, at, wrong);
+    this.#bad = { path, at, byte: wrong[0] };
+    return `${wrong.length} wrong bytes at ${at} of ${path}`;
+  }
+
+  /** True until the file that {@link HostDisks.damageBlock} has damaged is replaced, or no manifest names it. */
+  get hasBadBlock(): boolean {
+    if (this.#bad === undefined) return false;
+    const { path, at, byte } = this.#bad;
+    if (this.disk.durable(path)?.[at] !== byte || !durableFiles(this.disk, false).includes(path)) this.#bad = undefined;
+    return this.#bad !== undefined;
   }
 
   #newDisk(): SimulatedDisk {

@@ -166,6 +166,11 @@ export class ClusterHost {
     return this.#damagedMember !== undefined;
   }
 
+  /** True if the node may be unable to give its state to another one. */
+  get isUnsound(): boolean {
+    return this.isDamaged || this.disks.hasBadBlock;
+  }
+
   get isInstalling(): boolean {
     return this.#snapshotUntilUs > this.#around.scheduler.nowUs;
   }
@@ -249,7 +254,12 @@ export class ClusterHost {
     this.#service = this.#around.service?.connect(this.node, clock, split());
     const owner = { node: this.node, incarnation, beforeSend: (): void => this.#beforeSend() };
     const count = (effect: Effect): void => this.#around.effects.count(effect);
-    this.#store = new WatchedStore(this.disks.disk, { random: split(), failpoint: failpoints.store, count });
+    this.#store = new WatchedStore(this.disks.disk, {
+      random: split(),
+      failpoint: failpoints.store,
+      count,
+      scrubsOften: swarm.badBlocks > 0,
+    });
     return new WholeNode({
       disk: this.disks.disk,
       store: this.#store,
@@ -515,6 +525,14 @@ export class ClusterHost {
     this.crash("to be set back");
     this.#damaged();
     this.disks.return(this.past.return(this.member));
+  }
+
+  /** Damages a state file under the running node, if the other nodes can repair it. */
+  damageBlock(): void {
+    const text = this.isReachable && this.#around.mayDamage() ? this.disks.damageBlock(this.#random) : undefined;
+    if (text === undefined) return;
+    this.met("bad block");
+    this.#around.note(`node ${this.node}: ${text}`);
   }
 
   #damaged(): void {

@@ -38,7 +38,7 @@ export class Standing {
 
   /** True if no disk is damaged, and `host` is a voter that the others can do without. */
   mayDamage(host: ClusterHost): boolean {
-    if (!this.#areGroupsKnown || this.#chains.isKeptAlone || this.#hosts.some((other) => other.isDamaged)) return false;
+    if (!this.#areGroupsKnown || this.#chains.isKeptAlone || this.#hosts.some((other) => other.isUnsound)) return false;
     const others = this.#hosts.filter((other) => other !== host);
     return (
       this.isFull(this.#hosts.filter((other) => !other.isRetired)) &&
@@ -97,7 +97,7 @@ export class Standing {
 
   /** Draws hosts that may stay dead permanently: the rest is an undamaged majority with all acknowledged data. */
   expendable(random: Random): readonly ClusterHost[] {
-    const isWhole = this.isFull(this.#hosts) && !this.#hosts.some((host) => host.isDamaged) && !this.#isChanging();
+    const isWhole = this.isFull(this.#hosts) && !this.#hosts.some((host) => host.isUnsound) && !this.#isChanging();
     if (!isWhole || this.#isPreparing() || this.#chains.isKeptAlone) return [];
     const count = Math.floor((this.#hosts.length - 1) / 2);
     const chosen = shuffled(this.#hosts, random).slice(0, 1 + random.below(count));

@@ -181,6 +181,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly tidyMs: number;
   /** A transaction with more keys counts as large, so that its steps wait for their turns. */
   readonly keysPerTurn: number;
+  /** The rate at which a state file of a running node is damaged. */
+  readonly badBlocks: number;
   /** Limits that make replicas forget the outcomes of forwarded records, or refuse many of them. */
   readonly forwardingLimits: { readonly rememberedMax?: number; readonly appendingBytesMax?: number };
 }
@@ -224,6 +226,7 @@ export type Features = Pick<
   | "separatesHashes"
   | "tidyMs"
   | "keysPerTurn"
+  | "badBlocks"
   | "forwardingLimits"
   | "disturbsBootstrap"
   | "adminRequests"
@@ -247,6 +250,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   separatesHashes: false,
   tidyMs: 250,
   keysPerTurn: 2_048,
+  badBlocks: 0,
   forwardingLimits: {},
   disturbsBootstrap: false,
   adminRequests: 0,

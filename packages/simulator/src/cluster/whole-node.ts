@@ -93,6 +93,10 @@ export class WholeNode implements NodeUnderTest {
       observeLog,
       observeGroup: (group, raft) => observeGroup(group, this.#observed(raft)),
       recovered,
+      onApplyFailure: (shard, failure) => {
+        if (failure.damage === undefined || swarm.badBlocks === 0) onFatal(failure);
+        else this.#options.note(`shard ${shard}: ${failure.message}`);
+      },
       onDivergence: (report) => diverged(JSON.stringify(report)),
     });
     await this.#node.start();

@@ -49,7 +49,7 @@ export class Recoveries {
   copy(isHealed: boolean): void {
     const { hosts, swarm, epilogue, scheduler } = this.#options;
     const random = this.#random;
-    const members = hosts.filter((host) => host.member !== undefined && !host.isRetired && !host.isDamaged);
+    const members = hosts.filter((host) => host.member !== undefined && !host.isRetired && !host.isUnsound);
     const first = random.below(Math.max(1, members.length));
     // Where shards move, few nodes seldom have all of them.
     const count = swarm.placements > 0 ? Math.max(1, members.length - (isHealed ? 0 : 2)) : 1 + random.below(2);

@@ -532,7 +532,9 @@ export class ClusterSimulation {
 
   #checkState(host: ClusterHost, shard: number): void {
     const machine = host.process?.machines[shard];
-    if (machine !== undefined && !this.#isBlind) this.#histories[shard]?.checkState(machine);
+    // A damaged block has stopped a failed machine in the middle of a record. Any other failure has ended the run.
+    if (machine !== undefined && machine.failure === undefined && !this.#isBlind)
+      this.#histories[shard]?.checkState(machine);
   }
 
   #started(host: ClusterHost): void {

@@ -206,9 +206,12 @@ export class Compactor {
     store.merges--;
     const copy = await this.#olderCopy(pins).finally(() => store.merges++);
     if (copy === undefined) return false;
+    // If the copy has the same file, that has replaced the damaged one already. This makes it durable.
+    await this.#update(() => ({}));
     for (const open of damaged.filter(({ damage }) => damage !== undefined)) {
       const retained = { ...(this.#horizon as Horizon), expected: open.entries };
-      const content = { from: copy.retained, roomBytes: open.file.bytes, dropsDeletions: true, retained };
+      const from = store.failpoint === "repair-loses-entries" ? [] : copy.retained;
+      const content = { from, roomBytes: open.file.bytes, dropsDeletions: true, retained };
       await this.#replaceRetained([open], { ...content, onlyKeysOf: open.indexBytes }, pins);
     }
     return true;

@@ -35,5 +35,9 @@ export type StoreFailpoint =
   | "merge-keeps-older-entries"
   /** A merge of retained entries leaves out its oldest input. */
   | "merge-loses-retained-entries"
+  /** A lookup takes a damaged block for a missing key. The simulator adds this bug itself, around the lookup. */
+  | "damaged-block-counts-as-absent"
+  /** A damaged file of retained entries is replaced by nothing. */
+  | "repair-loses-entries"
   /** A checkpoint that failed on a full disk counts as written. */
   | "full-disk-counts-as-written";
