@@ -17,6 +17,7 @@ export interface Meta {
   keyLagMs: number;
   readonly retained: { readonly meta: RetainedMeta };
   readonly shortageEnds: ShortageEnds;
+  readonly flushes: number[];
   expiredKeys: number;
   featureLevel: number;
   /** The epoch of the shard's slots. Records of another epoch are void (docs/design/sharding.md#splits). */
@@ -32,6 +33,7 @@ const featureLevelEnd = 0xffff;
 export const metaPrefix = 0x6d; // m
 /** First byte of the value. */
 const storeFormat = 5;
+const checksumBytes = 4;
 
 export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Array; readonly value: Uint8Array } {
   const writer = new ByteWriter(64);
@@ -53,6 +55,7 @@ export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Ar
   writer.varint(meta.epoch);
   codec.flag.write(writer, meta.slots !== undefined);
   if (meta.slots !== undefined) slotSetCodec.write(writer, meta.slots);
+  for (const count of flushesOf(meta.flushes)) writer.varint(count);
   writer.u32(checkOf(meta, position));
   return { key: makeStoreKey(metaPrefix, 0, 0, 0), value: writer.copy() };
 }
@@ -76,8 +79,14 @@ export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   meta.featureLevel = readLevel(reader);
   meta.epoch = reader.varint();
   meta.slots = codec.flag.read(reader) ? slotSetCodec.read(reader) : undefined;
+  for (const at of meta.flushes.keys()) meta.flushes[at] = reader.remaining > checksumBytes ? reader.varint() : 0;
   if (reader.u32() !== checkOf(meta, position)) throw new DecodeError("wrong checksum");
   return position;
+}
+
+/** Leaves out the zeros at the end, which are usually all. */
+function flushesOf(flushes: readonly number[]): readonly number[] {
+  return flushes.slice(0, flushes.findLastIndex((count) => count > 0) + 1);
 }
 
 function readLevel(reader: ByteReader): number {
@@ -103,7 +112,7 @@ function checkOf(meta: Meta, position: number): number {
 /** Adds the fields that replicas compare to `hash`. */
 export function hashMeta(
   hash: ContentHash,
-  { logTimeMs, keyLagMs, featureLevel, epoch, slots, retained, shortageEnds }: Meta,
+  { logTimeMs, keyLagMs, featureLevel, epoch, slots, retained, shortageEnds, flushes }: Meta,
 ): void {
   for (const value of Object.values(retained.meta)) hash.double(value as number);
   hash.double(shortageEnds.memoryMs);
@@ -112,5 +121,6 @@ export function hashMeta(
   if (keyLagMs !== Infinity) hash.double(keyLagMs);
   hash.word(featureLevel);
   hash.double(epoch);
+  for (const count of flushesOf(flushes)) hash.double(count);
   for (const [first, last] of slots?.ranges ?? []) hash.word((first << 16) | last);
 }

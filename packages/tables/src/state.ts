@@ -1,6 +1,7 @@
 /** The state of the machine: its tables, log time, and the position in the log. */
 import { Budget, ByteWriter, type ErrorCode, type Int64, invariant, type Lsn } from "@quipu/core";
 import { firstEpoch, type SlotSet } from "@quipu/routing";
+import { databaseCount } from "./common/codec-fields.ts";
 import type { CounterFailpoint } from "./common/failpoint.ts";
 import { firstFeatureLevel } from "./common/feature-level.ts";
 import { firstFieldDatabase } from "./common/field-name.ts";
@@ -93,6 +94,8 @@ export class State implements EndContext, Meta {
   lsn: Lsn = 0 as Lsn;
   /** Index in the record of the operation being applied; 0 before the first. */
   index = 0;
+  /** By database: how often it was flushed. An expired hold remembers the number, because no flush can change it. */
+  readonly flushes: number[] = Array<number>(databaseCount).fill(0);
   expiredKeys = 0;
   stayed = 0;
   /** Bytes that the outcome of the present command may still take: see {@link MachineLimits.outcomeBytesMax}. */
@@ -129,7 +132,7 @@ export class State implements EndContext, Meta {
     this.holds = store(
       new HoldStore(
         this.counters,
-        { seed, retained: this.retained, retentionMs: limits.holdRetentionMs, failpoint },
+        { seed, shard: this, retentionMs: limits.holdRetentionMs, failpoint },
         writer,
         this.sum,
       ),

@@ -61,7 +61,6 @@ export const emptyTotals: ShardTotals = {
     sessions: 0,
     idempotencyEntries: 0,
     openHolds: 0,
-    holds: 0,
     takenKeys: 0,
     takenBytes: 0,
     lockPlaces: 0,

@@ -181,7 +181,6 @@ const figures = codec.struct<ShardTotals>({
     sessions: varint,
     idempotencyEntries: varint,
     openHolds: varint,
-    holds: varint,
     locks: varint,
     lockPlaces: varint,
     writers: varint,

@@ -3,8 +3,7 @@ import { codec } from "@quipu/core";
 import { bytesList } from "@quipu/tables/common/codec-fields";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { beginsWith } from "@quipu/tables/common/store-key";
-import type { Amount, SharedRequest, Spread } from "@quipu/tables/holds/hold";
-import type { State } from "@quipu/tables/state";
+import type { Amount, FoundHold, SharedRequest, Spread } from "@quipu/tables/holds/hold";
 import type { MayBeInBatch } from "./known-hold.ts";
 
 /** Opens a hold. `key` is the id of the hold. */
@@ -56,9 +55,9 @@ export const writableFields: codec.Fields<LimitedToWritable & MayBeInBatch> = {
  *
  * True if the user may change all counters of the hold, also those on other shards. The hold must have its content.
  */
-export function mayChangeAll({ holds }: State, id: number, { writable }: LimitedToWritable): boolean {
+export function mayChangeAll(hold: FoundHold, { writable }: LimitedToWritable): boolean {
   if (writable === undefined) return true;
-  const { amounts, spread } = holds.content(id);
+  const { amounts, spread } = hold.content();
   const elsewhere = spread?.type === "primary" ? spread.parts.flatMap(({ counters }) => counters) : [];
   return [...amounts.map(({ key }) => key), ...elsewhere].every((key) =>
     writable.some((prefix) => beginsWith(key, prefix)),

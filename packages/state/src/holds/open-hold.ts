@@ -7,6 +7,7 @@ import { array, failure, integer, type OutcomeValue } from "@quipu/tables/common
 import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   type Amount,
+  type FoundHold,
   type HeldAmount,
   holdOpen,
   partMark,
@@ -19,7 +20,7 @@ import { refusalOfAdd } from "../access/apply-run.ts";
 import { effectiveBound } from "../access/bounds.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import type { Hold } from "./commands.ts";
-import { closedHold, endedHold, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
+import { endedHold, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x68; // h
@@ -33,10 +34,9 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   const end = endIn(operation.lifetimeMs, state);
   if (!isValid(state, operation) || !Number.isSafeInteger(end.clockMs)) return failure("INVALID_ARGUMENT");
   const fingerprint = operation.spread?.request ?? holdFingerprint(operation);
-  const known = findWhole(state, operation) ?? findHold(state, database, name);
-  if (known >= 0) return answerAgain(state, known, operation, fingerprint);
-  const closed = closedHold(state, operation);
-  if (closed !== undefined) return closed;
+  const known = findWhole(state, operation) ?? findHold(state, operation);
+  if (known?.state === holdOpen) return answerAgain(state, known.id, operation, fingerprint);
+  if (known !== undefined) return endedHold(name, known);
 
   const amounts: Amount[] = [];
   let newKeys = 0;
@@ -97,9 +97,9 @@ function outcomeOf(amounts: readonly Amount[]): OutcomeValue {
  * For a part, returns the open hold with its id if that is on this shard in one entry. A hold whose keys are on one
  * shard has parts only if a transaction over shards opened it, and its repetition may come in the other form.
  */
-function findWhole({ holds }: State, { database, spread }: Hold): number | undefined {
+function findWhole({ holds }: State, { database, spread }: Hold): FoundHold | undefined {
   const id = spread?.type === "part" ? holds.find(database, spread.primary) : -1;
-  return id >= 0 && holds.isWhole(id) ? id : undefined;
+  return id >= 0 && holds.isWhole(id) ? holds.found(id) : undefined;
 }
 
 /**
@@ -108,46 +108,33 @@ function findWhole({ holds }: State, { database, spread }: Hold): number | undef
  */
 function answerAgain(state: State, id: number, operation: Hold, fingerprint: SharedRequest): OutcomeValue {
   const { holds } = state;
-  if (holds.state(id) !== holdOpen) return endedHold(state, id);
   if (!holds.isOf(id, fingerprint)) return mismatchedHold(holds.name(id));
   const held = heldFor(state, id, operation);
   if (held === undefined) return mismatchedHold(holds.name(id));
-  const gone = new Set(held.filter(({ entry, amount }) => holds.isGone(entry, amount)).map(({ amount }) => amount));
-  if (gone.size > 0) {
-    // Name the counter that several shards would find first.
-    const inOrder = inOrderOfShares(
-      operation.key,
-      held.map(({ amount }) => amount),
-    );
-    return goneCounter(holds.name(id), (inOrder.find((amount) => gone.has(amount)) as HeldAmount).key);
-  }
-  const outcome = outcomeOf(held.map(({ amount }) => amount));
+  const isGone = (amount: HeldAmount): boolean => holds.isGone(operation.database, amount);
+  // Name the counter that several shards would find first.
+  const gone = held.some(isGone) ? inOrderOfShares(operation.key, held).find(isGone) : undefined;
+  if (gone !== undefined) return goneCounter(holds.name(id), gone.key);
+  const outcome = outcomeOf(held);
   return state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
 }
 
-/** An amount, and the id of the hold's entry that has it. */
-interface Held {
-  readonly entry: number;
-  readonly amount: HeldAmount;
-}
-
 /** Returns the amounts that a repeated operation names, in its order. Undefined if a part of the hold is not here. */
-function heldFor(state: State, id: number, operation: Hold): readonly Held[] | undefined {
+function heldFor(state: State, id: number, operation: Hold): readonly HeldAmount[] | undefined {
   const { holds } = state;
-  const { amounts, spread } = holds.content(id);
-  const own = amounts.map((amount) => ({ entry: id, amount }));
+  const { amounts: own, spread } = holds.content(id);
   const isShare = operation.spread !== null;
   if (isShare && spread === null) {
     // Each share searches the whole hold, so the length of the request does not limit this work.
-    spendOnHold(state, id);
-    return own.filter(({ amount }) => operation.amounts.some(({ key }) => compareBytes(key, amount.key) === 0));
+    spendOnHold(state, holds.found(id));
+    return own.filter((amount) => operation.amounts.some(({ key }) => compareBytes(key, amount.key) === 0));
   }
   if (isShare || spread?.type !== "primary") return own;
-  const all: Held[] = [];
+  const all: HeldAmount[] = [];
   for (const { key, places } of [{ key: operation.key, places: spread.places }, ...spread.parts]) {
     const entry = holds.find(operation.database, key);
     if (entry < 0 || !holds.isPresent(entry) || !holds.isOpen(entry)) return undefined;
-    for (const [at, amount] of holds.content(entry).amounts.entries()) all[places[at] as number] = { entry, amount };
+    for (const [at, amount] of holds.content(entry).amounts.entries()) all[places[at] as number] = amount;
   }
   return all;
 }

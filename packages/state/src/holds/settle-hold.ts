@@ -43,20 +43,21 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   const { holds, limits } = state;
   if (amounts !== null && (amounts.length > limits.holdCountersMax || !areDistinct(amounts)))
     return failure("INVALID_ARGUMENT");
-  const id = findHold(state, database, name);
-  if (id < 0) return unknownHold(state, operation);
-  const before = holds.state(id);
-  if (before !== holdOpen && before !== holdExpired) return endedHold(state, id);
-  spendOnHold(state, id);
-  if (!mayChangeAll(state, id, operation)) return forbiddenHold(name);
-  const { amounts: held, spread } = holds.content(id);
-  if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
+  const hold = findHold(state, operation);
+  if (hold === undefined) return unknownHold(name);
+  const { id, state: before } = hold;
+  if (before !== holdOpen && before !== holdExpired) return endedHold(name, hold);
+  spendOnHold(state, hold);
+  if (!mayChangeAll(hold, operation)) return forbiddenHold(name);
+  const { amounts: held, spread } = hold.content();
+  if (isTooWideForBatch(hold, operation)) return failure("CROSS_SLOT");
   if (partsOf(spread) !== parts) return spreadHold(name);
   if (before === holdOpen) holds.giveBack(id, held);
   const wanted = amounts ?? held;
-  let bookings = plan(state, database, wanted, { id, held });
+  const isOpen = before === holdOpen || state.failpoint === "late-settle-without-room";
+  let bookings = plan(state, database, wanted, { isOpen, held });
   if (!Array.isArray(bookings) && wanted.length > 1) {
-    bookings = plan(state, database, inOrderOfShares(name, held, wanted), { id, held });
+    bookings = plan(state, database, inOrderOfShares(name, held, wanted), { isOpen, held });
   }
   const outcome = Array.isArray(bookings)
     ? outcomeOf(before === holdExpired, bookings, places)
@@ -67,7 +68,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   }
   if (state.failpoint === "settled-hold-keeps-amounts" && before === holdOpen) holds.take(id, held);
   for (const booking of bookings) book(state, database, booking);
-  holds.close(id, holdSettled, state.clockMs);
+  holds.finish(operation, hold, holdSettled, state.clockMs);
   return outcome;
 }
 
@@ -84,7 +85,7 @@ function inOrderOfShares(id: Uint8Array, held: readonly Amount[], amounts: reado
 
 /** Books an amount of a counter that the settled hold did not name. Returns the new value, or an error. */
 export function bookAmount(state: State, database: number, amount: Amount): OutcomeValue {
-  const bookings = plan(state, database, [amount], { id: -1, held: [] });
+  const bookings = plan(state, database, [amount], { isOpen: false, held: [] });
   if (!Array.isArray(bookings)) return bookings as OutcomeValue;
   const booking = bookings[0] as Booking;
   book(state, database, booking);
@@ -113,10 +114,9 @@ function plan(
   state: State,
   database: number,
   amounts: readonly Amount[],
-  { id, held }: { readonly id: number; readonly held: readonly HeldAmount[] },
+  { isOpen, held }: { readonly isOpen: boolean; readonly held: readonly HeldAmount[] },
 ): Booking[] | OutcomeValue {
   const { holds, counters } = state;
-  const isOpen = (held.length > 0 && holds.isOpen(id)) || state.failpoint === "late-settle-without-room";
   const bookings: Booking[] = [];
   let newKeys = 0;
   let newBytes = 0;
@@ -124,7 +124,7 @@ function plan(
     const { key, delta } = amount;
     const own = held.find((each) => each === amount) ?? held.find((each) => compareBytes(each.key, key) === 0);
     const counter = counters.lookup(database, key, 0, key.length);
-    if (own !== undefined && holds.isGone(id, own)) {
+    if (own !== undefined && holds.isGone(database, own)) {
       bookings.push({ key, delta, next: undefined });
       continue;
     }

@@ -18,6 +18,7 @@ export function endDue(state: State): void {
     if (expiry.nextMs > state.logTimeMs) return;
     const { stayed } = state;
     table.end(expiry.nextId, state);
+    state.holds.moveClosed();
     if (state.stayed === stayed) left--;
   }
 }

@@ -272,7 +272,7 @@ export abstract class MachineView {
       idempotency.find(command.transaction.primarySlot, command.once.id, 0, command.once.id.length);
     }
     for (const each of operationsOf(command)) {
-      if (namingHolds.has(each.type) && "key" in each) holds.closed.find(each.database, each.key);
+      if (namingHolds.has(each.type) && "key" in each) holds.closed.find(each.database, each.key)?.content();
     }
   }
 
@@ -355,8 +355,6 @@ export interface MachineStatistics {
   readonly sessions: number;
   readonly idempotencyEntries: number;
   readonly openHolds: number;
-  /** Open holds, and expired ones that can still be settled. */
-  readonly holds: number;
   /** Locks with holders or waiters. */
   readonly locks: number;
   /** The holders and waiters of all locks. */
@@ -384,8 +382,7 @@ function statisticsOf(state: State): MachineStatistics {
     expiredKeys,
     sessions: sessions.size,
     idempotencyEntries: idempotency.sizeOf(),
-    openHolds: holds.openCount,
-    holds: holds.size,
+    openHolds: holds.size,
     locks: locks.size,
     lockPlaces: locks.places,
     writers: writers.size,

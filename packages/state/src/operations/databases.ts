@@ -237,6 +237,7 @@ export const flush: WriteKind<Flush> = {
     for (const database of databases) {
       counters.flush(database);
       holds.lostNames.flush(database);
+      state.flushes[database] = (state.flushes[database] as number) + 1;
     }
     removeSome(counters, noted, state.limits.flushedAtOnceMax);
     return ok;

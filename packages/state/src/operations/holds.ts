@@ -103,10 +103,10 @@ export const settle: WriteKind<Settle> = {
   },
   impliedKeys(state, { database, key, amounts }, take) {
     const { holds, budget } = state;
-    const id = amounts === null ? holds.find(database, key) : -1;
+    const found = amounts === null ? holds.lookUp(database, key) : undefined;
     // Without steps, the command will not get to the counters of a large hold.
-    if (id < 0 || !holds.hasContent(id) || (budget.isUsedUp && isLargeHold(state, id))) return;
-    for (const amount of holds.content(id).amounts) take(amount.key);
+    if (found === undefined || found.contentBytes === 0 || (budget.isUsedUp && isLargeHold(found))) return;
+    for (const amount of found.content().amounts) take(amount.key);
   },
   growsOnly: () => true,
   encoding: {
@@ -161,20 +161,20 @@ export const release: WriteKind<Release> = {
   growsOnly: () => true,
   encoding: { ...keyFields, parts: codec.varint, ...writableFields },
   apply(state, operation) {
-    const { database, key, parts } = operation;
+    const { key, parts } = operation;
     const { holds } = state;
-    const id = findHold(state, database, key);
-    if (id < 0) return unknownHold(state, operation);
-    const isOpen = holds.isOpen(id);
-    if (!isOpen && holds.state(id) !== holdExpired) return endedHold(state, id);
-    spendOnHold(state, id);
-    if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
-    const { amounts, spread } = holds.content(id);
-    if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
+    const found = findHold(state, operation);
+    if (found === undefined) return unknownHold(key);
+    const isOpen = found.state === holdOpen;
+    if (!isOpen && found.state !== holdExpired) return endedHold(key, found);
+    spendOnHold(state, found);
+    if (!mayChangeAll(found, operation)) return forbiddenHold(key);
+    const { amounts, spread } = found.content();
+    if (isTooWideForBatch(found, operation)) return failure("CROSS_SLOT");
     if (partsOf(spread) !== parts) return spreadHold(key);
     // A counter that was removed meanwhile gets nothing back.
-    const count = isOpen ? holds.giveBack(id, amounts) : 0;
-    holds.close(id, holdReleased, state.clockMs);
+    const count = isOpen ? holds.giveBack(found.id, amounts) : 0;
+    holds.finish(operation, found, holdReleased, state.clockMs);
     return integer(count);
   },
 };
@@ -200,19 +200,19 @@ export const extend: WriteKind<Extend> = {
   growsOnly: () => true,
   encoding: { ...keyFields, lifetimeMs: codec.safeInteger, ...writableFields },
   apply(state, operation) {
-    const { database, key, lifetimeMs } = operation;
+    const { key, lifetimeMs } = operation;
     const { holds, limits } = state;
     const wanted = endIn(lifetimeMs, state);
     const isValid = lifetimeMs > 0 && lifetimeMs <= limits.holdLifetimeMaxMs && Number.isSafeInteger(wanted.clockMs);
     if (!isValid) return failure("INVALID_ARGUMENT");
-    const id = findHold(state, database, key);
-    if (id < 0) return unknownHold(state, operation);
-    if (holds.state(id) !== holdOpen) return endedHold(state, id);
-    spendOnHold(state, id);
-    if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
-    if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
-    holds.extend(id, wanted);
-    return integer(holds.endsAtMs(id));
+    const found = findHold(state, operation);
+    if (found === undefined) return unknownHold(key);
+    if (found.state !== holdOpen) return endedHold(key, found);
+    spendOnHold(state, found);
+    if (!mayChangeAll(found, operation)) return forbiddenHold(key);
+    if (isTooWideForBatch(found, operation)) return failure("CROSS_SLOT");
+    holds.extend(found.id, wanted);
+    return integer(holds.endsAtMs(found.id));
   },
 };
 
@@ -276,21 +276,18 @@ export const holdHead: ReadKind<HoldHead> = {
   encoding: keyFields,
   evaluate(state, { database, key }) {
     const { holds } = state;
-    const id = holds.find(database, key);
-    if (id < 0) {
-      const closed = holds.closed.find(database, key);
-      return closed === undefined ? nil : array([zero, integer(closed.endedAtMs), array([]), array([]), array([])]);
-    }
-    const isLarge = isLargeHold(state, id);
+    const found = holds.lookUp(database, key);
+    if (found === undefined) return nil;
+    const isLarge = isLargeHold(found);
     if (isLarge && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
-    const { amounts, spread } = holds.hasContent(id) ? holds.content(id) : { amounts: [], spread: null };
+    const { amounts, spread } = found.contentBytes > 0 ? found.content() : { amounts: [], spread: null };
     const { places, parts } = spread?.type === "primary" ? spread : { places: [], parts: [] };
     // The keys are not copied, so this is little beside the steps of the command that follows.
     if (isLarge)
       state.budget.spend(2 * amounts.length + parts.reduce((sum, part) => sum + 20 + 2 * part.counters.length, 0));
     return array([
-      holds.state(id) === holdOpen ? one : zero,
-      integer(holds.dueAtMs(id)),
+      found.state === holdOpen ? one : zero,
+      integer(found.state === holdOpen ? holds.dueAtMs(found.id) : found.endsAtMs),
       keysOutcome(amounts.map((amount) => amount.key)),
       array(places.map(integer)),
       array(
@@ -361,7 +358,7 @@ function oldest(state: State, operation: HoldsList, nowMs: number): readonly num
   const { count, counter, owner } = operation;
   const isAny = counter === null && owner === null;
   for (let most = count + (isAny ? 1 : 1_000); ; most *= 8) {
-    budget.spend(tableWalkSteps + (holds.size >> 2) + Math.min(most, holds.openCount) * candidateSteps);
+    budget.spend(tableWalkSteps + (holds.size >> 2) + Math.min(most, holds.size) * candidateSteps);
     const candidates = oldestCandidates(state, operation, nowMs, most);
     const found = candidates.filter((id) => {
       budget.spend(holds.contentBytes(id) >> 3);

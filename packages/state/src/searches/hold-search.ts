@@ -35,7 +35,7 @@ export class HoldSearch {
       const key = holds.name(id);
       if (!this.#prefixes.some((prefix) => beginsWith(key, prefix))) continue;
       // A hold with counters outside the prefixes was opened by an admin.
-      if (!mayChangeAll(state, id, { writable: this.#prefixes })) continue;
+      if (!mayChangeAll(holds.found(id), { writable: this.#prefixes })) continue;
       if (this.found.push({ database: holds.database(id), key }) === foundHoldsMax) return false;
     }
     return this.#id < holds.idLimit;

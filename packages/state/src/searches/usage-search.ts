@@ -154,13 +154,7 @@ export class UsageSearch {
       if (!holds.isPresent(id)) continue;
       const name = holds.name(id);
       const given = idOfPart(name) ?? name;
-      this.#tree.count(
-        given,
-        given.length,
-        "holds",
-        1,
-        name.length + (holds.hasContent(id) ? holds.contentBytes(id) : 0),
-      );
+      this.#tree.count(given, given.length, "holds", 1, name.length + holds.contentBytes(id));
     }
     return this.#hold < holds.idLimit;
   }

@@ -108,9 +108,9 @@ export class StateSplit<Child extends NewShard> {
     const [state, prepared, { leaving, base }] = [this.#state, this.#prepared, this.split];
     while (prepared.next(this.#left)) yield;
     prepared.close();
-    const { logTimeMs, keyLagMs, featureLevel, epoch, counters, retained, shortageEnds } = state;
+    const { logTimeMs, keyLagMs, featureLevel, epoch, counters, retained, shortageEnds, flushes } = state;
     const meta = metaEntry(
-      { logTimeMs, keyLagMs, featureLevel, epoch, retained, shortageEnds, expiredKeys: 0, slots: leaving },
+      { logTimeMs, keyLagMs, featureLevel, epoch, retained, shortageEnds, flushes, expiredKeys: 0, slots: leaving },
       base,
     );
     prepared.put(meta.key, meta.value);

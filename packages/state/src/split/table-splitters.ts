@@ -6,7 +6,7 @@ import { ByteWriter } from "@quipu/core";
 import { keySlot, type SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "@quipu/tables/common/store-key";
-import { type HoldContent, idOfPart, sharesOfHold } from "@quipu/tables/holds/hold";
+import { type HoldContent, idOfPart, spreadHold } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 import { IdList } from "@quipu/tables/storage/columns";
 import type { StateTable } from "@quipu/tables/storage/state-table";
@@ -232,7 +232,6 @@ function holdSplitter({ holds }: State, range: SplitRange): TableSplitter {
  * Returns the content of a hold with counters in both halves. Undefined if it is all in one half, or already has parts.
  */
 export function contentToCut(holds: State["holds"], range: SplitRange, id: number): HoldContent | undefined {
-  if (!holds.hasContent(id)) return undefined;
   const content = holds.content(id);
   if (content.spread !== null) return undefined;
   const leaves = range.hasSlot(keySlot(holds.name(id)));
@@ -257,31 +256,4 @@ function storeKeyOf(holds: State["holds"], id: number, name: Uint8Array): Uint8A
   const key = makeStoreKey(holds.prefix, keySlot(name), holds.database(id), name.length);
   key.set(name, storeKeyHeadBytes);
   return key;
-}
-
-interface SpreadEntry {
-  readonly name: Uint8Array;
-  readonly content: HoldContent;
-}
-
-/**
- * Makes parts of a hold whose counters are no longer on one shard, as the coordinator does for a hold on several shards
- * (docs/design/state-machine.md#holds): one for each slot besides that of the id.
- *
- * Returns the entries into which a hold is cut, the primary first.
- */
-function spreadHold(name: Uint8Array, { owner, amounts }: HoldContent): readonly SpreadEntry[] {
-  const [primary, ...others] = sharesOfHold(name, amounts);
-  const parts = others.map(({ key, places, amounts: own }) => ({
-    key,
-    places,
-    counters: own.map((amount) => amount.key),
-  }));
-  return [
-    { name, content: { owner, amounts: primary.amounts, spread: { type: "primary", places: primary.places, parts } } },
-    ...others.map(({ key, amounts: own }): SpreadEntry => ({
-      name: key,
-      content: { owner, amounts: own, spread: { type: "part", primary: name } },
-    })),
-  ];
 }

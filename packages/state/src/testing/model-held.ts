@@ -79,7 +79,8 @@ export function partsOf(hold: ModelHold): readonly ModelHold[] {
   slots.delete(slotOf(hold.id));
   const amountsIn = (slot: number): ModelHold["amounts"] => hold.amounts.filter(({ key }) => slotOf(key) === slot);
   const placesIn = (slot: number): number[] => amountsIn(slot).map((amount) => hold.amounts.indexOf(amount));
-  const parts = [...slots].map((slot) => ({ slot, id: `\0{${tagOfSlot(slot as Slot)}}${hold.id}` }));
+  const stamp = hold.state === "expired" ? hold.openedAtMs : "";
+  const parts = [...slots].map((slot) => ({ slot, id: `\0${stamp}{${tagOfSlot(slot as Slot)}}${hold.id}` }));
   const spread = {
     type: "primary",
     request: { low: 0, high: 0 },

@@ -46,7 +46,9 @@ function extended(hold: ModelHold, endsAtMs: number, fromMs: number, lifetimeMs:
 }
 
 function closed(hold: ModelHold, how: ModelHold["state"], { clockMs }: ModelState): ModelHold {
-  return { ...hold, state: how, endsAtMs: clockMs, early: undefined };
+  // A clock that has gone back does not shorten the hour of an expired hold.
+  const endsAtMs = hold.state === "open" ? clockMs : Math.max(clockMs, hold.endsAtMs);
+  return { ...hold, state: how, endsAtMs, early: undefined };
 }
 
 /** Returns the refusal that INCRBY would get, if any. */

@@ -41,7 +41,7 @@ export interface MachineLimits {
    * The most that the time in an idempotency key may be ahead of log time. Its entry is kept longer by the same amount.
    */
   readonly idempotencyBornAheadMaxMs: number;
-  /** Holds that are open, or expired so recently that they can still be settled. One more gets OVERLOADED. */
+  /** Open holds. One more gets OVERLOADED. */
   readonly holdsMax: number;
   /** Longest id and longest owner of a hold, in bytes. */
   readonly holdNameBytesMax: number;

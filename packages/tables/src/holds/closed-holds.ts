@@ -1,44 +1,124 @@
 /**
- * Holds that were settled or released. Only their ids are remembered, so that a repeated request is recognized. They
- * are retained entries with the name `database + 1 | id`, and their state as the payload.
+ * Holds that have ended, as retained entries (docs/design/storage.md#ended-holds). Of a settled or released one only the
+ * state is remembered, so that a repeated request is recognized. An expired one has its content, for a late settling.
+ *
+ *     name      database + 1 | id
+ *     payload   state | if expired: varint flushes | varint opened at | varint size of the content | content
  */
-import { ByteWriter } from "@quipu/core";
+import { ByteReader, ByteWriter, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { closedHoldPrefix } from "../retained/retained-entry.ts";
-import type { RetainedTable } from "../retained/retained-table.ts";
-import type { HoldState } from "./hold.ts";
+import type { RetainedTable, RetainingShard } from "../retained/retained-table.ts";
+import {
+  type FoundHold,
+  type HoldContent,
+  holdContentCodec,
+  holdExpired,
+  type HoldState,
+  spreadHold,
+  withoutNames,
+} from "./hold.ts";
 
-export interface ClosedHold {
-  readonly state: HoldState;
-  readonly endedAtMs: number;
+/** The fields of the state that decide what has become of an expired hold. */
+export interface ShardOfHolds extends Pick<RetainingShard, "slots"> {
+  readonly retained: RetainedTable;
+  readonly flushes: readonly number[];
 }
 
+/** A longer content is an entry of its own, so that a command reads it only after it has paid the steps. */
+const inlineBytesMax = 4096;
+/** Added to the database in the name of such an entry. */
+const contentSpace = 0x80;
+
+const noContent = (): HoldContent => ({ owner: null, amounts: [], spread: null });
+
 export class ClosedHolds {
-  readonly #table: RetainedTable;
+  readonly #shard: ShardOfHolds;
   readonly #retentionMs: number;
   readonly #name = new ByteWriter(64);
-  readonly #payload = new ByteWriter(1);
+  readonly #payload = new ByteWriter(64);
+  readonly #content = new ByteWriter(64);
+  readonly #reader = new ByteReader();
 
-  constructor(table: RetainedTable, retentionMs: number) {
-    this.#table = table;
+  constructor(shard: ShardOfHolds, retentionMs: number) {
+    this.#shard = shard;
     this.#retentionMs = retentionMs;
   }
 
-  find(database: number, id: Uint8Array): ClosedHold | undefined {
+  find(database: number, id: Uint8Array): FoundHold | undefined {
+    const found = this.#find(database, id);
+    if (found === undefined) return undefined;
+    const { payload, endMs } = found;
+    const [state, endsAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];
+    if (state !== holdExpired) return { id: -1, state, endsAtMs, contentBytes: 0, content: noContent };
+    const [flushes, openedAtMs, contentBytes] = [payload.varint(), payload.varint(), payload.varint()];
+    const inline = payload.source.subarray(payload.position, payload.end);
+    const content = (): HoldContent => {
+      this.#reader.reset(inline);
+      const reader = inline.length > 0 ? this.#reader : this.#find(database + contentSpace, id)?.payload;
+      invariant(reader !== undefined, "an expired hold has lost its content");
+      const own = this.#afterSplits(id, holdContentCodec.read(reader), openedAtMs);
+      return flushes === this.#shard.flushes[database] ? own : withoutNames(own);
+    };
+    return { id: -1, state, endsAtMs, contentBytes, content };
+  }
+
+  /** Returns the content as the primary entry of its spare parts, if a split has taken one of its counters away. */
+  #afterSplits(id: Uint8Array, content: HoldContent, openedAtMs: number): HoldContent {
+    const { slots } = this.#shard;
+    if (slots === undefined || content.amounts.every(({ key }) => slots.has(keySlot(key)))) return content;
+    return content.spread === null ? (spreadHold(id, content, `${openedAtMs}`)[0]?.content as HoldContent) : content;
+  }
+
+  add(database: number, id: Uint8Array, hold: FoundHold, openedAtMs: number): void {
+    const content = hold.state === holdExpired ? hold.content() : undefined;
+    // An entry must not end before one that it hides: an expired one, or an old part whose name a split has used again.
+    // A hold that expires by itself hides none, so the start of a record reads no file.
+    const mayHide = content === undefined || content.spread?.type === "part";
+    const endMs = Math.max(hold.endsAtMs + this.#retentionMs, (mayHide ? this.#find(database, id)?.endMs : 0) ?? 0);
+    if (content === undefined) {
+      this.#payload.reset();
+      this.#payload.u8(hold.state);
+      return this.#add(database, id, endMs, this.#payload);
+    }
+    this.#addExpired(database, id, content, openedAtMs, endMs);
+    if (content.spread !== null) return;
+    // A split cannot cut a retained entry, so the parts that it would make are written now. With the time in their
+    // names, nothing finds them until this very hold names them.
+    for (const part of spreadHold(id, content, `${openedAtMs}`).slice(1))
+      this.#addExpired(database, part.name, part.content, 0, endMs);
+  }
+
+  #addExpired(database: number, id: Uint8Array, content: HoldContent, openedAtMs: number, endMs: number): void {
+    const [payload, encoded] = [this.#payload, this.#content];
+    encoded.reset();
+    holdContentCodec.write(encoded, content);
+    payload.reset();
+    payload.u8(holdExpired);
+    payload.varint(this.#shard.flushes[database] as number);
+    payload.varint(openedAtMs);
+    payload.varint(encoded.length);
+    if (encoded.length <= inlineBytesMax) payload.append(encoded);
+    else this.#add(database + contentSpace, id, endMs, encoded);
+    this.#add(database, id, endMs, payload);
+  }
+
+  #find(space: number, id: Uint8Array): ReturnType<RetainedTable["find"]> {
+    const { buffer, length } = this.#nameOf(space, id);
+    return this.#shard.retained.find(closedHoldPrefix, keySlot(id), buffer, 0, length);
+  }
+
+  #add(space: number, id: Uint8Array, endMs: number, payload: ByteWriter): void {
+    const { buffer, length } = this.#nameOf(space, id);
+    this.#shard.retained.add(closedHoldPrefix, keySlot(id), buffer, 0, length, endMs, 0, payload);
+  }
+
+  #nameOf(space: number, id: Uint8Array): ByteWriter {
     const name = this.#name;
     name.reset();
     // A name that begins with 0 would look as if it had an owner.
-    name.u8(database + 1);
+    name.u8(space + 1);
     name.raw(id);
-    const found = this.#table.find(closedHoldPrefix, keySlot(id), name.buffer, 0, name.length);
-    return found && { state: found.payload.u8() as HoldState, endedAtMs: found.endMs - this.#retentionMs };
-  }
-
-  add(database: number, id: Uint8Array, { state, endedAtMs }: ClosedHold): void {
-    // A split can give a hold a part with the name of a closed one, and the later entry must not end first.
-    const endMs = Math.max(endedAtMs, this.find(database, id)?.endedAtMs ?? 0) + this.#retentionMs;
-    this.#payload.reset();
-    this.#payload.u8(state);
-    this.#table.add(closedHoldPrefix, keySlot(id), this.#name.buffer, 0, this.#name.length, endMs, 0, this.#payload);
+    return name;
   }
 }

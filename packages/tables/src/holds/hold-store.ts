@@ -1,6 +1,6 @@
 /**
- * Holds, by database and id. Each is one entry under the slot of its id, open or expired. A settled or
- * released one moves to closed-holds.ts after its command, when no undo journal can take that back.
+ * Open holds, by database and id. Each is one entry under the slot of its id. One that is settled, released or
+ * expired moves to closed-holds.ts after its command, when no undo journal can take that back.
  *
  * An open hold costs its id, its content and about 90 bytes. Its amounts are also in two sums at each counter
  * (held-counters.ts), so commands on counters never read holds.
@@ -11,10 +11,9 @@ import { databaseCount } from "../common/codec-fields.ts";
 import { adjusted, type Deadline, deadlineIn, isReached, laterOf, type Now } from "../common/deadline.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
 import type { ContentHash, HashSum } from "../common/hash.ts";
-import { type KeyName, type Position, samePosition } from "../common/keys.ts";
+import { type KeyName, samePosition } from "../common/keys.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import type { CounterStore } from "../counters/counter-store.ts";
-import type { RetainedTable } from "../retained/retained-table.ts";
 import { ByteColumn } from "../storage/byte-column.ts";
 import { ByteTable, type EntryChunks, ownerField, shapeField } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
@@ -22,15 +21,19 @@ import { Int32Column } from "../storage/columns.ts";
 import { skipCost } from "../storage/copied-entries.ts";
 import { ExpiryHeap, type KeyOrder } from "../storage/expiry-heap.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
-import { ClosedHolds } from "./closed-holds.ts";
+import { ClosedHolds, type ShardOfHolds } from "./closed-holds.ts";
 import {
+  type FoundHold,
   type HeldAmount,
   type HoldContent,
   holdContentCodec,
   holdExpired,
   holdOpen,
+  type holdReleased,
+  type holdSettled,
   type HoldState,
   holdStateOf,
+  withoutNames,
 } from "./hold.ts";
 
 /** First byte of its keys in the store. */
@@ -59,7 +62,7 @@ export interface NewHold extends HoldContent {
 
 export interface HoldStoreOptions {
   readonly seed: number;
-  readonly retained: RetainedTable;
+  readonly shard: ShardOfHolds;
   readonly retentionMs: number;
   readonly failpoint: CounterFailpoint | undefined;
 }
@@ -87,19 +90,18 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** The ids of the entries that were closed since the last move. */
   readonly #justClosed: number[] = [];
   #size = 0;
-  #open = 0;
   #storedBytes = 0;
 
   /** `retentionMs` is the time for which an ended hold is remembered. */
   constructor(
     counters: CounterStore,
-    { seed, retained, retentionMs, failpoint }: HoldStoreOptions,
+    { seed, shard, retentionMs, failpoint }: HoldStoreOptions,
     writer: ByteWriter,
     sum: HashSum,
   ) {
     this.#table = new ByteTable(seed, entryWords, 0);
     this.#counters = counters;
-    this.closed = new ClosedHolds(retained, retentionMs);
+    this.closed = new ClosedHolds(shard, retentionMs);
     this.#retentionMs = retentionMs;
     this.#failpoint = failpoint;
     this.#words = this.#table.entries;
@@ -109,13 +111,9 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.tracker = new ChangeTracker(this, sum);
   }
 
-  /** Open holds, and expired ones that are remembered. */
+  /** Open holds, and those that the last command has ended. */
   get size(): number {
     return this.#size;
-  }
-
-  get openCount(): number {
-    return this.#open;
   }
 
   /** Bytes of ids and contents. */
@@ -127,7 +125,17 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#table.idLimit;
   }
 
-  /** The entry of a hold, open or ended, or -1. */
+  /** Finds a hold in this table, or else among the retained entries. */
+  lookUp(database: number, name: Uint8Array, id: number = this.find(database, name)): FoundHold | undefined {
+    return id < 0 ? this.closed.find(database, name) : this.found(id);
+  }
+
+  found(id: number): FoundHold {
+    const contentBytes = this.hasContent(id) ? this.contentBytes(id) : 0;
+    return { id, state: this.state(id), endsAtMs: this.endsAtMs(id), contentBytes, content: () => this.content(id) };
+  }
+
+  /** The entry of a hold in this table, or -1. */
   find(database: number, name: Uint8Array): number {
     const id = this.#table.find(database, name, 0, name.length);
     return id >= 0 && this.isPresent(id) ? id : -1;
@@ -185,7 +193,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** The log time before which an open hold does not end. */
   dueAtMs(id: number): number {
-    return this.isOpen(id) ? this.expiry.timeOf(id) : this.endsAtMs(id);
+    return this.expiry.timeOf(id);
   }
 
   isOf(id: number, { low, high }: NewHold["fingerprint"]): boolean {
@@ -209,17 +217,17 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /** Returns the live counter of a held amount; -1 if it is gone, or the amount was reserved under a name. */
-  counterOf(id: number, { key, mark }: HeldAmount): number {
+  counterOf(database: number, { key, mark }: HeldAmount): number {
     if (mark === null) return -1;
-    const counter = this.#counters.find(this.database(id), key);
+    const counter = this.#counters.find(database, key);
     const present = counter < 0 ? null : this.#counters.heldMark(counter);
     if (this.#failpoint === "hold-knows-only-the-key") return present === null ? -1 : counter;
     return present !== null && samePosition(present, mark) ? counter : -1;
   }
 
   /** True if the counter from which the hold has taken the amount does not exist any more. */
-  isGone(id: number, amount: HeldAmount): boolean {
-    return amount.mark !== null && this.counterOf(id, amount) < 0;
+  isGone(database: number, amount: HeldAmount): boolean {
+    return amount.mark !== null && this.counterOf(database, amount) < 0;
   }
 
   /** Adds an open hold, which takes its amounts. There must be none with this name, open or ended. */
@@ -254,7 +262,6 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#words.setDouble(id, fieldOpenedAtMs, openedAtMs);
     this.#words.setWord(id, fieldState, state);
     this.#size++;
-    if (state === holdOpen) this.#open++;
     this.#storedBytes += name.length;
     return id;
   }
@@ -284,14 +291,14 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** Takes the amounts of an open hold, from those counters that still exist. */
   take(id: number, amounts: readonly HeldAmount[]): void {
     const endsAtMs = this.endsAtMs(id);
-    for (const amount of amounts) if (!this.isGone(id, amount)) this.#change(id, amount, 1, endsAtMs);
+    for (const amount of amounts) if (!this.isGone(this.database(id), amount)) this.#change(id, amount, 1, endsAtMs);
   }
 
   /** Gives back what {@link HoldStore.take} has taken. Returns the number of counters that got something back. */
   giveBack(id: number, amounts: readonly HeldAmount[]): number {
     let count = 0;
     for (const amount of amounts) {
-      if (this.isGone(id, amount)) continue;
+      if (this.isGone(this.database(id), amount)) continue;
       this.#change(id, amount, -1, 0);
       count++;
     }
@@ -302,7 +309,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     if (this.#failpoint === "held-amount-not-reserved") return;
     const { key, delta, mark } = amount;
     if (mark === null) this.#counters.heldNames.change({ database: this.database(id), key }, delta, sign, endsAtMs);
-    else this.#counters.changeHeld(this.counterOf(id, amount), delta, sign, endsAtMs);
+    else this.#counters.changeHeld(this.counterOf(this.database(id), amount), delta, sign, endsAtMs);
   }
 
   get outdated(): LostNames | undefined {
@@ -325,43 +332,49 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#setEnd(id, this.#ends.extended(id, end));
     const endsAtMs = this.endsAtMs(id);
     for (const amount of this.content(id).amounts) {
-      const counter = this.counterOf(id, amount);
+      const counter = this.counterOf(this.database(id), amount);
       if (counter >= 0) this.#counters.noteHeldUntil(counter, endsAtMs);
       if (amount.mark === null)
         this.#counters.heldNames.noteEnd({ database: this.database(id), key: amount.key }, endsAtMs);
     }
   }
 
-  /** Postpones the ends of open holds, and the time until which ended ones are remembered, by `byMs`. */
+  /** Postpones the ends of open holds by `byMs`. */
   postpone(byMs: number): void {
     for (let id = 0; id < this.idLimit; id++) {
       if (!this.isPresent(id)) continue;
       const { logTimeMs, clockMs, lifetimeMs } = this.#ends.of(id);
-      const end = { logTimeMs: logTimeMs + byMs, clockMs: clockMs + byMs, lifetimeMs };
-      if (this.isOpen(id)) this.extend(id, end);
-      else {
-        this.tracker.beforeChange(id);
-        this.#ends.set(id, end);
-      }
+      this.extend(id, { logTimeMs: logTimeMs + byMs, clockMs: clockMs + byMs, lifetimeMs });
     }
+  }
+
+  /** Settles or releases a hold, whose amounts were given back. A retained one gets an entry, which will hide it. */
+  finish(
+    { database, key }: KeyName,
+    hold: FoundHold,
+    state: typeof holdSettled | typeof holdReleased,
+    atMs: number,
+  ): void {
+    const request = { openedAtMs: 0, fingerprint: { low: 0, high: 0 } };
+    const id = hold.id < 0 ? this.#insert(database, key, state, request) : hold.id;
+    this.close(id, state, hold.state === holdOpen ? atMs : Math.max(atMs, hold.endsAtMs));
   }
 
   /** Ends an open or expired hold, whose amounts were given back. Its retention counts from the clock time `atMs`. */
   close(id: number, state: Exclude<HoldState, typeof holdOpen>, atMs: number): void {
     this.tracker.beforeChange(id);
-    if (this.isOpen(id)) this.#open--;
     if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
     this.#words.setWord(id, fieldState, state);
     this.#setEnd(id, endAt(atMs + this.#retentionMs));
-    if (state !== holdExpired) this.#justClosed.push(id);
+    this.#justClosed.push(id);
   }
 
-  /** Moves the holds that were settled or released out of this table. Call it between commands. */
+  /** Moves the holds that have ended out of this table. Call it between commands. */
   moveClosed(): void {
     while (this.#justClosed.length > 0) {
       const id = this.#justClosed.pop() as number;
-      if (!this.isPresent(id) || this.hasContent(id)) continue;
-      this.closed.add(this.database(id), this.name(id), { state: this.state(id), endedAtMs: this.endsAtMs(id) });
+      if (!this.isPresent(id) || this.isOpen(id)) continue;
+      this.closed.add(this.database(id), this.name(id), this.found(id), this.openedAtMs(id));
       this.#remove(id);
     }
   }
@@ -409,7 +422,6 @@ export class HoldStore implements EndingTable, TrackedEntries {
   #remove(id: number): void {
     this.tracker.beforeChange(id);
     if (this.hasContent(id)) this.#dropContent(id);
-    if (this.isOpen(id)) this.#open--;
     this.#words.setWord(id, fieldState, 0);
     this.#overdueParts.delete(id);
     this.#ends.remove(id);
@@ -442,7 +454,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#reader.reset(image);
     const id = this.#read(database, name, this.#reader);
     if (this.isOpen(id)) this.take(id, this.content(id).amounts);
-    if (!this.hasContent(id)) this.#justClosed.push(id);
+    else this.#justClosed.push(id);
   }
 
   hashEntry(id: number, hash: ContentHash): void {
@@ -560,20 +572,6 @@ class HoldSummaries {
     const hash = owner === null ? undefined : hashOf(owner);
     return (id) => (this.#counters.get(id) & bits) === bits && (hash === undefined || this.#owners.get(id) === hash);
   }
-}
-
-/**
- * No counter has this mark. It takes as many bytes as no mark, so the size of a hold does not show whether it was
- * rewritten.
- */
-const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
-
-/** Returns the content with every amount that was reserved under a name marked as gone. */
-function withoutNames(content: HoldContent): HoldContent {
-  return {
-    ...content,
-    amounts: content.amounts.map(({ key, delta, mark }) => ({ key, delta, mark: mark ?? lostMark })),
-  };
 }
 
 /** The methods of the hold table that {@link LostNames} uses. */

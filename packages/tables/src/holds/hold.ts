@@ -44,14 +44,12 @@ export interface HoldPart {
 export const partMark = 0;
 
 /** Returns the name of the part for the counters in a slot. Its hash tag places it in that slot. */
-function partName(of: number, id: Uint8Array): Uint8Array {
-  const tag = tagOfSlot(slot(of));
-  const name = new Uint8Array(tag.length + 3 + id.length);
+function partName(of: number, id: Uint8Array, stamp: string): Uint8Array {
+  const head = `${stamp}{${tagOfSlot(slot(of))}}`;
+  const name = new Uint8Array(1 + head.length + id.length);
   name[0] = partMark;
-  name[1] = openingBrace;
-  for (let at = 0; at < tag.length; at++) name[at + 2] = tag.charCodeAt(at);
-  name[tag.length + 2] = closingBrace;
-  name.set(id, tag.length + 3);
+  for (let at = 0; at < head.length; at++) name[at + 1] = head.charCodeAt(at);
+  name.set(id, 1 + head.length);
   return name;
 }
 
@@ -70,12 +68,13 @@ export interface HoldShare<Each extends Amount> {
 export function sharesOfHold<Each extends Amount>(
   id: Uint8Array,
   amounts: readonly Each[],
+  stamp: string = "",
 ): readonly [HoldShare<Each>, ...HoldShare<Each>[]] {
   const primary: HoldShare<Each> = { key: id, amounts: [], places: [] };
   const bySlot = new Map<number, HoldShare<Each>>([[keySlot(id), primary]]);
   for (const [place, amount] of amounts.entries()) {
     const of = keySlot(amount.key);
-    const share = bySlot.get(of) ?? { key: partName(of, id), amounts: [], places: [] };
+    const share = bySlot.get(of) ?? { key: partName(of, id, stamp), amounts: [], places: [] };
     bySlot.set(of, share);
     share.amounts.push(amount);
     share.places.push(place);
@@ -83,12 +82,42 @@ export function sharesOfHold<Each extends Amount>(
   return [primary, ...[...bySlot.values()].slice(1)];
 }
 
+interface SpreadEntry {
+  readonly name: Uint8Array;
+  readonly content: HoldContent;
+}
+
+/**
+ * Makes parts of a hold whose counters are no longer on one shard, as the coordinator does for a hold on several shards
+ * (docs/design/state-machine.md#holds): one for each slot besides that of the id.
+ *
+ * Returns the entries into which a hold is cut, the primary first. `stamp` goes into the names of the parts.
+ */
+export function spreadHold(
+  name: Uint8Array,
+  { owner, amounts }: HoldContent,
+  stamp: string = "",
+): readonly SpreadEntry[] {
+  const [primary, ...others] = sharesOfHold(name, amounts, stamp);
+  const parts = others.map(({ key, places, amounts: own }) => ({
+    key,
+    places,
+    counters: own.map((amount) => amount.key),
+  }));
+  return [
+    { name, content: { owner, amounts: primary.amounts, spread: { type: "primary", places: primary.places, parts } } },
+    ...others.map(({ key, amounts: own }): SpreadEntry => ({
+      name: key,
+      content: { owner, amounts: own, spread: { type: "part", primary: name } },
+    })),
+  ];
+}
+
 /** Returns the id in the name of a part, or undefined if the name is not that of a part. */
 export function idOfPart(name: Uint8Array): Uint8Array | undefined {
   return name[0] === partMark ? name.subarray(name.indexOf(closingBrace) + 1) : undefined;
 }
 
-const openingBrace = 0x7b;
 const closingBrace = 0x7d;
 
 /**
@@ -123,6 +152,19 @@ export const holdReleased = 3;
 export const holdExpired = 4;
 
 export type HoldState = typeof holdOpen | typeof holdSettled | typeof holdReleased | typeof holdExpired;
+
+/** A hold, wherever it is stored. Valid until the hold changes. */
+export interface FoundHold {
+  /** Its entry in the table of holds, or -1 if it is a retained entry. */
+  readonly id: number;
+  readonly state: HoldState;
+  /** The time at which it ends, or has ended. */
+  readonly endsAtMs: number;
+  /** The size of the encoded content; 0 if it was settled or released, and so has none. */
+  readonly contentBytes: number;
+  /** Decodes the content, which takes long for a large hold. */
+  readonly content: () => HoldContent;
+}
 
 /** Throws DecodeError. */
 export function holdStateOf(state: number): HoldState {
@@ -160,3 +202,17 @@ export const holdContentCodec: Codec<HoldContent> = codec.struct<HoldContent>({
   owner: bytesOrNull,
   spread: spreadCodec<unknown>({}),
 });
+
+/**
+ * No counter has this mark. It takes as many bytes as no mark, so the size of a hold does not show whether it was
+ * rewritten.
+ */
+const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
+
+/** Returns the content with every amount that was reserved under a name marked as gone. */
+export function withoutNames(content: HoldContent): HoldContent {
+  return {
+    ...content,
+    amounts: content.amounts.map(({ key, delta, mark }) => ({ key, delta, mark: mark ?? lostMark })),
+  };
+}

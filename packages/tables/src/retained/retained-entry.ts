@@ -13,7 +13,7 @@ import type { EntryCursor } from "../common/store-entry.ts";
 
 /** The first byte of the keys of idempotency entries. */
 export const idempotencyPrefix = 0x69; // i
-/** The first byte of the keys of settled and released holds. */
+/** The first byte of the keys of ended holds. */
 export const closedHoldPrefix = 0x48; // H
 
 /** The offset of the hash in a key. */
