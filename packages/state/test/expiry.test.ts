@@ -173,7 +173,7 @@ describe("a storm", () => {
     return bench;
   }
 
-  test("goes in parts, the oldest first, and what is left stays due", () => {
+  test("goes in parts, the oldest of each table first, and what is left stays due", () => {
     const bench = stormy();
     const left = (): number => {
       const { keysWithExpiry, sessions } = bench.machine.statistics;
@@ -182,14 +182,14 @@ describe("a storm", () => {
     expect(bench.machine.statistics.idempotencyEntries).toBe(30);
     bench.timeMs = 5_000;
     const dues: number[] = [];
-    for (let before = 60; before > 0; before -= expiriesPerRecordMax) {
+    for (let before = 60; before > 0; before -= 2 * expiriesPerRecordMax) {
       expect(left()).toBe(before);
       dues.push(bench.machine.nextDueMs);
       bench.tick(0);
       // These end without any work, so all at once.
       expect(bench.machine.statistics.idempotencyEntries).toBe(0);
     }
-    expect(dues).toEqual([1_990, ...Array<number>(5).fill(2_000)]);
+    expect(dues).toEqual([1_990, 2_000, 2_000]);
     expect(left()).toBe(0);
     expect(bench.machine.nextDueMs).toBe(Infinity);
     expect(bench.machine.statistics.expiredKeys).toBe(30);

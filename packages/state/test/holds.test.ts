@@ -124,8 +124,30 @@ describe("a transaction over shards", () => {
 });
 
 describe("a hundred thousand holds that end at once", () => {
+  test("are noted in steps if they are parts", () => {
+    const bench = new Bench({ expiriesPerRecordMax: 2 });
+    for (let number = 0; number < 5; number++) bench.run(hold(`\0{${number}}cart`, 5_000, { stock: 1 }, part));
+    const noted = [5_000, 0, 0].map((afterMs) => {
+      bench.tick(afterMs);
+      return [...bench.machine.overdueHoldParts].length;
+    });
+    expect(noted).toEqual([2, 4, 5]);
+  });
+
+  test.each([
+    ["openHolds", (name: string) => hold(name, 1, { stock: 1 })],
+    ["keys", (name: string) => set(name, "1", 1)],
+  ] as const)("%s end as fast as large records create them", (figure, create) => {
+    const bench = new Bench({ expiriesPerRecordMax: 1 });
+    for (let record = 0; record < 5; record++, bench.timeMs += 10) {
+      for (let at = 0; at < 200; at++) bench.builder.command(create(`${record} ${at}`));
+      bench.applyAll();
+      expect(bench.machine.statistics[figure]).toBe(200);
+    }
+  });
+
   test("end in parts, and ids are forgotten after an hour", () => {
-    const bench = new Bench({ expiriesPerRecordMax: 30 });
+    const bench = new Bench({ expiriesPerRecordMax: 8 * 30 });
     bench.run(add("stock", 100));
     for (let number = 0; number < 100; number++) bench.run(hold(`cart${number}`, 5_000, { stock: -1 }));
     bench.timeMs += 5_000;

@@ -84,6 +84,8 @@ export class State implements EndContext, Meta {
   keyLagMs: number = Infinity;
   /** True while the tables contain expired keys, or keys that do not have their window yet: see overdue.ts. */
   hasOverdue = false;
+  /** True if more was due than the last record could end. It may differ between replicas, and only speeds up ticks. */
+  hasMoreToEnd = false;
   /** The highest level of all applied records. It decides the meaning of commands on every replica. Never decreases. */
   featureLevel: number = firstFeatureLevel;
   epoch: number = firstEpoch;
@@ -148,7 +150,10 @@ export class State implements EndContext, Meta {
     this.decisions = store(new DecisionStore(this.pendingReplies, writer, this.sum));
     this.waitQueue = store(new WaitQueue(this.intents, writer, this.sum));
     this.tables = tables;
-    this.endings = endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters));
+    this.endings = [
+      ...endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters)),
+      this.holds.dueParts,
+    ];
   }
 
   hasIntent(key: number): boolean {

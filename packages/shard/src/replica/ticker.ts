@@ -52,6 +52,8 @@ export class Ticker {
   #timeoutMs = 0;
   #cancel: (() => void) | undefined;
   #dueMs = Number.POSITIVE_INFINITY;
+  /** The delay with which the present timer was set. */
+  #delayMs = 0;
   #isRunning = false;
   #startedMs = 0;
 
@@ -102,11 +104,17 @@ export class Ticker {
   schedule(delayMinMs: number = 1): void {
     const { clock, machine, nowMs } = this.#options;
     const dueMs = machine.nextDueMs;
-    if (dueMs >= this.#dueMs || !this.#isRunning) return;
+    // While a backlog lasts, a timer that waits for a turn or for other records would slow it down many times.
+    const hurries = machine.hasMoreToEnd && delayMinMs < this.#delayMs;
+    if ((dueMs >= this.#dueMs && !hurries) || !this.#isRunning) return;
     this.#cancel?.();
     this.#dueMs = dueMs;
-    const delayMs = Math.min(Math.max(dueMs - nowMs(), delayMinMs), waitMsMax) + this.#timeoutMs;
-    this.#cancel = clock.setTimer(delayMs, () => this.#fire());
+    this.#delayMs = Math.min(Math.max(dueMs - nowMs(), delayMinMs), waitMsMax) + this.#turnDelayMs;
+    this.#cancel = clock.setTimer(this.#delayMs, () => this.#fire());
+  }
+
+  get #turnDelayMs(): number {
+    return this.#options.machine.hasMoreToEnd ? 0 : this.#timeoutMs;
   }
 
   #fire(): void {
@@ -114,7 +122,7 @@ export class Ticker {
     this.#dueMs = Number.POSITIVE_INFINITY;
     const { machine, nowMs, tick } = this.#options;
     // Under load the next record comes long before our turn.
-    if (machine.nextDueMs + this.#timeoutMs > nowMs()) this.schedule();
+    if (machine.nextDueMs + this.#turnDelayMs > nowMs()) this.schedule();
     else if (this.#leavesToOthers || !tick(true)) this.schedule(notNowMs);
   }
 }

@@ -15,8 +15,10 @@ import type { Steps } from "./steps.ts";
  * those of the primary shard.
  */
 const checkIntervalMs = 300;
-/** The maximum number of parts of one shard in one record. The next check handles the rest. */
+/** The maximum number of parts of one shard in one check. If they get answers, the next check follows at once. */
 const partsMax = 2_000;
+/** The most parts in one record, which then takes a few milliseconds. */
+const partsPerRecordMax = 200;
 /** The number of checks for which a node waits per rank, so that nodes of lower rank go first. */
 const checksPerRank = 4;
 
@@ -30,12 +32,14 @@ export class HoldParts {
   readonly #loop: Controller;
   /** By shard: the number of consecutive checks that found overdue parts. */
   readonly #seen = new Map<number, number>();
+  /** The number of parts that the last check has dealt with. */
+  #followed = 0;
 
   constructor(options: RecoveryOptions) {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "holds over shards",
-      intervalMs: checkIntervalMs,
+      intervalMs: () => (this.#followed >= partsMax / 2 ? 1 : checkIntervalMs),
       reconcile: () => this.#reconcile(),
     });
   }
@@ -46,6 +50,7 @@ export class HoldParts {
 
   async #reconcile(): Promise<void> {
     const { steps, rankOf } = this.#options;
+    this.#followed = 0;
     const asked: Promise<void>[] = [];
     for (const shard of steps.map.shards) {
       const parts = overdueOf(steps, shard);
@@ -63,17 +68,27 @@ export class HoldParts {
     const followed = steps
       .byShardOf(parts, ({ primary }) => keySlot(primary.key))
       .map(async (together) => {
-        // The reads go through the log, so that they wait while another transaction settles the hold.
-        const heads = await steps.askEach(together.map(({ primary }) => askHold(primary)));
-        const answers = together.flatMap(({ name }, at): (Operation & KeyName)[] => {
-          const head = heads[at];
-          if (head === undefined || head.type === "error") return [];
-          const hold = knownHoldOf(head);
-          return [{ type: "followPrimary", ...name, isOpen: hold?.isOpen ?? false, endsAtMs: hold?.endsAtMs ?? 0 }];
-        });
-        await steps.askEach(answers);
+        for (let at = 0; at < together.length && !this.#loop.isClosed; at += partsPerRecordMax) {
+          const count = await this.#followSome(together.slice(at, at + partsPerRecordMax));
+          if (count === 0) return;
+          this.#followed += count;
+        }
       });
     await Promise.all(followed);
+  }
+
+  /** Resolves to the number of parts that have got their answer. */
+  async #followSome(parts: readonly OverduePart[]): Promise<number> {
+    const { steps } = this.#options;
+    // The reads go through the log, so that they wait while another transaction settles the hold.
+    const heads = await steps.askEach(parts.map(({ primary }) => askHold(primary)));
+    const answers = parts.flatMap(({ name }, at): (Operation & KeyName)[] => {
+      const head = heads[at];
+      if (head === undefined || head.type === "error") return [];
+      const hold = knownHoldOf(head);
+      return [{ type: "followPrimary", ...name, isOpen: hold?.isOpen ?? false, endsAtMs: hold?.endsAtMs ?? 0 }];
+    });
+    return (await steps.askEach(answers)).filter((outcome) => outcome?.type === "ok").length;
   }
 }
 

@@ -25,6 +25,8 @@ import { nameOfSender, readUsers } from "../record/record-users.ts";
 
 /** The most open holds that are checked for counters in several slots. */
 const holdsCheckedMax = 1_000;
+/** Holds with fewer bytes of commands than this all end in one record, if they are due together. */
+const holdBytesAtOnce = 2_000;
 /** The number of entries moved at a time when a shard is split. */
 const splitStep = 100_000;
 
@@ -45,6 +47,8 @@ export class KeyHistory {
   /** The sender of each command of the current record. Decoded on first use. */
   #users: readonly (string | null)[] | undefined;
   #isTied = false;
+  /** The size of the commands on holds that were left out. */
+  #passedHoldBytes = 0;
   #position = 0 as Lsn;
   #value: Int64 | Uint8Array | null = null;
   #held = 0n;
@@ -107,10 +111,14 @@ export class KeyHistory {
     if (this.#isTied) return;
     const machine = this.#machine;
     this.#position = position;
+    const { openHolds } = machine;
     if (machine.beginRecord(position, record) !== "apply") return;
     this.#reader.reset(record);
     this.#header.read(this.#reader, Infinity);
     this.#users = undefined;
+    // Among many other holds, one may have ended some records later than here, and kept its amount until then.
+    const mayBeLate = this.#passedHoldBytes > (machine.hasMoreToEnd ? 0 : holdBytesAtOnce);
+    if (mayBeLate && machine.openHolds < openHolds) this.#isTied = true;
     this.#compare(ofTime);
     let isReadable = true;
     while (machine.remainingCommands > 0) {
@@ -119,6 +127,7 @@ export class KeyHistory {
     }
     while (this.#resumeNext());
     machine.endRecord();
+    this.#compare(ofTime);
     this.#flush();
   }
 
@@ -149,7 +158,7 @@ export class KeyHistory {
         if (machine.remainingCommands === 0) return true;
       }
       if (reader.source[reader.position] === opcodeRun) this.#applyRun();
-      else this.#applyCommand(readCommand(reader));
+      else this.#applyCommand(reader.position, readCommand(reader));
       return true;
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
@@ -171,10 +180,12 @@ export class KeyHistory {
     else this.#compare(cause, this.#machine.run.admitted);
   }
 
-  #applyCommand(command: Command): void {
+  #applyCommand(start: number, command: Command): void {
     const machine = this.#machine;
     const relation = this.#options.isWhole ? "concerns" : relationTo(this.#slot, command);
     if (relation === "none") {
+      if (operationsOf(command).some((each) => holdOf(each).length > 0))
+        this.#passedHoldBytes += this.#reader.position - start;
       const batch = command.type === "session" ? command : undefined;
       return machine.pass(this.#reader.position, 1, operationsOf(command).length, batch);
     }

@@ -4,23 +4,58 @@ import type { State } from "@quipu/tables/state";
 import type { Ending } from "@quipu/tables/storage/state-table";
 import { applyFinish } from "../transactions/finish.ts";
 
+/** A command that creates a session, a lock or a transaction takes at least this many bytes of its record. */
+const bytesPerEntryMin = 16;
+/** The growth of a table that the share of each record covers many times over. */
+const growthIgnored = 32;
+/** The steps (budget.ts) that take as long as the end of one key. */
+const stepsPerKey = 50;
+
 /**
- * Ends due entries of all tables, the earliest first, and at most `expiriesPerRecordMax`, so that no record takes long
- * (docs/design/state-machine.md#expiry). The others stay due, so the replica writes the next tick at once.
- *
- * Due entries that have to stay do not count against the limit: a replica that has just loaded its state meets them
- * again, and must end the same entries as the other replicas.
+ * Ends due entries, the earliest first, and so few that no record takes long (docs/design/state-machine.md#expiry). The
+ * others stay due, so the replica writes the next tick at once. Each table has a share of its own, so that a million keys
+ * do not delay the end of a lease.
  */
-export function endDue(state: State): void {
+export function endDue(state: State, commandBytes: number): void {
   if (state.failpoint === "participant-aborts-alone") abortOverdueBranches(state);
-  for (let left = state.limits.expiriesPerRecordMax; left > 0;) {
-    const { expiry, table } = earliest(state.endings);
-    if (expiry.nextMs > state.logTimeMs) return;
+  const share = state.limits.expiriesPerRecordMax;
+  state.hasMoreToEnd = false;
+  for (const ending of state.endings) {
+    if (ending.expiry.nextMs > state.logTimeMs) continue;
+    const keepsUpLater = ending.table === state.counters || ending.table === state.holds;
+    endSome(state, ending, keepsUpLater ? share : Math.max(share, commandBytes / bytesPerEntryMin));
+  }
+}
+
+/**
+ * Ends twice as much as a record has added to the keys and to the holds, after its commands. So ending keeps up even
+ * with scripts, and a record takes longer only in proportion to its own work.
+ */
+export function keepUp(state: State, keysBefore: number, holdCostBefore: number): void {
+  const { counters, holds } = state;
+  const [ofKeys, ofHolds] = [counters.size - keysBefore - growthIgnored, holds.cost - holdCostBefore - growthIgnored];
+  if (ofKeys <= 0 && ofHolds <= 0) return;
+  state.index++;
+  endSome(state, { expiry: counters.expiry, table: counters }, 2 * ofKeys);
+  endSome(state, { expiry: holds.expiry, table: holds }, 2 * ofHolds);
+  state.noteOverdue();
+}
+
+/**
+ * Ends due entries of one table for the cost of `share` keys. Those that have to stay cost nothing: a replica that has
+ * just loaded its state meets them again, and must end the same entries as the other replicas.
+ */
+function endSome(state: State, { expiry, table }: Ending, share: number): void {
+  let spent = 0;
+  while (spent < share && expiry.nextMs <= state.logTimeMs) {
     const { stayed } = state;
+    const cost = table.costOf?.(expiry.nextId) ?? 1;
     table.end(expiry.nextId, state);
     state.holds.moveClosed();
-    if (state.stayed === stayed) left--;
+    if (state.stayed === stayed) spent += cost;
   }
+  state.budget.worked(spent * stepsPerKey);
+  state.hasMoreToEnd ||= expiry.nextMs <= state.logTimeMs;
 }
 
 /**
@@ -39,12 +74,6 @@ export function endLeftovers(state: State): void {
     counters.end(id, state);
   }
   state.noteOverdue();
-}
-
-function earliest(endings: readonly Ending[]): Ending {
-  let first = endings[0] as Ending;
-  for (const ending of endings) if (ending.expiry.nextMs < first.expiry.nextMs) first = ending;
-  return first;
 }
 
 /**

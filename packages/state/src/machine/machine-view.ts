@@ -168,6 +168,15 @@ export abstract class MachineView {
     return entry.prefix !== idempotencyPrefix;
   }
 
+  get openHolds(): number {
+    return this.state.holds.size;
+  }
+
+  /** True if more was due than the last record could end. */
+  get hasMoreToEnd(): boolean {
+    return this.state.hasMoreToEnd;
+  }
+
   /** True if commands wait for a transaction. */
   get hasWaiting(): boolean {
     return this.state.waitQueue.entries.idLimit > 0;

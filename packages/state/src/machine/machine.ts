@@ -62,7 +62,7 @@ import {
   workOffBacklog,
 } from "./checkpoint.ts";
 import { timeBroughtBy } from "./cut.ts";
-import { endDue, endLeftovers } from "./end-due.ts";
+import { endDue, endLeftovers, keepUp } from "./end-due.ts";
 import { MachineView } from "./machine-view.ts";
 
 /** Results of applyNext, which say where the outcome is. */
@@ -139,6 +139,9 @@ export class CounterMachine extends MachineView {
   #exhausted: readonly number[] | undefined;
   /** The part of {@link State.exhausted} that all commands of the record have. */
   #shortages = 0;
+  // The sizes of two tables before the first command of the record.
+  #keysBefore = 0;
+  #holdCostBefore = 0;
 
   constructor(options: MachineOptions = {}) {
     const { seed = 0, failpoint, beforeApply, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
@@ -239,7 +242,9 @@ export class CounterMachine extends MachineView {
     if (state.waitQueue.ended.length > 0) state.waitQueue.ended = [];
     state.exhausted = 0;
     this.#exhausted = this.#header.hasExhausted ? this.#readExhausted() : undefined;
-    endDue(state);
+    endDue(state, this.#reader.remaining);
+    this.#keysBefore = state.counters.size;
+    this.#holdCostBefore = state.holds.cost;
     state.exhausted = this.#shortages = noteShortages(state.shortageEnds, this.#header.shortages, state.logTimeMs);
     state.noteOverdue();
     this.#remaining = this.#header.commandCount;
@@ -456,6 +461,7 @@ export class CounterMachine extends MachineView {
     try {
       if (this.state.waitQueue.hasCandidates) while (this.resumeNext() !== undefined);
       this.state.holds.moveClosed();
+      keepUp(this.state, this.#keysBefore, this.#holdCostBefore);
       if (this.state.counters.fields.leftovers > 0) endLeftovers(this.state);
       this.#inRecord = false;
       this.#crossings.endRecord();

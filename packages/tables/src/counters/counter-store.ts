@@ -710,7 +710,7 @@ function endCounter(counters: CounterStore, id: number, context: EndContext): vo
   }
   const now = { counters, logTimeMs: context.logTimeMs };
   if (!hasEnded(now, id)) return enterWindow(now, id);
-  counters.remove(id, context.lsn, 0);
+  counters.remove(id, context.lsn, context.index);
   context.expiredKeys++;
 }
 

@@ -20,7 +20,7 @@ import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts
 import { Int32Column } from "../storage/columns.ts";
 import { skipCost } from "../storage/copied-entries.ts";
 import { ExpiryHeap, type KeyOrder } from "../storage/expiry-heap.ts";
-import type { EndContext, EndingTable } from "../storage/state-table.ts";
+import type { EndContext, Ending, EndingTable } from "../storage/state-table.ts";
 import { ClosedHolds, type ShardOfHolds } from "./closed-holds.ts";
 import {
   type FoundHold,
@@ -52,6 +52,9 @@ const primaryFlag = 0x200;
 const entryWords = 6;
 /** The flag for an end with two times. It shares the first byte of a stored entry with the state. */
 const twoTimesFlag = 0x80;
+/** Ending a hold takes as long as ending this many keys, and as long again for each {@link costBytes} of its content. */
+const holdCost = 8;
+const costBytes = 64;
 
 export interface NewHold extends HoldContent {
   readonly openedAtMs: number;
@@ -86,6 +89,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly tracker: ChangeTracker;
   /** Parts that are due. Their shard has to ask the primary shard if the hold has ended. */
   readonly #overdueParts = new Set<number>();
+  /** Notes the parts that are due. That changes no stored state, so replicas need not note the same ones in a record. */
+  readonly dueParts: Ending;
   readonly closed: ClosedHolds;
   /** The ids of the entries that were closed since the last move. */
   readonly #justClosed: number[] = [];
@@ -106,7 +111,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#failpoint = failpoint;
     this.#words = this.#table.entries;
     this.#writer = writer;
-    this.#ends = new HoldEnds(this.#table);
+    this.#ends = new HoldEnds(this.#table, (id) => this.isPart(id));
+    this.dueParts = { expiry: this.#ends.ofParts, table: { end: (id) => this.#noteOverdue(id) } };
     this.expiry = this.#ends.expiry;
     this.tracker = new ChangeTracker(this, sum);
   }
@@ -119,6 +125,15 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** Bytes of ids and contents. */
   get storedBytes(): number {
     return this.#storedBytes;
+  }
+
+  /** At least the sum of {@link HoldStore.costOf} over all holds. */
+  get cost(): number {
+    return holdCost * (this.#size + this.#storedBytes / costBytes);
+  }
+
+  costOf(id: number): number {
+    return holdCost * (1 + Math.floor(this.contentBytes(id) / costBytes));
   }
 
   get idLimit(): number {
@@ -193,7 +208,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** The log time before which an open hold does not end. */
   dueAtMs(id: number): number {
-    return this.expiry.timeOf(id);
+    return this.#ends.timeOf(id);
   }
 
   isOf(id: number, { low, high }: NewHold["fingerprint"]): boolean {
@@ -393,10 +408,10 @@ export class HoldStore implements EndingTable, TrackedEntries {
     if (this.#ends.hasTwoTimes(id)) {
       this.tracker.beforeChange(id);
       this.#setEnd(id, this.#ends.revised(id, context));
-      if (this.expiry.timeOf(id) > context.logTimeMs) return;
+      if (this.#ends.timeOf(id) > context.logTimeMs) return;
     }
-    if (this.isPart(id)) this.#overdueParts.add(id);
-    if (this.isPart(id) || context.nameHasIntent(this.database(id), this.name(id))) {
+    if (this.isPart(id)) return this.#noteOverdue(id);
+    if (context.nameHasIntent(this.database(id), this.name(id))) {
       context.stayed++;
       return this.expiry.setAside(id);
     }
@@ -405,12 +420,17 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.close(id, holdExpired, endedAtMs);
   }
 
+  #noteOverdue(id: number): void {
+    this.#overdueParts.add(id);
+    this.#ends.ofParts.setAside(id);
+  }
+
   /**
    * Ends the hold, and then forgets it, each if it is due. Returns false if the entry is gone, so that `id` must not be
    * used any more.
    */
   endIfDue(id: number, context: EndContext): boolean {
-    while (this.expiry.timeOf(id) <= context.logTimeMs) {
+    while (this.#ends.timeOf(id) <= context.logTimeMs) {
       const wasOpen = this.isOpen(id);
       this.end(id, context);
       if (!wasOpen) return false;
@@ -516,13 +536,14 @@ export class HoldStore implements EndingTable, TrackedEntries {
     const openedAtMs = reader.varint();
     const end = readHoldEnd(reader, (first & twoTimesFlag) !== 0);
     const id = this.#insert(database, name, state, { openedAtMs, fingerprint });
+    if (this.hasContent(id)) {
+      const start = reader.position;
+      const content = holdContentCodec.read(reader);
+      this.summaries.set(id, content);
+      if (state === holdOpen) this.#flagShare(id, content);
+      this.#setContent(id, reader.source.subarray(start, reader.position), content);
+    }
     this.#ends.set(id, end);
-    if (!this.hasContent(id)) return id;
-    const start = reader.position;
-    const content = holdContentCodec.read(reader);
-    this.summaries.set(id, content);
-    if (state === holdOpen) this.#flagShare(id, content);
-    this.#setContent(id, reader.source.subarray(start, reader.position), content);
     return id;
   }
 
@@ -672,13 +693,22 @@ export function endAt(logTimeMs: number): HoldEnd {
 }
 
 class HoldEnds {
-  /** The log time of each end. */
+  /** The log time of each end, except those in `ofParts`. */
   readonly expiry: ExpiryHeap;
+  /** The open parts with one time. They only wait for their primary entry when it has come. */
+  readonly ofParts: ExpiryHeap;
+  readonly #isPart: (id: number) => boolean;
   /** The ends that have two times. */
   readonly #byClock = new Map<number, HoldEnd>();
 
-  constructor(order: KeyOrder) {
+  constructor(order: KeyOrder, isPart: (id: number) => boolean) {
     this.expiry = new ExpiryHeap(order);
+    this.ofParts = new ExpiryHeap(order);
+    this.#isPart = isPart;
+  }
+
+  timeOf(id: number): number {
+    return Math.max(this.expiry.timeOf(id), this.ofParts.timeOf(id));
   }
 
   hasTwoTimes(id: number): boolean {
@@ -686,12 +716,12 @@ class HoldEnds {
   }
 
   of(id: number): HoldEnd {
-    return this.#byClock.get(id) ?? endAt(this.expiry.timeOf(id));
+    return this.#byClock.get(id) ?? endAt(this.timeOf(id));
   }
 
   /** Returns the end that is reported to clients. */
   clockMs(id: number): number {
-    return this.hasTwoTimes(id) ? this.of(id).clockMs : this.expiry.timeOf(id);
+    return this.hasTwoTimes(id) ? this.of(id).clockMs : this.timeOf(id);
   }
 
   /** Returns the later of the current end and `wanted`. */
@@ -713,23 +743,26 @@ class HoldEnds {
   set(id: number, end: HoldEnd): void {
     if (end.clockMs > end.logTimeMs) this.#byClock.set(id, end);
     else if (this.#byClock.size > 0) this.#byClock.delete(id);
-    this.expiry.set(id, end.logTimeMs);
+    const waits = this.#isPart(id) && !this.hasTwoTimes(id);
+    (waits ? this.expiry : this.ofParts).remove(id);
+    (waits ? this.ofParts : this.expiry).set(id, end.logTimeMs);
   }
 
   remove(id: number): void {
     if (this.#byClock.size > 0) this.#byClock.delete(id);
     this.expiry.remove(id);
+    this.ofParts.remove(id);
   }
 
   hash(id: number, hash: ContentHash): void {
-    hash.double(this.expiry.timeOf(id));
+    hash.double(this.timeOf(id));
     if (!this.hasTwoTimes(id)) return;
     hash.double(this.of(id).clockMs);
     hash.double(this.of(id).lifetimeMs);
   }
 
   write(id: number, writer: ByteWriter): void {
-    writer.varint(this.expiry.timeOf(id));
+    writer.varint(this.timeOf(id));
     if (!this.hasTwoTimes(id)) return;
     writer.varint(this.of(id).clockMs);
     writer.varint(this.of(id).lifetimeMs);

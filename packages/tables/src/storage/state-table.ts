@@ -28,6 +28,7 @@ export interface StateTable {
 /** The part of the state that a table can access when one of its entries ends. */
 export interface EndContext {
   readonly lsn: Lsn;
+  readonly index: number;
   readonly logTimeMs: number;
   readonly clockMs: number;
   expiredKeys: number;
@@ -45,6 +46,8 @@ export interface EndingTable extends StateTable {
   readonly expiry: ExpiryHeap;
   /** Handles an entry that is due. Afterwards it must not be the next one in `expiry`. */
   end(id: number, context: EndContext): void;
+  /** The work of ending an entry, in keys. It must be equal on all replicas. Default: 1. */
+  costOf?(id: number): number;
   /** The time by which a due entry may be late before a tick is written just to end it. Default: 0 ms. */
   readonly tickDelayMs?: number;
 }
@@ -52,7 +55,7 @@ export interface EndingTable extends StateTable {
 /** A table and its expiry heap. These objects all have one shape, for speed: every record checks all of them. */
 export interface Ending {
   readonly expiry: ExpiryHeap;
-  readonly table: EndingTable;
+  readonly table: Pick<EndingTable, "end" | "costOf" | "tickDelayMs">;
 }
 
 export function endingsOf(tables: readonly StateTable[]): readonly Ending[] {
