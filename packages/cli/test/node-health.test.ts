@@ -128,6 +128,22 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     true,
     /needs attention\. The controller "planner" keeps failing on n2: quipu status there says why\.$/,
   ],
+  [
+    "a new node waits for one with a damaged file",
+    statusOf({ ready: false, cluster: clusterOf([node("n1"), node("n2", { failingControllers: ["state files"] })]) }),
+    false,
+    /"state files" keeps failing on n2: quipu status there says why\.$/,
+  ],
+  [
+    "a damaged file has stopped the only copy",
+    statusOf({
+      stoppedReplicas: [
+        { node: "n1", shard: 0, position: "9", command: "9/0", what: "command 9/0", damage: "offset 7" },
+      ],
+    }),
+    false,
+    /^A damaged file has stopped shard 0 .*: offset 7\. Restore a backup .* quipu shards void 0 9\/0$/,
+  ],
   ["all nodes", statusOf({ cluster: clusterOf([node("n1"), node("n2"), node("n3")]) }), true, /all 3 nodes are ready/],
   [
     "the second node only follows",

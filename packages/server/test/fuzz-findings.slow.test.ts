@@ -45,6 +45,15 @@ test.each([
     ],
   },
   {
+    name: "holds that have expired are settled and released after a split has taken their counters away",
+    steps: [
+      send("MSET a 3 e 5", "Q.HOLD a 100 ADD e -2 ADD a -1 ADD {e}new 1", "Q.HOLD {a}2 100 ADD e -1"),
+      sleep(1_000),
+      { type: "split", key: "a" } as const,
+      send("Q.SETTLE a", "Q.SETTLE a", "Q.RELEASE {a}2", "Q.SETTLE {a}2", "MGET a e {e}new"),
+    ],
+  },
+  {
     name: "a hold of missing keys that is repeated in a transaction over shards holds nothing more",
     steps: [send("Q.HOLD a 60000 ADD e 2 ADD a 1"), multi("Q.HOLD a 60000 ADD e 2 ADD a 1", "INCR b")],
   },

@@ -91,3 +91,12 @@ test("failures with long pauses between the attempts are one series", async () =
   await pass(100);
   expect(status()).toMatchObject({ failures: 3, needsAttention: true });
 });
+
+test("an urgent failure needs attention at once, until it is no longer reported", () => {
+  const clock = new ManualClock();
+  const health = new ControllerMonitor(clock, () => undefined).healthOf("test");
+  health.failed("damage", 0, true);
+  expect(health.status().needsAttention).toBe(true);
+  clock.advance(15_000);
+  expect(health.status().needsAttention).toBe(false);
+});

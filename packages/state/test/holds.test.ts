@@ -147,7 +147,7 @@ describe("a hundred thousand holds that end at once", () => {
   });
 
   test("end in parts, and ids are forgotten after an hour", () => {
-    const bench = new Bench({ expiriesPerRecordMax: 8 * 30 });
+    const bench = new Bench({ expiriesPerRecordMax: 4 * 30 });
     bench.run(add("stock", 100));
     for (let number = 0; number < 100; number++) bench.run(hold(`cart${number}`, 5_000, { stock: -1 }));
     bench.timeMs += 5_000;

@@ -15,6 +15,7 @@ import type { Command } from "../src/record/command.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
+import { hold } from "./support/hold-commands.ts";
 import { holdOperation } from "./support/hold-operations.ts";
 import { stamped } from "./support/views.ts";
 
@@ -186,4 +187,16 @@ test("records that are void or come twice change nothing", () => {
   const record = (number: number): Uint8Array => buildRecord([add("a", 1)], { number, stampMs: 10 }).record;
   for (const [at, number] of [1, 1, 3, 2].entries()) history.apply(lsn(at + 1), record(number));
   expect(changes.map(({ position }) => position)).toEqual([1, 4]);
+});
+
+test.each([
+  [1, false],
+  [300, true],
+])("a hold that expires with %i holds of other slots needs the whole log: %s", (count, isTied) => {
+  const [feed, history] = [new Feed(), historyOf("a", false)];
+  history.finishLoad();
+  const others = Array.from({ length: count }, (_, at) => hold(`{b}${at}`, 10, { b: 1 }));
+  const log = [logged(feed, [...others, hold("{a}cart", 11, { a: 1 })], 1_000), logged(feed, [], 2_000)];
+  for (const { position, record } of log) history.apply(position, record);
+  expect(history.isTied).toBe(isTied);
 });

@@ -26,7 +26,7 @@ import { nameOfSender, readUsers } from "../record/record-users.ts";
 /** The most open holds that are checked for counters in several slots. */
 const holdsCheckedMax = 1_000;
 /** Holds with fewer bytes of commands than this all end in one record, if they are due together. */
-const holdBytesAtOnce = 2_000;
+const holdBytesAtOnce = 1_000;
 /** The number of entries moved at a time when a shard is split. */
 const splitStep = 100_000;
 

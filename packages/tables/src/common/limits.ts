@@ -103,7 +103,7 @@ const hourMs = 3_600_000;
 export const defaultLimits: MachineLimits = {
   keysMax: 1_000_000_000, // Ids have 30 bits. The memory of the machine is the real limit: see shortage.ts.
   storedBytesMax: 1024 ** 4, // More than the memory of a machine, as keysMax.
-  expiriesPerRecordMax: 1_000, // About a millisecond. If a million keys expire at once, other commands continue in between.
+  expiriesPerRecordMax: 250, // About a millisecond. If a million keys expire at once, other commands continue in between.
   flushedAtOnceMax: 10_000, // A few milliseconds.
   keyBytesMax: 65_535, // The name of a field has two bytes for the length of its key. A longer key is a mistake.
   valueBytesMax: 1024 * 1024, // Values are counters and small strings.

@@ -53,7 +53,7 @@ const entryWords = 6;
 /** The flag for an end with two times. It shares the first byte of a stored entry with the state. */
 const twoTimesFlag = 0x80;
 /** Ending a hold takes as long as ending this many keys, and as long again for each {@link costBytes} of its content. */
-const holdCost = 8;
+const holdCost = 4;
 const costBytes = 64;
 
 export interface NewHold extends HoldContent {
