@@ -534,6 +534,7 @@ export class Shard {
     } finally {
       signal.removeEventListener("abort", cancel);
       await this.#receiver.clear();
+      this.#receiver.distrustFiles();
     }
   }
 
