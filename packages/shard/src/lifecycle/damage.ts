@@ -13,6 +13,7 @@ export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string
   const files = damagedFilesOf(machine);
   if (files.length === 0) return undefined;
   const leftMs = Math.max(...files.map(({ counts }) => counts.lastEndMs)) - machine.retained.nowMs;
+  // oxlint-disable-next-line no-restricted-globals -- It formats a time, and reads no clock.
   const until = new Date(Math.min(dateMsMax, machine.logTimeMs + leftMs)).toISOString();
   return [
     `${files[0]?.damage?.message}${files.length > 1 ? ` (one of ${files.length} damaged files)` : ""}`,

@@ -265,15 +265,15 @@ export class Compactor {
       this.#scrubbedMs = nowMs;
       this.#nextScrubMs = nowMs + store.settings.scrubIntervalMs;
     }
-    const next = files.find(({ name }) => this.#toVerify.has(name));
-    if (next === undefined) return false;
-    pins.add([next]);
-    await store.verify(next, this.#abort.signal).catch((error: unknown) => {
+    const file = files.find(({ name }) => this.#toVerify.has(name));
+    if (file === undefined) return false;
+    pins.add([file]);
+    await store.verify(file, this.#abort.signal).catch((error: unknown) => {
       if (!isDamage(error)) throw error;
-      if (next.index !== undefined) this.#report();
-      else if (!this.#abort.signal.aborted) onDamage(next, error);
+      if (file.index !== undefined) this.#report();
+      else if (!this.#abort.signal.aborted) onDamage(file, error);
     });
-    this.#toVerify.delete(next.name);
+    this.#toVerify.delete(file.name);
     return true;
   }
 }
