@@ -39,8 +39,6 @@ const { metafile } = await build({
   format: "esm",
   platform: "node",
   target: "node20.19",
-  // classic-level has a native part, which it looks for in its own directory.
-  external: ["classic-level"],
   plugins: [onlyEnglish],
   // CommonJS packages need this banner to load modules of Node.js.
   banner: {

@@ -16,7 +16,6 @@ const release = path.resolve(process.argv[2] ?? path.join(root, "release"));
 interface Manifest {
   readonly version: string;
   readonly engines: object;
-  readonly dependencies: Readonly<Record<string, string>>;
 }
 
 const manifestOf = (name: string): Manifest =>
@@ -58,8 +57,6 @@ function makeServer(): string {
     engines,
     bin: { quipu: "bin/quipu", quipudb: "bin/quipu" },
     exports: { ".": { types: `./types/${types}`, default: "./bundle/library.js" }, "./package.json": "./package.json" },
-    // The only dependency with a native part, which cannot be bundled.
-    dependencies: { "classic-level": manifestOf("platform").dependencies["classic-level"] },
   });
   return directory;
 }

@@ -1,5 +1,5 @@
 /** `quipu import redis://…`: from a real Redis, while both sides count, and stopped at every point. */
-import { cpSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import path from "node:path";
 import { freePort, freePorts, type LocalService, startRedis } from "@quipu/processes";
 import { stride } from "@quipu/processes/testing";
@@ -7,7 +7,7 @@ import { replyText } from "@quipu/protocol";
 import { hasRedis } from "@quipu/testkit/fixtures/real-redis";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-server";
-import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { type Client, connect } from "quipudb-client";
 import { Pipeline } from "quipudb-client/pipeline";
@@ -365,7 +365,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     const move = await Move.open();
     const copy = `${move.state}-copy`;
     for (let run = 0; run < 3; run++) {
-      if (run === 2) cpSync(move.state, copy, { recursive: true });
+      if (run === 2) copyWithoutLock(move.state, copy);
       await move.redis.run("INCRBY", "hits", "10");
       await move.run();
     }

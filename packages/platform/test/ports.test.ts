@@ -1,10 +1,6 @@
-/** The real ports: disk, clock, randomness, and the lock of a directory. */
-import path from "node:path";
-import fs, { readdirSync, rmSync } from "node:fs";
-import { QuipuError } from "@quipu/core";
+/** The real ports: disk, clock and randomness. */
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
-import { lockDirectory } from "../src/data-directory/directory-lock.ts";
 import { CryptoRandom } from "../src/ports/crypto-random.ts";
 import { NodeClock, timerDelayMsMax } from "../src/ports/node-clock.ts";
 import { NodeDisk } from "../src/ports/node-disk.ts";
@@ -136,27 +132,4 @@ test("random numbers stay below their limit", () => {
   expect(Math.min(...draws)).toBe(0);
   expect(random.chance(0, 1)).toBe(false);
   expect(random.chance(1, 1)).toBe(true);
-});
-
-test("a directory that is locked cannot be locked again", async () => {
-  const directory = path.join(root, "locked");
-  const lock = await lockDirectory(directory);
-  await expect(lockDirectory(directory)).rejects.toMatchObject({ code: "DATA_DIRECTORY_IN_USE" });
-  await lock.close();
-  await (await lockDirectory(directory)).close();
-});
-
-test("a lock whose files are damaged is made again", async () => {
-  const guard = path.join(root, "damaged", "guard");
-  await (await lockDirectory(path.dirname(guard))).close();
-  for (const name of readdirSync(guard)) if (name.startsWith("MANIFEST")) rmSync(path.join(guard, name));
-  const lock = await lockDirectory(path.dirname(guard));
-  expect(await lock.findLost()).toBeUndefined();
-  await lock.close();
-});
-
-test("the error for a lock that cannot be created has a reason", async () => {
-  const locking = lockDirectory(path.join(import.meta.filename, "below-a-file"));
-  await expect(locking).rejects.toBeInstanceOf(QuipuError);
-  await expect(locking).rejects.toMatchObject({ code: "DATA_DIRECTORY_UNUSABLE" });
 });

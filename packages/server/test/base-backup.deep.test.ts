@@ -1,10 +1,10 @@
 /** A server with --archive ensures that there is a base backup of its own cluster. */
-import { cpSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import path from "node:path";
 import { BackupFiles, RestoreChoice, StandbyFiles } from "@quipu/backup";
 import { takeDataDirectory, restoreBegun } from "@quipu/platform/data-directory/data-directory";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
-import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { askCluster, healthOf } from "quipudb-client/admin";
 import { expect, test } from "vitest";
@@ -267,7 +267,7 @@ test.each([
   await archiveNow(first);
   await until(async () => (await new BackupFiles(placeOf(from)).ids()).length === 1);
   await first.close();
-  cpSync(data, copy, { recursive: true });
+  copyWithoutLock(data, copy);
   const second = await openNodeIn(data, { archive });
   for (let count = 0; count < 5; count++) await add(second, "old", 1n);
   await second.close();

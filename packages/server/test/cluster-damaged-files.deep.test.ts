@@ -39,7 +39,6 @@ test.each<[string, RegExp, (file: string) => void]>([
   ["a flipped bit in a state file", /^store\/\w{64}$/u, flipBit],
   ["a state file is missing", /^store\/\w{64}$/u, (file) => rmSync(file)],
   ["a state file is shortened", /^store\/\w{64}$/u, (file) => truncateSync(file, 20)],
-  ["a flipped bit in CURRENT of the lock's store", /^guard\/CURRENT$/u, flipBit],
   ["a flipped bit in the metadata", /^metadata\/metadata$/u, flipBit],
   ["the last sector of the write-ahead log contains zeroes", /^wal\/wal-\d+$/u, loseLastSector],
   ["a flipped bit in the recorded end of the write-ahead log", /^wal\/wal-synced$/u, flipBit],

@@ -1,8 +1,8 @@
 /** Real processes. The data directory of one node is rolled back to an older copy while another node is down. */
-import { cpSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import path from "node:path";
 import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
-import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
 
@@ -27,7 +27,7 @@ test.each(["raft", "multi-paxos"])(
       const [first, old, late] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode];
       const copy = path.join(directory, "yesterday");
       await old.server.stop("SIGTERM");
-      cpSync(old.dataDirectory, copy, { recursive: true });
+      copyWithoutLock(old.dataDirectory, copy);
       await old.server.restart();
       await late.server.stop("SIGKILL");
       for (let count = 1; count <= 200; count++) expect(await ask(first.server, "INCR", "orders")).toBe(count);
@@ -35,7 +35,7 @@ test.each(["raft", "multi-paxos"])(
       await first.server.stop("SIGKILL");
       await old.server.stop("SIGKILL");
       rmSync(old.dataDirectory, { recursive: true });
-      cpSync(copy, old.dataDirectory, { recursive: true });
+      copyWithoutLock(copy, old.dataDirectory);
       const started = Promise.all([old.server.restart(), late.server.restart()]);
       const isServing = await Promise.race([
         started.then(() => true),

@@ -2,11 +2,11 @@
  * Real clusters whose nodes have different addresses from those in the node registry, and a node that was replaced
  * while it was down.
  */
-import { cpSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import type { ClusterStatus } from "@quipu/cluster";
 import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
-import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
 
@@ -105,7 +105,7 @@ test(
     const leader = (await cluster.leader()) as LocalNode;
     const node = cluster.nodes.find((each) => each !== leader) as LocalNode;
     await node.server.stop("SIGKILL");
-    cpSync(node.dataDirectory, `${node.dataDirectory}.old`, { recursive: true });
+    copyWithoutLock(node.dataDirectory, `${node.dataDirectory}.old`);
     // It may have been the leader of the cluster, even if it did not lead the log.
     await operate(leader.server.httpUrl, "replace", node.name, "--force");
     const restarted = node.server.restart();

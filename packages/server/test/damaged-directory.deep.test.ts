@@ -42,11 +42,8 @@ const damages: Readonly<Record<string, (file: string) => void>> = {
   "the last sector lost": loseLastSector,
 };
 
-/** All files except the text log of the lock. */
 const files = (): readonly string[] =>
-  readdirSync(whole, { recursive: true, encoding: "utf8" }).filter(
-    (name) => !/\/LOG(\.old)?$/u.test(name) && statSync(path.join(whole, name)).isFile(),
-  );
+  readdirSync(whole, { recursive: true, encoding: "utf8" }).filter((name) => statSync(path.join(whole, name)).isFile());
 
 /** Returns "whole" or the error code; any other error fails the test. */
 async function start(): Promise<string> {

@@ -28,20 +28,13 @@ test("new files in an existing directory are private, and the permissions of old
   mkdirSync(directory);
   chmodSync(directory, 0o755);
   const first = await takeDataDirectory(directory);
-  // The umask allows others to read LevelDB's own files, but no other user can enter their directory.
-  for (const name of readdirSync(directory)) expect(statSync(path.join(directory, name)).mode & 0o077, name).toBe(0);
+  expect(openToOthers(directory)).toEqual([]);
   await first.release();
   mkdirSync(path.join(directory, "of the operator"));
   for (const name of readdirSync(directory, { recursive: true, encoding: "utf8" })) {
     chmodSync(path.join(directory, name), 0o777);
   }
-  // The umask of `quipu start`.
-  const umask = process.umask(0o077);
-  try {
-    await (await takeDataDirectory(directory)).release();
-  } finally {
-    process.umask(umask);
-  }
+  await (await takeDataDirectory(directory)).release();
   expect(openToOthers(directory)).toEqual(["of the operator"]);
   expect(statSync(directory).mode & 0o777).toBe(0o755);
 });

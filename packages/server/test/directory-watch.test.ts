@@ -2,7 +2,7 @@
  * The data directory or a part of it disappears while the process runs. No change may be acknowledged that the next
  * start would not find.
  */
-import { cpSync, existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import { type DataDirectory, takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
@@ -11,7 +11,7 @@ import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { silentLog } from "@quipu/platform/process/log";
 import { CounterMachine } from "@quipu/state";
 import { loadMachine } from "@quipu/store";
-import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { storeCounters } from "./stored-counters.ts";
 
@@ -71,7 +71,7 @@ async function open(counters: number = 1): Promise<Opened> {
 const moved = (directory: string): void => renameSync(directory, `${directory}.moved`);
 const replaced = (directory: string): void => {
   moved(directory);
-  cpSync(`${directory}.moved`, directory, { recursive: true });
+  copyWithoutLock(`${directory}.moved`, directory);
 };
 
 test.each<[string, (directory: string) => void, RegExp]>([
@@ -100,8 +100,8 @@ test.each<[string, (directory: string) => void, RegExp]>([
   ["the manifest is removed", (directory) => rmSync(path.join(directory, "store/shard-0")), /shard-0 is gone/],
   [
     "the lock is removed, so that another process could open the directory",
-    (directory) => rmSync(path.join(directory, "guard/LOCK")),
-    /LOCK/,
+    (directory) => rmSync(path.join(directory, "guard"), { recursive: true }),
+    /the lock in guard\/ is gone/,
   ],
   [
     "another process has opened the directory, because the lock does not work across machines",

@@ -1,5 +1,5 @@
 /** Complete nodes adopt the settings of their cluster, or refuse to start. */
-import { cpSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import path from "node:path";
@@ -8,7 +8,7 @@ import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { silentLog } from "@quipu/platform/process/log";
 import { etcdMissing, freePort, startEtcd } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
-import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { askCluster, healthOf } from "quipudb-client/admin";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -167,7 +167,7 @@ test("a node that has the archive only from its cluster keeps its log from the s
   await (
     await connectTo(first)
   )("INCR a");
-  cpSync(path.join(root, "k1"), path.join(root, "k1 crashed"), { recursive: true });
+  copyWithoutLock(path.join(root, "k1"), path.join(root, "k1 crashed"));
   await first.close();
   rmSync(archive);
   renameSync(`${archive} away`, archive);

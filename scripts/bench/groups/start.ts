@@ -23,7 +23,7 @@ const counters = 100_000;
 
 export async function benchmarkStart({ pairs }: BenchOptions): Promise<void> {
   execFileSync(process.execPath, ["--import", "tsx", "scripts/packages.ts"], { cwd: root });
-  print("\n### Packages\n\n| package | to download | installed, without `classic-level` |\n|---|--:|--:|");
+  print("\n### Packages\n\n| package | to download | installed |\n|---|--:|--:|");
   for (const name of ["quipudb", "quipudb-client"]) {
     const tarball = readdirSync(release).find((file) => new RegExp(`^${name}-\\d.*\\.tgz$`).test(file)) ?? "";
     print(

@@ -1,18 +1,30 @@
 /**
- * A lock that the operating system releases when the process dies, so that there are no stale locks. Node.js has no
- * such lock, so this opens an empty LevelDB, which takes one on its file LOCK.
+ * A lock that ends when its process dies. Node.js cannot lock files, so each process that wants the directory listens on a
+ * Unix socket in `guard/`, and then tries the sockets of all others. It has the lock if none of them answers. Of any two
+ * processes, the one that began to listen later finds the other.
+ *
+ * A socket takes no block of the disk, and answers in all containers that share the volume, also while its process is
+ * stopped. No name is used twice, so removing a dead socket never hits a new one.
  */
-import { mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
+import { createHash, randomBytes } from "node:crypto";
+import { once } from "node:events";
+import fs from "node:fs";
+import { connect, createServer } from "node:net";
+import { hostname, tmpdir } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
 import { QuipuError } from "@quipu/core";
-import { ClassicLevel } from "classic-level";
 import { statOrMissing } from "../ports/known-files.ts";
+import { fileProblem } from "../process/file-problem.ts";
 import path from "node:path";
 
 const guardName = "guard";
-const lockName = "LOCK";
+/** A socket does not answer other machines. So its process touches it, and they take it for alive for a while. */
+const touchIntervalMs = 1_000;
+const touchLastsMs = 5_000;
+const retryMs = 20;
 
 export interface DirectoryLock {
-  /** Returns a description if another process has removed or replaced the lock file, otherwise undefined. */
+  /** Returns a description if another process has removed or replaced the lock, otherwise undefined. */
   findLost(): Promise<string | undefined>;
   close(): Promise<void>;
 }
@@ -22,42 +34,97 @@ export interface DirectoryLock {
  * DATA_DIRECTORY_UNUSABLE.
  */
 export async function lockDirectory(directory: string): Promise<DirectoryLock> {
-  const guard = path.join(directory, guardName);
-  const level = await open(guard).catch((error: unknown) => {
-    if (!(error instanceof QuipuError) || error.code !== "STORE_CORRUPT") throw error;
-    // Only the lock file matters. It stays, because another process may hold the lock.
-    for (const name of readdirSync(guard)) if (name !== lockName) rmSync(path.join(guard, name), { recursive: true });
-    return open(guard);
-  });
-  // LevelDB keeps the file open, so no other file gets this number.
-  const { ino } = statSync(path.join(guard, lockName));
-  const findLost = async (): Promise<string | undefined> => {
-    if ((await statOrMissing(guard)) === undefined) return `${guardName}/ is gone`;
-    const lock = await statOrMissing(path.join(guard, lockName));
-    if (lock === undefined) return `${guardName}/${lockName} is gone`;
-    return lock.ino === ino ? undefined : `${guardName}/ was replaced by another directory`;
+  const guard = path.resolve(directory, guardName);
+  const age = process.hrtime.bigint().toString(16).padStart(16, "0");
+  const name = `${kernelId()}-${age}-${randomBytes(6).toString("hex")}`;
+  const own = path.join(guard, name);
+  const server = createServer((socket) => socket.destroy()).on("error", ignore);
+  const touching = setInterval(() => fs.utimes(own, new Date(), new Date(), ignore), touchIntervalMs).unref();
+  const close = async (): Promise<void> => {
+    clearInterval(touching);
+    server.close();
+    await fs.promises.unlink(own).catch(ignore);
   };
-  return { findLost, close: () => level.close() };
-}
-
-async function open(directory: string): Promise<ClassicLevel> {
   try {
-    // LevelDB would create a directory that every user can read.
-    mkdirSync(directory, { recursive: true, mode: 0o700 });
-    const level = new ClassicLevel(directory);
-    await level.open();
-    return level;
-  } catch (error) {
-    throw openingFailure(error, directory);
+    fs.mkdirSync(guard, { recursive: true, mode: 0o700 });
+    await withShortPath(guard, async (short) => {
+      await once(server.listen({ path: path.join(short, name), exclusive: true }).unref(), "listening");
+      if (!(await outlastOthers(short, name))) throw new QuipuError("DATA_DIRECTORY_IN_USE", `${guard} is locked`);
+    });
+    const { ino } = fs.statSync(own);
+    const findLost = async (): Promise<string | undefined> =>
+      (await statOrMissing(own))?.ino === ino ? undefined : `the lock in ${guardName}/ is gone`;
+    return { findLost, close };
+  } catch (cause) {
+    await close();
+    if (cause instanceof QuipuError) throw cause;
+    const text = `cannot take the lock, a Unix socket in ${guard}: ${fileProblem(cause)}`;
+    throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text, { cause });
   }
 }
 
-function openingFailure(error: unknown, directory: string): QuipuError {
-  const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
-  const code = (cause as { readonly code?: unknown }).code;
-  const text = cause instanceof Error ? cause.message : String(cause);
-  if (code === "LEVEL_LOCKED") return new QuipuError("DATA_DIRECTORY_IN_USE", `${directory} is locked`, { cause });
-  if (/^Corruption:|No such file/.test(text))
-    return new QuipuError("STORE_CORRUPT", `${directory}: ${text}`, { cause });
-  return new QuipuError("DATA_DIRECTORY_UNUSABLE", `cannot take the lock in ${directory}: ${text}`, { cause });
+/** Resolves to true if `own` is the only live socket. In a race, the oldest one waits, and the others give up. */
+async function outlastOthers(guard: string, own: string): Promise<boolean> {
+  const kernel = kernelId();
+  for (const endMs = performance.now() + touchLastsMs + touchIntervalMs; performance.now() < endMs;) {
+    const others = fs.readdirSync(guard).filter((name) => name !== own);
+    let isAlone = true;
+    for (const name of others) {
+      const file = path.join(guard, name);
+      const isAnswering = await answers(file);
+      if (isAnswering && name < own) return false;
+      if (isAnswering || (!name.startsWith(kernel) && isTouched(file))) isAlone = false;
+    }
+    if (isAlone) {
+      // An earlier holder may have removed this socket in the moment before it listened. Then nobody would find it.
+      if (!fs.existsSync(path.join(guard, own))) return false;
+      for (const name of others) fs.rmSync(path.join(guard, name), { recursive: true, force: true });
+      return true;
+    }
+    await sleep(retryMs);
+  }
+  return false;
+}
+
+async function answers(file: string): Promise<boolean> {
+  const socket = connect(file);
+  try {
+    await once(socket, "connect");
+    return true;
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    if (code === "ECONNREFUSED" || code === "ECONNRESET" || code === "ENOENT" || code === "ENOTSOCK") return false;
+    // A stopped process has a full queue of connections.
+    if (code === "EAGAIN") return true;
+    throw error;
+  } finally {
+    socket.destroy();
+  }
+}
+
+function isTouched(file: string): boolean {
+  const stats = fs.statSync(file, { throwIfNoEntry: false });
+  return stats?.isSocket() === true && Math.abs(Date.now() - stats.mtimeMs) < touchLastsMs;
+}
+
+/** Returns a word that is the same for all processes that can reach each other's sockets. */
+function kernelId(): string {
+  const bootId = "/proc/sys/kernel/random/boot_id";
+  const id = fs.existsSync(bootId) ? fs.readFileSync(bootId) : hostname();
+  return createHash("sha256").update(id).digest("hex").slice(0, 12);
+}
+
+/** Runs `action` with a short path to the directory, because the address of a socket is cut after about 100 bytes. */
+async function withShortPath(directory: string, action: (short: string) => Promise<void>): Promise<void> {
+  if (fs.existsSync("/proc/self/fd")) {
+    const descriptor = fs.openSync(directory, "r");
+    return await action(`/proc/self/fd/${descriptor}`).finally(() => fs.closeSync(descriptor));
+  }
+  const link = path.join(tmpdir(), randomBytes(4).toString("hex"));
+  fs.symlinkSync(directory, link);
+  await action(link).finally(() => fs.unlinkSync(link));
+}
+
+function ignore(): void {
+  // The lock holds without this step.
 }

@@ -19,8 +19,6 @@ export async function runNode(flags: Readonly<Record<string, unknown>>, ports?: 
   const { config, ...settings } = flags;
   const file = typeof config === "string" ? await readConfigurationFile(config) : undefined;
   const configuration = loadConfiguration({ flags: settings, environment: process.env, file });
-  // LevelDB creates files that every user can read, unless the umask forbids it.
-  process.umask(0o077);
   const log = createLog(configuration.logLevel);
   const abortion = new AbortController();
   const { signal } = abortion;
