@@ -1,6 +1,8 @@
-/** The room that a merge of all files of a state asks for. */
-import { expect, test } from "vitest";
+/** The room that a merge asks for, and when it gets it. */
+import { expect, test, vi } from "vitest";
 import { mergedBytesOf } from "../src/checkpoint/merge-policy.ts";
+import { bytesOf, StateStore } from "../src/mod.ts";
+import { add, disksIdle, newDisk, remove, requests, smallFiles, StoredShard } from "./stored-shard.ts";
 
 const file = (entries: number, entryBytes: number) => ({ name: "", entries, bytes: entries * entryBytes });
 
@@ -15,4 +17,57 @@ test.each([
   const bytes = mergedBytesOf([file(1000, diskBytes), file(900, 5)], 100 * memoryBytes);
   expect(bytes).toBeGreaterThanOrEqual(100 * diskBytes);
   expect(bytes).toBeLessThan(130 * diskBytes);
+});
+
+const keys = (name: string): readonly string[] => Array.from({ length: 100 }, (_, at) => `${name} ${100 + at}`);
+const fileCount = async (shard: StoredShard): Promise<number> => (await shard.manifest()).files.length;
+
+/** Two shards whose bases are due for a merge that frees nothing, with room for `merges` of them above the reserve. */
+async function tight(merges: number) {
+  const room = { diskBytes: 1_000_000, freeDiskBytes: 50_000, spareBytes: 0 };
+  const settings = { ...smallFiles, runBytes: 100_000 };
+  const store = new StateStore(newDisk(), { settings, readRoom: () => Promise.resolve(room) });
+  const [one, two] = [await StoredShard.load(store, 0), await StoredShard.load(store, 1)];
+  for (const shard of [one, two]) for (const name of ["a", "b"]) await shard.write(keys(name).map(add));
+  room.freeDiskBytes += merges * bytesOf((await one.manifest()).files);
+  return { room, one, two };
+}
+
+test("merges that would take the reserve together run one after the other", async () => {
+  const { one, two } = await tight(1.5);
+  // The second shard tries while the first one writes.
+  const write = one.store.write.bind(one.store);
+  vi.spyOn(one.store, "write").mockImplementationOnce(async (...all) => {
+    await disksIdle();
+    await two.merge();
+    return await write(...all);
+  });
+  await one.merge();
+  await one.compactor.idle();
+  expect([await fileCount(one), await fileCount(two)]).toEqual([1, 2]);
+  expect(two.failures).toMatchObject([{ code: "DISK_FULL" }]);
+  await two.merge();
+  expect(await fileCount(two)).toBe(1);
+});
+
+test("small files are merged while the base waits for room, and a merge that frees space may use the reserve", async () => {
+  const { one } = await tight(0.2);
+  for (let count = 0; count < 4; count++) await one.write([add("a 100")]);
+  await one.merge();
+  expect(await fileCount(one)).toBe(3);
+  await one.write(keys("a").map(remove));
+  one.compactor.poll();
+  await one.compactor.idle();
+  expect(await fileCount(one)).toBe(1);
+});
+
+test("files of ended entries are deleted although no merge fits", async () => {
+  const { room, one } = await tight(0);
+  room.freeDiskBytes = 0;
+  for (const name of ["a", "b"]) await one.write(requests(name, 10, 1_000));
+  await one.merge();
+  expect((await one.manifest()).retained).toHaveLength(2);
+  await one.write([], 10_000);
+  await one.merge();
+  expect((await one.manifest()).retained).toEqual([]);
 });

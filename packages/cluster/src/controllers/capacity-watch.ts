@@ -5,6 +5,7 @@
 import type { Clock, Logger } from "@quipu/core";
 import { Controller, type ControllerMonitor, type WriteGate } from "@quipu/shard";
 import { shortageBits, shortageMs } from "@quipu/state";
+import { diskReserveBytes } from "@quipu/store";
 
 /** What the operating system reports, in bytes. */
 export interface MachineReadings {
@@ -39,9 +40,6 @@ export interface CapacityWatchOptions {
 const checkIntervalMs = 250;
 /** The rest of the memory is for clients, checkpoints, and the filters of idempotency keys, which go on growing. */
 const memoryShareMax = 0.85;
-/** Kept free on the disk, so that the log and checkpoints go on, and files of ended keys can be deleted. */
-const diskReserveBytesMax = 1024 ** 3;
-const diskReserveShare = 0.05;
 /** A process that has grown by this share of its limit has not reused the memory that was freed. */
 const regrowthShare = 0.02;
 
@@ -87,7 +85,7 @@ export class CapacityWatch {
     const readings = await read().catch((error: unknown) => this.#controller.failed(error));
     if (readings === undefined) return;
     const { diskBytes, freeDiskBytes, memoryBytes } = readings;
-    const reserveBytes = Math.min(diskReserveBytesMax, diskReserveShare * diskBytes);
+    const reserveBytes = diskReserveBytes(diskBytes);
     this.status = [
       this.#capacity("memory", this.#usedMemory(readings), memoryShareMax * memoryBytes),
       // Some file systems report no size.

@@ -6,6 +6,7 @@
  *     wal/       the write-ahead log
  *     metadata/  the chains of the logs, and the identity of the node
  *     marks/     the last known positions of logs in PostgreSQL
+ *     spare      keeps some space for the time when the disk is full (spare-file.ts)
  *     restoring  exists while `quipu restore` fills the directory
  *     lock       describes the process that uses the directory, for error messages; it is not a lock itself
  */
@@ -27,6 +28,7 @@ import { hostname } from "node:os";
 import { QuipuError } from "@quipu/core";
 import type { StateStore } from "@quipu/store";
 import { undefinedIfMissing } from "../ports/known-files.ts";
+import { SpareFile, spareName } from "../ports/spare-file.ts";
 import { ThreadedStore } from "../ports/threaded-store.ts";
 import { fileProblem } from "../process/file-problem.ts";
 import { type DirectoryLock, lockDirectory } from "./directory-lock.ts";
@@ -69,11 +71,14 @@ export async function takeDataDirectory(directory: string, restoresAgain: boolea
     const text = `${absolute} has a part of a backup only: quipu restore was interrupted. Delete the directory, and restore again`;
     throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
   }
-  const guard = await openGuard(absolute);
+  const spare = new SpareFile(absolute);
+  // Some file systems need a free block even for a new name.
+  const guard = await spare.withRoom(holderFile, () => openGuard(absolute));
   let holder: string;
   try {
     narrowPermissions(absolute);
-    holder = writeHolder(absolute);
+    holder = await spare.withRoom(holderFile, () => writeHolder(absolute));
+    writeFileSync(path.join(absolute, spareName), "", { flag: "a", mode: 0o600 });
   } catch (error) {
     await guard.close();
     throw unusable(absolute, error);
@@ -212,7 +217,7 @@ export const volumeEntries: ReadonlySet<string> = new Set(["lost+found", ".snaps
 // operator and keeps its mode.
 
 /** Names of Quipu's files. Files that were set aside begin with one of these names and a dot. */
-const ownNames: ReadonlySet<string> = new Set(["guard", "store", "wal", "metadata", "lock"]);
+const ownNames: ReadonlySet<string> = new Set(["guard", "store", "wal", "metadata", "lock", spareName]);
 
 const ofGroupAndOthers = 0o077;
 

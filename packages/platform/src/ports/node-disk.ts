@@ -6,6 +6,7 @@
  */
 import { type Disk, DiskError, type DiskFile } from "@quipu/core";
 import { KnownFiles } from "./known-files.ts";
+import { SpareFile } from "./spare-file.ts";
 
 import fs, { type Stats, constants } from "node:fs";
 import { type FileHandle, open, stat } from "node:fs/promises";
@@ -59,9 +60,17 @@ class NodeDiskFile implements DiskFile {
   readonly #onSync: (durationMs: number) => void;
   readonly #nowMs: () => number;
   readonly #onClose: () => void;
+  readonly #spare: SpareFile;
   readonly #syncPolicy = new SyncPolicy();
 
-  constructor(descriptor: number, name: string, timing: Required<NodeDiskOptions>, onClose: () => void) {
+  constructor(
+    descriptor: number,
+    name: string,
+    timing: Required<NodeDiskOptions>,
+    spare: SpareFile,
+    onClose: () => void,
+  ) {
+    this.#spare = spare;
     this.#descriptor = descriptor;
     this.#name = name;
     this.#onSync = timing.onSync;
@@ -93,8 +102,10 @@ class NodeDiskFile implements DiskFile {
   }
 
   write(bytes: Uint8Array, position: number): Promise<number> {
-    return settle<number>(this.#name, "write", (done) =>
-      fs.write(this.#open("write"), bytes, 0, bytes.length, position, done),
+    return this.#spare.withRoom(this.#name, () =>
+      settle<number>(this.#name, "write", (done) =>
+        fs.write(this.#open("write"), bytes, 0, bytes.length, position, done),
+      ),
     );
   }
 
@@ -127,6 +138,8 @@ class NodeDiskFile implements DiskFile {
     try {
       return action();
     } catch (error) {
+      // A failed sync must never be repeated: the kernel has dropped its pages.
+      if (doing === "write" && this.#spare.lend(this.#name, error)) return this.#now(doing, action);
       throw diskError(error, this.#name, doing);
     }
   }
@@ -153,23 +166,27 @@ class NodeDiskFile implements DiskFile {
 export class NodeDisk implements WatchedDisk {
   readonly #root: string;
   readonly #files: KnownFiles;
+  readonly #spare: SpareFile;
   readonly #timing: Required<NodeDiskOptions>;
 
   constructor(root: string, options: NodeDiskOptions = {}) {
     this.#root = path.resolve(root);
     this.#files = new KnownFiles(this.#root);
+    this.#spare = new SpareFile(this.#root);
     this.#timing = { onSync: () => {}, nowMs: () => performance.now(), ...options };
   }
 
   async open(name: string, options: { readonly create: "no" | "new" }): Promise<DiskFile> {
     const creation = options.create === "new" ? constants.O_CREAT | constants.O_EXCL : 0;
-    const descriptor = await settle<number>(name, options.create === "new" ? "create" : "open", (done) =>
-      fs.open(this.#at(name), constants.O_RDWR | creation, fileMode, done),
+    const descriptor = await this.#spare.withRoom(name, () =>
+      settle<number>(name, options.create === "new" ? "create" : "open", (done) =>
+        fs.open(this.#at(name), constants.O_RDWR | creation, fileMode, done),
+      ),
     );
     const { dev, ino } = fs.fstatSync(descriptor);
     const file = { name, dev, ino };
     this.#files.opened(file);
-    return new NodeDiskFile(descriptor, name, this.#timing, () => this.#files.closed(file));
+    return new NodeDiskFile(descriptor, name, this.#timing, this.#spare, () => this.#files.closed(file));
   }
 
   findLost(): Promise<string | undefined> {
@@ -194,14 +211,18 @@ export class NodeDisk implements WatchedDisk {
   async makeDirectory(name: string): Promise<void> {
     // A data directory that was moved away must not come back as an empty one.
     await settle<void>(name, "create", (done) => fs.access(this.#at("."), done as fs.NoParamCallback));
-    await settle<string | undefined>(name, "create", (done) =>
-      fs.mkdir(this.#at(name), { recursive: true, mode: directoryMode }, done),
+    await this.#spare.withRoom(name, () =>
+      settle<string | undefined>(name, "create", (done) =>
+        fs.mkdir(this.#at(name), { recursive: true, mode: directoryMode }, done),
+      ),
     );
   }
 
   async rename(from: string, to: string): Promise<void> {
     const renamed = this.#files.renaming(from, to);
-    await settle<void>(to, "rename to", (done) => fs.rename(this.#at(from), this.#at(to), done as fs.NoParamCallback));
+    await this.#spare.withRoom(to, () =>
+      settle<void>(to, "rename to", (done) => fs.rename(this.#at(from), this.#at(to), done as fs.NoParamCallback)),
+    );
     renamed();
   }
 

@@ -7,11 +7,12 @@ import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { Worker } from "node:worker_threads";
 import { type Clock, DiskError, type ErrorCode, QuipuError } from "@quipu/core";
-import { type StateFile, StateStore, Workspace } from "@quipu/store";
+import { type StateFile, StateStore, storeDirectory, Workspace } from "@quipu/store";
 import { bytesOfJob, type Job, runJob } from "@quipu/store/jobs";
 import { readDisk } from "../process/machine.ts";
 import { NodeClock } from "./node-clock.ts";
 import { NodeDisk } from "./node-disk.ts";
+import { SpareFile } from "./spare-file.ts";
 import path from "node:path";
 
 /** Starts a job, or aborts it if `job` is absent. */
@@ -42,7 +43,9 @@ export class ThreadedStore extends StateStore {
   /** The store is in a subdirectory of `root`, which must exist. */
   constructor(root: string) {
     const [disk, thread] = [new NodeDisk(root), new JobThread(root)];
+    const spare = new SpareFile(root);
     super(disk, {
+      readRoom: async () => ({ ...(await readDisk(root)), spareBytes: await spare.bytesFor(storeDirectory) }),
       runJob: async (job, signal) => {
         if (!hasThread || bytesOfJob(job) < threadBytesMin) return await runJob(disk, job, signal);
         const file = await thread.run(job, signal);
@@ -106,12 +109,6 @@ class JobThread {
   }
 
   async run(job: Job, signal: AbortSignal | undefined): Promise<StateFile> {
-    // A merge that runs out of room would take the last bytes from the log.
-    if (job.type === "write" && job.roomBytes !== undefined) {
-      const disk = await readDisk(this.#root).catch(() => undefined);
-      const isTight = disk !== undefined && disk.diskBytes > 0 && disk.freeDiskBytes < job.roomBytes;
-      if (isTight) throw new DiskError("ENOSPC", job.path, "merge files into");
-    }
     signal?.throwIfAborted();
     clearTimeout(this.#idleTimer);
     const [worker, id] = [(this.#worker ??= this.#start()), ++this.#lastId];

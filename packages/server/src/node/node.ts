@@ -11,6 +11,7 @@ import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
+import { SpareFile } from "@quipu/platform/ports/spare-file";
 import { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
 import { readDisk, readMemory } from "@quipu/platform/process/machine";
@@ -182,9 +183,13 @@ async function watchCapacity(
   closers: Closers,
 ): Promise<CapacityWatch> {
   const [directory, memoryBytes] = [path.resolve(configuration.dataDirectory), memoryBytesOf(configuration)];
+  const spare = new SpareFile(directory);
   const capacity = new CapacityWatch({
     ...parts,
-    read: async () => ({ ...(await readDisk(directory)), ...readMemory(), memoryBytes }),
+    read: async () => {
+      await spare.refill();
+      return { ...(await readDisk(directory)), ...readMemory(), memoryBytes };
+    },
   });
   closers.add("the watch over memory and disk", () => capacity.close());
   await capacity.check();

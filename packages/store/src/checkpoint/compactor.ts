@@ -9,7 +9,7 @@ import type { Pins, StateStore } from "../files/state-store.ts";
 import type { FileContent, Horizon } from "../format/jobs.ts";
 import { bytesOf, type Checkpoint, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
 import { isDamage, pathOf, type StateFile } from "../format/state-file.ts";
-import { liveEntriesOf, mergedBytesOf, nextRetainedMerge, nextStateMerge, type Span } from "./merge-policy.ts";
+import { liveEntriesOf, mergedBytesOf, retainedMerges, type Span, stateMerges } from "./merge-policy.ts";
 import { retainedFilesOf } from "./write.ts";
 
 export interface CompactorOptions {
@@ -36,9 +36,20 @@ interface Lane {
   readonly step: (manifest: Manifest, pins: Pins) => Promise<boolean>;
   running: Promise<void> | undefined;
   mayHaveWork: boolean;
+  /** True if the last failure was that no merge fitted on the disk, so that nothing was tried. */
+  lacksRoom: boolean;
   failures: number;
   notBeforeMs: number;
 }
+
+/** A merge that is due, with the size of its files and the estimated size of its output. */
+interface Merge {
+  readonly inputBytes: number;
+  readonly outputBytes: number;
+  readonly content: FileContent;
+}
+
+class NoRoom extends QuipuError {}
 
 /** The most merges and checks of a node at the same time. Each merge needs room for its output. */
 const mergesMax = 3;
@@ -73,6 +84,7 @@ export class Compactor {
       step,
       running: undefined,
       mayHaveWork: true,
+      lacksRoom: false,
       failures: 0,
       notBeforeMs: -Infinity,
     });
@@ -92,7 +104,11 @@ export class Compactor {
   /** Reports that the store has a state of the machine with this horizon. */
   stored(horizon: Horizon): void {
     this.#horizon = horizon;
-    for (const lane of this.#lanes) lane.mayHaveWork = true;
+    for (const lane of this.#lanes) {
+      lane.mayHaveWork = true;
+      // Entries may have ended or been deleted, so that a merge fits now.
+      if (lane.lacksRoom) lane.notBeforeMs = -Infinity;
+    }
   }
 
   /** Asks for a check of all files, because the receiver of a copy may have found damage, and does not report it. */
@@ -137,7 +153,9 @@ export class Compactor {
   async #run(lane: Lane): Promise<void> {
     const { store, shard, clock, isHeld, onFailure } = this.#options;
     const { signal } = this.#abort;
-    while (lane.mayHaveWork && !signal.aborted && !isHeld() && store.merges < mergesMax) {
+    while (lane.mayHaveWork) {
+      if (store.room !== undefined) await store.room.measure();
+      if (signal.aborted || isHeld() || store.merges >= mergesMax) return;
       const pins = store.pin();
       store.merges++;
       lane.mayHaveWork = false;
@@ -148,6 +166,7 @@ export class Compactor {
       } catch (error) {
         lane.mayHaveWork = true;
         lane.notBeforeMs = clock.monotonicMs() + Math.min(retryMsMax, retryMsMin * 2 ** lane.failures++);
+        lane.lacksRoom = error instanceof NoRoom;
         if (isDamage(error)) this.#nextScrubMs = -Infinity;
         if (!(error instanceof QuipuError) || error.code !== "SHUTTING_DOWN") onFailure(error);
         return;
@@ -161,14 +180,18 @@ export class Compactor {
 
   async #mergeState({ files }: Manifest, pins: Pins): Promise<boolean> {
     const { store, machine } = this.#options;
-    const span = nextStateMerge(files, store.settings);
-    if (span === undefined) return false;
+    const merge = this.#firstThatFits(stateMerges(files, store.settings), (span) => {
+      const inputs = files.slice(...span);
+      const from = store.failpoint === "merge-keeps-older-entries" ? inputs.toReversed() : inputs;
+      const dropsDeletions = span[0] === 0 || store.failpoint === "merge-drops-deletions";
+      const outputBytes = dropsDeletions ? mergedBytesOf(inputs, machine.memoryBytes) : bytesOf(inputs);
+      return { inputBytes: bytesOf(inputs), outputBytes, content: { from, dropsDeletions } };
+    });
+    if (merge === undefined) return false;
+    const { span } = merge;
     const inputs = files.slice(...span);
     pins.add(inputs);
-    const from = store.failpoint === "merge-keeps-older-entries" ? inputs.toReversed() : inputs;
-    const dropsDeletions = span[0] === 0 || store.failpoint === "merge-drops-deletions";
-    const roomBytes = dropsDeletions ? mergedBytesOf(inputs, machine.memoryBytes) : bytesOf(inputs);
-    const output = await store.write({ from, dropsDeletions, roomBytes }, pins, this.#abort.signal);
+    const output = await this.#write(merge, pins);
     if (store.failpoint === "files-deleted-before-manifest") await store.disk.remove(pathOf(inputs[0] as StateFile));
     await this.#update((present) => {
       // A checkpoint may have replaced all files meanwhile.
@@ -181,16 +204,19 @@ export class Compactor {
   async #mergeRetained(pins: Pins): Promise<boolean> {
     const { store, machine } = this.#options;
     const horizon = this.#horizon as Horizon;
-    const span = nextRetainedMerge(retainedFilesOf(machine), horizon, store.settings);
-    if (span === undefined) return false;
-    const inputs = retainedFilesOf(machine).slice(...span);
+    const files = retainedFilesOf(machine);
+    const merge = this.#firstThatFits(retainedMerges(files, horizon, store.settings), (span) => {
+      const live = files.slice(...span).filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
+      const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(machine), 0);
+      const from = live.map(({ file }) => file).slice(Number(store.failpoint === "merge-loses-retained-entries"));
+      const outputBytes = (bytesOf(from) * expected) / Math.max(1, entriesIn(from));
+      const content = { from, dropsDeletions: true, retained: { ...horizon, expected } };
+      return { inputBytes: bytesOf(from), outputBytes, content };
+    });
+    if (merge === undefined) return false;
+    const inputs = files.slice(...merge.span);
     pins.add(inputs.map(({ file }) => file));
-    const live = inputs.filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
-    const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(machine), 0);
-    const from = live.map(({ file }) => file).slice(Number(store.failpoint === "merge-loses-retained-entries"));
-    const roomBytes = (bytesOf(from) * expected) / Math.max(1, entriesIn(from));
-    const content = { from, roomBytes, dropsDeletions: true, retained: { ...horizon, expected } };
-    await this.#replaceRetained(inputs, content, pins);
+    await this.#replaceRetained(inputs, merge, pins);
     return true;
   }
 
@@ -211,8 +237,9 @@ export class Compactor {
     for (const open of damaged.filter(({ damage }) => damage !== undefined)) {
       const retained = { ...(this.#horizon as Horizon), expected: open.entries };
       const from = store.failpoint === "repair-loses-entries" ? [] : copy.retained;
-      const content = { from, roomBytes: open.file.bytes, dropsDeletions: true, retained };
-      await this.#replaceRetained([open], { ...content, onlyKeysOf: open.indexBytes }, pins);
+      const content = { from, dropsDeletions: true, retained, onlyKeysOf: open.indexBytes };
+      // A repair may use the reserve of the disk.
+      await this.#replaceRetained([open], { content, inputBytes: bytesOf(from), outputBytes: open.file.bytes }, pins);
     }
     return true;
   }
@@ -231,11 +258,9 @@ export class Compactor {
   }
 
   /** Replaces adjacent files by a new one, unless other work has replaced one of them meanwhile. */
-  async #replaceRetained(inputs: readonly OpenRetainedFile[], content: FileContent, pins: Pins): Promise<void> {
+  async #replaceRetained(inputs: readonly OpenRetainedFile[], merge: Merge, pins: Pins): Promise<void> {
     const { store, machine } = this.#options;
-    const output = await store.openRetained(
-      content.from.length === 0 ? [] : await store.write(content, pins, this.#abort.signal),
-    );
+    const output = await store.openRetained(merge.inputBytes === 0 ? [] : await this.#write(merge, pins));
     let after: readonly OpenRetainedFile[] = [];
     let dropped = 0;
     const change = (present: Manifest): Partial<Manifest> => {
@@ -246,6 +271,25 @@ export class Compactor {
       return { dropped: present.dropped + dropped, retained: after.map(({ file }) => file) };
     };
     await this.#update(change, () => machine.retained.setFiles(after, dropped));
+  }
+
+  /** Returns undefined if no merge is due. Throws DISK_FULL if the disk has room for none of them. */
+  #firstThatFits(due: Iterable<Span>, plan: (span: Span) => Merge): (Merge & { readonly span: Span }) | undefined {
+    let neededBytes: number | undefined;
+    for (const span of due) {
+      const merge = { ...plan(span), span };
+      if (merge.inputBytes === 0 || this.#options.store.room?.allows(merge.inputBytes, merge.outputBytes) !== false)
+        return merge;
+      neededBytes ??= Math.ceil(merge.outputBytes);
+    }
+    if (neededBytes === undefined) return undefined;
+    throw new NoRoom("DISK_FULL", `the disk has no room for a merge of state files, which needs ${neededBytes} bytes`);
+  }
+
+  #write({ content, outputBytes }: Merge, pins: Pins): Promise<readonly StateFile[]> {
+    const { store } = this.#options;
+    const writing = store.write(content, pins, this.#abort.signal);
+    return store.room?.claimDuring(writing, Math.ceil(outputBytes)) ?? writing;
   }
 
   #update(change: (present: Manifest) => Partial<Manifest>, committed?: () => void): Promise<void> {

@@ -18,17 +18,18 @@ const retainedFileMax = 1 / 4;
 /** The largest file of retained entries. Its index has about 200 MB, and its merge takes less than a minute. */
 const retainedBytesMax = 4 * 1024 ** 3;
 
-export function nextStateMerge(
+/** Yields the merges that are due, the most useful first. The disk may have room only for a later one. */
+export function* stateMerges(
   files: readonly StateFile[],
   { mergeWidth, smallFileBytes }: StoreSettings,
-): Span | undefined {
+): Generator<Span> {
   const [base, ...changes] = files;
-  if (base === undefined || (files.length < mergeWidth && bytesOf(files) < smallFileBytes)) return undefined;
+  if (base === undefined || (files.length < mergeWidth && bytesOf(files) < smallFileBytes)) return;
   // Entries count too, because a short deletion may free a long value.
   const entries = changes.reduce((sum, file) => sum + file.entries, 0);
-  if (bytesOf(changes) > changesMax * base.bytes || entries > changesMax * base.entries) return [0, files.length];
+  if (bytesOf(changes) > changesMax * base.bytes || entries > changesMax * base.entries) yield [0, files.length];
   const sizes = [Infinity, ...changes.map(({ bytes }) => bytes)];
-  return similarFiles(sizes, mergeWidth, Math.max(smallFileBytes, mergedChangesMax * base.bytes));
+  yield* similarFiles(sizes, mergeWidth, Math.max(smallFileBytes, mergedChangesMax * base.bytes));
 }
 
 /** The memory of the smallest entry, a counter with a short key. */
@@ -40,23 +41,19 @@ export function mergedBytesOf(files: readonly StateFile[], memoryBytes: number):
   return Math.min(bytesOf(files), memoryBytes, (memoryBytes / entryMemoryBytesMin) * entryBytes);
 }
 
-/** Damaged files are only ever deleted. */
-export function nextRetainedMerge(
+/** Like {@link stateMerges}. Damaged files are only ever deleted. */
+export function* retainedMerges(
   files: readonly OpenRetainedFile[],
   horizon: Horizon,
   { mergeWidth, smallFileBytes }: StoreSettings,
-): Span | undefined {
-  const alone = (isChosen: (open: OpenRetainedFile) => boolean): Span | undefined => {
-    const at = files.findIndex(isChosen);
-    return at < 0 ? undefined : [at, at + 1];
-  };
+): Generator<Span> {
+  const alone = (isChosen: (open: OpenRetainedFile) => boolean): readonly Span[] =>
+    files.flatMap((open, at) => (isChosen(open) ? [[at, at + 1] as const] : []));
   const sizes = files.map(({ file, damage }) => (damage === undefined ? file.bytes : Infinity));
   const share = retainedFileMax * bytesOf(files.map(({ file }) => file));
-  return (
-    alone(({ counts }) => counts.lastEndMs <= horizon.nowMs) ??
-    similarFiles(sizes, mergeWidth, Math.min(retainedBytesMax, Math.max(16 * smallFileBytes, share))) ??
-    alone((open) => open.damage === undefined && isWasteful(open, horizon))
-  );
+  yield* alone(({ counts }) => counts.lastEndMs <= horizon.nowMs);
+  yield* similarFiles(sizes, mergeWidth, Math.min(retainedBytesMax, Math.max(16 * smallFileBytes, share)));
+  yield* alone((open) => open.damage === undefined && isWasteful(open, horizon));
 }
 
 /** Returns the number of the file's entries that have not ended, in any slot. */
@@ -73,8 +70,8 @@ function isWasteful(open: OpenRetainedFile, horizon: Horizon): boolean {
   );
 }
 
-/** Finds the newest `width` or more files of which no older one is more than twice as large as all newer ones. */
-function similarFiles(sizes: readonly number[], width: number, bytesMax: number): Span | undefined {
+/** Yields, newest first, `width` or more files of which no older one is more than twice as large as all newer ones. */
+function* similarFiles(sizes: readonly number[], width: number, bytesMax: number): Generator<Span> {
   for (let to = sizes.length; to >= width; to--) {
     let [from, sum, largest] = [to, 0, sizes[to - 1] as number];
     for (; from > 0; from--) {
@@ -83,7 +80,6 @@ function similarFiles(sizes: readonly number[], width: number, bytesMax: number)
       sum += size;
       largest = Math.max(largest, size);
     }
-    if (to - from >= width) return [from, to];
+    if (to - from >= width) yield [from, to];
   }
-  return undefined;
 }

@@ -12,12 +12,15 @@ import { type Disk, DiskError, invariant, QuipuError } from "@quipu/core";
 import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
 import { decodeManifest, encodeManifest, fileNamePattern, filesOf, type Manifest } from "../format/manifest.ts";
 import { isDamage, NewFile, openStateFile, pathOf, type StateFile, storeDirectory } from "../format/state-file.ts";
+import { type DiskRoom, MergeRoom } from "./merge-room.ts";
 import { OpenRetainedFile } from "./retained-file.ts";
 import { defaultStoreSettings, type StoreFailpoint, type StoreSettings } from "./settings.ts";
 
 export interface StateStoreOptions {
   /** Runs the heavy work. Default: on the calling thread. */
   readonly runJob?: JobRunner;
+  /** Measures the disk. Default: every merge is tried. */
+  readonly readRoom?: () => Promise<DiskRoom>;
   readonly settings?: Partial<StoreSettings> | undefined;
   /** Tests only. */
   readonly failpoint?: StoreFailpoint | undefined;
@@ -71,6 +74,7 @@ export class StateStore {
   readonly failpoint: StoreFailpoint | undefined;
   /** The number of merges in progress, of all shards. */
   merges = 0;
+  readonly room: MergeRoom | undefined;
   readonly #runJob: JobRunner;
   readonly #shards = new Map<number, ShardEntry>();
   /** The names of the state files and unfinished files on the disk, except those that are being written. */
@@ -87,6 +91,7 @@ export class StateStore {
 
   constructor(disk: Disk, options: StateStoreOptions = {}) {
     this.disk = disk;
+    this.room = options.readRoom && new MergeRoom(options.readRoom);
     this.settings = { ...defaultStoreSettings, ...options.settings };
     this.failpoint = options.failpoint;
     this.#runJob = options.runJob ?? ((job, signal) => runJob(disk, job, signal));

@@ -24,8 +24,6 @@ export interface Horizon {
 
 /** The content of a new file. */
 export interface FileContent {
-  /** The free space without which a merge should not start. */
-  readonly roomBytes?: number;
   /** Entries in any order, in a buffer that the job takes over; or files, oldest first. */
   readonly from: Uint8Array<ArrayBuffer> | readonly StateFile[];
   /** True if no older file has entries that deletions must hide. */
