@@ -5,6 +5,9 @@ import { shortageBits } from "@quipu/state";
 import { expect, test, vi } from "vitest";
 import { CapacityWatch } from "../src/mod.ts";
 
+const mebibyte = 1024 ** 2;
+
+/** The sizes of the memory, the process and the state are given in MiB. */
 function watched() {
   const [clock, gate] = [new ManualClock(), new WriteGate()];
   const readings = {
@@ -18,14 +21,20 @@ function watched() {
   const replica = { moveTime: vi.fn<() => void>(), machine: { memoryBytes: 0 } };
   gate.replicas.add(replica);
   const log = { info: () => undefined, warn: () => undefined, error: () => undefined };
-  const watch = new CapacityWatch({ clock, gate, log, read: () => Promise.resolve(readings) });
+  const read = () =>
+    Promise.resolve({
+      ...readings,
+      memoryBytes: readings.memoryBytes * mebibyte,
+      residentBytes: readings.residentBytes * mebibyte,
+    });
+  const watch = new CapacityWatch({ clock, gate, log, read });
   void watch.close();
   const shortagesAt = async (
     changes: Partial<typeof readings>,
-    stateBytes = replica.machine.memoryBytes,
+    stateBytes = replica.machine.memoryBytes / mebibyte,
   ): Promise<number> => {
     Object.assign(readings, changes);
-    replica.machine.memoryBytes = stateBytes;
+    replica.machine.memoryBytes = stateBytes * mebibyte;
     clock.advance(10_000);
     await watch.check();
     return gate.shortages;
@@ -56,6 +65,14 @@ test("the memory that deletions take themselves does not keep the node full", as
   await shortagesAt({}, 0);
   expect(await shortagesAt({ residentBytes: 920 }, 1)).toBe(0);
   expect(await shortagesAt({}, 300)).toBe(0);
+});
+
+test("a small machine keeps more than 15 % free, and a tiny one is not full without keys", async () => {
+  expect(await watched().shortagesAt({ memoryBytes: 512, residentBytes: 390 }, 150)).toBe(shortageBits.memory);
+  const { shortagesAt } = watched();
+  expect(await shortagesAt({ memoryBytes: 256, residentBytes: 250 }, 20)).toBe(shortageBits.memory);
+  expect(await shortagesAt({}, 0)).toBe(0);
+  expect(await shortagesAt({}, 10)).toBe(shortageBits.memory);
 });
 
 test("a full heap counts as full memory, and the disk keeps a reserve", async () => {

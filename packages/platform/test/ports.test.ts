@@ -1,4 +1,6 @@
 /** The real ports: disk, clock and randomness. */
+import fs from "node:fs";
+import path from "node:path";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
 import { CryptoRandom } from "../src/ports/crypto-random.ts";

@@ -1,7 +1,7 @@
 /** A real server whose disk or memory is full: what it refuses, what goes on, and how it recovers. */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { appendFileSync, mkdtempSync, rmSync, statSync } from "node:fs";
+import { appendFileSync, mkdtempSync, readFileSync, rmSync, statSync } from "node:fs";
 import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -92,3 +92,20 @@ test.skipIf(!canMount)("with a full log too, it starts again and again, and read
   rmSync(path.join(disk, "filler"));
   await expect.poll(() => ask("INCR", "c"), patiently).toBe(count + 1);
 });
+
+test(
+  "full memory refuses new keys in time, counting goes on, and deletions make room",
+  { timeout: 120_000 },
+  async () => {
+    const { server, ask } = await start(path.join(root, "memory"), "--memory-mebibytes", "512");
+    expect(await ask("INCR", "c")).toBe(1);
+    expect(await setAll(ask, 1_000_000)).toMatch(/^OVERLOADED the memory/);
+    expect(await ask("INCR", "new")).toMatch(/^OVERLOADED the memory/);
+    expect(await ask("Q.ONCE", "first", "INCR", "c")).toBe(2);
+    for (let from = 0; (await ask("DEL", ...keys(500, from))) !== 0;) from += 500;
+    await expect.poll(() => ask("INCR", "new"), patiently).toBe(1);
+    expect(await setAll(ask, 1_000_000)).toMatch(/^OVERLOADED the memory/);
+    const peakKibibytes = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, "utf8"))?.[1];
+    expect(Number(peakKibibytes) / 1024).toBeLessThan(512);
+  },
+);

@@ -1,7 +1,7 @@
 import { type Lsn, QuipuError } from "@quipu/core";
 import { CounterMachine, RecordBuilder } from "@quipu/state";
 import { loadMachine, type Manifest, StateStore } from "@quipu/store";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { Checkpointer } from "../src/mod.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { failWrites, newDisk, settleWithDisks } from "./disks.ts";
@@ -179,4 +179,18 @@ test("a state store that has lost the hash of its state, or has that of an earli
     await expect(world.stored()).rejects.toMatchObject({ code: "STORE_CORRUPT" });
   }
   await checkpointer.stop();
+});
+
+test("a few long entries start a checkpoint before its interval is over", async () => {
+  const world = new World();
+  world.write("a");
+  world.checkpointer.start();
+  const trimsAt = async (mebibytes: number): Promise<readonly number[]> => {
+    vi.spyOn(world.machine, "memoryBytes", "get").mockReturnValue(mebibytes * 1024 * 1024);
+    world.write("a");
+    world.clock.advance(1_000);
+    await settleWithDisks(world.clock);
+    return [...world.log.trims];
+  };
+  expect([await trimsAt(10), await trimsAt(20), await trimsAt(30)]).toEqual([[], [3], [3]]);
 });

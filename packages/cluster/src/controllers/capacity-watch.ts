@@ -40,6 +40,10 @@ export interface CapacityWatchOptions {
 const checkIntervalMs = 250;
 /** The rest of the memory is for clients, checkpoints, and the filters of idempotency keys, which go on growing. */
 const memoryShareMax = 0.85;
+/** Dead buffers, waiting requests and a checkpoint take this much on any machine. A tiny one keeps a quarter instead. */
+const headroomBytesMin = 128 * 1024 ** 2;
+/** A state may always have this size. In a tiny container the process alone reaches the limit, and no deletion helps. */
+const stateBytesMin = 8 * 1024 ** 2;
 /** A process that has grown by this share of its limit has not reused the memory that was freed. */
 const regrowthShare = 0.02;
 
@@ -84,10 +88,10 @@ export class CapacityWatch {
     const { clock, gate, log, read } = this.#options;
     const readings = await read().catch((error: unknown) => this.#controller.failed(error));
     if (readings === undefined) return;
-    const { diskBytes, freeDiskBytes, memoryBytes } = readings;
+    const { diskBytes, freeDiskBytes } = readings;
     const reserveBytes = diskReserveBytes(diskBytes);
     this.status = [
-      this.#capacity("memory", this.#usedMemory(readings), memoryShareMax * memoryBytes),
+      this.#memory(readings),
       // Some file systems report no size.
       ...(diskBytes > 0 ? [this.#capacity("disk", diskBytes - freeDiskBytes, diskBytes - reserveBytes)] : []),
     ];
@@ -106,9 +110,24 @@ export class CapacityWatch {
     for (const replica of gate.replicas) replica.moveTime();
   }
 
-  /** The process keeps the memory of deleted entries for new ones. So what was deleted since its peak counts as free. */
-  #usedMemory({ residentBytes, heapBytes, heapBytesMax, memoryBytes }: MachineReadings): number {
+  #memory(readings: MachineReadings): Capacity {
+    const { memoryBytes, heapBytes, heapBytesMax } = readings;
     const stateBytes = [...this.#options.gate.replicas].reduce((sum, { machine }) => sum + machine.memoryBytes, 0);
+    const usedBytes = this.#usedMemory(readings, stateBytes);
+    const limitBytes = Math.min(
+      memoryShareMax * memoryBytes,
+      memoryBytes - Math.min(headroomBytesMin, memoryBytes / 4),
+    );
+    const isTiny = stateBytes < stateBytesMin && heapBytes < memoryShareMax * heapBytesMax;
+    return this.#capacity(
+      "memory",
+      usedBytes,
+      Math.max(limitBytes, isTiny ? usedBytes + stateBytesMin - stateBytes : 0),
+    );
+  }
+
+  /** The process keeps the memory of deleted entries for new ones. So what was deleted since its peak counts as free. */
+  #usedMemory({ residentBytes, heapBytes, heapBytesMax, memoryBytes }: MachineReadings, stateBytes: number): number {
     const processBytes = Math.max(residentBytes, (heapBytes / heapBytesMax) * memoryBytes);
     const [low, regrowthBytes] = [this.#low, regrowthShare * memoryBytes];
     // Deletions and their checkpoint take memory too. Growth counts only if it comes with new entries.

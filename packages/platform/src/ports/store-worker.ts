@@ -1,6 +1,6 @@
 /** The thread that runs the jobs of a state store: see threaded-store.ts. */
 import { getPriority, setPriority } from "node:os";
-import { type MessagePort, parentPort, workerData } from "node:worker_threads";
+import { MessageChannel, type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { DiskError, QuipuError } from "@quipu/core";
 import { runJob } from "@quipu/store/jobs";
 import { NodeDisk } from "./node-disk.ts";
@@ -8,6 +8,9 @@ import type { JobFailure, JobReply, JobRequest } from "./threaded-store.ts";
 
 const port = parentPort as MessagePort;
 const running = new Map<number, AbortController>();
+/** A buffer that is sent to a closed port is freed at once. The garbage collector would let 64 MiB of them pile up. */
+const nowhere = new MessageChannel().port1;
+nowhere.close();
 
 try {
   // Clients come first. Only on Linux does a priority belong to one thread.
@@ -29,6 +32,7 @@ port.on("message", ({ id, job }: JobRequest) => {
   running.set(id, abort);
   const reply = (message: JobReply): void => {
     running.delete(id);
+    if (job.type === "write" && job.from instanceof Uint8Array) nowhere.postMessage(undefined, [job.from.buffer]);
     port.postMessage(message, []);
   };
   // A disk remembers the names that it has opened, so each job has its own.

@@ -64,6 +64,8 @@ export interface CheckpointSettings {
   readonly intervalMs: number;
   /** The number of dirty entries that starts a checkpoint at once. It bounds the memory of new retained entries. */
   readonly dirtyEntriesSoon: number;
+  /** The growth of the state that does the same. Long entries that change during a checkpoint are in memory twice. */
+  readonly grownBytesSoon: number;
   /** The longest time for which one slice of a checkpoint may block the event loop. */
   readonly sliceMs: number;
   /**
@@ -75,6 +77,7 @@ export interface CheckpointSettings {
 export const defaultCheckpointSettings: CheckpointSettings = {
   intervalMs: 5_000,
   dirtyEntriesSoon: 120_000,
+  grownBytesSoon: 16 * 1024 * 1024,
   sliceMs: 0.25,
   hurriedSliceMs: 2,
 };
@@ -117,6 +120,8 @@ export class Checkpointer {
   /** Resolves when the checkpoint in progress is over, however it ended. */
   #running: Promise<void> | undefined;
   #lastMs: number;
+  /** The size of the state when the last checkpoint began. */
+  #lastBytes: number;
   #cancelTimer: (() => void) | undefined;
   #stopped = false;
   #isRetired = false;
@@ -148,6 +153,7 @@ export class Checkpointer {
     this.#storedLogStart = options.logStart?.stored;
     this.#settings = { ...defaultCheckpointSettings, ...options.settings };
     this.#lastMs = options.clock.monotonicMs();
+    this.#lastBytes = options.machine.memoryBytes;
     this.#checkpointedUpTo = options.storedUpTo ?? options.machine.appliedLsn;
     this.#trimmedUpTo = this.#checkpointedUpTo;
     const { store, shard, machine, clock, fetchCopy } = options;
@@ -274,11 +280,11 @@ export class Checkpointer {
   #isDue(): boolean {
     if (this.#running !== undefined || this.#stopped) return false;
     const { store, clock, isStoreMissing } = this.#options;
-    const { appliedLsn, dirtyCount } = this.#machine;
+    const { appliedLsn } = this.#machine;
     if ((appliedLsn === this.#trimmedUpTo && !this.#mustRewrite) || isStoreMissing?.() === true || this.#isHeld())
       return false;
     const intervals = (clock.monotonicMs() - this.#lastMs) / this.#settings.intervalMs;
-    if (intervals < 1) return dirtyCount >= this.#settings.dirtyEntriesSoon;
+    if (intervals < 1) return this.#pressure >= 1;
     const isQuiet = !this.#isStored && appliedLsn - this.#checkpointedUpTo < quietRecordsMax && !this.#isPressed;
     return !isQuiet || intervals >= store.shardCount / quietCheckpointsMax;
   }
@@ -343,6 +349,7 @@ export class Checkpointer {
     if (rewrites) machine.markUnstored();
     const [position, horizon, bytes] = [machine.appliedLsn, horizonOf(machine), starts?.at(machine.appliedLsn)];
     const logStart = starts && bytes && { member: starts.member, isOwn: true, bytes };
+    this.#lastBytes = machine.memoryBytes;
     const written = writeCheckpoint(store, shard, machine, { logStart, pause, signal });
     await Promise.all([written, failpoint === "trim-before-store-sync" ? log.trim(position) : undefined]);
     if (rewrites) this.#mustRewrite = false;
@@ -384,7 +391,14 @@ export class Checkpointer {
    * larger.
    */
   get #isPressed(): boolean {
-    return this.#machine.dirtyCount * 2 >= this.#settings.dirtyEntriesSoon;
+    return this.#pressure >= 1 / 2;
+  }
+
+  /** The new changes, as a fraction of those that start a checkpoint at once. */
+  get #pressure(): number {
+    const { dirtyCount, memoryBytes } = this.#machine;
+    const { dirtyEntriesSoon, grownBytesSoon } = this.#settings;
+    return Math.max(dirtyCount / dirtyEntriesSoon, (memoryBytes - this.#lastBytes) / grownBytesSoon);
   }
 }
 

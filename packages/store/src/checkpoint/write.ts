@@ -116,7 +116,10 @@ async function writeChanges(
   const { runBytes } = store.settings;
   const files: StateFile[] = [];
   for (let hasMore = true; hasMore;) {
-    const out = new ByteWriter(Math.min(frozen.total * entryBytes, runBytes + 4 * entriesPerStep * entryBytes));
+    // A buffer that has to grow leaves its old memory behind, while the unused end of a large one takes none.
+    const expectedBytes = frozen.total * entryBytes;
+    const isSmall = files.length === 0 && expectedBytes < runBytes / 32;
+    const out = new ByteWriter(isSmall ? expectedBytes : Math.ceil(1.25 * runBytes));
     while (hasMore && out.length < runBytes) {
       signal?.throwIfAborted();
       hasMore = frozen.next(entriesPerStep, out);
