@@ -51,6 +51,11 @@ export type Effect =
   | "request repeated after a split"
   | "idempotency key of two users"
   | "user refused at its limit"
+  | "refused for lack of memory"
+  | "refused for lack of disk"
+  | "shortage met a transaction"
+  | "shortage met a hold"
+  | "shortage met a split"
   | "ended session refused"
   | "SDK call acknowledged"
   | "SDK call in doubt applied";

@@ -144,4 +144,5 @@ export {
 export { HoldSearch } from "./searches/hold-search.ts";
 export { type CountedUser, type Usage, UsageSearch } from "./searches/usage-search.ts";
 export { exhaustedOfSender, senderOf } from "./record/record-users.ts";
+export { withShortages } from "@quipu/tables/common/record-header";
 export { shortageBits, shortageMs } from "@quipu/tables/common/shortage";

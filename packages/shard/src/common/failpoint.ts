@@ -5,6 +5,8 @@
 export type ReplicaFailpoint =
   | "resubmit-with-new-number"
   | "read-ignores-tail"
+  /** A replica applies records with the shortages that its own node measures, too. */
+  | "own-shortage-decides"
   /** Log time follows every jump of the wall clock forward, at once. */
   | "wall-clock-believed"
   /**

@@ -8,7 +8,7 @@
 import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
 import type { ShardSplit } from "@quipu/routing";
-import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/state";
+import { ApplyFailure, type CounterMachine, readRecordId, withShortages } from "@quipu/state";
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "../common/limits.ts";
 import {
   gapWithoutPeers,
@@ -92,7 +92,10 @@ export class Replica implements ReplicaHandler {
     this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing);
     this.#onFatal = options.onFatal;
     this.#onApplyFailure = options.onApplyFailure;
-    this.#markVoided = options.markVoided;
+    this.#markVoided =
+      options.failpoint === "own-shortage-decides"
+        ? (_, record) => withShortages(record, this.#gate?.shortages ?? 0)
+        : options.markVoided;
     this.#onSplit = options.onSplit;
     this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.#stoppedBecause !== undefined);
     this.#onGap = options.onGap;

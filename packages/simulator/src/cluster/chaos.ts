@@ -57,6 +57,9 @@ const switchUsMax = 1_000_000;
  */
 const failedSwitchesMax = 12;
 const outageUsMax = 5_000_000;
+const shortageMsMax = 2_000;
+/** The share of a run before each shortage, so that some keys, holds and transactions exist. */
+const shortagesAfter = 0.25;
 /**
  * The shares of a run's requests after which it may get one more shard, so that there are requests before and after
  * each split.
@@ -91,6 +94,7 @@ export class Chaos {
   readonly #options: ChaosOptions;
   #isPartitioned = false;
   #sharedAtUs = 0;
+  #shortages = 0;
   /** The earliest time of the next request to switch. They get rarer, since each writes a record every 2 ms. */
   #nextSwitchRequestUs = 0;
   /** The time until which bad moments cause no faults. */
@@ -164,6 +168,17 @@ export class Chaos {
     if (happens(swarm.outages)) this.#outage();
     if (happens(swarm.checkpoints)) this.#anyHost().checkpoint();
     if (happens(swarm.orderlyStops)) this.#orderlyStop(this.#anyHost());
+    if (this.#shortages < swarm.shortages) this.#runShort(this.#anyHost());
+  }
+
+  /** Fills the memory or the disk of a node for a while. Refusals go on for five seconds, which is half of a run. */
+  #runShort(host: ClusterHost): void {
+    const { random, progress } = this.#options;
+    if (!host.isReachable || progress() < (this.#shortages + 1) * shortagesAfter || !random.chance(1, 3)) return;
+    this.#shortages += 1;
+    const resource = random.chance(1, 2) ? "memory" : "disk";
+    host.met(`short of ${resource}`);
+    host.process?.runShort(resource, 1 + random.below(shortageMsMax));
   }
 
   #do(action: Action, host: ClusterHost): void {

@@ -49,6 +49,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,
     keysPerTurn: later.chance(1, 4) ? 2 : 2_048,
     forwardingLimits: [{ rememberedMax: 0 }, { appendingBytesMax: 60 }][later.below(6)] ?? {},
+    shortages: later.chance(1, 3) && others.workloads.length > 0 ? 1 + later.below(2) : 0,
   };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };

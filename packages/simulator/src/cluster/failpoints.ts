@@ -383,6 +383,7 @@ const log: Readonly<Record<Exclude<LogFailpoint, "synced-end-ignored" | "found-e
 const replica: Readonly<Record<Exclude<ReplicaFailpoint, ClusterFailpoint | "wall-clock-believed">, Trap>> = {
   "resubmit-with-new-number": ["fatal-without-fault", disorder],
   "read-ignores-tail": ["read-stale", readers],
+  "own-shortage-decides": ["state-hash", { ...splits, workloads: ["sale", "tallies"], shortages: 2 }],
 };
 
 /**

@@ -36,6 +36,7 @@ export function drawFeatures(
   | "badBlocks"
   | "disturbsBootstrap"
   | "adminRequests"
+  | "shortages"
 > {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
@@ -68,6 +69,7 @@ export function drawFeatures(
 
 const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.includes(name);
 const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
+const hasShortages = ({ shortages }: ClusterSwarm): boolean => shortages > 0;
 /** True if operators send requests, and the cluster serves long enough during the faults to get several. */
 const hasRequests = ({
   adminRequests,
@@ -129,6 +131,11 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "request repeated after a split": (swarm) => runs("repeats")(swarm) && swarm.splits > 0,
   "idempotency key of two users": runs("users"),
   "user refused at its limit": runs("users"),
+  "refused for lack of memory": hasShortages,
+  "refused for lack of disk": hasShortages,
+  "shortage met a transaction": (swarm) => hasShortages(swarm) && hasShards(swarm),
+  "shortage met a hold": (swarm) => hasShortages(swarm) && runs("sale")(swarm),
+  "shortage met a split": (swarm) => hasShortages(swarm) && swarm.splits > 0,
   "ended session refused": runs("users"),
   "SDK call acknowledged": runs("sdk"),
   "SDK call in doubt applied": runs("sdk"),

@@ -35,6 +35,8 @@ export interface NodeUnderTest {
    * The state machines, indexed by shard. Empty before the logs are open; undefined for shards without a replica here.
    */
   readonly machines: readonly (CounterMachine | undefined)[];
+  /** Makes the node find its memory or its disk nearly full, for this long. */
+  runShort(resource: "memory" | "disk", ms: number): void;
   shardOf(key: Uint8Array): number;
   /** True if this node serves the shard from its own replica. */
   serves(shard: number): boolean;

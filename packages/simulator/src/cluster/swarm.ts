@@ -85,6 +85,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly disturbsBootstrap: boolean;
   /** The rate of requests to switch the engine or to transfer leadership, per 10,000 steps of the chaos. */
   readonly adminRequests: number;
+  /** The number of times that the memory or the disk of a node is nearly full. Needs `workloads`. */
+  readonly shortages: number;
   readonly clients: number;
   /** The number of clients that only read. */
   readonly readers: number;
@@ -230,6 +232,7 @@ export type Features = Pick<
   | "forwardingLimits"
   | "disturbsBootstrap"
   | "adminRequests"
+  | "shortages"
 >;
 
 /** Settings with all features off: clients only count, on one shard. */
@@ -254,6 +257,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   forwardingLimits: {},
   disturbsBootstrap: false,
   adminRequests: 0,
+  shortages: 0,
 };
 
 /** Draws the sizes and faults of a run. {@link drawSettings} adds the features. */

@@ -4,6 +4,7 @@
  */
 import { NodeBackupSource } from "@quipu/backup";
 import {
+  CapacityWatch,
   type ClusterAnswer,
   ClusterHandler,
   type ClusterMember,
@@ -41,6 +42,9 @@ export class WholeNode implements NodeUnderTest {
   clientPort: NodeUnderTest["clientPort"];
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
   #copies: NodeCopies | undefined;
+  readonly #gate = new WriteGate();
+  readonly #capacity: CapacityWatch | undefined;
+  readonly #shortUntilMs = { memory: -Infinity, disk: -Infinity };
   #isStopping = false;
 
   constructor(options: IncarnationOptions) {
@@ -65,6 +69,24 @@ export class WholeNode implements NodeUnderTest {
       clock: options.clock,
       failpoint: options.failpoints.events,
     });
+    if (swarm.shortages === 0) return;
+    const percentOf = (resource: "memory" | "disk"): number =>
+      clock.monotonicMs() < this.#shortUntilMs[resource] ? 99 : 10;
+    this.#capacity = new CapacityWatch({
+      clock,
+      gate: this.#gate,
+      log: { info: write, warn: write, error: write },
+      read: () =>
+        Promise.resolve({
+          ...{ memoryBytes: 100e9, residentBytes: 0, heapBytes: percentOf("memory"), heapBytesMax: 100 },
+          ...{ diskBytes: 100e9, freeDiskBytes: (100 - percentOf("disk")) * 1e9 },
+        }),
+    });
+  }
+
+  runShort(resource: "memory" | "disk", ms: number): void {
+    this.#shortUntilMs[resource] = this.#options.clock.monotonicMs() + ms;
+    void this.#capacity?.check();
   }
 
   async start(): Promise<void> {
@@ -75,8 +97,8 @@ export class WholeNode implements NodeUnderTest {
     control.start();
     control.announce(endpoints, false);
     const member = await this.#enter();
-    const gate = new WriteGate();
-    const gated = swarm.isFollowed ? { gate } : {};
+    const gate = this.#gate;
+    const gated = swarm.isFollowed || swarm.shortages > 0 ? { gate } : {};
     this.#node = new ClusterNode({
       ...gated,
       ...member,
@@ -148,6 +170,7 @@ export class WholeNode implements NodeUnderTest {
     this.#control.announce(endpoints, false);
     if (this.clientPort !== undefined) await this.clientPort.close();
     this.#control.close();
+    void this.#capacity?.close();
     this.#opened?.transactions?.close();
     await this.#copies?.close();
     await this.#node?.stop();

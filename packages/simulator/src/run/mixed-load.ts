@@ -31,6 +31,8 @@ import type { MixedWorkload, ReadState, WorkloadOptions } from "../workloads/wor
  */
 const usMax = 12_000_000;
 const eventsMax = 40_000;
+/** In runs with shortages, the longest wait for a turn. Otherwise all clients would soon wait for room, and do nothing. */
+const turnUsMax = 3_000_000;
 const eventReaders = 2;
 
 const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load: LoadOptions) => MixedWorkload>> = {
@@ -40,7 +42,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   tallies: (options) => new TallyWorkload(options),
   locks: (options) => new LockWorkload(options),
   scripts: (options, { swarm }) => new ScriptWorkload(options, swarm.coldKeys),
-  hashes: (options, { swarm }) => new HashWorkload(options, swarm.separatesHashes),
+  hashes: (options, { swarm }) => new HashWorkload(options, swarm),
   quotas: (options) => new QuotaWorkload(options),
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
@@ -134,7 +136,9 @@ export class MixedLoad implements Load {
       // Turns count only while a node serves, or a workload that has nothing to do yet would use them up.
       if (workload !== undefined && this.#options.hosts.some(({ isReachable }) => isReachable)) {
         this.#goesLeft -= 1;
-        await workload.step();
+        const step = workload.step();
+        if (swarm.shortages > 0) this.#run("turn", () => step);
+        await (swarm.shortages > 0 ? Promise.race([step, this.#asker.pause(turnUsMax)]) : step);
       }
       await this.#asker.pause(2 * swarm.thinkUs);
     }

@@ -13,6 +13,7 @@ import {
   ownedId,
   type ReadOperation,
   senderOf,
+  shortageBits,
 } from "@quipu/state";
 import { describe } from "../cluster/error-text.ts";
 import type { ClusterHost } from "../cluster/host.ts";
@@ -56,6 +57,8 @@ export interface AskerOptions {
 const latencyUsMax = 300;
 /** The longest pause between two attempts, or two searches for a node that serves. */
 const retryUsMax = 50_000;
+/** A shortage lasts for seconds, and faster retries would use up the events of the run. */
+const shortageRetryUsMax = 1_500_000;
 /**
  * The minimum request timeout once the faults have ended: enough for the slowest disks and links that a seed can draw.
  */
@@ -71,6 +74,8 @@ export class Asker {
   readonly #waiting = new Map<ProcessIncarnation, Set<(error: QuipuError) => void>>();
   /** The last answer to each request whose outcome is not known yet, by the request's name. */
   readonly #unknown = new Map<string, string>();
+  /** The number of splits at the last refusal for a shortage. */
+  #splitsAtShortage = Infinity;
   readonly answered: AnsweredRequest[] = [];
 
   constructor(options: AskerOptions) {
@@ -150,7 +155,21 @@ export class Asker {
 
   async #ask(request: HandlerRequest, sender?: string): Promise<Answer> {
     const [answer] = await this.pipeline([request], sender);
+    if (request.type === "write" && shortagesOf(answer as Answer) !== 0) {
+      this.#countShortage(request.command, shortagesOf(answer as Answer));
+      await this.pause(shortageRetryUsMax);
+    }
     return answer as Answer;
+  }
+
+  #countShortage(command: Command, shortages: number): void {
+    const { effects } = this.#options;
+    if ((shortages & shortageBits.memory) !== 0) effects.count("refused for lack of memory");
+    if ((shortages & shortageBits.disk) !== 0) effects.count("refused for lack of disk");
+    if (this.isOverShards(command)) effects.count("shortage met a transaction");
+    if (command.type === "hold") effects.count("shortage met a hold");
+    if (effects.get("shard split") > this.#splitsAtShortage) effects.count("shortage met a split");
+    this.#splitsAtShortage = effects.get("shard split");
   }
 
   /** Sends requests together, once, on one connection to a random node. Checks that the replies keep their order. */
@@ -224,7 +243,13 @@ export function isRetriable(answer: OutcomeValue): boolean {
 
 /** True if the reply refuses a request because its user has reached a limit. */
 export function isUserLimit(answer: OutcomeValue): boolean {
-  return answer.type === "error" && answer.detail?.type === "userLimit";
+  return answer.type === "error" && answer.detail?.type === "userLimit" && shortagesOf(answer) === 0;
+}
+
+/** Returns the `shortageBits` for which a request was refused. */
+export function shortagesOf(answer: Answer): number {
+  if (answer instanceof QuipuError || answer.type !== "error" || answer.detail?.type !== "userLimit") return 0;
+  return answer.detail.resources & (shortageBits.memory | shortageBits.disk);
 }
 
 /** A caller that passes each reply to a function. */

@@ -8,6 +8,7 @@
 import { QuipuError } from "@quipu/core";
 import type { OutcomeValue, TransactionCommand } from "@quipu/state";
 import { keySlot, slotCount } from "@quipu/routing";
+import type { ClusterSwarm } from "../cluster/swarm.ts";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 import { contentOf, drawHashAction, type HashAction, type HashModel, readAll } from "./hash-model.ts";
@@ -93,9 +94,11 @@ export class HashWorkload implements MixedWorkload {
   readonly #hashes: readonly ReplayedHash[];
   /** The plain reads. `from` is the number of transactions that were known to be done when the read began. */
   readonly #reads: { readonly hash: ReplayedHash; readonly from: number; readonly reply: string }[] = [];
+  readonly #mayRunShort: boolean;
   #requests = 0;
 
-  constructor(options: WorkloadOptions, separatesHashes: boolean) {
+  constructor(options: WorkloadOptions, { separatesHashes, shortages }: ClusterSwarm) {
+    this.#mayRunShort = shortages > 0;
     this.#options = options;
     // Each run has other keys, so that the hash is sometimes on the primary shard and sometimes not.
     const first = options.random.below(1_000);
@@ -105,12 +108,24 @@ export class HashWorkload implements MixedWorkload {
     );
   }
 
+  /** A shortage refuses single commands of a transaction. It spares a register that exists and does not get longer. */
+  async open(): Promise<void> {
+    for (const hash of this.#mayRunShort ? this.#hashes : []) {
+      const name = this.#newName();
+      await this.#commit(name, transaction("all", [replace(hash.register, name)]), hash, []);
+    }
+  }
+
+  #newName(): string {
+    return `h${String(this.#requests++).padStart(this.#mayRunShort ? 6 : 0, "0")}`;
+  }
+
   async step(): Promise<void> {
     const { random } = this.#options;
     const hash = this.#hashes[random.below(hashesCount)] as ReplayedHash;
     const choice = random.below(10);
     if (choice < 2) return await this.#read(hash);
-    const name = `h${this.#requests++}`;
+    const name = this.#newName();
     const actions = Array.from({ length: 1 + random.below(actionsMax) }, () => drawHashAction(random, hash.key));
     const command = transaction("each", [replace(hash.register, name), ...actions.map(({ operation }) => operation)]);
     await (choice < 4 ? this.#refused(name, command) : this.#commit(name, command, hash, actions));
@@ -125,7 +140,10 @@ export class HashWorkload implements MixedWorkload {
       return `${name} (${actions.map(({ text }) => text).join("; ")}) answered ${outcomeText(outcome)}`;
     });
     const before = hash.contents.at(-1);
-    hash.committed(outcomeText(previous), { name, actions, replies });
+    // A command that is refused must leave nothing behind, so it is not replayed.
+    const isDone = (_: unknown, at: number): boolean =>
+      !this.#mayRunShort || !outcomeText(replies[at] as OutcomeValue).includes("OVERLOADED");
+    hash.committed(outcomeText(previous), { name, actions: actions.filter(isDone), replies: replies.filter(isDone) });
     if (actions.some(({ kind }) => kind === "failing script")) effects.count("failed script undone");
     if (hash.contents.at(-1) === before) return;
     effects.count("hash changed");

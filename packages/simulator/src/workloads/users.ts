@@ -16,7 +16,7 @@ import {
 import { wallOriginMs } from "../clock.ts";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
-import { type AnsweredRequest, isUserLimit } from "./asker.ts";
+import { type AnsweredRequest, isUserLimit, shortagesOf } from "./asker.ts";
 import { Tally } from "./tallies.ts";
 import {
   itemsOf,
@@ -58,7 +58,7 @@ export class UserWorkload implements MixedWorkload {
   readonly #tallies = Array.from({ length: talliesCount }, (_, number) => new Tally(`{orders ${number}}`));
   /** The requests of the shops whose replies are stored. */
   readonly #stored: Omit<AnsweredRequest, "splits">[] = [];
-  /** Keys that a user at its limit has tried to create. */
+  /** Keys that a user at its limit has tried to create, or that were refused for a shortage. */
   readonly #refusedKeys: string[] = [];
   /** The users with a session. The last one is in use. */
   readonly #sessionUsers: SessionUser[] = [];
@@ -165,7 +165,7 @@ export class UserWorkload implements MixedWorkload {
   }
 
   /** Sends a batch until it is answered. Returns false if its session has been ended. */
-  async #isApplied({ user, command, isAcknowledged }: Batch): Promise<boolean> {
+  async #isApplied({ user, keys, command, isAcknowledged }: Batch): Promise<boolean> {
     // A shard that the session had not used does not know of its end, and then the batch stays in doubt. A server
     // refuses it before the log.
     const outcome = await this.#untilAnswered(command, () => user.end === "done" && !isAcknowledged);
@@ -175,8 +175,13 @@ export class UserWorkload implements MixedWorkload {
       check(outcome.code === "SESSION_EXPIRED" && user.end !== "not asked", "reply-differs", text);
       return false;
     }
-    const values = itemsOf(itemsOf(outcome)[2] as OutcomeValue).map(numberOf);
-    check(values.join() === "1,1", "applied-too-often", text);
+    const replies = itemsOf(itemsOf(outcome)[2] as OutcomeValue);
+    check(replies.length === keys.length, "reply-differs", text);
+    for (const [at, reply] of replies.entries()) {
+      // A session remembers a refusal, so no copy of the batch may create the key.
+      if (shortagesOf(reply) !== 0) this.#refusedKeys.push(keys[at] as string);
+      else check(numberOf(reply) === 1, "applied-too-often", text);
+    }
     return true;
   }
 
@@ -211,7 +216,8 @@ export class UserWorkload implements MixedWorkload {
     for (const { keys, isAcknowledged } of this.#sessionUsers.flatMap(({ batches }) => batches)) {
       for (const key of keys) {
         check(valueOf(key) <= 1, "applied-too-often", () => `${key} is ${valueOf(key)}`);
-        check(valueOf(key) === 1 || !isAcknowledged, "acknowledged-lost", () => `${key} does not exist`);
+        const mustExist = isAcknowledged && !this.#refusedKeys.includes(key);
+        check(valueOf(key) === 1 || !mustExist, "acknowledged-lost", () => `${key} does not exist`);
       }
     }
     this.#checkUsage(machines);

@@ -227,3 +227,8 @@ export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHead
   view.setUint32(commandCountOffset, commandCount, true);
   view.setUint32(epochOffset, epoch, true);
 }
+
+/** Tests only: returns a copy of the record that reports these `shortageBits` too. */
+export function withShortages(record: Uint8Array, shortages: number): Uint8Array {
+  return record.with(flagsOffset, (record[flagsOffset] as number) | (shortages >>> shortageShift));
+}
