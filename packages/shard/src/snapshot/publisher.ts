@@ -9,8 +9,8 @@ import type { OfferedSnapshot } from "./source.ts";
 
 export interface PublisherSettings {
   /**
-   * Publish a new snapshot after this many bytes of records. If half of the last snapshot is larger, that size counts
-   * instead.
+   * Publish a new snapshot after this many bytes of records. If a share of the last snapshot is larger, that size
+   * counts instead.
    */
   readonly logBytesMin: number;
   /**
@@ -23,6 +23,12 @@ export interface PublisherSettings {
 }
 
 const mebibyte = 1024 * 1024;
+/**
+ * The log after which a large snapshot is replaced, as a share of its size. The node that has published it goes first,
+ * because it uploads only its new files. Other nodes have other files, and would upload all of them.
+ */
+const ownLogShare = 1 / 8;
+const otherLogShare = 1 / 2;
 
 export const defaultPublisherSettings: PublisherSettings = {
   // A new node reads this much log in a second or two. ZooKeeper holds all of it in memory, twice.
@@ -60,8 +66,8 @@ export class SnapshotPublisher {
   #publishedUpTo: Lsn = lsn(0);
   /** Total size of the applied records when this node found that snapshot. */
   #recordBytesThen = 0;
-  /** Size of the last snapshot that this node created. */
-  #snapshotBytes = 0;
+  /** Position of the last snapshot that this node has published. */
+  #ownPosition: Lsn | undefined;
   readonly #loop: Controller;
 
   constructor(options: PublisherOptions) {
@@ -85,8 +91,11 @@ export class SnapshotPublisher {
   async #reconcile(): Promise<void> {
     try {
       const stored = await this.#options.repository.survey();
-      await this.#seen(stored.findLast(({ isPublished }) => isPublished)?.position ?? lsn(0));
-      if (this.#loop.isClosed || !this.#isDue) return;
+      const newest = stored.findLast(({ isPublished }) => isPublished);
+      await this.#seen(newest?.position ?? lsn(0));
+      if (!this.#isDue(0)) return;
+      const manifest = newest && (await this.#options.repository.readableManifest(newest.id));
+      if (this.#loop.isClosed || !this.#isDue(manifest?.totalBytes ?? 0)) return;
       if (stored.some((each) => this.#options.repository.isGrowing(each))) return;
       await this.#publish();
     } catch (error) {
@@ -95,14 +104,14 @@ export class SnapshotPublisher {
     }
   }
 
-  get #isDue(): boolean {
+  #isDue(snapshotBytes: number): boolean {
     const applied = this.#options.applied();
     if (applied === undefined || applied.position <= this.#publishedUpTo) return false;
     const { logBytesMin, logRecordsMin } = this.#settings;
     const bytes = applied.recordBytes - this.#recordBytesThen;
     const records = applied.position - this.#publishedUpTo;
-    // Do not write a large state again after only little new log.
-    const factor = Math.max(1, this.#snapshotBytes / 2 / logBytesMin);
+    const share = this.#ownPosition === this.#publishedUpTo ? ownLogShare : otherLogShare;
+    const factor = Math.max(1, (share * snapshotBytes) / logBytesMin);
     return bytes >= logBytesMin * factor || records >= logRecordsMin * factor;
   }
 
@@ -110,14 +119,12 @@ export class SnapshotPublisher {
     const { repository, make } = this.#options;
     const snapshot = await make();
     if (snapshot === undefined) return;
-    this.#snapshotBytes = snapshot.bytes.totalBytes;
     try {
-      // Nobody reads this snapshot before the log below it is trimmed.
-      await snapshot.bytes.verify();
       if (this.#loop.isClosed || !(await repository.publish(snapshot))) return;
     } finally {
       snapshot.bytes.close();
     }
+    this.#ownPosition = snapshot.bytes.position;
     await this.#seen(snapshot.bytes.position);
     await repository.tidy();
   }

@@ -59,8 +59,7 @@ export class RepositoryLink implements SnapshotLink {
         totalBytes === 0
           ? await this.#repository.newest(request.atLeast)
           : this.#repository.known({ position: lsn(request.position), totalBytes, checksum });
-      const data =
-        found === undefined ? undefined : await this.#repository.chunk(found.id, found.manifest, request.offset);
+      const data = found === undefined ? undefined : await this.#repository.chunk(found.manifest, request.offset);
       if (found !== undefined && data !== undefined) return chunkOf(request, found.manifest, data);
     } catch (error) {
       if (!isDamage(error)) throw error;

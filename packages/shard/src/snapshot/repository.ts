@@ -5,11 +5,15 @@
  *     PREFIX POSITION-TOKEN/000000 …   chunks, all but the last of the same size
  *     PREFIX POSITION-TOKEN/manifest   written last; it publishes the snapshot
  *
- * A snapshot without a manifest is still being written by a node, or was left incomplete.
+ * The chunks have only what the snapshot before lacks. For the other files, the manifest points to older chunks, which
+ * outlive their own manifest. Chunks above the newest manifest are still being written by a node, or were left incomplete.
  */
 import { type Clock, lsn, type Lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import type { SnapshotIdentity } from "./stream.ts";
+import { bytesOf } from "@quipu/store";
+import { z } from "zod";
+import { isDamage } from "../common/log-errors.ts";
+import type { SnapshotBytes, SnapshotIdentity } from "./stream.ts";
 import type { OfferedSnapshot } from "./source.ts";
 
 export interface SnapshotRepositoryOptions {
@@ -26,7 +30,8 @@ export interface SnapshotRepositoryOptions {
 export interface StoredSnapshot {
   readonly id: string;
   readonly position: Lsn;
-  readonly chunks: number;
+  /** The names of its chunks. */
+  readonly chunks: readonly string[];
   readonly isPublished: boolean;
 }
 
@@ -58,26 +63,22 @@ export class SnapshotRepository {
   /** Lists all snapshots, oldest first. Rejects with the errors of the service, like all other methods. */
   async survey(): Promise<readonly StoredSnapshot[]> {
     const { blobs, prefix, clock } = this.#options;
-    const found = new Map<string, StoredSnapshot>();
+    const found = new Map<string, { id: string; position: Lsn; chunks: string[]; isPublished: boolean }>();
     for (const name of await blobs.list(prefix)) {
       const match = namePattern.exec(name.slice(prefix.length));
       const [, id, position] = match ?? [];
       if (id === undefined) continue;
-      const isManifest = name.endsWith(manifestName);
-      const before = found.get(id);
-      found.set(id, {
-        id,
-        position: lsn(Number(position)),
-        chunks: (before?.chunks ?? 0) + (isManifest ? 0 : 1),
-        isPublished: isManifest || before?.isPublished === true,
-      });
+      const stored = found.get(id) ?? { id, position: lsn(Number(position)), chunks: [], isPublished: false };
+      found.set(id, stored);
+      if (name.endsWith(manifestName)) stored.isPublished = true;
+      else stored.chunks.push(name);
     }
     const all = [...found.values()].sort((left, right) => (left.id < right.id ? -1 : 1));
     this.newestSeen = all.findLast(({ isPublished }) => isPublished)?.position ?? this.newestSeen;
     const nowMs = clock.monotonicMs();
-    const growing = all.filter(({ isPublished }) => !isPublished);
+    const growing = all.slice(all.findLastIndex(({ isPublished }) => isPublished) + 1);
     this.#growing = new Map(
-      growing.map(({ id, chunks }) => {
+      growing.map(({ id, chunks: { length: chunks } }) => {
         const known = this.#growing.get(id);
         return [id, known?.chunks === chunks ? known : { chunks, sinceMs: nowMs }];
       }),
@@ -104,41 +105,76 @@ export class SnapshotRepository {
     const token = random.uint32().toString(16).padStart(8, "0");
     const id = `${String(position).padStart(16, "0")}-${token}`;
     const chunkBytes = Math.min(valueBytesMax, chunkBytesMax);
+    const before = await this.survey();
+    const shared = await this.#sharedParts(before, chunkBytes);
+    // Nobody reads this snapshot before the log below it is trimmed.
+    await bytes.verify(bytes.files.filter(({ name }) => !shared.has(name)));
+    let ownBytes = 0;
+    const parts = [{ name: "", bytes: totalBytes - bytesOf(bytes.files) }, ...bytes.files].map(
+      ({ name, bytes: size }) => {
+        const part = shared.get(name) ?? { name, bytes: size, id, offset: ownBytes };
+        if (part.id === id) ownBytes += size;
+        return part;
+      },
+    );
+    const written: string[] = [];
     let isManifestSent = false;
     try {
-      for (let offset = 0; offset < totalBytes; offset += chunkBytes) {
-        await this.#putGently(this.#chunkName(id, offset / chunkBytes), await bytes.read(offset, chunkBytes));
-        // Two nodes may have started at the same moment. If both see each other, the one with the lower name continues.
-        if (offset === 0 && (await this.#mustYield(id))) {
-          await this.#remove(id, Math.ceil(totalBytes / chunkBytes));
+      for (let offset = 0; offset < ownBytes; offset += chunkBytes) {
+        const name = this.#chunkName(id, offset / chunkBytes);
+        written.push(name);
+        await this.#putGently(name, await readOwn(bytes, parts, id, offset, offset + chunkBytes));
+        if (offset === 0 && (await this.#mustYield(id, newestOf(before)))) {
+          await this.#remove(id, written);
           return false;
         }
       }
-      const manifest = encodeManifest({ position, totalBytes, checksum, chunkBytes, logStart });
+      const manifest = encodeManifest({ position, totalBytes, checksum, chunkBytes, logStart, parts });
       isManifestSent = true;
       await this.#options.blobs.put(this.#nameOf(id, manifestName), manifest);
       return true;
     } catch (error) {
       const isRefused = error instanceof QuipuError && error.outcome === "definite";
       if (isManifestSent && !isRefused) throw error;
-      await this.#remove(id, Math.ceil(totalBytes / chunkBytes)).catch(() => undefined);
+      await this.#remove(id, written).catch(() => undefined);
       throw error;
     }
   }
 
-  /** Removes old and abandoned snapshots. */
+  /** Returns the files of the newest snapshot whose chunks are all there, by their names. */
+  async #sharedParts(all: readonly StoredSnapshot[], chunkBytes: number): Promise<ReadonlyMap<string, Part>> {
+    const id = newestOf(all);
+    const manifest = id === undefined ? undefined : await this.readableManifest(id);
+    const present = new Set(all.flatMap(({ chunks }) => chunks));
+    // A tiny file is not worth keeping an old chunk.
+    const files =
+      manifest?.chunkBytes === chunkBytes ? manifest.parts.slice(1).filter(({ bytes }) => bytes > chunkBytes / 4) : [];
+    const whole = files.filter((part) => this.#chunksOf(part, chunkBytes).every((name) => present.has(name)));
+    return new Map(whole.map((part) => [part.name, part]));
+  }
+
+  /** Removes old and abandoned snapshots, except the chunks that newer ones point to. */
   async tidy(): Promise<void> {
     const all = await this.survey();
+    // However long its node has been silent, that snapshot may become the newest, and point to any chunk.
+    if (all.at(-1)?.isPublished !== true) return;
     const kept = all.filter(({ isPublished }) => isPublished).slice(-keptMax);
+    const needed = new Set<string>();
+    for (const { id } of kept) {
+      const manifest = await this.readableManifest(id);
+      if (manifest === undefined) return;
+      for (const part of manifest.parts) for (const name of this.#chunksOf(part, manifest.chunkBytes)) needed.add(name);
+    }
     for (const stored of all) {
-      if (kept.includes(stored) || this.isGrowing(stored)) continue;
-      await this.#remove(stored.id, undefined);
+      const unneeded = stored.chunks.filter((name) => !needed.has(name));
+      if (!kept.includes(stored) && (stored.isPublished || unneeded.length > 0))
+        await this.#remove(stored.id, unneeded);
     }
   }
 
   /** Removes all snapshots. */
   async clear(): Promise<void> {
-    for (const { id } of await this.survey()) await this.#remove(id, undefined);
+    for (const { id, chunks } of await this.survey()) await this.#remove(id, chunks);
   }
 
   /**
@@ -154,7 +190,7 @@ export class SnapshotRepository {
 
   /** Returns exactly this snapshot, if this node has read its manifest before. */
   known(wanted: SnapshotIdentity): { readonly id: string; readonly manifest: Manifest } | undefined {
-    for (const [id, manifest] of this.#manifests) {
+    for (const [id, manifest] of [...this.#manifests].sort(([left], [right]) => (left < right ? 1 : -1))) {
       const { position, totalBytes, checksum } = manifest;
       if (position === wanted.position && totalBytes === wanted.totalBytes && checksum === wanted.checksum) {
         return { id, manifest };
@@ -163,10 +199,30 @@ export class SnapshotRepository {
     return undefined;
   }
 
-  /** Returns the chunk at `offset`; undefined if it was removed, or no chunk starts there. */
-  async chunk(id: string, { chunkBytes }: Manifest, offset: number): Promise<Uint8Array | undefined> {
-    if (offset % chunkBytes !== 0) return undefined;
-    return await this.#options.blobs.get(this.#chunkName(id, offset / chunkBytes));
+  /** Returns a chunk's worth of the snapshot from `offset` on; undefined if it was removed, or no chunk starts there. */
+  async chunk({ chunkBytes, parts, totalBytes }: Manifest, offset: number): Promise<Uint8Array | undefined> {
+    if (offset % chunkBytes !== 0 || offset >= totalBytes) return undefined;
+    const [pieces, blobs] = [[] as Uint8Array[], new Map<string, Uint8Array>()];
+    let start = 0;
+    for (const part of parts) {
+      const end = part.offset + Math.min(part.bytes, offset + chunkBytes - start);
+      for (let at = part.offset + Math.max(0, offset - start); at < end; at += chunkBytes - (at % chunkBytes)) {
+        const name = this.#chunkName(part.id, Math.floor(at / chunkBytes));
+        const blob = blobs.get(name) ?? (await this.#options.blobs.get(name));
+        if (blob === undefined) return undefined;
+        blobs.set(name, blob);
+        pieces.push(blob.subarray(at % chunkBytes).subarray(0, end - at));
+      }
+      start += part.bytes;
+    }
+    return new Uint8Array(Buffer.concat(pieces));
+  }
+
+  /** Returns undefined if the manifest is gone or damaged. */
+  readableManifest(id: string): Promise<Manifest | undefined> {
+    return this.#manifest(id).catch((error: unknown): undefined => {
+      if (!isDamage(error)) throw error;
+    });
   }
 
   async #manifest(id: string): Promise<Manifest | undefined> {
@@ -180,9 +236,13 @@ export class SnapshotRepository {
     return manifest;
   }
 
-  async #mustYield(own: string): Promise<boolean> {
+  /**
+   * Of two nodes that see each other's first chunk, the one with the lower name continues. That chunk also stops
+   * {@link tidy}, so the files of `base` stay if it is still the newest snapshot.
+   */
+  async #mustYield(own: string, base: string | undefined): Promise<boolean> {
     const all = await this.survey();
-    return all.some((stored) => stored.id < own && this.isGrowing(stored));
+    return newestOf(all) !== base || all.some((stored) => stored.id < own && this.isGrowing(stored));
   }
 
   /** Writes a chunk, then pauses for the same time, so that other clients of the service are not blocked. */
@@ -194,18 +254,14 @@ export class SnapshotRepository {
     if (tookMs >= 1) await sleep(clock, tookMs);
   }
 
-  /**
-   * Removes the manifest first, so that an interrupted removal leaves no published snapshot. `chunks`: number of
-   * chunks; undefined removes all that exist.
-   */
-  async #remove(id: string, chunks: number | undefined): Promise<void> {
-    const { blobs } = this.#options;
-    await blobs.remove(this.#nameOf(id, manifestName));
-    const names =
-      chunks === undefined
-        ? await blobs.list(this.#nameOf(id, ""))
-        : Array.from({ length: chunks }, (_, chunk) => this.#chunkName(id, chunk));
-    for (const name of names) await blobs.remove(name);
+  /** Removes the manifest first, so that an interrupted removal leaves no published snapshot. */
+  async #remove(id: string, chunks: readonly string[]): Promise<void> {
+    for (const name of [this.#nameOf(id, manifestName), ...chunks]) await this.#options.blobs.remove(name);
+  }
+
+  #chunksOf({ id, offset, bytes }: Part, chunkBytes: number): readonly string[] {
+    const [first, end] = [Math.floor(offset / chunkBytes), Math.ceil((offset + bytes) / chunkBytes)];
+    return Array.from({ length: end - first }, (_, at) => this.#chunkName(id, first + at));
   }
 
   #chunkName(id: string, chunk: number): string {
@@ -217,43 +273,69 @@ export class SnapshotRepository {
   }
 }
 
+function newestOf(all: readonly StoredSnapshot[]): string | undefined {
+  return all.findLast(({ isPublished }) => isPublished)?.id;
+}
+
+/** Reads the range `[from, to)` of the parts that go into the chunks of `id`. */
+async function readOwn(
+  snapshot: SnapshotBytes,
+  parts: readonly Part[],
+  id: string,
+  from: number,
+  to: number,
+): Promise<Uint8Array> {
+  const pieces: Uint8Array[] = [];
+  let start = 0;
+  for (const part of parts) {
+    const [first, end] = [Math.max(0, from - part.offset), Math.min(part.bytes, to - part.offset)];
+    if (part.id === id && first < end) pieces.push(await snapshot.read(start + first, end - first));
+    start += part.bytes;
+  }
+  return new Uint8Array(Buffer.concat(pieces));
+}
+
 // The manifest of a published snapshot: JSON, so that operators can read it with the tools of the service.
 
+/** The head of a snapshot or one of its files, which is at `offset` in the chunks of the snapshot `id`. */
+interface Part {
+  readonly name: string;
+  readonly bytes: number;
+  readonly id: string;
+  readonly offset: number;
+}
+
 interface Manifest extends SnapshotIdentity {
+  readonly parts: readonly Part[];
   /** Size of every chunk except the last. */
   readonly chunkBytes: number;
   /** The state of the log after the snapshot; opaque. */
   readonly logStart: Uint8Array;
 }
 
-const format = 1;
+const count = z.int().min(0);
+const manifestSchema = z
+  .object({
+    format: z.literal(1),
+    position: count.transform(lsn),
+    totalBytes: count.min(1),
+    checksum: count,
+    chunkBytes: count.min(1),
+    logStart: z.string().transform((text) => new Uint8Array(Buffer.from(text, "base64"))),
+    parts: z.array(z.object({ name: z.string(), bytes: count, id: z.string(), offset: count })),
+  })
+  .refine(({ parts, totalBytes }) => parts.reduce((sum, { bytes }) => sum + bytes, 0) === totalBytes);
 
-function encodeManifest({ position, totalBytes, checksum, chunkBytes, logStart }: Manifest): Uint8Array {
-  const encoded = Buffer.from(logStart).toString("base64");
-  const text = JSON.stringify({ format, position, totalBytes, checksum, chunkBytes, logStart: encoded });
-  return new TextEncoder().encode(text);
+function encodeManifest(manifest: Manifest): Uint8Array {
+  const logStart = Buffer.from(manifest.logStart).toString("base64");
+  return new TextEncoder().encode(JSON.stringify({ format: 1, ...manifest, logStart }));
 }
 
 /** Returns undefined if the bytes are not a valid manifest. */
 function decodeManifest(bytes: Uint8Array): Manifest | undefined {
-  let stored: unknown;
   try {
-    stored = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(bytes));
+    return manifestSchema.parse(JSON.parse(new TextDecoder().decode(bytes)));
   } catch {
     return undefined;
   }
-  if (typeof stored !== "object" || stored === null) return undefined;
-  const found = stored as Readonly<Record<string, unknown>>;
-  if (found["format"] !== format || typeof found["logStart"] !== "string") return undefined;
-  const [position, totalBytes, checksum, chunkBytes] = ["position", "totalBytes", "checksum", "chunkBytes"].map(
-    (name) => found[name],
-  );
-  if (!isCount(position) || !isCount(totalBytes) || !isCount(checksum) || !isCount(chunkBytes)) return undefined;
-  if (chunkBytes < 1 || totalBytes < 1) return undefined;
-  const logStart = new Uint8Array(Buffer.from(found["logStart"], "base64"));
-  return { position: lsn(position), totalBytes, checksum, chunkBytes, logStart };
-}
-
-function isCount(value: unknown): value is number {
-  return typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
 }

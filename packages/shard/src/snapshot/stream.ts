@@ -37,10 +37,12 @@ export function isSameSnapshot(left: SnapshotIdentity, right: SnapshotIdentity):
 
 /** A snapshot that can be read in any order. */
 export interface SnapshotBytes extends SnapshotIdentity {
+  /** The files with which the snapshot ends. */
+  readonly files: readonly StateFile[];
   /** Returns `length` bytes from `offset` on; fewer only at the end. Rejects if a file cannot be read. */
   read(offset: number, length: number): Promise<Uint8Array>;
-  /** Checks all files, which `read` does not. Rejects with STORE_CORRUPT. */
-  verify(): Promise<void>;
+  /** Checks these files, or all, which `read` does not. Rejects with STORE_CORRUPT. */
+  verify(files?: readonly StateFile[]): Promise<void>;
   /** Must be called when the snapshot is no longer needed. */
   close(): void;
 }
@@ -71,8 +73,9 @@ export function snapshotOf(
     totalBytes: head.length + bytesOf(all),
     checksum: crc32(manifest),
     read,
-    verify: async () => {
-      for (const file of all) await store.verify(file);
+    files: all,
+    verify: async (files = all) => {
+      for (const file of files) await store.verify(file);
     },
     close: release,
   };

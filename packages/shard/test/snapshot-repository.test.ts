@@ -1,0 +1,87 @@
+/** Snapshots in a service share their files, and no removal takes what the newest one needs. */
+import { SeededRandom } from "@quipu/core";
+import { expect, test } from "vitest";
+import { type OfferedSnapshot, SnapshotRepository } from "../src/mod.ts";
+import { ManualClock } from "../src/testing/manual-clock.ts";
+import { offered, whole } from "./snapshot-wire.ts";
+
+const chunkBytes = 2_048;
+const fileBytes = 10_000;
+
+class Service {
+  readonly blobs = new Map<string, Uint8Array>();
+  readonly clock = new ManualClock();
+  readonly random = new SeededRandom(1);
+  uploadedBytes = 0;
+
+  /** Returns the repository of a node. `before` runs before each of its requests. */
+  node(before?: () => Promise<void>): SnapshotRepository {
+    const ask = <Result>(action: () => Result): Promise<Result> => Promise.resolve(before?.()).then(action);
+    const blobs = {
+      put: (name: string, bytes: Uint8Array) =>
+        ask(() => {
+          this.uploadedBytes += bytes.length;
+          this.blobs.set(name, bytes);
+        }),
+      get: (name: string) => ask(() => this.blobs.get(name)),
+      remove: (name: string) => ask(() => void this.blobs.delete(name)),
+      list: () => ask(() => [...this.blobs.keys()].sort()),
+    };
+    const clock = before === undefined ? this.clock : new ManualClock();
+    return new SnapshotRepository({ blobs, valueBytesMax: chunkBytes, prefix: "s/", clock, random: this.random });
+  }
+
+  /** Publishes as a node that has waited long enough for all others. */
+  async publish(snapshot: OfferedSnapshot): Promise<void> {
+    const node = this.node();
+    await node.survey();
+    this.clock.advance(100_000);
+    expect(await node.publish(snapshot)).toBe(true);
+    await node.tidy();
+  }
+
+  async expectNewest({ bytes }: OfferedSnapshot): Promise<void> {
+    const [node, chunks] = [this.node(), [] as Uint8Array[]];
+    const { manifest } = (await node.newest(0)) ?? expect.unreachable();
+    for (let at = 0; at < manifest.totalBytes; at += chunkBytes)
+      chunks.push((await node.chunk(manifest, at)) ?? expect.unreachable("a chunk is gone"));
+    expect(Buffer.concat(chunks).equals(await whole(bytes))).toBe(true);
+  }
+}
+
+test("only new files are uploaded, and the chunks of others are removed when no snapshot needs them", async () => {
+  const service = new Service();
+  await service.publish(offered(1, fileBytes, 100, 1, 2, 3));
+  for (let position = 2; position < 10; position++) {
+    const snapshot = offered(position, fileBytes, 100, position + 2, position, position + 1);
+    service.uploadedBytes = 0;
+    await service.publish(snapshot);
+    expect(service.uploadedBytes).toBeLessThan(1.2 * fileBytes);
+    await service.expectNewest(snapshot);
+  }
+  expect(Buffer.concat([...service.blobs.values()]).length).toBeLessThan(6 * fileBytes);
+});
+
+test.each(["000002", "manifest"])("a file is uploaded again if the service has lost the %s", async (lost) => {
+  const service = new Service();
+  await service.publish(offered(1, fileBytes, 1));
+  for (const name of service.blobs.keys()) if (name.endsWith(lost)) service.blobs.delete(name);
+  await service.publish(offered(2, fileBytes, 1));
+  await service.expectNewest(offered(2, fileBytes, 1));
+});
+
+test.each([2, 9])("a node at %i may stall before any request, while others publish and tidy", async (position) => {
+  const [first, late] = [offered(1, 3_000, 1), offered(position, 3_000, 1, 2)];
+  const others = [offered(3, 3_000, 3), offered(4, 3_000, 4)] as const;
+  for (let stall = 0, requests = 1; stall < requests; stall++) {
+    const service = new Service();
+    await service.publish(first);
+    requests = 0;
+    const slow = service.node(async () => {
+      if (requests++ === stall) for (const other of others) await service.publish(other);
+    });
+    const isPublished = await slow.publish(late);
+    await slow.tidy();
+    await service.expectNewest(requests <= stall || (isPublished && position > 4) ? late : others[1]);
+  }
+});
