@@ -84,13 +84,9 @@ test(
         if (outcome !== "whole" && damage === flipBit) expect(await start(), `${name}, ${kind}`).not.toBe("whole");
       }
     }
-    const repaired = Object.entries(outcomes).filter(([, outcome]) => outcome === "whole");
-    // Files that only contain locations or describe the process are created again.
-    for (const name of ["guard/", "lock"]) {
-      for (const [what, outcome] of Object.entries(outcomes))
-        if (what.startsWith(name)) expect(outcome, what).toBe("whole");
-    }
-    expect(repaired.length).toBeGreaterThan(10);
+    // Files that only keep space or contain locations are created again.
+    for (const what of ["spare, missing", ...Object.keys(damages).map((kind) => `wal/wal-synced, ${kind}`)])
+      expect(outcomes[what], what).toBe("whole");
   },
 );
 
