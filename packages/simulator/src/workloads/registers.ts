@@ -8,7 +8,7 @@ import type { Operation, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
-import type { Asker } from "./asker.ts";
+import { type Asker, shortagesOf } from "./asker.ts";
 import {
   findContradiction,
   type RegisterRead,
@@ -78,7 +78,11 @@ export class RegisterWorkload implements MixedWorkload {
     if (writes.length > 0) this.#effects.count("register written");
     const outcomes = isPlain ? [outcome] : outcome.type === "array" ? outcome.items : [];
     check(outcomes.length === keys.length, "reply-differs", () => `${name} answered ${JSON.stringify(outcome)}`);
-    const seen = keys.map((key, index) => ({ key, value: valueOf(outcomes[index] as OutcomeValue) }));
+    const seen = keys.flatMap((key, index) => {
+      const reply = outcomes[index] as OutcomeValue;
+      // A refused write is not in the history, so whoever finds its value contradicts that.
+      return writes.includes(key) && shortagesOf(reply) !== 0 ? [] : [{ key, value: valueOf(reply) }];
+    });
     this.#done.push({
       name,
       invokedAt,
