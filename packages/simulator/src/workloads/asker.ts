@@ -136,6 +136,11 @@ export class Asker {
     }
   }
 
+  /** True if a shortage may have refused this part of a batch or a transaction. A stored reply does not give the reason. */
+  mayBeShortage(reply: OutcomeValue): boolean {
+    return this.#options.swarm.shortages > 0 && outcomeText(reply).includes("OVERLOADED");
+  }
+
   /** Returns the shard of a key according to a node that serves, or 0 if none does. */
   shardOf(key: Uint8Array): number {
     return this.#options.hosts.find(({ isReachable }) => isReachable)?.process?.shardOf(key) ?? 0;
@@ -247,7 +252,7 @@ export function isUserLimit(answer: OutcomeValue): boolean {
 }
 
 /** Returns the `shortageBits` for which a request was refused. */
-export function shortagesOf(answer: Answer): number {
+function shortagesOf(answer: Answer): number {
   if (answer instanceof QuipuError || answer.type !== "error" || answer.detail?.type !== "userLimit") return 0;
   return answer.detail.resources & (shortageBits.memory | shortageBits.disk);
 }

@@ -141,8 +141,7 @@ export class HashWorkload implements MixedWorkload {
     });
     const before = hash.contents.at(-1);
     // A command that is refused must leave nothing behind, so it is not replayed.
-    const isDone = (_: unknown, at: number): boolean =>
-      !this.#mayRunShort || !outcomeText(replies[at] as OutcomeValue).includes("OVERLOADED");
+    const isDone = (_: unknown, at: number): boolean => !asker.mayBeShortage(replies[at] as OutcomeValue);
     hash.committed(outcomeText(previous), { name, actions: actions.filter(isDone), replies: replies.filter(isDone) });
     if (actions.some(({ kind }) => kind === "failing script")) effects.count("failed script undone");
     if (hash.contents.at(-1) === before) return;

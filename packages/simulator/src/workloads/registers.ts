@@ -8,7 +8,7 @@ import type { Operation, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
-import { type Asker, shortagesOf } from "./asker.ts";
+import type { Asker } from "./asker.ts";
 import {
   findContradiction,
   type RegisterRead,
@@ -81,7 +81,7 @@ export class RegisterWorkload implements MixedWorkload {
     const seen = keys.flatMap((key, index) => {
       const reply = outcomes[index] as OutcomeValue;
       // A refused write is not in the history, so whoever finds its value contradicts that.
-      return writes.includes(key) && shortagesOf(reply) !== 0 ? [] : [{ key, value: valueOf(reply) }];
+      return writes.includes(key) && this.#asker.mayBeShortage(reply) ? [] : [{ key, value: valueOf(reply) }];
     });
     this.#done.push({
       name,

@@ -16,7 +16,7 @@ import {
 import { wallOriginMs } from "../clock.ts";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
-import { type AnsweredRequest, isUserLimit, shortagesOf } from "./asker.ts";
+import { type AnsweredRequest, isUserLimit } from "./asker.ts";
 import { Tally } from "./tallies.ts";
 import {
   itemsOf,
@@ -179,7 +179,7 @@ export class UserWorkload implements MixedWorkload {
     check(replies.length === keys.length, "reply-differs", text);
     for (const [at, reply] of replies.entries()) {
       // A session remembers a refusal, so no copy of the batch may create the key.
-      if (shortagesOf(reply) !== 0) this.#refusedKeys.push(keys[at] as string);
+      if (this.#options.asker.mayBeShortage(reply)) this.#refusedKeys.push(keys[at] as string);
       else check(numberOf(reply) === 1, "applied-too-often", text);
     }
     return true;
