@@ -1,5 +1,4 @@
 /** The thread that runs the jobs of a state store: see threaded-store.ts. */
-import { getPriority, setPriority } from "node:os";
 import { MessageChannel, type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { DiskError, QuipuError } from "@quipu/core";
 import { runJob } from "@quipu/store/jobs";
@@ -11,13 +10,6 @@ const running = new Map<number, AbortController>();
 /** A buffer that is sent to a closed port is freed at once. The garbage collector would let 64 MiB of them pile up. */
 const nowhere = new MessageChannel().port1;
 nowhere.close();
-
-try {
-  // Clients come first. Only on Linux does a priority belong to one thread.
-  if (process.platform === "linux") setPriority(Math.min(19, getPriority() + 5));
-} catch {
-  // A sandbox may forbid it.
-}
 
 function failureOf(error: unknown): JobFailure {
   if (error instanceof DiskError) return { type: "disk", code: error.code, path: error.path, message: error.message };

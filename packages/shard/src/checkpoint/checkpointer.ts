@@ -106,6 +106,8 @@ const checkIntervalMs = 250;
 const heldPauseMs = 10;
 /** A checkpoint that has taken this long goes on without pauses. */
 const calmMsMax = 2_000;
+/** The factor by which the slices grow at most while the changes outrun a checkpoint. */
+const sliceGrowthMax = 16;
 const idleCheckIntervalMs = 1_000;
 /** The number of entries hashed in one slice: about a millisecond. */
 const backlogEntriesPerSlice = 10_000;
@@ -373,15 +375,17 @@ export class Checkpointer {
   #pauses(): () => Promise<void> | undefined {
     const { sliceMs, hurriedSliceMs } = this.#settings;
     // With pauses, the process stays mostly idle, and the operating system runs it at once when a request comes.
-    const [calm, hurried] = [
-      { sliceMs, pauseMs: 1 },
-      { sliceMs: hurriedSliceMs, pauseMs: 0 },
-    ];
+    const calm = { sliceMs, pauseMs: 1 };
+    // With a fixed share of the time, each checkpoint could be larger than the last, until the log refuses writes.
+    const hurried = (): typeof calm => ({
+      sliceMs: hurriedSliceMs * Math.min(sliceGrowthMax, Math.max(1, this.#pressure / 2)),
+      pauseMs: 0,
+    });
     const calmUntilMs = this.#options.clock.monotonicMs() + calmMsMax;
     const isCalm = (): boolean => !this.#isPressed && this.#options.clock.monotonicMs() < calmUntilMs;
     return pausesOf(
       this.#options.clock,
-      () => (isCalm() ? calm : hurried),
+      () => (isCalm() ? calm : hurried()),
       (tookMs) => (this.#longestSliceMs = Math.max(this.#longestSliceMs, tookMs)),
     );
   }
