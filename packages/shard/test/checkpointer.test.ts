@@ -194,3 +194,25 @@ test("a few long entries start a checkpoint before its interval is over", async 
   };
   expect([await trimsAt(10), await trimsAt(20), await trimsAt(30)]).toEqual([[], [3], [3]]);
 });
+
+test("checkpoints do not grow without end if clients change more in each turn than a usual slice writes", async () => {
+  const world = new World();
+  const { store, log, machine } = world;
+  const soon = (callback: () => void): (() => void) => (setImmediate(callback), () => undefined);
+  let nowMs = 0;
+  const checkpointer = new Checkpointer({
+    ...{ store, shard: 0, log, machine, onFatal: (error) => world.fatal.push(error) },
+    clock: { monotonicMs: () => nowMs++, wallMs: () => 0, endOfTurn: soon, setTimer: (_, callback) => soon(callback) },
+    settings: { dirtyEntriesSoon: 300 },
+  });
+  checkpointer.start();
+  let dirtyMax = 0;
+  for (let turn = 0; turn < 100; turn++) {
+    for (let key = 0; key < 200; key++) world.write(`${turn}:${key}`);
+    dirtyMax = Math.max(dirtyMax, machine.dirtyCount);
+    await new Promise<void>(soon);
+  }
+  await checkpointer.stop();
+  expect(dirtyMax).toBeLessThan(4_000);
+  expect(world.fatal).toEqual([]);
+});
