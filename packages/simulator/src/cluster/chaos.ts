@@ -163,7 +163,7 @@ export class Chaos {
     if (happens(swarm.placements)) this.#do("place", this.#target());
     if (happens(swarm.splits)) this.#do("split", this.#target());
     if (happens(swarm.setBacks)) this.#do("setBack", this.#target());
-    if (happens(swarm.badBlocks)) this.#anyHost().damageBlock();
+    if (happens(swarm.badBlocks)) this.#damageBlock(this.#anyHost());
     if (happens(swarm.adminRequests)) this.#request(this.#anyHost());
     if (happens(swarm.outages)) this.#outage();
     if (happens(swarm.checkpoints)) this.#anyHost().checkpoint();
@@ -211,6 +211,10 @@ export class Chaos {
       case "split":
         return this.#split(host);
     }
+  }
+
+  #damageBlock(host: ClusterHost): void {
+    if (this.#options.mayDamage(host)) host.damageBlock();
   }
 
   #anyHost(): ClusterHost {

@@ -26,8 +26,10 @@ export function checkStoreOrder(disk: SimulatedDisk, { type, path }: DiskOperati
 }
 
 /** Returns the paths of the files that durable manifests name: all of them, or only those of retained entries. */
-export function durableFiles(disk: SimulatedDisk, areRetained: boolean): readonly string[] {
-  const manifests = disk.paths().filter((each) => each.startsWith("store/shard-"));
+export function durableFiles(disk: SimulatedDisk, areRetained: boolean, exceptShard: number = -1): readonly string[] {
+  const manifests = disk
+    .paths()
+    .filter((each) => each.startsWith("store/shard-") && each !== `store/shard-${exceptShard}`);
   return manifests.flatMap((each) => filesNamedBy(disk.durable(each), areRetained ? '"retained"' : ""));
 }
 

@@ -189,10 +189,11 @@ export class Healing {
 
   /** Damages a state file before the last requests. During the faults, the other nodes are seldom sound enough for that. */
   #damageOnce(): void {
-    const { swarm, hosts, random } = this.#options;
-    if (swarm.badBlocks === 0 || this.#hasDamaged || hosts.some((host) => host.isRetired && !host.hasLeft)) return;
-    this.#hasDamaged = true;
-    for (const host of shuffled(hosts, random)) host.damageBlock();
+    const { swarm, random } = this.#options;
+    if (swarm.badBlocks === 0 || this.#hasDamaged) return;
+    const [host, ...others] = shuffled(this.#living, random);
+    // Shard 0 is on every node.
+    this.#hasDamaged = others.some(({ isUnsound }) => !isUnsound) && host?.damageBlock(0) === true;
   }
 
   /** True if all nodes serve, have applied everything and are voters again, and nothing is in progress. */

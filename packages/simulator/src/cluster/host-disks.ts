@@ -62,8 +62,9 @@ export class HostDisks implements DiskImage {
   }
 
   /** Damages one byte or a range of a state file, mostly of retained entries. Returns a description if there was one. */
-  damageBlock(random: Random): string | undefined {
-    const paths = durableFiles(this.disk, random.chance(9, 10));
+  damageBlock(random: Random, shard?: number): string | undefined {
+    const ofOthers = shard === undefined ? [] : durableFiles(this.disk, false, shard);
+    const paths = durableFiles(this.disk, random.chance(9, 10)).filter((path) => !ofOthers.includes(path));
     // Lookups need the largest file most often.
     const bySize = paths.toSorted((left, right) => this.disk.bytes(right).length - this.disk.bytes(left).length);
     const path = bySize[random.chance(2, 3) ? 0 : random.below(Math.max(1, paths.length))];

@@ -527,12 +527,13 @@ export class ClusterHost {
     this.disks.return(this.past.return(this.member));
   }
 
-  /** Damages a state file under the running node, if the other nodes can repair it. */
-  damageBlock(): void {
-    const text = this.isReachable && this.#around.mayDamage() ? this.disks.damageBlock(this.#random) : undefined;
-    if (text === undefined) return;
+  /** Damages a state file under the running node, of one shard or of any. Returns false if there is none. */
+  damageBlock(shard?: number): boolean {
+    const text = this.isReachable ? this.disks.damageBlock(this.#random, shard) : undefined;
+    if (text === undefined) return false;
     this.met("bad block");
     this.#around.note(`node ${this.node}: ${text}`);
+    return true;
   }
 
   #damaged(): void {
