@@ -53,7 +53,7 @@ describe.each([
     await expect(read("b", part, withKey)).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
     const twins = new PartWriter("a", placeOf(root, withKey));
     for (const text of ["one", "two", "end"]) await twins.add(Buffer.from(text));
-    const bytes = Buffer.from(await twins.finish());
+    const bytes = Buffer.from(twins.finish());
     const [head, size] = [26, (bytes.length - 26) / 3];
     const swapped = Buffer.concat([
       ...[bytes.subarray(0, head), bytes.subarray(head + size, head + 2 * size)],
