@@ -216,3 +216,24 @@ test("checkpoints do not grow without end if clients change more in each turn th
   expect(dirtyMax).toBeLessThan(4_000);
   expect(world.fatal).toEqual([]);
 });
+
+test("after a start, the log is trimmed to the stored state, and a failed checkpoint waits for its interval", async () => {
+  const world = new World();
+  const { store, machine, clock } = world;
+  world.write("a");
+  await world.checkpointer.checkpoint();
+  const log = new TrimmedLog();
+  new Checkpointer({
+    ...{ store, shard: 0, log, machine, clock, settings: { dirtyEntriesSoon: 1 } },
+    ...{ onFatal: (error) => world.fatal.push(error), onGivenUp: (error) => world.givenUp.push(error) },
+  }).start();
+  await world.interval();
+  expect.soft(log.trims).toEqual([1]);
+  failWrites(world.disk, "ENOSPC");
+  world.write("b");
+  for (let second = 0; second < 4; second++) {
+    clock.advance(1_000);
+    await settleWithDisks(clock);
+  }
+  expect(world.givenUp).toHaveLength(1);
+});

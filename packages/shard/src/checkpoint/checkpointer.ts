@@ -134,7 +134,10 @@ export class Checkpointer {
   /** True if a file is damaged whose entries are all in memory. The next checkpoint writes them again. */
   #mustRewrite = false;
   #checkpointedUpTo: Lsn;
-  #trimmedUpTo: Lsn;
+  /** Begins at 0, because a crash may have come between the last checkpoint and its trim. */
+  #trimmedUpTo: Lsn = lsn(0);
+  /** True if the last checkpoint has failed. The next one then waits for its interval, however much has changed. */
+  #hasFailed = false;
   #longestSliceMs = 0;
   #checkpoints = 0;
   /** The wall-clock time at which the last checkpoint ended. */
@@ -157,7 +160,6 @@ export class Checkpointer {
     this.#lastMs = options.clock.monotonicMs();
     this.#lastBytes = options.machine.memoryBytes;
     this.#checkpointedUpTo = options.storedUpTo ?? options.machine.appliedLsn;
-    this.#trimmedUpTo = this.#checkpointedUpTo;
     const { store, shard, machine, clock, fetchCopy } = options;
     this.#compactor = new Compactor({
       ...{ store, shard, machine, clock, fetchCopy },
@@ -286,7 +288,7 @@ export class Checkpointer {
     if ((appliedLsn === this.#trimmedUpTo && !this.#mustRewrite) || isStoreMissing?.() === true || this.#isHeld())
       return false;
     const intervals = (clock.monotonicMs() - this.#lastMs) / this.#settings.intervalMs;
-    if (intervals < 1) return this.#pressure >= 1;
+    if (intervals < 1) return !this.#hasFailed && this.#pressure >= 1;
     const isQuiet = !this.#isStored && appliedLsn - this.#checkpointedUpTo < quietRecordsMax && !this.#isPressed;
     return !isQuiet || intervals >= store.shardCount / quietCheckpointsMax;
   }
@@ -314,7 +316,10 @@ export class Checkpointer {
       this.#running = undefined;
       this.#lastMs = this.#options.clock.monotonicMs();
     });
-    this.#running = run.then(nothing, nothing);
+    this.#running = run.then(
+      () => void (this.#hasFailed = false),
+      () => void (this.#hasFailed = true),
+    );
     return run;
   }
 
@@ -408,8 +413,4 @@ export class Checkpointer {
 
 function retired(): QuipuError {
   return new QuipuError("SHUTTING_DOWN", "this state is written no more");
-}
-
-function nothing(): void {
-  // Ignore the result. The caller that asked for the checkpoint sees any failure.
 }
