@@ -107,7 +107,7 @@ const heldPauseMs = 10;
 /** A checkpoint that has taken this long goes on without pauses. */
 const calmMsMax = 2_000;
 /** The factor by which the slices grow at most while the changes outrun a checkpoint. */
-const sliceGrowthMax = 16;
+const sliceGrowthMax = 64;
 const idleCheckIntervalMs = 1_000;
 /** The number of entries hashed in one slice: about a millisecond. */
 const backlogEntriesPerSlice = 10_000;
@@ -342,7 +342,8 @@ export class Checkpointer {
 
   async #writeChanges(): Promise<void> {
     const { store, shard, machine, log, clock, logStart: starts, failpoint } = this.#options;
-    const pause = this.#pauses();
+    // Before the freeze, many dirty entries may come from a split or a flush, and say nothing about the clients.
+    const [pause, growingPause] = [this.#pauses(1), this.#pauses(sliceGrowthMax)];
     await this.#hashChanges(pause);
     while (this.#isHeld()) {
       if (this.#isRetired) throw retired();
@@ -357,7 +358,7 @@ export class Checkpointer {
     const [position, horizon, bytes] = [machine.appliedLsn, horizonOf(machine), starts?.at(machine.appliedLsn)];
     const logStart = starts && bytes && { member: starts.member, isOwn: true, bytes };
     this.#lastBytes = machine.memoryBytes;
-    const written = writeCheckpoint(store, shard, machine, { logStart, pause, signal });
+    const written = writeCheckpoint(store, shard, machine, { logStart, pause: growingPause, signal });
     await Promise.all([written, failpoint === "trim-before-store-sync" ? log.trim(position) : undefined]);
     if (rewrites) this.#mustRewrite = false;
     this.#inherited.release();
@@ -377,13 +378,13 @@ export class Checkpointer {
     }
   }
 
-  #pauses(): () => Promise<void> | undefined {
+  #pauses(growthMax: number): () => Promise<void> | undefined {
     const { sliceMs, hurriedSliceMs } = this.#settings;
     // With pauses, the process stays mostly idle, and the operating system runs it at once when a request comes.
     const calm = { sliceMs, pauseMs: 1 };
     // With a fixed share of the time, each checkpoint could be larger than the last, until the log refuses writes.
     const hurried = (): typeof calm => ({
-      sliceMs: hurriedSliceMs * Math.min(sliceGrowthMax, Math.max(1, this.#pressure / 2)),
+      sliceMs: hurriedSliceMs * Math.min(growthMax, Math.max(1, this.#pressure ** 2 / 2)),
       pauseMs: 0,
     });
     const calmUntilMs = this.#options.clock.monotonicMs() + calmMsMax;

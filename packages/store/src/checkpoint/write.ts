@@ -106,6 +106,8 @@ export async function writeCheckpoint(
 
 /** The usual size of a counter in a file. */
 const entryBytes = 48;
+/** The buffers of a large checkpoint that are filled or written at a time. With one, busy clients outrun it. */
+const runsAtOnce = 3;
 
 async function writeChanges(
   store: StateStore,
@@ -114,19 +116,28 @@ async function writeChanges(
   { pause, signal }: WriteOptions,
 ): Promise<readonly StateFile[]> {
   const { runBytes } = store.settings;
-  const files: StateFile[] = [];
-  for (let hasMore = true; hasMore;) {
-    // A buffer that has to grow leaves its old memory behind, while the unused end of a large one takes none.
-    const expectedBytes = frozen.total * entryBytes;
-    const isSmall = files.length === 0 && expectedBytes < runBytes / 32;
-    const out = new ByteWriter(isSmall ? expectedBytes : Math.ceil(1.25 * runBytes));
-    while (hasMore && out.length < runBytes) {
-      signal?.throwIfAborted();
-      hasMore = frozen.next(entriesPerStep, out);
-      const pausing = hasMore ? pause?.() : undefined;
-      if (pausing !== undefined) await pausing;
+  const runs: Promise<readonly StateFile[]>[] = [];
+  try {
+    for (let hasMore = true; hasMore;) {
+      // A buffer that has to grow leaves its old memory behind, while the unused end of a large one takes none.
+      const expectedBytes = frozen.total * entryBytes;
+      const isSmall = runs.length === 0 && expectedBytes < runBytes / 32;
+      const out = new ByteWriter(isSmall ? expectedBytes : Math.ceil(1.25 * runBytes));
+      while (hasMore && out.length < runBytes) {
+        signal?.throwIfAborted();
+        hasMore = frozen.next(entriesPerStep, out);
+        const pausing = hasMore ? pause?.() : undefined;
+        if (pausing !== undefined) await pausing;
+      }
+      const run = store.write({ from: out.bytes(), dropsDeletions: frozen.isWhole }, pins);
+      // A failure is thrown when the run is awaited.
+      run.catch(() => undefined);
+      runs.push(run);
+      await runs.at(-runsAtOnce);
     }
-    files.push(...(await store.write({ from: out.bytes(), dropsDeletions: frozen.isWhole }, pins)));
+    return (await Promise.all(runs)).flat();
+  } finally {
+    // No file may be pinned after the caller has released its pins.
+    await Promise.allSettled(runs);
   }
-  return files;
 }
