@@ -2,7 +2,8 @@
  * Tests holds on several shards, on several replicas, and when many expire at once. The rest is in
  * holds.property.slow.test.ts.
  */
-import { lsn } from "@quipu/core";
+import { lsn, QuipuError } from "@quipu/core";
+import { RetainedCounts } from "@quipu/tables/retained/retained-entry";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
@@ -218,4 +219,15 @@ describe("a replica that has just loaded its state ends the same entries as the 
     shard.tick(0);
     compare(shard);
   });
+});
+
+test("a settling that meets a damaged file fails as a command, which an operator can void", () => {
+  const bench = new Bench();
+  bench.run(hold("cart", 10_000, { stock: -2 }));
+  const find = (): never => {
+    throw new QuipuError("STORE_CORRUPT", "a damaged block");
+  };
+  bench.machine.retained.setFiles([{ find, entries: 1, counts: new RetainedCounts(), shareOf: () => 1 }]);
+  expect(() => bench.run(settle("cart"))).toThrow();
+  expect(bench.machine.failure?.place).toBeDefined();
 });

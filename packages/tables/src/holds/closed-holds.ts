@@ -70,12 +70,10 @@ export class ClosedHolds {
     return content.spread === null ? (spreadHold(id, content, `${openedAtMs}`)[0]?.content as HoldContent) : content;
   }
 
+  /** Reads no file: it runs between commands, where a damaged block would be a failure that nobody can void. */
   add(database: number, id: Uint8Array, hold: FoundHold, openedAtMs: number): void {
     const content = hold.state === holdExpired ? hold.content() : undefined;
-    // An entry must not end before one that it hides: an expired one, or an old part whose name a split has used again.
-    // A hold that expires by itself hides none, so the start of a record reads no file.
-    const mayHide = content === undefined || content.spread?.type === "part";
-    const endMs = Math.max(hold.endsAtMs + this.#retentionMs, (mayHide ? this.#find(database, id)?.endMs : 0) ?? 0);
+    const endMs = hold.endsAtMs + this.#retentionMs;
     if (content === undefined) {
       this.#payload.reset();
       this.#payload.u8(hold.state);

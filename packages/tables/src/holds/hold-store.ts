@@ -377,10 +377,14 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Ends an open or expired hold, whose amounts were given back. Its retention counts from the clock time `atMs`. */
   close(id: number, state: Exclude<HoldState, typeof holdOpen>, atMs: number): void {
+    // An entry must not end before one that it hides: an expired one, or an old part whose name a split has used again.
+    // A hold that expires by itself hides none, so the start of a record reads no file.
+    const mayHide = state !== holdExpired || this.isPart(id);
+    const hidden = mayHide ? this.closed.find(this.database(id), this.name(id)) : undefined;
     this.tracker.beforeChange(id);
     if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
     this.#words.setWord(id, fieldState, state);
-    this.#setEnd(id, endAt(atMs + this.#retentionMs));
+    this.#setEnd(id, endAt(Math.max(atMs, hidden?.endsAtMs ?? atMs) + this.#retentionMs));
     this.#justClosed.push(id);
   }
 
