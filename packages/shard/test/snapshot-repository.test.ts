@@ -70,6 +70,14 @@ test.each(["000002", "manifest"])("a file is uploaded again if the service has l
   await service.expectNewest(offered(2, fileBytes, 1));
 });
 
+test("a file is uploaded again if one of its chunks is damaged", async () => {
+  const service = new Service();
+  await service.publish(offered(1, fileBytes, 1));
+  for (const [name, bytes] of service.blobs) if (name.endsWith("000002")) bytes.reverse();
+  await service.publish(offered(2, fileBytes, 1));
+  await service.expectNewest(offered(2, fileBytes, 1));
+});
+
 test.each([2, 9])("a node at %i may stall before any request, while others publish and tidy", async (position) => {
   const [first, late] = [offered(1, 3_000, 1), offered(position, 3_000, 1, 2)];
   const others = [offered(3, 3_000, 3), offered(4, 3_000, 4)] as const;

@@ -8,6 +8,7 @@
  * The chunks have only what the snapshot before lacks. For the other files, the manifest points to older chunks, which
  * outlive their own manifest. Chunks above the newest manifest are still being written by a node, or were left incomplete.
  */
+import { createHash } from "node:crypto";
 import { type Clock, lsn, type Lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { bytesOf } from "@quipu/store";
@@ -41,6 +42,8 @@ const chunkBytesMax = 512 * 1024;
 const keptMax = 2;
 /** An unpublished snapshot that has not grown for this long is abandoned. */
 const abandonedMs = 60_000;
+/** A shared file is read again after this time. Otherwise all later snapshots would inherit its damage. */
+const checkIntervalMs = 600_000;
 
 const manifestName = "manifest";
 const namePattern = /^((\d{16})-[0-9a-f]{8})\/(?:manifest|\d{6})$/;
@@ -55,6 +58,8 @@ export class SnapshotRepository {
   readonly #manifests: Map<string, Manifest> = new Map();
   /** Unpublished snapshots, with their number of chunks and the time since it last changed. */
   #growing: Map<string, { readonly chunks: number; readonly sinceMs: number }> = new Map();
+  /** The times at which the shared files were found intact. */
+  #checkedMs = new Map<string, number>();
 
   constructor(options: SnapshotRepositoryOptions) {
     this.#options = options;
@@ -141,7 +146,7 @@ export class SnapshotRepository {
     }
   }
 
-  /** Returns the files of the newest snapshot whose chunks are all there, by their names. */
+  /** Returns the files of the newest snapshot whose chunks are all there and intact, by their names. */
   async #sharedParts(all: readonly StoredSnapshot[], chunkBytes: number): Promise<ReadonlyMap<string, Part>> {
     const id = newestOf(all);
     const manifest = id === undefined ? undefined : await this.readableManifest(id);
@@ -150,7 +155,28 @@ export class SnapshotRepository {
     const files =
       manifest?.chunkBytes === chunkBytes ? manifest.parts.slice(1).filter(({ bytes }) => bytes > chunkBytes / 4) : [];
     const whole = files.filter((part) => this.#chunksOf(part, chunkBytes).every((name) => present.has(name)));
-    return new Map(whole.map((part) => [part.name, part]));
+    const [shared, checkedMs] = [new Map<string, Part>(), new Map<string, number>()];
+    for (const part of whole) {
+      const [key, nowMs] = [`${part.id}/${part.name}`, this.#options.clock.monotonicMs()];
+      const lastMs = this.#checkedMs.get(key) ?? -Infinity;
+      const isDue = nowMs - lastMs >= checkIntervalMs;
+      if (isDue && !(await this.#isIntact(part, chunkBytes))) continue;
+      checkedMs.set(key, isDue ? nowMs : lastMs);
+      shared.set(part.name, part);
+    }
+    this.#checkedMs = checkedMs;
+    return shared;
+  }
+
+  async #isIntact(part: Part, chunkBytes: number): Promise<boolean> {
+    const hash = createHash("sha256");
+    let from = part.offset % chunkBytes;
+    for (const name of this.#chunksOf(part, chunkBytes)) {
+      const chunk = await this.#options.blobs.get(name);
+      if (chunk !== undefined) hash.update(chunk.subarray(Math.max(0, from), from + part.bytes));
+      from -= chunkBytes;
+    }
+    return hash.digest("hex") === part.name;
   }
 
   /** Removes old and abandoned snapshots, except the chunks that newer ones point to. */
