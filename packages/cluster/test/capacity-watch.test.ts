@@ -18,7 +18,7 @@ function watched() {
     diskBytes: 100_000,
     freeDiskBytes: 90_000,
   };
-  const replica = { moveTime: vi.fn<() => void>(), machine: { memoryBytes: 0 } };
+  const replica = { moveTime: vi.fn<() => void>(), machine: { memoryBytes: 0, filterBytes: 0 } };
   gate.replicas.add(replica);
   const log = { info: () => undefined, warn: () => undefined, error: () => undefined };
   const read = () =>
@@ -65,6 +65,15 @@ test("the memory that deletions take themselves does not keep the node full", as
   await shortagesAt({}, 0);
   expect(await shortagesAt({ residentBytes: 920 }, 1)).toBe(0);
   expect(await shortagesAt({}, 300)).toBe(0);
+});
+
+test("growth beside the state counts after a deletion too, and filters cannot take the last memory", async () => {
+  const { replica, shortagesAt } = watched();
+  await shortagesAt({ residentBytes: 300 }, 100);
+  expect(await shortagesAt({ residentBytes: 940 }, 99)).toBe(shortageBits.memory);
+  replica.machine.filterBytes = 600 * mebibyte;
+  expect(await shortagesAt({})).toBe(shortageBits.memory | shortageBits.disk);
+  expect(await shortagesAt({ residentBytes: 900 })).toBe(shortageBits.memory);
 });
 
 test("a small machine keeps more than 15 % free, and a tiny one is not full without keys", async () => {

@@ -40,6 +40,8 @@ export interface CapacityWatchOptions {
 const checkIntervalMs = 250;
 /** The rest of the memory is for clients, checkpoints, and the filters of idempotency keys, which go on growing. */
 const memoryShareMax = 0.85;
+/** The share of the memory that not even these filters get. */
+const lastMemoryShare = 0.07;
 /** Dead buffers, waiting requests and a checkpoint take this much on any machine. A tiny one keeps a quarter instead. */
 const headroomBytesMin = 128 * 1024 ** 2;
 /** A state may always have this size. In a tiny container the process alone reaches the limit, and no deletion helps. */
@@ -51,6 +53,8 @@ const advice = {
   memory:
     "the memory is full, so new keys and holds are refused: delete keys, or give the node more memory, or add nodes",
   disk: "the disk is nearly full, so new keys, holds and idempotency keys are refused: free some space, or enlarge the volume",
+  filters:
+    "the memory is used up, so new idempotency keys are refused too: give the node more memory, or add nodes, or keep them for a shorter time",
 } as const;
 
 export class CapacityWatch {
@@ -63,6 +67,8 @@ export class CapacityWatch {
   #peak = { processBytes: 0, stateBytes: 0 };
   /** The smallest state since then, and the highest memory of the process before the state grew again. */
   #low = this.#peak;
+  /** The bits of the resources that were full at the last check. */
+  #shortages = 0;
   #reportedMs = -Infinity;
 
   constructor(options: CapacityWatchOptions) {
@@ -97,17 +103,30 @@ export class CapacityWatch {
     ];
     let shortages = 0;
     for (const { resource, fullInSeconds, usedBytes, limitBytes } of this.status) {
-      const [isFull, wasFull] = [fullInSeconds === 0, (gate.shortages & shortageBits[resource]) !== 0];
+      const [isFull, wasFull] = [fullInSeconds === 0, (this.#shortages & shortageBits[resource]) !== 0];
       if (isFull && !wasFull) log.warn({ usedBytes, limitBytes }, advice[resource]);
       if (wasFull && !isFull) log.info({ usedBytes, limitBytes }, `the ${resource} has room again`);
       if (!isFull) continue;
       shortages |= shortageBits[resource];
       this.#controller.failed(advice[resource]);
     }
+    this.#shortages = shortages;
+    if (this.#haveFiltersNoRoom(readings)) {
+      // Only the shortage of the disk refuses idempotency keys.
+      shortages = shortageBits.memory | shortageBits.disk;
+      this.#controller.failed(advice.filters);
+    }
     gate.shortages = shortages;
     if (shortages === 0 || clock.monotonicMs() - this.#reportedMs < shortageMs / 4) return;
     this.#reportedMs = clock.monotonicMs();
     for (const replica of gate.replicas) replica.moveTime();
+  }
+
+  /** Filters go on growing when the memory is full, and cannot use that of deleted entries. They must not take the rest. */
+  #haveFiltersNoRoom({ memoryBytes, residentBytes }: MachineReadings): boolean {
+    const filterBytes = [...this.#options.gate.replicas].reduce((sum, { machine }) => sum + machine.filterBytes, 0);
+    const lastBytes = lastMemoryShare * memoryBytes;
+    return filterBytes > lastBytes && residentBytes > memoryBytes - lastBytes;
   }
 
   #memory(readings: MachineReadings): Capacity {
@@ -140,7 +159,8 @@ export class CapacityWatch {
         stateBytes: Math.min(low.stateBytes, stateBytes),
       };
     }
-    return Math.max(0, Math.min(processBytes, this.#peak.processBytes - (this.#peak.stateBytes - stateBytes)));
+    const freedBytes = this.#peak.stateBytes - stateBytes;
+    return Math.max(0, Math.min(processBytes, Math.max(processBytes, this.#peak.processBytes) - freedBytes));
   }
 
   #capacity(resource: Capacity["resource"], usedBytes: number, limitBytes: number): Capacity {

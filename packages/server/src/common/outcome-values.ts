@@ -106,7 +106,7 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `the hash ${shown(detail.key)} has more than ${detail.max} fields, too many for one reply; read it with HSCAN`;
     case "userLimit": {
       if ((detail.resources & shortageBits.disk) !== 0) {
-        return "the disk of a node is nearly full, so new keys, holds and idempotency keys are refused; nothing was done. See quipu status";
+        return "the disk of a node is nearly full, or its memory is used up, so new keys, holds and idempotency keys are refused; nothing was done. See quipu status";
       }
       if ((detail.resources & shortageBits.memory) !== 0) {
         return "the memory of a node is full, so new keys and holds are refused; nothing was done. Existing counters still count. See quipu status";

@@ -19,7 +19,8 @@ export class WriteGate {
   /** The `shortageBits` that the node's replicas report in their records. The state machines do the refusing. */
   shortages = 0;
   /** The replicas of the node, which add and remove themselves. An idle one has to write a record to report anything. */
-  readonly replicas: Set<{ moveTime(): void; readonly machine: Pick<CounterMachine, "memoryBytes"> }> = new Set();
+  readonly replicas: Set<{ moveTime(): void; readonly machine: Pick<CounterMachine, "memoryBytes" | "filterBytes"> }> =
+    new Set();
   /** The error for clients after a standby has been promoted in place of this cluster. */
   replaced: QuipuError | undefined;
   /**

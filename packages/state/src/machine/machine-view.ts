@@ -91,6 +91,11 @@ export abstract class MachineView {
     return ofCounters + 20 * counters.expiry.size + 200 * counters.objectCount + ofOthers;
   }
 
+  /** Estimates the memory for the retained entries that are on disk. */
+  get filterBytes(): number {
+    return 3.3 * this.state.retained.files.reduce((sum, { entries }) => sum + entries, 0);
+  }
+
   /** Statistics of the databases that have keys, except the system database. */
   get databases(): readonly DatabaseStatistics[] {
     return databasesOf(this.state);
