@@ -254,6 +254,8 @@ describe("a standby cluster", () => {
     const cluster = new PlacedCluster(3, { shards: 1 });
     await cluster.startAll();
     const [files, { clock }, source] = [new Map<string, Uint8Array>(), cluster, sourceOf(cluster, 2)];
+    const leftover = "parts/20260101T000000Z-abcdef/shard-0/log-0/000000";
+    files.set(leftover, bytes("of a copy that was killed"));
     const place = placeOn(files, { clock, random: new SeededRandom(1) });
     const [troubles, getAtOnce]: [unknown[], typeof place.blobs.get] = [[], place.blobs.get.bind(place.blobs)];
     const note = (...what: unknown[]): void => void troubles.push(what);
@@ -273,7 +275,7 @@ describe("a standby cluster", () => {
       await cluster.run(2_000);
       expect(troubles, start).toEqual([]);
       expect(standby.follower.shards[0]?.machine.stateHash()).toBe(cluster.host(2).up.machine.stateHash());
-      expect([...files.keys()].filter((name) => name.startsWith("spool/"))).toEqual([]);
+      expect([...files.keys()].filter((name) => name.startsWith("spool/") || name === leftover)).toEqual([]);
       await during(cluster, standby.close());
     }
   });

@@ -107,6 +107,8 @@ export class StandbyFiles {
    * its size in bytes, including the files that it has taken over.
    */
   async copy(source: BackupSource): Promise<number> {
+    // A crash during an earlier copy has left its parts.
+    await this.#files.removeIncomplete(Infinity);
     const writer = this.#files.create();
     let copied: BackupDescription;
     try {
