@@ -80,6 +80,17 @@ describe("bytes of a snapshot", () => {
     await loadCheckpoint(store, await receive(receiver, bytes, 500), new CounterMachine());
   });
 
+  test("a sector that cannot be read is damage, for the scrub and for a load", async () => {
+    const [{ bytes }, disk] = [await storeBusy(10), newDisk()];
+    const store = new StateStore(disk);
+    const checkpoint = await receive(new SnapshotReceiver(store), bytes, 500);
+    disk.fault = ({ type }) => (type === "read" ? { type: "error", code: "EIO" } : undefined);
+    const damage = { code: "STORE_CORRUPT" };
+    for (const file of checkpoint.retained) await expect(store.verify(file)).rejects.toMatchObject(damage);
+    for (const each of [checkpoint, { ...checkpoint, retained: [] }])
+      await expect(loadCheckpoint(store, each, new CounterMachine())).rejects.toMatchObject(damage);
+  });
+
   test("any part of a snapshot is the same as in the whole, wherever it begins", async () => {
     const { bytes } = await storeBusy(40);
     const all = await whole(bytes);

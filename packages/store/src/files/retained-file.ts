@@ -12,6 +12,7 @@ import {
   type IndexPlace,
   isDamage,
   openStateFile,
+  readFailed,
   type StateFile,
   u32At,
 } from "../format/state-file.ts";
@@ -52,7 +53,9 @@ export class OpenRetainedFile implements RetainedFile {
       let checksum = 0;
       for (let at = 0; at < bytes.length; at += indexBytesAtOnce) {
         const piece = bytes.subarray(at, at + indexBytesAtOnce);
-        await opened.read(piece, place.offset + at);
+        await opened
+          .read(piece, place.offset + at)
+          .catch((error: unknown) => readFailed(error, file, place.offset + at));
         checksum = crc32(piece, checksum);
       }
       if (checksum !== place.checksum) throw damagedAt(file, place.offset, "the index does not have its checksum");
@@ -98,7 +101,11 @@ export class OpenRetainedFile implements RetainedFile {
     const offset = this.#index.offsets[block] as number;
     const length = (this.#index.offsets[block + 1] ?? this.#place.offset) - offset;
     const bytes = length <= scratch.length ? scratch.subarray(0, length) : new Uint8Array(length);
-    if (this.#opened?.readNow(bytes, offset) !== length) throw damagedAt(this.file, offset, "the block is gone");
+    try {
+      if (this.#opened?.readNow(bytes, offset) !== length) throw damagedAt(this.file, offset, "the block is gone");
+    } catch (error) {
+      readFailed(error, this.file, offset);
+    }
     if (blockChecksum(bytes.subarray(blockHeadBytes), offset) !== u32At(bytes, 4)) {
       throw damagedAt(this.file, offset, "the block does not have its checksum");
     }

@@ -9,7 +9,7 @@ import { EntryCursor } from "@quipu/tables/common/store-entry";
 import { endOf, keyHashOffset } from "@quipu/tables/retained/retained-entry";
 import { FileIndex, IndexBuilder } from "./file-index.ts";
 import { filesOn, readMerged } from "./reader.ts";
-import { damagedAt, NewFile, openStateFile, type StateFile, u32At } from "./state-file.ts";
+import { damagedAt, NewFile, openStateFile, readFailed, type StateFile, u32At } from "./state-file.ts";
 import { sortEntries } from "./sort.ts";
 import { FileWriter } from "./writer.ts";
 
@@ -118,7 +118,9 @@ async function verify(disk: Disk, { file, path }: VerifyJob, checkSignal: () => 
     const buffer = new Uint8Array(Math.min(file.bytes, verifiedBytesAtOnce));
     for (let at = 0; at < file.bytes; at += buffer.length) {
       checkSignal();
-      hash.update(buffer.subarray(0, await opened.read(buffer, at)));
+      hash.update(
+        buffer.subarray(0, await opened.read(buffer, at).catch((error: unknown) => readFailed(error, file, at))),
+      );
     }
   } finally {
     await opened.close();

@@ -7,6 +7,7 @@ import {
   blockHeadBytes,
   damagedAt,
   openStateFile,
+  readFailed,
   type StateFile,
   u32At,
 } from "./state-file.ts";
@@ -89,7 +90,9 @@ class FileReader {
       this.#buffer.set(rest);
       this.#base += this.#next;
       this.#next = this.#blockEnd = 0;
-      const count = await this.#opened.read(this.#buffer.subarray(rest.length, size), this.#base + rest.length);
+      const count = await this.#opened
+        .read(this.#buffer.subarray(rest.length, size), this.#base + rest.length)
+        .catch((error: unknown) => readFailed(error, this.#file, this.#base));
       if (count === 0) throw this.#damaged("the file ends inside this block");
       this.#filled = rest.length + count;
       if (this.advance()) return true;

@@ -59,6 +59,13 @@ export function isDamage(error: unknown): error is QuipuError {
   return error instanceof QuipuError && error.code === "STORE_CORRUPT";
 }
 
+/** Throws the error of a read. A bad sector is damage like any other, which a peer can repair. */
+export function readFailed(error: unknown, file: StateFile, offset: number): never {
+  throw error instanceof DiskError && error.code === "EIO"
+    ? damagedAt(file, offset, "the disk cannot read it (EIO)")
+    : error;
+}
+
 /** Opens a state file. Rejects with STORE_CORRUPT if it is missing or has another size. */
 export async function openStateFile(disk: Disk, file: StateFile, path: string = pathOf(file)): Promise<DiskFile> {
   const opened = await disk.open(path, { create: "no" }).catch(async (cause: unknown) => {
