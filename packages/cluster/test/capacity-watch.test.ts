@@ -1,5 +1,5 @@
 /** When a node calls its memory or its disk full, and when it expects that. */
-import { WriteGate } from "@quipu/shard";
+import { ControllerMonitor, WriteGate } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
 import { shortageBits } from "@quipu/state";
 import { expect, test, vi } from "vitest";
@@ -27,7 +27,8 @@ function watched() {
       memoryBytes: readings.memoryBytes * mebibyte,
       residentBytes: readings.residentBytes * mebibyte,
     });
-  const watch = new CapacityWatch({ clock, gate, log, read });
+  const monitor = new ControllerMonitor(clock, () => undefined);
+  const watch = new CapacityWatch({ clock, gate, log, read, monitor, standbyStates: () => [replica.machine] });
   void watch.close();
   const shortagesAt = async (
     changes: Partial<typeof readings>,
@@ -39,7 +40,7 @@ function watched() {
     await watch.check();
     return gate.shortages;
   };
-  return { watch, replica, shortagesAt };
+  return { gate, monitor, watch, replica, shortagesAt };
 }
 
 test("memory is full at 85 %, and has room after deletions although the process does not shrink", async () => {
@@ -74,6 +75,13 @@ test("growth beside the state counts after a deletion too, and filters cannot ta
   replica.machine.filterBytes = 600 * mebibyte;
   expect(await shortagesAt({})).toBe(shortageBits.memory | shortageBits.disk);
   expect(await shortagesAt({ residentBytes: 900 })).toBe(shortageBits.memory);
+});
+
+test("full memory needs attention at once, on a standby too", async () => {
+  const { gate, monitor, shortagesAt } = watched();
+  gate.replicas.clear();
+  await shortagesAt({ residentBytes: 900 }, 40);
+  expect(monitor.status).toMatchObject([{ name: "capacity", needsAttention: true }]);
 });
 
 test("a small machine keeps more than 15 % free, and a tiny one is not full without keys", async () => {

@@ -4,7 +4,7 @@
  */
 import type { Clock, Logger } from "@quipu/core";
 import { Controller, type ControllerMonitor, type WriteGate } from "@quipu/shard";
-import { shortageBits, shortageMs } from "@quipu/state";
+import { type CounterMachine, shortageBits, shortageMs } from "@quipu/state";
 import { diskReserveBytes } from "@quipu/store";
 
 /** What the operating system reports, in bytes. */
@@ -34,6 +34,8 @@ export interface CapacityWatchOptions {
   readonly log: Logger;
   readonly gate: WriteGate;
   readonly read: () => Promise<MachineReadings>;
+  /** Returns the states of a standby, which has no replicas. */
+  readonly standbyStates?: () => readonly Pick<CounterMachine, "memoryBytes" | "filterBytes">[];
   readonly monitor?: ControllerMonitor | undefined;
 }
 
@@ -108,13 +110,13 @@ export class CapacityWatch {
       if (wasFull && !isFull) log.info({ usedBytes, limitBytes }, `the ${resource} has room again`);
       if (!isFull) continue;
       shortages |= shortageBits[resource];
-      this.#controller.failed(advice[resource]);
+      this.#controller.alarm(advice[resource]);
     }
     this.#shortages = shortages;
     if (this.#haveFiltersNoRoom(readings)) {
       // Only the shortage of the disk refuses idempotency keys.
       shortages = shortageBits.memory | shortageBits.disk;
-      this.#controller.failed(advice.filters);
+      this.#controller.alarm(advice.filters);
     }
     gate.shortages = shortages;
     if (shortages === 0 || clock.monotonicMs() - this.#reportedMs < shortageMs / 4) return;
@@ -122,22 +124,28 @@ export class CapacityWatch {
     for (const replica of gate.replicas) replica.moveTime();
   }
 
+  #sum(what: "memoryBytes" | "filterBytes"): number {
+    const { gate, standbyStates } = this.#options;
+    const states = gate.replicas.size > 0 ? [...gate.replicas].map(({ machine }) => machine) : standbyStates?.();
+    return (states ?? []).reduce((sum, state) => sum + state[what], 0);
+  }
+
   /** Filters go on growing when the memory is full, and cannot use that of deleted entries. They must not take the rest. */
   #haveFiltersNoRoom({ memoryBytes, residentBytes }: MachineReadings): boolean {
-    const filterBytes = [...this.#options.gate.replicas].reduce((sum, { machine }) => sum + machine.filterBytes, 0);
+    const filterBytes = this.#sum("filterBytes");
     const lastBytes = lastMemoryShare * memoryBytes;
     return filterBytes > lastBytes && residentBytes > memoryBytes - lastBytes;
   }
 
   #memory(readings: MachineReadings): Capacity {
     const { memoryBytes, heapBytes, heapBytesMax } = readings;
-    const stateBytes = [...this.#options.gate.replicas].reduce((sum, { machine }) => sum + machine.memoryBytes, 0);
+    const stateBytes = this.#sum("memoryBytes");
     const usedBytes = this.#usedMemory(readings, stateBytes);
     const limitBytes = Math.min(
       memoryShareMax * memoryBytes,
       memoryBytes - Math.min(headroomBytesMin, memoryBytes / 4),
     );
-    const isTiny = stateBytes < stateBytesMin && heapBytes < memoryShareMax * heapBytesMax;
+    const isTiny = stateBytes + this.#sum("filterBytes") < stateBytesMin && heapBytes < memoryShareMax * heapBytesMax;
     return this.#capacity(
       "memory",
       usedBytes,

@@ -119,7 +119,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   // Updated when the ports are open.
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
   const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, promotion, held, clock, monitor });
-  const capacity = await watchCapacity(configuration, { clock, log, gate, monitor }, closers);
+  const capacity = await watchCapacity(configuration, runtime, { clock, log, gate, monitor }, closers);
   const sources = { promotion, settings, outlets, monitor, capacity };
   const status = (isHashed = false): NodeStatus =>
     withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), sources);
@@ -179,6 +179,7 @@ function openRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
 
 async function watchCapacity(
   configuration: Configuration,
+  runtime: NodeRuntime,
   parts: Omit<ConstructorParameters<typeof CapacityWatch>[0], "read">,
   closers: Closers,
 ): Promise<CapacityWatch> {
@@ -186,6 +187,7 @@ async function watchCapacity(
   const spare = new SpareFile(directory);
   const capacity = new CapacityWatch({
     ...parts,
+    standbyStates: () => runtime.watched?.map.shards.flatMap((shard) => runtime.watched?.machineOf(shard) ?? []) ?? [],
     read: async () => {
       await spare.refill();
       return { ...(await readDisk(directory)), ...readMemory(), memoryBytes };

@@ -80,6 +80,11 @@ export class Controller {
     this.#health?.failed(shard === undefined ? text : `shard ${shard}: ${text}`, pauseMs);
   }
 
+  /** Reports a condition that clients feel already, so that it needs attention at once. */
+  alarm(text: string): void {
+    this.#health?.failed(text, 0, true);
+  }
+
   /** Starts no further pass. Resolves when the one in progress has ended. */
   async close(): Promise<void> {
     this.#isClosed = true;
