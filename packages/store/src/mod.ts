@@ -20,4 +20,4 @@ export {
   type StoredLogStart,
 } from "./format/manifest.ts";
 export { filesFrom } from "./format/reader.ts";
-export { type StateFile, storeDirectory, unsyncedBytesMax } from "./format/state-file.ts";
+export { type StateFile, storeDirectory, newNameHash, unsyncedBytesMax } from "./format/state-file.ts";

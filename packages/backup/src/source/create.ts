@@ -3,11 +3,10 @@
  *
  *   open the states of all shards → cut: the highest log time → logs up to the cut → logs once more → states
  */
-import { createHash } from "node:crypto";
 import { fromStoredMap } from "@quipu/cluster";
 import { type Lsn, QuipuError } from "@quipu/core";
 import { hasSplit } from "@quipu/state";
-import { checkpointOf, type StateFile } from "@quipu/store";
+import { checkpointOf, newNameHash, type StateFile } from "@quipu/store";
 import {
   type BackupDescription,
   type BackupSink,
@@ -70,7 +69,7 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
 
 /** Yields the next file of a state. Throws STORE_CORRUPT if it does not have the hash that is its name. */
 async function* chunksOfFile(shard: number, { name, bytes }: StateFile, chunks: OpenedState["chunks"]): Chunks {
-  const hash = createHash("sha256");
+  const hash = newNameHash();
   for (let left = bytes; left > 0;) {
     const next = await chunks.next();
     if (next.done === true)

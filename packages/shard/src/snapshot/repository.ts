@@ -8,10 +8,9 @@
  * The chunks have only what the snapshot before lacks. For the other files, the manifest points to older chunks, which
  * outlive their own manifest. Chunks above the newest manifest are still being written by a node, or were left incomplete.
  */
-import { createHash } from "node:crypto";
 import { type Clock, lsn, type Lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import { bytesOf } from "@quipu/store";
+import { bytesOf, newNameHash } from "@quipu/store";
 import { z } from "zod";
 import { isDamage } from "../common/log-errors.ts";
 import type { SnapshotBytes, SnapshotIdentity } from "./stream.ts";
@@ -169,7 +168,7 @@ export class SnapshotRepository {
   }
 
   async #isIntact(part: Part, chunkBytes: number): Promise<boolean> {
-    const hash = createHash("sha256");
+    const hash = newNameHash();
     let from = part.offset % chunkBytes;
     for (const name of this.#chunksOf(part, chunkBytes)) {
       const chunk = await this.#options.blobs.get(name);

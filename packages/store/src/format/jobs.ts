@@ -2,14 +2,13 @@
  * The heavy work of the store: sorting, merging and verifying files. A job is plain data and uses nothing but the disk,
  * so a server runs it on another thread, and the simulator calls it directly.
  */
-import { createHash } from "node:crypto";
 import { type Disk, QuipuError } from "@quipu/core";
 import { type Slots, SlotSet } from "@quipu/routing";
 import { EntryCursor } from "@quipu/tables/common/store-entry";
 import { endOf, keyHashOffset } from "@quipu/tables/retained/retained-entry";
 import { FileIndex, IndexBuilder } from "./file-index.ts";
 import { filesOn, readMerged } from "./reader.ts";
-import { damagedAt, NewFile, openStateFile, readFailed, type StateFile, u32At } from "./state-file.ts";
+import { damagedAt, NewFile, newNameHash, openStateFile, readFailed, type StateFile, u32At } from "./state-file.ts";
 import { sortEntries } from "./sort.ts";
 import { FileWriter } from "./writer.ts";
 
@@ -113,7 +112,7 @@ const verifiedBytesAtOnce = 1024 * 1024;
 
 async function verify(disk: Disk, { file, path }: VerifyJob, checkSignal: () => void): Promise<StateFile> {
   const open = (): ReturnType<typeof openStateFile> => openStateFile(disk, file, path);
-  const [opened, hash] = [await open(), createHash("sha256")];
+  const [opened, hash] = [await open(), newNameHash()];
   try {
     const buffer = new Uint8Array(Math.min(file.bytes, verifiedBytesAtOnce));
     for (let at = 0; at < file.bytes; at += buffer.length) {

@@ -7,6 +7,7 @@
  * The checksum is a CRC-32 that starts from the block's offset, so a block in the wrong place does not pass. A file of
  * retained entries ends with an index (file-index.ts). Everything else about a file is in the manifest that names it.
  */
+import { createHash, type Hash } from "node:crypto";
 import { crc32 } from "node:zlib";
 import { type Disk, DiskError, type DiskFile, QuipuError } from "@quipu/core";
 
@@ -36,6 +37,11 @@ export interface IndexPlace {
 export const blockHeadBytes = 8;
 /** A longer block is damage. The longest entry, a session or a prepared transaction, has about 32 MiB. */
 export const blockBytesMax: number = 128 * 1024 * 1024;
+
+/** Begins the hash of a file's content. Its hexadecimal digest is the name of the file. */
+export function newNameHash(): Hash {
+  return createHash("sha256");
+}
 
 export function pathOf({ name }: Pick<StateFile, "name">): string {
   return `${storeDirectory}/${name}`;

@@ -1,10 +1,9 @@
 /** Writes sorted entries as a state file. */
-import { createHash } from "node:crypto";
 import { crc32 } from "node:zlib";
 import { ByteWriter } from "@quipu/core";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import type { IndexBuilder } from "./file-index.ts";
-import { blockChecksum, blockHeadBytes, type NewFile, type StateFile } from "./state-file.ts";
+import { blockChecksum, blockHeadBytes, type NewFile, newNameHash, type StateFile } from "./state-file.ts";
 
 /** The size of one write. */
 const writeBytes = 512 * 1024;
@@ -13,7 +12,7 @@ export class FileWriter {
   readonly #file: Pick<NewFile, "append" | "size">;
   readonly #blockBytes: number;
   readonly #index: IndexBuilder | undefined;
-  readonly #hash = createHash("sha256");
+  readonly #hash = newNameHash();
   readonly #out = new ByteWriter(4096);
   /** The offset of the open block in `#out`, or -1. */
   #blockStart = -1;
