@@ -91,7 +91,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The {{ $labels.resource }} of {{ $labels.instance }} is full, or will be soon"
-          meaning: When it is full, the shards of this node refuse new keys and holds; with a full disk, new idempotency keys too. Existing counters go on counting.
+          meaning: When it is full, the shards of this node refuse new keys and holds; with a full disk or no memory at all, new idempotency keys too. Existing counters go on counting.
           action: quipu status says when it will be full. Delete keys or let them expire, shorten the retention of idempotency keys, use a larger machine, or add nodes.
 
       - alert: QuipuWritesSlow

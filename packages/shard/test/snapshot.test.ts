@@ -80,13 +80,14 @@ describe("bytes of a snapshot", () => {
     await loadCheckpoint(store, await receive(receiver, bytes, 500), new CounterMachine());
   });
 
-  test("a sector that cannot be read is damage, for the scrub and for a load", async () => {
+  test("a sector that cannot be read is damage, for the scrub, a copy and a load", async () => {
     const [{ bytes }, disk] = [await storeBusy(10), newDisk()];
     const store = new StateStore(disk);
     const checkpoint = await receive(new SnapshotReceiver(store), bytes, 500);
     disk.fault = ({ type }) => (type === "read" ? { type: "error", code: "EIO" } : undefined);
     const damage = { code: "STORE_CORRUPT" };
     for (const file of checkpoint.retained) await expect(store.verify(file)).rejects.toMatchObject(damage);
+    await expect(whole(snapshotOf(store, checkpoint, () => undefined))).rejects.toMatchObject(damage);
     for (const each of [checkpoint, { ...checkpoint, retained: [] }])
       await expect(loadCheckpoint(store, each, new CounterMachine())).rejects.toMatchObject(damage);
   });

@@ -367,6 +367,7 @@ export class Standby {
     try {
       await this.#copyingAgain;
       this.#spool?.close();
+      this.#spool = undefined;
       await this.#renewing?.close();
       await follower.stop();
       const storedMs = (await this.#files.stored())?.description.cutMs ?? 0;

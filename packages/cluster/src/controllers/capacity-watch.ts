@@ -56,7 +56,7 @@ const advice = {
     "the memory is full, so new keys and holds are refused: delete keys, or give the node more memory, or add nodes",
   disk: "the disk is nearly full, so new keys, holds and idempotency keys are refused: free some space, or enlarge the volume",
   filters:
-    "the memory is used up, so new idempotency keys are refused too: give the node more memory, or add nodes, or keep them for a shorter time",
+    "the memory is used up, so new idempotency keys are refused too: give the node more memory, or keep them for a shorter time, or delete keys and restart it",
 } as const;
 
 export class CapacityWatch {
@@ -140,7 +140,10 @@ export class CapacityWatch {
   #memory(readings: MachineReadings): Capacity {
     const { memoryBytes, heapBytes, heapBytesMax } = readings;
     const stateBytes = this.#sum("memoryBytes");
-    const usedBytes = this.#usedMemory(readings, stateBytes);
+    const usedBytes = Math.max(
+      this.#usedMemory(readings, stateBytes),
+      this.#haveFiltersNoRoom(readings) ? readings.residentBytes : 0,
+    );
     const limitBytes = Math.min(
       memoryShareMax * memoryBytes,
       memoryBytes - Math.min(headroomBytesMin, memoryBytes / 4),
@@ -157,7 +160,7 @@ export class CapacityWatch {
   #usedMemory({ residentBytes, heapBytes, heapBytesMax, memoryBytes }: MachineReadings, stateBytes: number): number {
     const processBytes = Math.max(residentBytes, (heapBytes / heapBytesMax) * memoryBytes);
     const [low, regrowthBytes] = [this.#low, regrowthShare * memoryBytes];
-    // Deletions and their checkpoint take memory too. Growth counts only if it comes with new entries.
+    // Deletions and their checkpoint take memory too. Only growth with new entries makes a new peak.
     const hasGrown = stateBytes > low.stateBytes + regrowthBytes / 4;
     if (stateBytes >= this.#peak.stateBytes || (hasGrown && processBytes > low.processBytes + regrowthBytes)) {
       this.#peak = this.#low = { processBytes, stateBytes };

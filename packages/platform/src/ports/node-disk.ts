@@ -226,7 +226,10 @@ export class NodeDisk implements WatchedDisk {
     renamed();
   }
 
-  /** The space of a very large file becomes free only some time after the promise has resolved. */
+  /**
+   * The space of a very large file becomes free only some time after the promise has resolved. Another process that has
+   * the file open sees it shrink.
+   */
   async remove(name: string): Promise<void> {
     this.#files.removing(name);
     const large = this.#files.isOpen(name) ? undefined : await openIfLarge(this.#at(name));

@@ -110,7 +110,7 @@ export class SnapshotRepository {
     const id = `${String(position).padStart(16, "0")}-${token}`;
     const chunkBytes = Math.min(valueBytesMax, chunkBytesMax);
     const before = await this.survey();
-    const shared = await this.#sharedParts(before, chunkBytes);
+    const shared = await this.#sharedParts(before, chunkBytes, new Set(bytes.files.map(({ name }) => name)));
     // Nobody reads this snapshot before the log below it is trimmed.
     await bytes.verify(bytes.files.filter(({ name }) => !shared.has(name)));
     let ownBytes = 0;
@@ -145,8 +145,12 @@ export class SnapshotRepository {
     }
   }
 
-  /** Returns the files of the newest snapshot whose chunks are all there and intact, by their names. */
-  async #sharedParts(all: readonly StoredSnapshot[], chunkBytes: number): Promise<ReadonlyMap<string, Part>> {
+  /** Returns the wanted files of the newest snapshot whose chunks are all there and intact, by their names. */
+  async #sharedParts(
+    all: readonly StoredSnapshot[],
+    chunkBytes: number,
+    wanted: ReadonlySet<string>,
+  ): Promise<ReadonlyMap<string, Part>> {
     const id = newestOf(all);
     const manifest = id === undefined ? undefined : await this.readableManifest(id);
     const present = new Set(all.flatMap(({ chunks }) => chunks));
@@ -155,7 +159,7 @@ export class SnapshotRepository {
       manifest?.chunkBytes === chunkBytes ? manifest.parts.slice(1).filter(({ bytes }) => bytes > chunkBytes / 4) : [];
     const whole = files.filter((part) => this.#chunksOf(part, chunkBytes).every((name) => present.has(name)));
     const [shared, checkedMs] = [new Map<string, Part>(), new Map<string, number>()];
-    for (const part of whole) {
+    for (const part of whole.filter(({ name }) => wanted.has(name))) {
       const [key, nowMs] = [`${part.id}/${part.name}`, this.#options.clock.monotonicMs()];
       const lastMs = this.#checkedMs.get(key) ?? -Infinity;
       const isDue = nowMs - lastMs >= checkIntervalMs;

@@ -93,7 +93,7 @@ export abstract class MachineView {
 
   /** Estimates the memory for the retained entries that are on disk. */
   get filterBytes(): number {
-    return 3.3 * this.state.retained.files.reduce((sum, { entries }) => sum + entries, 0);
+    return 3.3 * this.state.retained.files.reduce((sum, file) => sum + file.entries * file.shareOf(this.state), 0);
   }
 
   /** Statistics of the databases that have keys, except the system database. */

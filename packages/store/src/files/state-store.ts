@@ -11,7 +11,15 @@
 import { type Disk, DiskError, invariant, QuipuError } from "@quipu/core";
 import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
 import { decodeManifest, encodeManifest, fileNamePattern, filesOf, type Manifest } from "../format/manifest.ts";
-import { isDamage, NewFile, openStateFile, pathOf, type StateFile, storeDirectory } from "../format/state-file.ts";
+import {
+  isDamage,
+  NewFile,
+  openStateFile,
+  pathOf,
+  readFailed,
+  type StateFile,
+  storeDirectory,
+} from "../format/state-file.ts";
 import { type DiskRoom, MergeRoom } from "./merge-room.ts";
 import { OpenRetainedFile } from "./retained-file.ts";
 import { defaultStoreSettings, type StoreFailpoint, type StoreSettings } from "./settings.ts";
@@ -223,7 +231,7 @@ export class StateStore {
     const file = await this.disk.open(manifestPath(shard), { create: "no" });
     try {
       const bytes = new Uint8Array(await file.size());
-      await file.read(bytes, 0);
+      await file.read(bytes, 0).catch((error: unknown) => readFailed(error, { name: `shard-${shard}` }, 0));
       const { shard: named, ...manifest } = decodeManifest(bytes, manifestPath(shard));
       if (named !== shard)
         throw new QuipuError("STORE_CORRUPT", `${manifestPath(shard)} is the manifest of shard ${named}`);
@@ -339,7 +347,7 @@ export class StateStore {
     try {
       for (let at = from; at < to; at += copyBytes) {
         const chunk = new Uint8Array(Math.min(copyBytes, to - at));
-        await opened.read(chunk, at);
+        await opened.read(chunk, at).catch((error: unknown) => readFailed(error, file, at));
         yield chunk;
       }
     } finally {

@@ -57,7 +57,7 @@ export function u32At(bytes: Uint8Array, at: number): number {
   return (low | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24)) >>> 0;
 }
 
-export function damagedAt(file: StateFile, offset: number, what: string): QuipuError {
+export function damagedAt(file: Pick<StateFile, "name">, offset: number, what: string): QuipuError {
   return new QuipuError("STORE_CORRUPT", `${pathOf(file)} is damaged at offset ${offset}: ${what}`);
 }
 
@@ -66,7 +66,7 @@ export function isDamage(error: unknown): error is QuipuError {
 }
 
 /** Throws the error of a read. A bad sector is damage like any other, which a peer can repair. */
-export function readFailed(error: unknown, file: StateFile, offset: number): never {
+export function readFailed(error: unknown, file: Pick<StateFile, "name">, offset: number): never {
   throw error instanceof DiskError && error.code === "EIO"
     ? damagedAt(file, offset, "the disk cannot read it (EIO)")
     : error;
