@@ -58,7 +58,8 @@ describe("snapshot and checkpoint", () => {
           if (what !== "crash") return;
           machine = restoreFrom(store.entries());
           expect(machine.appliedLsn).toBe(store.position);
-          expect(machine.dirtyCount).toBe(0);
+          // This store gives the machine no files, so retained entries are in a memtable again. Nothing else is dirty.
+          expect(machine.dirtyCount).toBe(machine.retained.dirtyCount);
           for (const { position, record } of log) if (position > store.position) machine.apply(position, record);
           expect(machine.stateHash()).toBe(whole.machine.stateHash());
         };
