@@ -23,7 +23,7 @@ const addsPerSecond = 10_000;
 const steadyMs = 12_000;
 /** A server is at rest when it has hardly worked for this long. */
 const settleMs = 8_000;
-const restingCpuShare = 0.03;
+const restingCpuShare = 0.1;
 
 /** A key of 22 bytes. */
 const keyOf = (index: number): string => `customer:${String(index).padStart(9, "0")}:api`;
