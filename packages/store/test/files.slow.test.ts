@@ -125,3 +125,18 @@ test("files that are longer than one read or write, with entries that are longer
   expect(machine.stateHash()).toBe(shard.machine.stateHash());
   expect(apply(machine, reads)).toEqual(replies);
 });
+
+test("an import refuses a file whose bytes are not those of its name", async () => {
+  const shard = await StoredShard.load(newDisk());
+  await shard.write([add("a")]);
+  const [store, { files }] = [new StateStore(newDisk()), await shard.manifest()];
+  const imported = store.import(
+    files,
+    async function* (file) {
+      for await (const chunk of shard.store.chunksOf(file)) yield chunk.with(20, 255);
+    },
+    store.pin(),
+  );
+  await expect(imported).rejects.toThrow("is damaged at offset 0");
+  expect(files.some((file) => store.hasFile(file))).toBe(false);
+});

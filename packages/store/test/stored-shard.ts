@@ -56,7 +56,7 @@ export function apply(machine: CounterMachine, commands: readonly Command[], aft
   const builder = new RecordBuilder();
   for (const command of commands) builder.command(command);
   const position = lsn(machine.appliedLsn + 1);
-  const id = { node: 1, incarnation: position, number: 1, epoch: machine.epoch };
+  const id = { node: 1, incarnation: position % 2 ** 32, number: 1, epoch: machine.epoch };
   expect(machine.beginRecord(position, builder.finish(id, machine.logTimeMs + afterMs))).toBe("apply");
   const replies: string[] = [];
   while (machine.remainingCommands > 0) {

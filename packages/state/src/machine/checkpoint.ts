@@ -160,12 +160,10 @@ export function loadEntry(state: State, reader: ByteReader, key: Uint8Array, val
   }
 }
 
-/** Adds a counter of a file to the state. */
+/** Adds a counter of a file, and the rest of its run, to the state. */
 export function loadCounter(state: State, reader: ByteReader, entry: EntryCursor): void {
   try {
-    reader.reset(entry.bytes, entry.valueStart, entry.end);
     state.counters.loadNext(entry, reader);
-    if (reader.remaining !== 0) throw new DecodeError(`${reader.remaining} bytes too many`);
   } catch (error) {
     throw undecodable(entry.key, error);
   }

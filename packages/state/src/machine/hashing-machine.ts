@@ -44,13 +44,10 @@ export class HashingMachine extends CounterMachine {
     const last = this.#slice;
     if (last !== undefined && last.bytes >= this.#sliceBytes && last.lastSlot !== entry.slot) this.#endSlice();
     const slice = (this.#slice ??= new Slice());
+    const { start } = entry;
     slice.load(entry);
-    slice.bytes += entry.end - entry.start;
+    slice.bytes += entry.end - start;
     slice.lastSlot = entry.slot;
-  }
-
-  override hashLoaded(): void {
-    this.#slice?.hashLoaded();
   }
 
   override finishLoad(): void {

@@ -608,9 +608,8 @@ export class CounterMachine extends MachineView {
     this.state.counters.expect(count);
   }
 
-  /** Hashes the entries that were loaded since the last call, while they are in the processor's cache. */
+  /** Hashes the holds that were loaded since the last call, while they are in the processor's cache. */
   hashLoaded(): void {
-    this.state.counters.hashLoaded();
     this.state.holds.tracker.hashLoaded();
   }
 

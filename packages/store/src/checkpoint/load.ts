@@ -61,15 +61,15 @@ export async function loadIntoMemory(
   from: "store" | "snapshot" = "snapshot",
 ): Promise<void> {
   machine.expectEntries(Math.min(expectedMax, entriesIn(checkpoint.files)));
-  let entries = 0;
-  const load = (entry: EntryCursor): void => {
-    machine.load(entry);
-    entries++;
-  };
-  await readCheckpoint(source, checkpoint, load, () => {
-    machine.hashLoaded();
-    onProgress?.(entries);
-  });
+  await readCheckpoint(
+    source,
+    checkpoint,
+    (entry) => machine.load(entry),
+    (entries) => {
+      machine.hashLoaded();
+      onProgress?.(entries);
+    },
+  );
   machine.finishLoad(from);
   const [found, { position, stateHash }] = [machine.stateHash(), checkpoint];
   const lost = machine.retained.dropped - checkpoint.dropped;
@@ -86,7 +86,7 @@ export async function readCheckpoint(
   source: FileSource,
   { files, retained }: Checkpoint,
   visit: (entry: EntryCursor) => void,
-  between?: () => void,
+  between?: (entries: number) => void,
 ): Promise<void> {
   const visitPresent = (entry: EntryCursor): void => {
     if (!entry.isDeletion) visit(entry);

@@ -14,6 +14,7 @@ import { decodeManifest, encodeManifest, fileNamePattern, filesOf, type Manifest
 import {
   isDamage,
   NewFile,
+  newNameHash,
   openStateFile,
   pathOf,
   readFailed,
@@ -43,8 +44,11 @@ export interface Pins {
 /** A file that arrives in pieces. Its owner calls one method at a time, and ends with `finish` or `abandon`. */
 export interface IncomingFile {
   append(bytes: Uint8Array): Promise<void>;
-  /** Adds the file to the store. Rejects with STORE_CORRUPT if it is not what was announced. */
-  finish(): Promise<void>;
+  /**
+   * Adds the file to the store. Rejects with STORE_CORRUPT if it is not what was announced. It reads the file again unless
+   * `hash`, that of the appended bytes, is its name.
+   */
+  finish(hash?: string): Promise<void>;
   abandon(): Promise<void>;
 }
 
@@ -303,14 +307,15 @@ export class StateStore {
     const incoming = await this.#writing(() => NewFile.create(this.disk, path));
     return {
       append: (bytes) => incoming.append(bytes).catch(translate),
-      finish: () =>
+      finish: (hash) =>
         this.#withUnfinished(async () => {
           try {
             await incoming.sync();
           } finally {
             await incoming.close();
           }
-          await this.#runJob({ type: "verify", path, file }, undefined);
+          if (hash !== file.name || incoming.size !== file.bytes)
+            await this.#runJob({ type: "verify", path, file }, undefined);
           await this.#adopt(path, file, pins);
         }, path).catch(translate),
       abandon: () =>
@@ -331,13 +336,18 @@ export class StateStore {
     for (const file of files) {
       const incoming = await this.receive(file, pins);
       if (incoming === undefined) continue;
+      const hash = newNameHash();
       try {
-        for await (const chunk of chunksOf(file)) await incoming.append(chunk);
+        for await (const chunk of chunksOf(file)) {
+          const appended = incoming.append(chunk);
+          hash.update(chunk);
+          await appended;
+        }
       } catch (error) {
         await incoming.abandon();
         throw error;
       }
-      await incoming.finish();
+      await incoming.finish(hash.digest("hex"));
     }
   }
 

@@ -81,6 +81,14 @@ class FileReader {
     return true;
   }
 
+  /** Lets the present entry begin a run of entries that come before `bound`. Returns the number of the others. */
+  findRun(bound: EntryCursor | undefined): number {
+    const count = this.entry.findRun(this.#blockEnd, bound);
+    this.#entries += count;
+    this.#next = Math.max(this.#next, this.entry.runEnd);
+    return count;
+  }
+
   /** Reads on, and moves to the next entry. Resolves to false at the end of the file. */
   async fill(): Promise<boolean> {
     while (this.#base + this.#next < this.#blocksEnd) {
@@ -127,20 +135,22 @@ class FileReader {
 
 /**
  * Reads files as one: calls `visit` for each key in order, with the entry or deletion of the last file that has it. The
- * cursor is valid during the call. `between` is called before each read, and may throw to end the work. Rejects with
+ * cursor is valid during the call, and `visit` may take more entries with `nextInRun`.
+ *
+ * `between` is called before each read with the number of keys so far, and may throw to end the work. Rejects with
  * STORE_CORRUPT, which names the file and the offset.
  */
 export async function readMerged(
   files: readonly StateFile[],
   source: FileSource,
   visit: (entry: EntryCursor) => void,
-  between?: () => Promise<void> | void,
+  between?: (entries: number) => Promise<void> | void,
 ): Promise<void> {
   const opened: Awaited<ReturnType<FileSource>>[] = [];
   const queue = new ReaderQueue();
   const refill = async (first: FileReader): Promise<void> => {
     for (let reader: FileReader | undefined = first; reader !== undefined;) {
-      await between?.();
+      await between?.(queue.visited);
       reader = (await reader.fill()) ? queue.insert(reader) : undefined;
     }
   };
@@ -164,12 +174,19 @@ function compareKeys(left: EntryCursor, right: EntryCursor): number {
 class ReaderQueue {
   readonly #readers: FileReader[] = [];
   #length = 0;
+  visited = 0;
 
   /** Visits entries until a reader has to be filled, and returns that reader. Returns undefined at the end. */
   drain(visit: (entry: EntryCursor) => void): FileReader | undefined {
-    while (this.#length > 0) {
+    for (let last: FileReader | undefined; this.#length > 0;) {
       const reader = this.#readers[--this.#length] as FileReader;
-      visit(reader.entry);
+      this.visited++;
+      // Where files take turns, the search for a run would only cost time.
+      if (reader === last)
+        this.visited += reader.findRun(this.#length > 0 ? this.#readers[this.#length - 1]?.entry : undefined);
+      last = reader;
+      do visit(reader.entry);
+      while (reader.entry.nextInRun());
       const empty = reader.advance() ? this.insert(reader) : reader;
       if (empty !== undefined) return empty;
     }

@@ -59,16 +59,14 @@ export class KeyHasher {
 
   /** Like {@link KeyHasher.hash}, for a key of `length` bytes that is in `words` from index `from` on. */
   hashWords(space: number, length: number, words: Int32Array, from: number): number {
-    let v0 = this.#seedLow;
-    let v1 = this.#seedHigh;
+    let v0 = this.#seedLow | 0;
+    let v1 = this.#seedHigh | 0;
     let v2 = 0x6c796765 ^ v0;
     // Name space and length are part of the start values, so they need no round of their own.
     let v3 = 0x74656462 ^ v1 ^ (length << 16) ^ space;
     const end = from + ((length + 3) >>> 2);
-    // One round for each word, and three to finish.
-    for (let at = from; at < end + 3; at++) {
-      const word = at < end ? (words[at] as number) : 0;
-      if (at === end) v2 ^= 0xff;
+    for (let at = from; at < end; at++) {
+      const word = words[at] as number;
       v3 ^= word;
       v0 = (v0 + v1) | 0;
       v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0;
@@ -81,6 +79,20 @@ export class KeyHasher {
       v1 = ((v1 << 13) | (v1 >>> 19)) ^ v2;
       v2 = (v2 << 16) | (v2 >>> 16);
       v0 ^= word;
+    }
+    v2 ^= 0xff;
+    // The same round again: a function could not return four numbers, and one loop for both is a third slower.
+    for (let round = 0; round < 3; round++) {
+      v0 = (v0 + v1) | 0;
+      v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0;
+      v0 = (v0 << 16) | (v0 >>> 16);
+      v2 = (v2 + v3) | 0;
+      v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2;
+      v0 = (v0 + v3) | 0;
+      v3 = ((v3 << 7) | (v3 >>> 25)) ^ v0;
+      v2 = (v2 + v1) | 0;
+      v1 = ((v1 << 13) | (v1 >>> 19)) ^ v2;
+      v2 = (v2 << 16) | (v2 >>> 16);
     }
     return v1 ^ v3;
   }
@@ -111,7 +123,8 @@ export class ContentHash {
 
   /** Equivalent to calling `word` for each of `words[from, to)`, but faster. */
   words(words: Int32Array, from: number, to: number): void {
-    let { low, high } = this;
+    let low = this.low | 0;
+    let high = this.high | 0;
     for (let index = from; index < to; index++) {
       const word = words[index] as number;
       low = Math.imul(rotate(low, 5) ^ word, 0x9e3779b1);
@@ -136,7 +149,8 @@ export class ContentHash {
 
   bytes(bytes: Uint8Array, start: number = 0, end: number = bytes.length): void {
     this.word(end - start);
-    let { low, high } = this;
+    let low = this.low | 0;
+    let high = this.high | 0;
     let at = start;
     for (; at + 4 <= end; at += 4) {
       const word =

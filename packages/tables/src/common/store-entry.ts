@@ -24,9 +24,9 @@ export function compareRanges(
   const common = Math.min(leftEnd - leftStart, rightEnd - rightStart);
   let at = 0;
   for (; at + 4 <= common; at += 4) {
-    const one = left.getUint32(leftStart + at);
-    const other = right.getUint32(rightStart + at);
-    if (one !== other) return one < other ? -1 : 1;
+    const one = left.getInt32(leftStart + at);
+    const other = right.getInt32(rightStart + at);
+    if (one !== other) return one >>> 0 < other >>> 0 ? -1 : 1;
   }
   for (; at < common; at++) {
     const difference = left.getUint8(leftStart + at) - right.getUint8(rightStart + at);
@@ -37,6 +37,8 @@ export function compareRanges(
 
 const noBytes = new Uint8Array(0);
 const reader = new ByteReader();
+/** The offsets of entries that may belong to a run. */
+const starts = new Int32Array(16);
 
 /** The place of one entry in a buffer. It is moved from entry to entry, so that no entry becomes an object. */
 export class EntryCursor {
@@ -49,6 +51,66 @@ export class EntryCursor {
   /** The offset after the entry. */
   end = 0;
   isDeletion = false;
+  /**
+   * The end of a run: the entries up to this offset have the same table, slot and database, are no deletions, and have
+   * lengths of one byte. At most `end` if this entry is alone.
+   */
+  runEnd = 0;
+
+  /**
+   * Begins a run at this entry. It ends at `limit`, or before the first key that is not below that of `bound`. Returns
+   * the number of entries after this one.
+   */
+  findRun(limit: number, bound: EntryCursor | undefined): number {
+    if (this.isDeletion) return 0;
+    const { bytes, view } = this;
+    const head = view.getInt32(this.keyStart, true);
+    let at = this.end;
+    let count = 0;
+    // Comparisons cost most. So this compares only every few entries, and then halves the last step.
+    for (let step = 2; ; step = Math.min(4 * step, starts.length)) {
+      let found = 0;
+      while (found < step && at < limit) {
+        const keyLength = bytes[at] as number;
+        const lengthAt = at + 1 + keyLength;
+        if (keyLength < storeKeyHeadBytes || lengthAt >= limit || view.getInt32(at + 1, true) !== head) break;
+        const valueField = bytes[lengthAt] as number;
+        if ((keyLength | valueField) >= 128 || valueField === 0 || lengthAt + valueField > limit) break;
+        starts[found++] = at;
+        at = lengthAt + valueField;
+      }
+      const below = bound === undefined ? found : this.#countBelow(found, bound);
+      count += below;
+      if (below === step) continue;
+      this.runEnd = below === found ? at : (starts[below] as number);
+      return count;
+    }
+  }
+
+  /** Returns how many of the first `count` entries in `starts` come before `bound`. */
+  #countBelow(count: number, { view, keyStart, keyEnd }: EntryCursor): number {
+    let low = 0;
+    for (let high = count, at = count - 1; low < high; at = (low + high) >>> 1) {
+      const start = starts[at] as number;
+      const end = start + 1 + (this.bytes[start] as number);
+      if (compareRanges(this.view, start + 1, end, view, keyStart, keyEnd) < 0) low = at + 1;
+      else high = at;
+    }
+    return low;
+  }
+
+  /** Moves to the next entry of the run. Returns false, and stays, if there is none. */
+  nextInRun(): boolean {
+    const { bytes, end } = this;
+    if (end >= this.runEnd) return false;
+    const keyEnd = end + 1 + (bytes[end] as number);
+    this.start = end;
+    this.keyStart = end + 1;
+    this.keyEnd = keyEnd;
+    this.valueStart = keyEnd + 1;
+    this.end = keyEnd + (bytes[keyEnd] as number);
+    return true;
+  }
 
   /** Moves to the entry at offset `start`, which must end at or before `limit`. Throws DecodeError. */
   moveTo(bytes: Uint8Array, start: number, limit: number): void {
@@ -57,6 +119,7 @@ export class EntryCursor {
       this.#view = undefined;
     }
     this.start = start;
+    this.runEnd = 0;
     const keyLength = bytes[start] as number;
     let valueField = start + 1 + keyLength < limit ? (bytes[start + 1 + keyLength] as number) : 128;
     if ((keyLength | valueField) < 128) {

@@ -21,7 +21,7 @@ import {
 } from "../common/counter-entry.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
 import { databaseEnd, databasesBehind, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
-import { type ContentHash, digestedBytesMin, digestOf, type HashSum } from "../common/hash.ts";
+import { ContentHash, digestedBytesMin, digestOf, type HashSum } from "../common/hash.ts";
 import type { Position } from "../common/keys.ts";
 import type { EntryCursor } from "../common/store-entry.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
@@ -29,7 +29,7 @@ import { HashFields, type HashLink } from "../hashes/hash-fields.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
 import { RuleTable } from "../rules/rule-table.ts";
 import { enterWindow, hasEnded } from "../rules/window-entry.ts";
-import { ByteTable, type EntryChunks, shapeField, tableKeyBytesMax } from "../storage/byte-table.ts";
+import { ByteTable, type EntryChunks, keyWordsOf, shapeField, tableKeyBytesMax } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { Float64Column, IdMap } from "../storage/columns.ts";
 import { CopiedEntries, endDeparted, type LargeTable } from "../storage/copied-entries.ts";
@@ -109,7 +109,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   // These sizes include departed entries.
   #size = 0;
   #storedBytes = 0;
-  #hasLoadedFields = false;
+  readonly #sum: HashSum;
   /** The latest loaded keys, which all belong to one slot, and are not in its list or in the sizes yet. */
   readonly #run = { database: 0, slot: -1, from: 0, to: 0, keyBytes: 0 };
 
@@ -118,6 +118,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
     this.#words = this.#table.entries;
     this.#writer = writer;
+    this.#sum = sum;
     this.removals = new Removals(writer, sum);
     this.expiry = new ExpiryHeap(this.#table);
     this.tracker = new ChangeTracker(this, sum);
@@ -618,42 +619,41 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /**
-   * Like {@link CounterStore.load}, but three times as fast, for the entries of files. It leaves two checks to the state
-   * hash: that the key is new, and that it has this slot. No lookup finds the key before `linkLoaded`.
+   * Like {@link CounterStore.load}, but several times as fast, for an entry of a file and the rest of its run. It leaves
+   * two checks to the state hash: that a key is new, and that it has this slot. No lookup finds the keys before
+   * `linkLoaded`.
    */
   loadNext(entry: EntryCursor, reader: ByteReader): void {
-    const { bytes, keyStart, keyEnd, slot } = entry;
-    const database = bytes[keyStart + 3] as number;
-    const start = keyStart + storeKeyHeadBytes;
+    const { bytes, view, slot } = entry;
+    const database = bytes[entry.keyStart + 3] as number;
     const run = this.#run;
-    if (keyEnd - start > tableKeyBytesMax || entry.end - keyEnd < 3) throw new DecodeError("a malformed counter");
-    const id = this.#table.append(database, bytes, entry.view, start, keyEnd);
-    if (slot !== run.slot || database !== run.database || id !== run.to || id - run.from >= runMax) {
+    const table = this.#table;
+    if (slot !== run.slot || database !== run.database || table.idLimit !== run.to || run.to - run.from >= runMax) {
       checkStoredKey(database, slot, 0);
       this.#endRun();
-      this.#hasLoadedFields ||= database >= firstFieldDatabase;
       run.slot = slot;
       run.database = database;
-      run.from = id;
+      run.from = run.to = table.idLimit;
     }
-    run.to = id + 1;
-    run.keyBytes += keyEnd - start;
-    this.tracker.loaded(id);
-    const words = this.#words;
-    words.setWord(id, fieldFlags, (slot << 8) | kindNumber);
-    const isPlain = bytes[entry.valueStart] === plainContent && bytes[entry.valueStart + 1] === int64Narrow;
-    if (!isPlain) return this.#putLoaded(id, readContent(reader));
-    // This is readContent without its object.
-    reader.u16();
-    words.setDouble(id, fieldValue, reader.u32() | 0);
-    words.setDouble(id, fieldVersionLsn, reader.varint());
-    words.setWord(id, fieldVersionIndex, reader.varint());
+    do {
+      const start = entry.keyStart + storeKeyHeadBytes;
+      const { keyEnd } = entry;
+      if (keyEnd - start > tableKeyBytesMax || entry.end - keyEnd < 3) throw new DecodeError("a malformed counter");
+      const id = table.append(database, bytes, view, start, keyEnd);
+      run.keyBytes += keyEnd - start;
+      if (loadPlain(this.#words, id, slot, view, entry.valueStart, entry.end)) continue;
+      reader.reset(bytes, entry.valueStart, entry.end);
+      this.#putLoaded(id, readContent(reader));
+      if (reader.remaining !== 0) throw new DecodeError(`${reader.remaining} bytes too many`);
+    } while (entry.nextInRun());
+    run.to = table.idLimit;
   }
 
   #endRun(): void {
     const { database, slot, from, to, keyBytes } = this.#run;
     this.fields.beginLoad();
     if (from === to) return;
+    if (this.tracker.loadedRange(from, to, database < firstFieldDatabase)) this.#addToSum(from, to);
     if (database < firstFieldDatabase)
       (this.#slotLists[database] ?? this.#openSlots(database)).addRange(slot, from, to);
     else for (let id = from; id < to; id++) this.fields.join(id);
@@ -664,9 +664,13 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#run.keyBytes = 0;
   }
 
-  /** Hashes the keys that were loaded since the last call. Fields wait, because the end of the load changes them. */
-  hashLoaded(): void {
-    this.tracker.hashLoaded(this.#hasLoadedFields ? (id) => this.database(id) < firstFieldDatabase : undefined);
+  #addToSum(from: number, to: number): void {
+    const hash = new ContentHash();
+    for (let id = from; id < to; id++) {
+      hashCounter(this, this.#table, id, hash);
+      hash.finish();
+      this.#sum.add(hash);
+    }
   }
 
   #putLoaded(id: number, content: CounterContent): void {
@@ -714,6 +718,30 @@ function endCounter(counters: CounterStore, id: number, context: EndContext): vo
   context.expiredKeys++;
 }
 
+/**
+ * Makes a new entry live. Returns true if `view[start, end)` is a small integer with nothing but a version, which the
+ * entry then has. For such a counter, this is `readContent` without its object.
+ */
+function loadPlain(words: EntryChunks, id: number, slot: number, view: DataView, start: number, end: number): boolean {
+  const chunk = words.chunk(id);
+  const offset = words.offset(id);
+  chunk[offset + fieldFlags] = (slot << 8) | kindNumber;
+  if (view.getUint16(start) !== ((plainContent << 8) | int64Narrow)) return false;
+  // The version is two varints after the integer. They are read from the end, where their highest digits are.
+  const first = start + 6;
+  let at = end - 1;
+  let index = view.getInt8(at);
+  while (--at >= first && view.getInt8(at) < 0) index = (index << 7) | (view.getInt8(at) & 127);
+  if (at < first || index < 0) return false;
+  let lsn = view.getInt8(at);
+  while (--at >= first && view.getInt8(at) < 0) lsn = lsn * 128 + (view.getInt8(at) & 127);
+  const doubles = words.doubles(id);
+  doubles[(offset + fieldValue) >> 1] = view.getInt32(start + 2, true);
+  doubles[(offset + fieldVersionLsn) >> 1] = lsn;
+  chunk[offset + fieldVersionIndex] = index;
+  return at < first;
+}
+
 function checkStoredKey(database: number, slot: number, length: number): void {
   if (!isDatabase(database) && !isLeftoverDatabase(database)) throw new DecodeError(`no database ${database}`);
   if (slot > slotMask || length > tableKeyBytesMax) throw new DecodeError(`key of ${length} bytes in slot ${slot}`);
@@ -724,14 +752,16 @@ function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: Co
   const chunk = table.entries.chunk(id);
   const offset = table.entries.offset(id);
   const flags = (chunk[offset + fieldFlags] as number) & ~hasReserved;
-  const keyWords = table.inlineKeyWords(id);
+  const shape = chunk[offset + shapeField] as number;
+  const keyWords = keyWordsOf(shape);
+  const isInline = keyWords <= inlineKeyWords;
   hash.start(prefix);
-  hash.word(chunk[offset + shapeField] as number);
+  hash.word(shape);
   hash.word(chunk[offset + fieldVersionIndex] as number);
   hash.word(flags);
-  hash.words(chunk, offset + fieldValue, offset + table.inlineField + keyWords);
+  hash.words(chunk, offset + fieldValue, offset + table.inlineField + (isInline ? keyWords : 0));
   const isPlain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark)) === kindNumber;
-  if (!isPlain || (keyWords === 0 && table.keyLength(id) > 0)) hashRest(store, table, id, hash);
+  if (!isPlain || !isInline) hashRest(store, table, id, hash);
 }
 
 /** Adds what is not in the entry itself to the hash. */

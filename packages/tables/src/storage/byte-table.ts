@@ -17,6 +17,8 @@ import { KeyArena } from "./key-arena.ts";
 const chunkBits = 12;
 const chunkEntries = 1 << chunkBits;
 const chunkMask = chunkEntries - 1;
+/** 256 MiB of counters. */
+const chunksAtOnceMax = 1024;
 
 /**
  * The entries of a table: `words` 32-bit words each, side by side, in chunks.
@@ -28,6 +30,11 @@ export class EntryChunks {
   readonly #words: Int32Array[] = [];
   readonly #doubles: Float64Array[] = [];
   readonly #stride: number;
+  /**
+   * The number of entries that a load is about to bring. Their memory is allocated in large pieces, which cost nothing
+   * until they are used. Small pieces are cleared twice, and V8 collects the whole heap after each 64 MiB of them.
+   */
+  expected = 0;
 
   /** `words` must be even, so that doubles are aligned. */
   constructor(words: number) {
@@ -38,14 +45,23 @@ export class EntryChunks {
   /** Allocates entry `id`, which must be the next one. New entries are zero. */
   ensure(id: number): void {
     if (id >>> chunkBits < this.#words.length) return;
-    const buffer = new ArrayBuffer(chunkEntries * this.#stride * 4);
-    this.#words.push(new Int32Array(buffer));
-    this.#doubles.push(new Float64Array(buffer));
+    const words = chunkEntries * this.#stride;
+    const count = Math.max(1, Math.min(chunksAtOnceMax, (this.expected >>> chunkBits) - this.#words.length));
+    const buffer = new ArrayBuffer(count * words * 4);
+    for (let at = 0; at < buffer.byteLength; at += words * 4) {
+      this.#words.push(new Int32Array(buffer, at, words));
+      this.#doubles.push(new Float64Array(buffer, at, words / 2));
+    }
   }
 
   /** The words of the chunk that holds `id`; the entry begins at {@link EntryChunks.offset}. */
   chunk(id: number): Int32Array {
     return this.#words[id >>> chunkBits] as Int32Array;
+  }
+
+  /** The same memory as {@link EntryChunks.chunk}, where offsets are half as large. */
+  doubles(id: number): Float64Array {
+    return this.#doubles[id >>> chunkBits] as Float64Array;
   }
 
   offset(id: number): number {
@@ -87,6 +103,12 @@ export const tableKeyBytesMax: number = 2 ** (32 - spaceBits) - 1;
 const fieldNext = 0;
 /** Length of the key << spaceBits | name space. */
 export const shapeField = 1;
+
+/** Returns the number of words of a key whose entry has this shape. */
+export function keyWordsOf(shape: number): number {
+  return ((shape >>> spaceBits) + 3) >>> 2;
+}
+
 /** The owner's first word. */
 export const ownerField = 2;
 /** The words for a key that is not in its entry: its hash, and its reference in the arena. */
@@ -100,8 +122,11 @@ const longestArenaWords = shortKeyBytesMax / 4;
 /** The largest number of hashes that touch accepts. */
 export const touchedMax = 64;
 
+/** The most appended keys that are linked at once. Their entries are in one chunk, and fit the first-level cache. */
+const appendedMax = 256;
+
 /** Buckets or links, and room for what a first read of their memory finds. */
-const scratch = new Int32Array(2 * touchedMax);
+const scratch = new Int32Array(Math.max(appendedMax, 2 * touchedMax));
 
 export class ByteTable implements KeyOrder {
   readonly #hasher: KeyHasher;
@@ -121,8 +146,9 @@ export class ByteTable implements KeyOrder {
   // The last key that find has looked for, whose words are still in the hasher.
   #soughtHash = 0;
   #soughtShape = 0;
+  /** The number of entries before `#idLimit` that are not linked yet. */
   #appended = 0;
-  /** Links of the chains that touch has read, or the ids of appended keys. */
+  /** Links of the chains that touch has read. */
   readonly #touchedLinks = new Int32Array(touchedMax);
   readonly #tieHash = new ContentHash();
 
@@ -147,7 +173,8 @@ export class ByteTable implements KeyOrder {
   /** Gives an empty table the buckets for `count` entries, so that a load does not split any. */
   reserve(count: number): void {
     if (this.#size > 0 || count <= this.#bucketCount) return;
-    for (let bucket = 0; bucket < count + chunkEntries; bucket += chunkEntries) this.#buckets.ensure(bucket);
+    this.entries.expected = count;
+    this.#buckets.reserve(count + 1);
     this.#bucketCount = count;
     this.#bucketBase = 1 << (31 - Math.clz32(count));
   }
@@ -219,7 +246,7 @@ export class ByteTable implements KeyOrder {
     for (let index = 0; index < count; index++) {
       const link = links[index] as number;
       if (link === 0) continue;
-      const words = ((entries.word(link - 1, shapeField) >>> spaceBits) + 3) >>> 2;
+      const words = keyWordsOf(entries.word(link - 1, shapeField));
       if (words <= this.#inlineWords || words > longestArenaWords) continue;
       seen ^= this.#arena.firstWord(entries.word(link - 1, this.inlineField + 1), words);
     }
@@ -249,35 +276,41 @@ export class ByteTable implements KeyOrder {
    */
   append(space: number, bytes: Uint8Array, view: DataView, start: number, end: number): number {
     const length = end - start;
-    const id = this.#takeId();
+    if (this.#appended === 0 || this.#idLimit % appendedMax === 0) this.#beginAppending();
+    const id = this.#idLimit++;
+    this.#appended++;
     const chunk = this.entries.chunk(id);
     const offset = this.entries.offset(id);
-    const first = offset + this.inlineField;
     chunk[offset + shapeField] = (length << spaceBits) | space;
-    // Until the entry is linked, its link holds its hash.
+    let to = offset + this.inlineField;
     if (length > 4 * this.#inlineWords) {
-      chunk[offset + fieldNext] = chunk[first] = this.#hasher.hash(space, bytes, start, end);
+      chunk[to] = this.#hasher.hash(space, bytes, start, end);
       this.#storeKey(id, bytes, start, end);
-    } else {
-      const whole = length >>> 2;
-      for (let at = 0; at < whole; at++) chunk[first + at] = view.getInt32(start + 4 * at, true);
-      if ((length & 3) !== 0)
-        chunk[first + whole] = view.getInt32(start + 4 * whole, true) & ~(-1 << (8 * (length & 3)));
-      chunk[offset + fieldNext] = this.#hasher.hashWords(space, length, chunk, first);
+      return id;
     }
-    this.#touchedLinks[this.#appended++] = id;
-    if (this.#appended === touchedMax) this.linkAppended();
+    let at = start;
+    for (; at + 3 < end; at += 4) chunk[to++] = view.getInt32(at, true);
+    if (at < end) chunk[to] = view.getInt32(at, true) & ~(-1 << (length << 3));
     return id;
   }
 
-  /** Puts the appended keys into their buckets. In one short loop, the waits for the memory of the buckets overlap. */
+  #beginAppending(): void {
+    this.linkAppended();
+    this.#buckets.ensure(0);
+    this.entries.ensure(this.#idLimit);
+  }
+
+  /** Puts the appended keys into their buckets. */
   linkAppended(): void {
-    const ids = this.#touchedLinks;
-    const buckets = scratch;
     const count = this.#appended;
-    for (let at = 0; at < count; at++) buckets[at] = this.#bucketOf(this.entries.word(ids[at] as number, fieldNext));
-    for (let at = 0; at < count; at++) buckets[touchedMax + at] = this.#buckets.get(buckets[at] as number);
-    for (let at = 0; at < count; at++) this.#link(ids[at] as number, buckets[at] as number);
+    if (count === 0) return;
+    const from = this.#idLimit - count;
+    const chunk = this.entries.chunk(from);
+    const first = this.entries.offset(from);
+    const stride = this.#lastField + 1;
+    for (let at = 0; at < count; at++) scratch[at] = this.#bucketOf(this.#hashAt(chunk, first + at * stride));
+    this.#buckets.exchange(scratch, count, from + 1);
+    for (let at = 0; at < count; at++) chunk[first + at * stride + fieldNext] = scratch[at] as number;
     this.#appended = 0;
     this.#size += count;
     while (this.#size > this.#bucketCount) this.#splitBuckets();
@@ -345,12 +378,6 @@ export class ByteTable implements KeyOrder {
     for (let at = length & ~3; at < length; at++) out.u8((chunk[first + (at >>> 2)] as number) >>> ((at & 3) * 8));
   }
 
-  /** Number of words of the key that are in the entry, from word {@link ByteTable.inlineField} on. */
-  inlineKeyWords(id: number): number {
-    const words = (this.keyLength(id) + 3) >>> 2;
-    return words <= this.#inlineWords ? words : 0;
-  }
-
   /** Adds the key to a content hash, unless it is in the entry. */
   hashOutlyingKey(id: number, hash: ContentHash): void {
     const words = (this.keyLength(id) + 3) >>> 2;
@@ -381,7 +408,7 @@ export class ByteTable implements KeyOrder {
     hash.start(0);
     // The order of SCAN comes from this hash, so it must not depend on the layout of an entry.
     const shape = chunk[offset + shapeField] as number;
-    const words = ((shape >>> spaceBits) + 3) >>> 2;
+    const words = keyWordsOf(shape);
     hash.word(((shape >>> spaceBits) << 16) | (shape & spaceMax));
     if (words > this.#inlineWords) this.hashOutlyingKey(id, hash);
     else hash.words(chunk, offset + this.inlineField, offset + this.inlineField + words);
@@ -407,17 +434,18 @@ export class ByteTable implements KeyOrder {
 
   /** A key in the entry leaves no room for its hash, so that is computed again. */
   #hashOfEntry(id: number): number {
-    const length = this.keyLength(id);
-    if (length > 4 * this.#inlineWords) return this.entries.word(id, this.inlineField);
-    return this.#hasher.hashWords(
-      this.space(id),
-      length,
-      this.entries.chunk(id),
-      this.entries.offset(id) + this.inlineField,
-    );
+    return this.#hashAt(this.entries.chunk(id), this.entries.offset(id));
+  }
+
+  #hashAt(chunk: Int32Array, offset: number): number {
+    const shape = chunk[offset + shapeField] as number;
+    const first = offset + this.inlineField;
+    if (shape >>> spaceBits > 4 * this.#inlineWords) return chunk[first] as number;
+    return this.#hasher.hashWords(shape & spaceMax, shape >>> spaceBits, chunk, first);
   }
 
   #takeId(): number {
+    if (this.#appended > 0) this.linkAppended();
     if (this.#free !== 0) {
       const id = this.#free - 1;
       this.#free = this.entries.word(id, fieldNext);

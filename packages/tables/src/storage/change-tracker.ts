@@ -160,8 +160,22 @@ export class ChangeTracker {
     this.#settled = isObserved ? neverSettled : unhashed | this.#dirtyBit;
   }
 
-  /** Replaces {@link ChangeTracker.beforeChange} for a new entry during a load. */
-  loaded(id: number): void {
+  /**
+   * Replaces {@link ChangeTracker.beforeChange} for the new entries `[from, to)` of a load. `areFinal` is false if the
+   * end of the load may change them. Returns true if the caller has to add them to the hash sum now.
+   */
+  loadedRange(from: number, to: number, areFinal: boolean): boolean {
+    if (!areFinal || this.#areLoadedDirty) {
+      for (let id = from; id < to; id++) this.#loaded(id);
+      return false;
+    }
+    this.#flags.fill(from, to, stored);
+    this.#backlogEnd = Math.max(this.#backlogEnd, to);
+    if (this.#backlogNext === from) this.#backlogNext = to;
+    return true;
+  }
+
+  #loaded(id: number): void {
     this.#flags.ensure(id);
     if (this.#areLoadedDirty && (this.#flags.get(id) & this.#dirtyBit) === 0) this.#dirty.push(id);
     this.#flags.set(id, unhashed | (this.#areLoadedDirty ? this.#dirtyBit : stored));
@@ -172,7 +186,7 @@ export class ChangeTracker {
     this.#flags.ensure(id);
     if (this.#listeners.length > 0) for (const listener of this.#listeners) listener(id);
     this.#recorder?.beforeChange(id);
-    if (this.#isLoading) return this.loaded(id);
+    if (this.#isLoading) return this.#loaded(id);
     let flags = this.#flags.get(id);
     const frozenBit = dirtyEither ^ this.#dirtyBit;
     if ((flags & frozenBit) !== 0) {
@@ -234,10 +248,9 @@ export class ChangeTracker {
     }
   }
 
-  /** During a load from files, hashes the entries since the last call. It skips those that the end of the load may change. */
-  hashLoaded(isFinal?: (id: number) => boolean): void {
+  /** During a load from files, hashes the entries since the last call. */
+  hashLoaded(): void {
     for (; this.#loadedNext < this.#backlogEnd; this.#loadedNext++) {
-      if (isFinal?.(this.#loadedNext) === false) continue;
       this.#flags.set(this.#loadedNext, stored);
       this.#hashEntry(this.#loadedNext);
       this.#sum.add(this.#hash);

@@ -39,9 +39,39 @@ export class Float64Column {
   }
 }
 
+const noWords = new Int32Array(0);
+
 /** One signed 32-bit integer per entry. */
 export class Int32Column {
   readonly #chunks: (Int32Array | undefined)[] = [];
+  /** The memory of the chunks that were reserved. */
+  #reserved = noWords;
+
+  /** Makes the first `count` ids of an empty column writable, in one piece of memory. */
+  reserve(count: number): void {
+    const chunks = Math.ceil(count / chunkEntries);
+    this.#reserved = new Int32Array(chunks * chunkEntries);
+    for (let at = 0; at < chunks; at++)
+      this.#chunks[at] = this.#reserved.subarray(at * chunkEntries, (at + 1) * chunkEntries);
+  }
+
+  /**
+   * Sets the first `count` of `ids` to `first`, `first + 1` and so on, and replaces each by its former value. In a loop
+   * this short, the waits for memory overlap.
+   */
+  exchange(ids: Int32Array, count: number, first: number): void {
+    const reserved = this.#reserved;
+    for (let at = 0; at < count; at++) {
+      const id = ids[at] as number;
+      if (id < reserved.length) {
+        ids[at] = reserved[id] as number;
+        reserved[id] = first + at;
+      } else {
+        ids[at] = this.get(id);
+        this.set(id, first + at);
+      }
+    }
+  }
 
   /** Makes `id` writable. */
   ensure(id: number): void {
@@ -80,6 +110,14 @@ export class Uint8Column {
   /** `id` must have been ensured. */
   set(id: number, value: number): void {
     (this.#chunks[id >>> chunkBits] as Uint8Array)[id & chunkMask] = value;
+  }
+
+  /** Ensures and sets the ids `[from, to)`. */
+  fill(from: number, to: number, value: number): void {
+    for (let id = from; id < to; id = (id | chunkMask) + 1) {
+      this.ensure(id);
+      this.#chunks[id >>> chunkBits]?.fill(value, id & chunkMask, to - (id & ~chunkMask));
+    }
   }
 }
 

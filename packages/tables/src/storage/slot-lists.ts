@@ -6,7 +6,7 @@
  * whatever keys were added or removed meanwhile. Most slots have few keys and one list. A slot that grows large (a hash
  * tag that many keys share) is divided among more and more lists, each with a range of positions, one list at a time
  * (linear hashing on the reversed bits, as in {@link ByteTable}). So neither a step of a scan nor an insertion ever
- * visits more than a few hundred keys.
+ * visits more than a few hundred keys, except once after a load.
  */
 import { slotCount, type SlotSet } from "@quipu/routing";
 import type { ByteTable, EntryChunks } from "./byte-table.ts";
@@ -19,6 +19,8 @@ export const positionEnd = 0x1_0000_0000;
  * keys, hardly any slot has more.
  */
 export const listKeysMax = 512;
+/** A load leaves up to so many keys in one list, until a scan needs their order. They lie side by side in memory. */
+const loadedKeysMax = 8_192;
 /** Average length of the lists in a divided slot. */
 const dividedListKeys = 64;
 
@@ -101,14 +103,19 @@ export class SlotLists {
   add(slot: number, id: number): void {
     if (slot >= this.#heads.length) this.#grow(slot);
     const size = this.#sizes[slot] as number;
-    if (size < listKeysMax) {
+    // The long lists of a load are not divided by their first new key, because those all come at once.
+    if (size === 0 || size % listKeysMax !== 0) {
       const divided = this.#divided.size === 0 ? undefined : this.#divided.get(slot);
       if (divided !== undefined) return this.#addTo(divided, id);
       this.#sizes[slot] = size + 1;
       this.#heads[slot] = this.#link(id, this.#heads[slot] as number);
       return;
     }
-    const divided = new DividedSlot(listKeysMax / dividedListKeys);
+    this.#addTo(this.#divide(slot), id);
+  }
+
+  #divide(slot: number): DividedSlot {
+    const divided = new DividedSlot(1 << (31 - Math.clz32(this.sizeOf(slot) / dividedListKeys)));
     this.#divided.set(slot, divided);
     for (let link = this.#heads[slot] as number; link !== 0;) {
       const next = this.#entries.word(link - 1, this.#next);
@@ -117,18 +124,26 @@ export class SlotLists {
     }
     this.#heads[slot] = 0;
     this.#sizes[slot] = 0;
-    this.#addTo(divided, id);
+    return divided;
   }
 
-  /** Adds the ids `[from, to)`. A slot that they make large is divided first, so that no key is moved again. */
+  /** Adds the ids `[from, to)`. */
   addRange(slot: number, from: number, to: number): void {
-    if (to - from <= listKeysMax || this.sizeOf(slot) > 0) {
+    if (to - from > loadedKeysMax || this.sizeOf(slot) > 0) {
       for (let id = from; id < to; id++) this.add(slot, id);
       return;
     }
-    const divided = new DividedSlot(1 << (32 - Math.clz32((to - from) / dividedListKeys)));
-    this.#divided.set(slot, divided);
-    for (let id = from; id < to; id++) this.#addTo(divided, id);
+    const entries = this.#entries;
+    const next = this.#next;
+    const previous = this.#previous;
+    for (let id = from; id < to; id++) {
+      const chunk = entries.chunk(id);
+      const offset = entries.offset(id);
+      chunk[offset + next] = id === from ? 0 : id;
+      chunk[offset + previous] = id + 1 === to ? 0 : id + 2;
+    }
+    this.#heads[slot] = to;
+    this.#sizes[slot] = to - from;
   }
 
   remove(slot: number, id: number): void {
@@ -165,7 +180,7 @@ export class SlotLists {
    * continues, or {@link positionEnd} if there are no more.
    */
   collect(slot: number, position: number, found: number[]): number {
-    const divided = this.#divided.get(slot);
+    const divided = (this.#sizes[slot] as number) > listKeysMax ? this.#divide(slot) : this.#divided.get(slot);
     const width = divided === undefined ? positionEnd : divided.widthAt(position);
     // Only a walk that begins within the list has to know the positions of its keys.
     const isWhole = position % width === 0;
@@ -180,8 +195,10 @@ export class SlotLists {
   idsOf(slot: number): number[] {
     const found: number[] = [];
     const divided = this.#divided.get(slot);
-    if (divided === undefined) this.collect(slot, 0, found);
-    else for (let list = 0; list < divided.count; list += listsTogether) this.#walk(divided.heads, list, found);
+    for (let link = this.#heads[slot] as number; link !== 0; link = this.#entries.word(link - 1, this.#next))
+      found.push(link - 1);
+    if (divided === undefined) return found;
+    for (let list = 0; list < divided.count; list += listsTogether) this.#walk(divided.heads, list, found);
     return found;
   }
 
