@@ -3,6 +3,7 @@ import path from "node:path";
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { buffer } from "node:stream/consumers";
 import { ArchiveFiles, type BackupDescription, BackupFiles, chunksOfPart, PartWriter } from "@quipu/backup";
 import type { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
@@ -169,4 +170,19 @@ test("a command that was started with nice keeps that priority", () => {
   const script = `import(${module}).then(({ lowerPriority }) => (lowerPriority(), console.log(String(os.getPriority()))))`;
   const printed = execFileSync("nice", ["-n", "15", process.execPath, "--import", "tsx", "-e", script]);
   expect(Number(printed)).toBeGreaterThanOrEqual(15);
+});
+
+test("chunks keep their order, although only the large ones are decompressed ahead", async () => {
+  const mixed = [400_000, 300_000, 500_000, 10, 300_000, 5_000, 300_000].map((size) => Buffer.alloc(size, `${size} `));
+  const readBack = async (place: ReturnType<typeof placeOf>): Promise<Buffer> => {
+    const files = new BackupFiles(place);
+    const writer = files.create();
+    await writer.write("mixed", chunksOf(...mixed));
+    await writer.finish({ cluster: "a", cutMs: 1, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards: [] });
+    return await buffer((await files.open(writer.id)).read("mixed"));
+  };
+  const place = placeOf(path.join(root, "mixed"));
+  expect((await readBack(place)).equals(Buffer.concat(mixed))).toBe(true);
+  const compress = (): Promise<Uint8Array> => Promise.resolve(Buffer.alloc(400_000, 255));
+  await expect(readBack({ ...place, compress })).rejects.toThrow("cannot be decompressed");
 });

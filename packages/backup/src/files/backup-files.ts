@@ -22,7 +22,15 @@ import {
   stateName,
   type StoredBackup,
 } from "../format/backup.ts";
-import { chunksOfPart, damaged, isEncrypted, jsonOf, PartWriter, putPart } from "../format/part-format.ts";
+import {
+  chunksOfPart,
+  damaged,
+  isEncrypted,
+  jsonOf,
+  PartWriter,
+  putPart,
+  streamOfPart,
+} from "../format/part-format.ts";
 
 /** The size at which a part is closed. A whole part is in memory while it is written or read. */
 const partBytesMax = 16 * 1024 * 1024;
@@ -288,7 +296,7 @@ async function* readParts({ blobs, key, onRead }: BackupPlace, parts: readonly P
     const part = await blobs.get(name);
     if (part === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
     if (part.length !== bytes) throw damaged(name, `it has ${part.length} bytes instead of ${bytes}`);
-    yield* chunksOfPart(name, part, key, { isKeyRight: true, onRead, isOnlyChecked });
+    yield* streamOfPart(name, part, key, { isKeyRight: true, onRead, isOnlyChecked });
   }
 }
 

@@ -5,7 +5,8 @@
  * detected.
  */
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, timingSafeEqual } from "node:crypto";
-import { brotliDecompressSync } from "node:zlib";
+import { promisify } from "node:util";
+import { brotliDecompress, brotliDecompressSync, type BrotliOptions } from "node:zlib";
 import { QuipuError } from "@quipu/core";
 import { type BackupKey, type BackupPlace, type OnRead, randomBytes } from "../common/context.ts";
 
@@ -152,16 +153,37 @@ export interface PartReading {
 /**
  * Yields the chunks of a part. Throws BACKUP_CORRUPT with the name of the part, or INVALID_CONFIGURATION if a key is
  * missing.
- *
- * It decompresses on the calling thread, because the thread pool of Node.js needs three times as much processor time
- * for such small pieces. Parts are read by commands, and by standbys before they serve, but not by other servers.
  */
-export function* chunksOfPart(
+export function* chunksOfPart(...part: Parameters<typeof checkedChunks>): Generator<Uint8Array, void> {
+  for (const chunk of checkedChunks(...part)) yield decompressed(part[0], chunk);
+}
+
+/** For a smaller chunk, the way through the thread pool costs more than it saves. */
+const pooledBytesMin = 256 * 1024;
+/** The number of chunks that are decompressed while the caller works on an earlier one. */
+const chunksAhead = 2;
+
+/** Like {@link chunksOfPart}, but the thread pool of Node.js decompresses large chunks ahead. */
+export async function* streamOfPart(...part: Parameters<typeof checkedChunks>): AsyncGenerator<Uint8Array, void> {
+  const ahead: (() => Promise<Uint8Array>)[] = [];
+  for (const chunk of checkedChunks(...part)) {
+    const isPooled = chunk.length >= pooledBytesMin && chunk.body.length !== chunk.length;
+    const pooled = isPooled
+      ? promisify(brotliDecompress)(chunk.body, optionsFor(chunk)).catch(() => undefined)
+      : undefined;
+    // After a failure, the second attempt throws the error, when somebody waits for it.
+    ahead.push(async () => (await pooled) ?? decompressed(part[0], chunk));
+    for (const next of ahead.splice(0, ahead.length - (isPooled ? chunksAhead : 0))) yield await next();
+  }
+  for (const next of ahead) yield await next();
+}
+
+function* checkedChunks(
   name: string,
   bytes: Uint8Array,
   key: BackupKey | undefined,
   { isKeyRight = false, isOnlyChecked = false, onRead }: PartReading = {},
-): Generator<Uint8Array, void> {
+): Generator<Compressed, void> {
   const file = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   requireHead(name, file, key, isKeyRight);
   const seal = sealOf(name, file, key);
@@ -177,16 +199,19 @@ export function* chunksOfPart(
     at = chunk.end;
     isLast = chunk.isLast;
     if (isLast && at < file.length) throw damaged(name, `${file.length - at} bytes follow after its end`);
-    if (!isOnlyChecked) yield body.length === fullLength ? body : decompressed(name, body, fullLength);
+    if (!isOnlyChecked) yield { length: fullLength, body };
     onRead?.(name, at);
   }
 }
 
-function decompressed(name: string, body: Uint8Array, fullLength: number): Uint8Array {
+function optionsFor({ length }: Compressed): BrotliOptions {
+  // By default, Node.js joins pieces of 16 KiB. The extra byte keeps it from allocating a second buffer.
+  return { maxOutputLength: Math.max(1, length), chunkSize: Math.max(chunkSizeMin, length + 1) };
+}
+
+function decompressed(name: string, chunk: Compressed): Uint8Array {
   try {
-    // By default, Node.js joins pieces of 16 KiB. The extra byte keeps it from allocating a second buffer.
-    const chunkSize = Math.max(chunkSizeMin, fullLength + 1);
-    return brotliDecompressSync(body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
+    return chunk.body.length === chunk.length ? chunk.body : brotliDecompressSync(chunk.body, optionsFor(chunk));
   } catch {
     throw damaged(name, "it has its checksum, but cannot be decompressed");
   }

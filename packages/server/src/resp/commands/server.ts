@@ -186,7 +186,8 @@ function clients(server: ServerServices): Fields {
 
 function memory(): Fields {
   const { rss, heapUsed, arrayBuffers } = memoryUsage();
-  const used = heapUsed + arrayBuffers;
+  // A load allocates tables ahead, which take no memory until they are used.
+  const used = Math.min(rss, heapUsed + arrayBuffers);
   // The operating system only reports the peak of the resident set.
   const peak = Math.max(resourceUsage().maxRSS * 1024, used);
   const total = totalmem();
