@@ -1,7 +1,8 @@
 /** Snapshots in a service share their files, and no removal takes what the newest one needs. */
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { SeededRandom } from "@quipu/core";
 import { expect, test } from "vitest";
-import { type OfferedSnapshot, SnapshotRepository } from "../src/mod.ts";
+import { type OfferedSnapshot, SnapshotPublisher, SnapshotRepository } from "../src/mod.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { offered, whole } from "./snapshot-wire.ts";
 
@@ -15,7 +16,10 @@ class Service {
   uploadedBytes = 0;
 
   /** Returns the repository of a node. `before` runs before each of its requests. */
-  node(before?: () => Promise<void>): SnapshotRepository {
+  node(
+    before?: () => Promise<void>,
+    clock = before === undefined ? this.clock : new ManualClock(),
+  ): SnapshotRepository {
     const ask = <Result>(action: () => Result): Promise<Result> => Promise.resolve(before?.()).then(action);
     const blobs = {
       put: (name: string, bytes: Uint8Array) =>
@@ -27,7 +31,6 @@ class Service {
       remove: (name: string) => ask(() => void this.blobs.delete(name)),
       list: () => ask(() => [...this.blobs.keys()].sort()),
     };
-    const clock = before === undefined ? this.clock : new ManualClock();
     return new SnapshotRepository({ blobs, valueBytesMax: chunkBytes, prefix: "s/", clock, random: this.random });
   }
 
@@ -92,4 +95,51 @@ test.each([2, 9])("a node at %i may stall before any request, while others publi
     await slow.tidy();
     await service.expectNewest(requests <= stall || (isPublished && position > 4) ? late : others[1]);
   }
+});
+
+test("the uploads of nodes that have died are removed, although no snapshot is published", async () => {
+  const service = new Service();
+  await service.publish(offered(1, fileBytes, 1));
+  const before = [...service.blobs.keys()];
+  const dying = service.node(() =>
+    service.blobs.size < before.length + 3 ? Promise.resolve() : Promise.reject(new Error("dead")),
+  );
+  await expect(dying.publish(offered(2, fileBytes, 1, 2))).rejects.toThrow("dead");
+  const { clock, random } = service;
+  const nothing = (): Promise<undefined> => Promise.resolve(undefined);
+  const idle = { applied: () => undefined, make: nothing, onPublished: nothing, onFatal: () => expect.unreachable() };
+  const publisher = new SnapshotPublisher({ repository: service.node(), clock, random, ...idle });
+  for (const left of [3, 3, 0]) {
+    clock.advance(40_000);
+    await nextTurn();
+    expect(service.blobs.size).toBe(before.length + left);
+  }
+  await publisher.close();
+  await service.expectNewest(offered(1, fileBytes, 1));
+});
+
+test("a stalled node may wake before any request of the node that cancels its upload", async () => {
+  const [first, late] = [offered(1, 1_000, 1), offered(2, 1_000, 1, 2)];
+  const outcomes = new Set<boolean>();
+  for (let round = 0; round < 12 * 8; round++) {
+    let [untilStall, untilWake] = [round >> 3, round & 7];
+    const service = new Service();
+    await service.publish(first);
+    let wake = (): void => undefined;
+    const woken = new Promise<void>((resolve) => (wake = resolve));
+    const publishing = service.node(() => (untilStall-- === 0 ? woken : Promise.resolve())).publish(late);
+    await nextTurn();
+    const other = service.node(async () => {
+      if (untilWake-- !== 0) return;
+      wake();
+      await publishing;
+    }, service.clock);
+    await other.survey();
+    service.clock.advance(100_000);
+    await other.tidy();
+    wake();
+    outcomes.add(await publishing);
+    await service.expectNewest((await publishing) ? late : first);
+  }
+  expect(outcomes.size).toBe(2);
 });

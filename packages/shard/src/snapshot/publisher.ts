@@ -93,6 +93,7 @@ export class SnapshotPublisher {
       const stored = await this.#options.repository.survey();
       const newest = stored.findLast(({ isPublished }) => isPublished);
       await this.#seen(newest?.position ?? lsn(0));
+      if (stored.some((each) => this.#options.repository.isAbandoned(each))) await this.#options.repository.tidy();
       if (!this.#isDue(0)) return;
       const manifest = newest && (await this.#options.repository.readableManifest(newest.id));
       if (this.#loop.isClosed || !this.#isDue(manifest?.totalBytes ?? 0)) return;
@@ -117,6 +118,8 @@ export class SnapshotPublisher {
 
   async #publish(): Promise<void> {
     const { repository, make } = this.#options;
+    // What an interrupted removal has left may take the room that this snapshot needs.
+    await repository.tidy();
     const snapshot = await make();
     if (snapshot === undefined) return;
     try {

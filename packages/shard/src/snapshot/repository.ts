@@ -2,7 +2,9 @@
  * State snapshots in a blob store. If an external service stores the log, new nodes start from them, even if no other
  * node is running.
  *
+ *     PREFIX POSITION-TOKEN/claim      written first; another node removes it to cancel the upload
  *     PREFIX POSITION-TOKEN/000000 …   chunks, all but the last of the same size
+ *     PREFIX POSITION-TOKEN/complete   the upload can no longer be cancelled
  *     PREFIX POSITION-TOKEN/manifest   written last; it publishes the snapshot
  *
  * The chunks have only what the snapshot before lacks. For the other files, the manifest points to older chunks, which
@@ -30,7 +32,7 @@ export interface SnapshotRepositoryOptions {
 export interface StoredSnapshot {
   readonly id: string;
   readonly position: Lsn;
-  /** The names of its chunks. */
+  /** The names of its blobs, except the manifest. */
   readonly chunks: readonly string[];
   readonly isPublished: boolean;
 }
@@ -45,7 +47,9 @@ const abandonedMs = 60_000;
 const checkIntervalMs = 600_000;
 
 const manifestName = "manifest";
-const namePattern = /^((\d{16})-[0-9a-f]{8})\/(?:manifest|\d{6})$/;
+const claimName = "claim";
+const completeName = "complete";
+const namePattern = /^((\d{16})-[0-9a-f]{8})\/(?:manifest|claim|complete|\d{6})$/;
 
 export class SnapshotRepository {
   readonly #options: SnapshotRepositoryOptions;
@@ -98,9 +102,17 @@ export class SnapshotRepository {
     return this.#options.clock.monotonicMs() - seen.sinceMs < abandonedMs;
   }
 
+  /** True if this is an incomplete upload above the newest snapshot, whose node has been silent for long. */
+  isAbandoned(stored: StoredSnapshot): boolean {
+    const { id, chunks } = stored;
+    return this.#growing.has(id) && !this.isGrowing(stored) && !chunks.includes(this.#nameOf(id, completeName));
+  }
+
   /**
-   * Publishes a snapshot. Returns false, and leaves nothing behind, if another node is already publishing one. If it
-   * rejects, it has removed its chunks as far as possible; the rest is removed later as abandoned. But if the manifest may
+   * Publishes a snapshot. Returns false, and leaves nothing behind, if another node is already publishing one, or has
+   * cancelled this one.
+   *
+   * If it rejects, it has removed its chunks as far as possible; the rest is removed later as abandoned. But if the manifest may
    * have been stored, the snapshot stays: another node may have seen it, and trimmed the log.
    */
   async publish({ bytes, logStart }: OfferedSnapshot): Promise<boolean> {
@@ -122,25 +134,34 @@ export class SnapshotRepository {
       },
     );
     const written: string[] = [];
+    const put = (name: string, blob: Uint8Array): Promise<void> => {
+      // The latest is removed first, so that an interrupted removal leaves an upload that can be cancelled.
+      written.unshift(name);
+      return this.#putGently(name, blob);
+    };
+    const giveUp = (): Promise<boolean> => this.#remove(id, written).then(() => false);
     let isManifestSent = false;
     try {
+      await put(this.#nameOf(id, claimName), Uint8Array.of(1));
+      if (await this.#mustYield(id, newestOf(before))) return await giveUp();
       for (let offset = 0; offset < ownBytes; offset += chunkBytes) {
-        const name = this.#chunkName(id, offset / chunkBytes);
-        written.push(name);
-        await this.#putGently(name, await readOwn(bytes, parts, id, offset, offset + chunkBytes));
-        if (offset === 0 && (await this.#mustYield(id, newestOf(before)))) {
-          await this.#remove(id, written);
-          return false;
-        }
+        await put(
+          this.#chunkName(id, offset / chunkBytes),
+          await readOwn(bytes, parts, id, offset, offset + chunkBytes),
+        );
       }
       const manifest = encodeManifest({ position, totalBytes, checksum, chunkBytes, logStart, parts });
+      // If the service does not take these bytes, that shows while the upload can still be removed.
+      await put(this.#nameOf(id, completeName), manifest);
+      const present = new Set((await this.survey()).flatMap(({ chunks }) => chunks));
+      if (!written.every((name) => present.has(name))) return await giveUp();
       isManifestSent = true;
       await this.#options.blobs.put(this.#nameOf(id, manifestName), manifest);
       return true;
     } catch (error) {
       const isRefused = error instanceof QuipuError && error.outcome === "definite";
       if (isManifestSent && !isRefused) throw error;
-      await this.#remove(id, written).catch(() => undefined);
+      await giveUp().catch(() => undefined);
       throw error;
     }
   }
@@ -184,8 +205,12 @@ export class SnapshotRepository {
 
   /** Removes old and abandoned snapshots, except the chunks that newer ones point to. */
   async tidy(): Promise<void> {
-    const all = await this.survey();
-    // However long its node has been silent, that snapshot may become the newest, and point to any chunk.
+    let all = await this.survey();
+    for (const { id } of all.filter((stored) => this.isAbandoned(stored))) {
+      await this.#cancel(id);
+      all = await this.survey();
+    }
+    // An unfinished snapshot may become the newest, and point to any chunk.
     if (all.at(-1)?.isPublished !== true) return;
     const kept = all.filter(({ isPublished }) => isPublished).slice(-keptMax);
     const needed = new Set<string>();
@@ -196,9 +221,23 @@ export class SnapshotRepository {
     }
     for (const stored of all) {
       const unneeded = stored.chunks.filter((name) => !needed.has(name));
-      if (!kept.includes(stored) && (stored.isPublished || unneeded.length > 0))
-        await this.#remove(stored.id, unneeded);
+      if (kept.includes(stored)) for (const name of unneeded) await this.#options.blobs.remove(name);
+      else if (stored.isPublished || unneeded.length > 0) await this.#remove(stored.id, unneeded);
     }
+  }
+
+  /**
+   * Removes an upload whose node may only be slow. That node writes `complete` and then looks for its claim; this one
+   * removes the claim and then looks for `complete`. So at least one of them sees the other and stops (Dekker). It
+   * writes nothing, because the service may be full.
+   */
+  async #cancel(id: string): Promise<void> {
+    await this.#options.blobs.remove(this.#nameOf(id, claimName));
+    const all = await this.survey();
+    const stored = all.find((each) => each.id === id);
+    // Below the newest snapshot, it may have been published meanwhile, and its chunks shared.
+    if (stored === undefined || id <= (newestOf(all) ?? "")) return;
+    if (!stored.chunks.includes(this.#nameOf(id, completeName))) await this.#remove(id, stored.chunks);
   }
 
   /** Removes all snapshots. */
@@ -266,7 +305,7 @@ export class SnapshotRepository {
   }
 
   /**
-   * Of two nodes that see each other's first chunk, the one with the lower name continues. That chunk also stops
+   * Of two nodes that see each other's claim, the one with the lower name continues. The claim also stops
    * {@link tidy}, so the files of `base` stay if it is still the newest snapshot.
    */
   async #mustYield(own: string, base: string | undefined): Promise<boolean> {
