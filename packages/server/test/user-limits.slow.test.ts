@@ -22,9 +22,11 @@ import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { afterTest, knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import { turns, until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
+import { authorizingHandler } from "../src/users/authorizing-handler.ts";
 import { releaseHoldsOf } from "../src/users/end-user-work.ts";
 import { LimitController } from "../src/users/limit-controller.ts";
-import type { User } from "../src/users/rights.ts";
+import { User } from "../src/users/rights.ts";
+import { measureUsers } from "../src/users/usage.ts";
 import { hashOf, Users } from "../src/users/users.ts";
 import { HandClock } from "./hand-clock.ts";
 
@@ -33,8 +35,8 @@ const [here, elsewhere] = ["a:{b}", "a:{a}"];
 const at = (key: string) => ({ database: 0, key: encodeUtf8(key) });
 const add = (key: string): Operation => ({ type: "add", ...at(key), delta: 1 });
 
-function hold(id: string): Operation {
-  const amounts = [{ key: encodeUtf8(`${id}n`), delta: 1 }];
+function hold(id: string, counter = `${id}n`): Operation {
+  const amounts = [{ key: encodeUtf8(counter), delta: 1 }];
   return { type: "hold", ...at(id), amounts, lifetimeMs: 60_000, owner: null, upTo: false, spread: null };
 }
 
@@ -157,6 +159,18 @@ test("a user with prefixes cannot take the last memory of the machine", async ()
   world.freeBytes = Infinity;
   await world.tick(2);
   await until(() => world.exhausted === "");
+});
+
+test("a user cannot fill the disk with ended holds, not over shards either", async () => {
+  const world = await World.open();
+  const handler = authorizingHandler(world.replica, new User("a", world.users.get("a"), hashOf("token")));
+  for (const operation of [hold(`${here}1`), hold(`${here}2`, elsewhere)]) await submit(handler, operation);
+  expect(await releaseHoldsOf(world, world.users.get("a"))).toBe(2);
+  const [measured] = await measureUsers(world, world.users.list(), defaultLimits, ["idempotencyKeys"]);
+  expect(measured?.usage).toEqual({ idempotencyKeys: 3 });
+  world.freeBytes = 100;
+  await world.tick(2);
+  await until(() => world.exhausted === "idempotencyKeys");
 });
 
 test("the controller counts no keys while no user can have too many", async () => {

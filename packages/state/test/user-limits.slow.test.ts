@@ -29,7 +29,7 @@ import {
 import { bytesOf } from "./support/arbitraries.ts";
 import { epochMs } from "./support/fields.ts";
 import { Feed } from "./support/harness.ts";
-import { hold as holdOf, settle } from "./support/hold-commands.ts";
+import { hold as holdOf, release, settle } from "./support/hold-commands.ts";
 
 const at = (key: string) => ({ database: 0, key: bytesOf(key) }) as const;
 const add = (key: string): Operation => ({ type: "add", ...at(key), delta: 1 });
@@ -206,6 +206,22 @@ test("after a split each half counts the idempotency keys that it has, before an
   expect(usageOf(feed.machine, "a", "a:")).toMatchObject(expected);
 });
 
+test("an ended hold counts for the user who opened it, until it is forgotten", () => {
+  const first = new Feed();
+  const open = (id: string, key = "{t}n"): Operation => holdOf(`{t}${id}`, 1_000, { [key]: 1 }, { user: "a" });
+  first.apply([open("1"), open("2"), open("3"), open("4", "{t}".padEnd(5_000, "x")), hold("h", "n")], epochMs);
+  const feed = new Feed(reloaded(first.machine));
+  [feed.number, feed.position] = [first.number, first.position];
+  feed.apply([settle("{t}1"), release("{t}2"), settle("h")], epochMs);
+  expect(usageOf(feed.machine, "a")).toMatchObject({ idempotencyKeys: 2, replyBytes: 0 });
+  feed.apply([], epochMs + 1_000);
+  expect(usageOf(reloaded(feed.machine), "a").idempotencyKeys).toBe(4);
+  expect(usageOf(feed.machine, "a").replyBytes).toBeGreaterThan(5_000);
+  expect(feed.apply([settle("{t}4")], epochMs + 60_000).map(codeOf)).toEqual(["done"]);
+  feed.apply([], epochMs + defaultLimits.holdRetentionMs + 30_000);
+  expect(usageOf(feed.machine, "a")).toMatchObject({ idempotencyKeys: 1, replyBytes: 0 });
+});
+
 test("keys, fields, holds and locks count for the prefixes of their names, and once each", () => {
   const feed = new Feed();
   feed.apply(
@@ -302,6 +318,8 @@ describe("a user that has exhausted a resource", () => {
     ["keys", hold("h2", "new"), settle("h")],
     ["bytes", set("old", "a longer text"), once("a", "k2", { type: "delete", database: 0, keys: [bytesOf("old")] })],
     ["holds", hold("h2", "old"), hold("h", "promised")],
+    ["idempotencyKeys", hold("h2", "old"), settle("h")],
+    ["replyBytes", hold("h2", "old"), hold("h", "promised")],
     ["locks", lock("job"), add("new")],
     ["sessions", batch("a", "s2", add("old")), batch("a", "s", add("old"), 2)],
     ["idempotencyKeys", once("a", "k2", add("old")), once("a", "k", add("old"))],

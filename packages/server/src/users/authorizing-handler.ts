@@ -62,8 +62,14 @@ function ownerHandler(handler: RequestHandler, { owner }: User): RequestHandler 
   return owner === undefined ? handler : new OwnerHandler(handler, owner);
 }
 
-function isLoad(operation: Operation): operation is Extract<Operation, { readonly type: "loadScript" }> {
-  return operation.type === "loadScript" && operation.script !== null;
+function needsOwner({ type }: Operation): boolean {
+  return type === "loadScript" || type === "hold";
+}
+
+/** Names the user in an operation that may store something toward its limits. */
+function withOwner(operation: Operation, owner: string): Operation {
+  if (operation.type === "loadScript") return { ...operation, owner };
+  return operation.type === "hold" ? { ...operation, user: owner } : operation;
 }
 
 class OwnerHandler extends DelegatingHandler {
@@ -86,8 +92,8 @@ class OwnerHandler extends DelegatingHandler {
       return { type: "onceAdd", id: { bytes, start: 0, end: bytes.length }, retentionMs, bornAtMs, add };
     }
     if (request.type !== "write") return request;
-    const { command } = operationsOf(request.command).some(isLoad)
-      ? withOperations(request, (each) => (isLoad(each) ? { ...each, owner } : each))
+    const { command } = operationsOf(request.command).some(needsOwner)
+      ? withOperations(request, (each) => withOwner(each, owner))
       : request;
     if (command.type === "once") return { type: "write", command: { ...command, id: ownedId(owner, command.id) } };
     if (command.type !== "session") return { type: "write", command };

@@ -157,9 +157,7 @@ export function mayBeExhausted(
   resource: StateResource,
 ): boolean {
   if (!isByPrefix(resource)) {
-    const hasKeysOnDisk =
-      resource in costs && summariesOf(port.replica).some(({ statistics }) => statistics.idempotencyEntries > 0);
-    return users.some((user) => user.limits[resource] !== undefined || (hasKeysOnDisk && !user.isAdmin));
+    return users.some((user) => user.limits[resource] !== undefined || (resource in costs && !user.isAdmin));
   }
   const totals = totalsOf(port, resource);
   const sum = totals.reduce((all, each) => all + each, 0);

@@ -47,7 +47,7 @@ export function isHoldCommand(operation: Operation): operation is HoldCommand {
 }
 
 export function shareHold(operation: Variant<"hold">): Shares {
-  const { type, database, key: id, lifetimeMs, owner, upTo, amounts } = operation;
+  const { type, database, key: id, lifetimeMs, owner, user, upTo, amounts } = operation;
   const [primary, ...others] = sharesOfHold(id, amounts);
   const request = holdFingerprint(operation);
   const parts = others.map((part) => ({
@@ -75,6 +75,7 @@ export function shareHold(operation: Variant<"hold">): Shares {
         key,
         lifetimeMs,
         owner,
+        user,
         upTo,
         amounts: own,
         spread,

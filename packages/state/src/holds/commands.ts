@@ -11,6 +11,8 @@ export interface Hold extends KeyName {
   readonly type: "hold";
   readonly lifetimeMs: number;
   readonly owner: Uint8Array | null;
+  /** The user toward whose limits the hold counts when it has ended. */
+  readonly user?: string | undefined;
   /** If true, a counter with less than the wanted amount gives what it has, as long as that is not zero. */
   readonly upTo: boolean;
   /** The amounts to hold; each counter appears once. */

@@ -4,6 +4,7 @@ import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { ContentHash } from "@quipu/tables/common/hash";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { array, failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { ownerPrefix, resourceBits } from "@quipu/tables/common/owners";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   type Amount,
@@ -28,6 +29,9 @@ const fingerprintKind = 0x68; // h
 /** Approximate size of an amount's encoding besides its key. */
 const amountBytes = 20;
 
+/** An ended hold counts like an idempotency key. Its end cannot be refused, so its opening is. */
+const resourcesOfHold = resourceBits.holds | resourceBits.idempotencyKeys | resourceBits.replyBytes;
+
 export function openHold(state: State, operation: Hold): OutcomeValue {
   const { database, key: name, owner } = operation;
   const { holds, counters, limits } = state;
@@ -51,13 +55,14 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
     newBytes += key.length * (isNew ? 2 : 1) + amountBytes;
     amounts.push({ key, delta });
   }
-  const isFull = holds.size >= limits.holdsMax || state.isExhausted("holds");
+  const isFull = holds.size >= limits.holdsMax || (state.exhausted & resourcesOfHold) !== 0;
   if (isFull || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
   const outcome = outcomeOf(amounts);
   if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
   const held = amounts.map((amount) => marked(state, database, amount));
   const { spread } = operation;
-  holds.add(database, name, { owner, amounts: held, spread, openedAtMs: state.logTimeMs, end, fingerprint });
+  const user = ownerPrefix(operation.user);
+  holds.add(database, name, { owner, user, amounts: held, spread, openedAtMs: state.logTimeMs, end, fingerprint });
   return outcome;
 }
 

@@ -3,6 +3,7 @@ import { type Codec, codec, type Int64, resultItems, tableWalkSteps } from "@qui
 import {
   bytesList,
   bytesOrNull,
+  userBeforeFlag,
   databaseCodec,
   fingerprintCodec,
   keyFields,
@@ -74,6 +75,7 @@ export const hold: WriteKind<Hold> = {
     ...keyFields,
     lifetimeMs: codec.safeInteger,
     owner: bytesOrNull,
+    user: userBeforeFlag,
     upTo: codec.flag,
     amounts: amountsCodec,
     spread: spreadCodec({ request: fingerprintCodec }),

@@ -124,3 +124,20 @@ export function readUserName(reader: ByteReader, pattern: RegExp = userNamePatte
 }
 
 export const userNameCodec: Codec<string> = { ...asciiCodec, read: (reader) => readUserName(reader) };
+
+const userMark = 2;
+
+/** The name of a user, or no bytes at all. The next field must begin with a flag, which is never the mark. */
+export const userBeforeFlag: Codec<string | undefined> = {
+  bytesMin: 0,
+  write(writer, user) {
+    if (user === undefined) return;
+    writer.u8(userMark);
+    userNameCodec.write(writer, user);
+  },
+  read(reader) {
+    if (reader.source[reader.position] !== userMark) return undefined;
+    reader.u8();
+    return readUserName(reader);
+  },
+};

@@ -1,9 +1,10 @@
 /**
- * The owners of idempotency keys, sessions and cached scripts: each belongs to the user who created it
+ * The owners of idempotency keys, sessions, ended holds and cached scripts: each belongs to the user who created it
  * (docs/design/security.md#user-isolation). The protocol server puts the name of the user before an id: `0 | length of
  * the name | name | id`. So two users never share an entry, and a table can count the entries of each. The ids of the
  * user admin, and of a server without users, have no owner.
  */
+import type { ByteReader } from "@quipu/core";
 import { failure, type OutcomeValue } from "./outcome.ts";
 
 const ownedMark = 0;
@@ -30,6 +31,21 @@ export function ownerBytesOf(bytes: Uint8Array, start: number, end: number): num
   if (bytes[start] !== ownedMark || end - start < headBytes) return 0;
   const length = headBytes + (bytes[start + 1] as number);
   return length <= Math.min(ownerBytesMax, end - start) ? length : 0;
+}
+
+const noBytes = new Uint8Array(0);
+
+/** Returns the prefix alone. Users share the ids of holds, so a hold has it before its value, which never begins with 0. */
+export function ownerPrefix(owner: string | undefined): Uint8Array {
+  return ownedId(owner, noBytes);
+}
+
+/** Reads what {@link ownerPrefix} has returned, as a view. */
+export function readOwnerPrefix(reader: ByteReader): Uint8Array {
+  const { source, position, end } = reader;
+  const length = ownerBytesOf(source, position, end);
+  reader.reset(source, position + length, end);
+  return length === 0 ? noBytes : source.subarray(position, position + length);
 }
 
 /** A copy of the id that the client gave. */

@@ -3,10 +3,11 @@
  * state is remembered, so that a repeated request is recognized. An expired one has its content, for a late settling.
  *
  *     name      database + 1 | id
- *     payload   state | if expired: varint flushes | varint opened at | varint size of the content | content
+ *     payload   user, if any | state | if expired: varint flushes | varint opened at | varint size of the content | content
  */
 import { ByteReader, ByteWriter, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
+import { readOwnerPrefix } from "../common/owners.ts";
 import { closedHoldPrefix } from "../retained/retained-entry.ts";
 import type { RetainedTable, RetainingShard } from "../retained/retained-table.ts";
 import {
@@ -15,6 +16,7 @@ import {
   holdContentCodec,
   holdExpired,
   type HoldState,
+  sharesOfHold,
   spreadHold,
   withoutNames,
 } from "./hold.ts";
@@ -25,7 +27,7 @@ export interface ShardOfHolds extends Pick<RetainingShard, "slots"> {
   readonly flushes: readonly number[];
 }
 
-/** A longer content is an entry of its own, so that a command reads it only after it has paid the steps. */
+/** A longer content is an entry of its own, `state | content`, so that a command reads it only after it has paid the steps. */
 const inlineBytesMax = 4096;
 /** Added to the database in the name of such an entry. */
 const contentSpace = 0x80;
@@ -49,18 +51,20 @@ export class ClosedHolds {
     const found = this.#find(database, id);
     if (found === undefined) return undefined;
     const { payload, endMs } = found;
+    const user = readOwnerPrefix(payload);
     const [state, endsAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];
-    if (state !== holdExpired) return { id: -1, state, endsAtMs, contentBytes: 0, content: noContent };
+    if (state !== holdExpired) return { id: -1, state, user, endsAtMs, contentBytes: 0, content: noContent };
     const [flushes, openedAtMs, contentBytes] = [payload.varint(), payload.varint(), payload.varint()];
     const inline = payload.source.subarray(payload.position, payload.end);
     const content = (): HoldContent => {
       this.#reader.reset(inline);
       const reader = inline.length > 0 ? this.#reader : this.#find(database + contentSpace, id)?.payload;
       invariant(reader !== undefined, "an expired hold has lost its content");
+      if (inline.length === 0) reader.u8();
       const own = this.#afterSplits(id, holdContentCodec.read(reader), openedAtMs);
       return flushes === this.#shard.flushes[database] ? own : withoutNames(own);
     };
-    return { id: -1, state, endsAtMs, contentBytes, content };
+    return { id: -1, state, user, endsAtMs, contentBytes, content };
   }
 
   /** Returns the content as the primary entry of its spare parts, if a split has taken one of its counters away. */
@@ -72,33 +76,46 @@ export class ClosedHolds {
 
   /** Reads no file: it runs between commands, where a damaged block would be a failure that nobody can void. */
   add(database: number, id: Uint8Array, hold: FoundHold, openedAtMs: number): void {
-    const content = hold.state === holdExpired ? hold.content() : undefined;
-    const endMs = hold.endsAtMs + this.#retentionMs;
-    if (content === undefined) {
-      this.#payload.reset();
-      this.#payload.u8(hold.state);
-      return this.#add(database, id, endMs, this.#payload);
+    if (hold.state !== holdExpired) {
+      this.#startPayload(hold);
+      return this.#add(database, id, hold, 0);
     }
-    this.#addExpired(database, id, content, openedAtMs, endMs);
+    const content = hold.content();
+    this.#addExpired(database, id, hold, content, openedAtMs);
     if (content.spread !== null) return;
     // A split cannot cut a retained entry, so the parts that it would make are written now. With the time in their
     // names, nothing finds them until this very hold names them.
-    for (const part of spreadHold(id, content, `${openedAtMs}`).slice(1))
-      this.#addExpired(database, part.name, part.content, 0, endMs);
+    const spread = { type: "part", primary: id } as const;
+    for (const { key, amounts } of sharesOfHold(id, content.amounts, `${openedAtMs}`))
+      if (key !== id) this.#addExpired(database, key, hold, { owner: content.owner, amounts, spread }, 0);
   }
 
-  #addExpired(database: number, id: Uint8Array, content: HoldContent, openedAtMs: number, endMs: number): void {
-    const [payload, encoded] = [this.#payload, this.#content];
+  #addExpired(database: number, id: Uint8Array, hold: FoundHold, content: HoldContent, openedAtMs: number): void {
+    const encoded = this.#content;
     encoded.reset();
     holdContentCodec.write(encoded, content);
-    payload.reset();
-    payload.u8(holdExpired);
+    const isInline = encoded.length <= inlineBytesMax;
+    if (!isInline) {
+      // It counts for no user: the entry of the hold counts its bytes.
+      this.#payload.reset();
+      this.#payload.u8(holdExpired);
+      this.#payload.append(encoded);
+      this.#add(database + contentSpace, id, hold, 0);
+    }
+    const payload = this.#startPayload(hold);
     payload.varint(this.#shard.flushes[database] as number);
     payload.varint(openedAtMs);
     payload.varint(encoded.length);
-    if (encoded.length <= inlineBytesMax) payload.append(encoded);
-    else this.#add(database + contentSpace, id, endMs, encoded);
-    this.#add(database, id, endMs, payload);
+    if (isInline) payload.append(encoded);
+    this.#add(database, id, hold, hold.user.length > 0 ? encoded.length : 0);
+  }
+
+  #startPayload({ user, state }: FoundHold): ByteWriter {
+    const payload = this.#payload;
+    payload.reset();
+    payload.raw(user);
+    payload.u8(state);
+    return payload;
   }
 
   #find(space: number, id: Uint8Array): ReturnType<RetainedTable["find"]> {
@@ -106,15 +123,15 @@ export class ClosedHolds {
     return this.#shard.retained.find(closedHoldPrefix, keySlot(id), buffer, 0, length);
   }
 
-  #add(space: number, id: Uint8Array, endMs: number, payload: ByteWriter): void {
+  #add(space: number, id: Uint8Array, { endsAtMs }: FoundHold, replyBytes: number): void {
+    const endMs = endsAtMs + this.#retentionMs;
     const { buffer, length } = this.#nameOf(space, id);
-    this.#shard.retained.add(closedHoldPrefix, keySlot(id), buffer, 0, length, endMs, 0, payload);
+    this.#shard.retained.add(closedHoldPrefix, keySlot(id), buffer, 0, length, endMs, replyBytes, this.#payload);
   }
 
   #nameOf(space: number, id: Uint8Array): ByteWriter {
     const name = this.#name;
     name.reset();
-    // A name that begins with 0 would look as if it had an owner.
     name.u8(space + 1);
     name.raw(id);
     return name;

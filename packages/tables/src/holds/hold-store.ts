@@ -12,6 +12,7 @@ import { adjusted, type Deadline, deadlineIn, isReached, laterOf, type Now } fro
 import type { CounterFailpoint } from "../common/failpoint.ts";
 import type { ContentHash, HashSum } from "../common/hash.ts";
 import { type KeyName, samePosition } from "../common/keys.ts";
+import { ownerPrefix, readOwnerPrefix } from "../common/owners.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import type { CounterStore } from "../counters/counter-store.ts";
 import { ByteColumn } from "../storage/byte-column.ts";
@@ -56,7 +57,7 @@ const twoTimesFlag = 0x80;
 const holdCost = 4;
 const costBytes = 64;
 
-export interface NewHold extends HoldContent {
+export interface NewHold extends HoldContent, Pick<FoundHold, "user"> {
   readonly openedAtMs: number;
   readonly end: HoldEnd;
   /** The fingerprint of the request, to recognize a repetition. */
@@ -80,6 +81,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #words: EntryChunks;
   /** The contents of open and expired holds. Settled and released holds need none. */
   readonly #contents = new ByteColumn();
+  /** {@link FoundHold.user}, unless it is empty. */
+  readonly #users = new ByteColumn();
   readonly summaries: HoldSummaries = new HoldSummaries();
   readonly lostNames: LostNames = new LostNames(this);
   readonly #writer: ByteWriter;
@@ -147,7 +150,12 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   found(id: number): FoundHold {
     const contentBytes = this.hasContent(id) ? this.contentBytes(id) : 0;
-    return { id, state: this.state(id), endsAtMs: this.endsAtMs(id), contentBytes, content: () => this.content(id) };
+    const content = (): HoldContent => this.content(id);
+    return { id, state: this.state(id), user: this.#userOf(id), endsAtMs: this.endsAtMs(id), contentBytes, content };
+  }
+
+  #userOf(id: number): Uint8Array {
+    return this.#users.lengthOf(id) > 0 ? this.#users.get(id) : ownerPrefix(undefined);
   }
 
   /** The entry of a hold in this table, or -1. */
@@ -222,7 +230,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   #storedContent(id: number): HoldContent {
-    this.#reader.reset(this.#contents.get(id));
+    this.#reader.reset(this.#contents.get(id, fromSlab));
     return holdContentCodec.read(this.#reader);
   }
 
@@ -266,7 +274,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     database: number,
     name: Uint8Array,
     state: HoldState,
-    { openedAtMs, fingerprint }: Pick<NewHold, "openedAtMs" | "fingerprint">,
+    { openedAtMs, fingerprint, user }: Pick<NewHold, "openedAtMs" | "fingerprint" | "user">,
   ): number {
     const found = this.#table.find(database, name, 0, name.length);
     const id = found >= 0 ? found : this.#table.insert(database, name, 0, name.length);
@@ -276,6 +284,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#words.setWord(id, fieldHigh, fingerprint.high);
     this.#words.setDouble(id, fieldOpenedAtMs, openedAtMs);
     this.#words.setWord(id, fieldState, state);
+    if (user.length > 0) this.#users.set(id, user);
     this.#size++;
     this.#storedBytes += name.length;
     return id;
@@ -370,7 +379,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     state: typeof holdSettled | typeof holdReleased,
     atMs: number,
   ): void {
-    const request = { openedAtMs: 0, fingerprint: { low: 0, high: 0 } };
+    const request = { openedAtMs: 0, fingerprint: { low: 0, high: 0 }, user: hold.user };
     const id = hold.id < 0 ? this.#insert(database, key, state, request) : hold.id;
     this.close(id, state, hold.state === holdOpen ? atMs : Math.max(atMs, hold.endsAtMs));
   }
@@ -449,6 +458,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#words.setWord(id, fieldState, 0);
     this.#overdueParts.delete(id);
     this.#ends.remove(id);
+    if (this.#users.lengthOf(id) > 0) this.#users.delete(id);
     this.#size--;
     this.#storedBytes -= this.#table.keyLength(id);
     this.tracker.afterRemoval(id);
@@ -488,6 +498,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     hash.words(chunk, offset + shapeField, offset + fieldState + 1);
     this.#table.hashOutlyingKey(id, hash);
     this.#ends.hash(id, hash);
+    if (this.#users.lengthOf(id) > 0) this.#users.hash(id, hash);
     if (this.hasContent(id)) this.#contents.hash(id, hash);
   }
 
@@ -515,6 +526,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   #startValue(id: number): ByteWriter {
     const writer = this.#writer;
     writer.reset();
+    writer.raw(this.#userOf(id));
     writer.u8(this.state(id) | (this.#ends.hasTwoTimes(id) ? twoTimesFlag : 0));
     writer.u32(this.#words.word(id, fieldLow));
     writer.u32(this.#words.word(id, fieldHigh));
@@ -534,12 +546,13 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Reads what {@link HoldStore.storeValue} has written. Does not take the amounts. */
   #read(database: number, name: Uint8Array, reader: ByteReader): number {
+    const user = readOwnerPrefix(reader);
     const first = reader.u8();
     const state = holdStateOf(first & ~twoTimesFlag);
     const fingerprint = { low: reader.u32() | 0, high: reader.u32() | 0 };
     const openedAtMs = reader.varint();
     const end = readHoldEnd(reader, (first & twoTimesFlag) !== 0);
-    const id = this.#insert(database, name, state, { openedAtMs, fingerprint });
+    const id = this.#insert(database, name, state, { openedAtMs, fingerprint, user });
     if (this.hasContent(id)) {
       const start = reader.position;
       const content = holdContentCodec.read(reader);
@@ -559,6 +572,17 @@ export class HoldStore implements EndingTable, TrackedEntries {
   forget(id: number): void {
     this.#table.remove(id);
   }
+}
+
+const slabBytes = 2_048;
+let slab = new Uint8Array(0);
+let slabUsed = 0;
+
+/** Returns new bytes of which views are cheap. The first view of a short array of its own takes V8 a microsecond. */
+function fromSlab(length: number): Uint8Array {
+  if (slabUsed + length > slab.length) [slab, slabUsed] = [new Uint8Array(Math.max(slabBytes, length)), 0];
+  slabUsed += length;
+  return slab.subarray(slabUsed - length, slabUsed);
 }
 
 /** FNV-1a. */

@@ -71,15 +71,21 @@ export function sharesOfHold<Each extends Amount>(
   stamp: string = "",
 ): readonly [HoldShare<Each>, ...HoldShare<Each>[]] {
   const primary: HoldShare<Each> = { key: id, amounts: [], places: [] };
-  const bySlot = new Map<number, HoldShare<Each>>([[keySlot(id), primary]]);
+  const shares: [HoldShare<Each>, ...HoldShare<Each>[]] = [primary];
+  const bySlot = new Map<number, HoldShare<Each>>().set(keySlot(id), primary);
   for (const [place, amount] of amounts.entries()) {
     const of = keySlot(amount.key);
-    const share = bySlot.get(of) ?? { key: partName(of, id, stamp), amounts: [], places: [] };
-    bySlot.set(of, share);
-    share.amounts.push(amount);
-    share.places.push(place);
+    const known = bySlot.get(of);
+    if (known === undefined) {
+      const share = { key: partName(of, id, stamp), amounts: [amount], places: [place] };
+      bySlot.set(of, share);
+      shares.push(share);
+    } else {
+      known.amounts.push(amount);
+      known.places.push(place);
+    }
   }
-  return [primary, ...[...bySlot.values()].slice(1)];
+  return shares;
 }
 
 interface SpreadEntry {
@@ -158,6 +164,8 @@ export interface FoundHold {
   /** Its entry in the table of holds, or -1 if it is a retained entry. */
   readonly id: number;
   readonly state: HoldState;
+  /** The `ownerPrefix` of the user who opened it. */
+  readonly user: Uint8Array;
   /** The time at which it ends, or has ended. */
   readonly endsAtMs: number;
   /** The size of the encoded content; 0 if it was settled or released, and so has none. */

@@ -78,7 +78,7 @@ const periodsPerLifetime = 256;
 
 /** Counts the entries of a memtable or a file by their end, so that the numbers fall without a visit to any entry. */
 export class RetainedCounts {
-  /** The periods of each group, by their rounded end. A group is a kind of entries, or the idempotency keys of a user. */
+  /** The periods of each group, by their rounded end. A group is a kind of entries, or all entries of a user. */
   readonly groups: Map<string, Map<number, Period>> = new Map();
   /** The latest end of any entry. */
   lastEndMs = 0;
@@ -101,7 +101,10 @@ export class RetainedCounts {
       this.#period = this.#periodOf(group, this.#toMs);
     }
     this.#count(this.#period, endMs, 1, replyBytes);
-    const owner = ownerOf(entry.bytes, entry.keyStart + nameOffset, entry.keyEnd);
+    const owner =
+      group === allClosedHolds
+        ? ownerOf(entry.bytes, reader.position, entry.end)
+        : ownerOf(entry.bytes, entry.keyStart + nameOffset, entry.keyEnd);
     if (owner !== undefined) this.#count(this.#periodOf(owner, this.#toMs), endMs, 1, replyBytes);
   }
 

@@ -27,7 +27,7 @@ export class IdempotencyStore {
     this.#writer = writer;
   }
 
-  /** Estimates the live entries of one user, or of all. Replicas may differ, so no outcome may depend on it. */
+  /** Estimates the live entries of all, or of one user with its ended holds. Replicas may differ, so no outcome may depend on it. */
   sizeOf(owner: string = allIdempotencyKeys): number {
     return this.#table.sum(owner, "entries");
   }

@@ -42,10 +42,10 @@ export class ByteColumn {
   }
 
   /** Returns bytes that never change, and that the caller must not change. The id must have a byte string. */
-  get(id: number): Uint8Array {
+  get(id: number, allocate?: (length: number) => Uint8Array): Uint8Array {
     const length = this.lengthOf(id);
     if (length > shortKeyBytesMax) return this.#long.get(id) as Uint8Array;
-    const bytes = new Uint8Array(length);
+    const bytes = allocate?.(length) ?? new Uint8Array(length);
     this.#arena.copy(this.#references.get(id), length, bytes, 0);
     return bytes;
   }
