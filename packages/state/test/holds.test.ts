@@ -147,6 +147,16 @@ describe("a hundred thousand holds that end at once", () => {
     }
   });
 
+  test("end in larger parts while there are very many", () => {
+    const bench = new Bench({ expiriesPerRecordMax: 4 });
+    for (let number = 0; number < 405; number++) bench.run(hold(`cart${number}`, 5_000, { stock: 1 }));
+    const open = [5_000, 0, 0].map((afterMs) => {
+      bench.tick(afterMs);
+      return bench.machine.statistics.openHolds;
+    });
+    expect(open).toEqual([401, 397, 396]);
+  });
+
   test("end in parts, and ids are forgotten after an hour", () => {
     const bench = new Bench({ expiriesPerRecordMax: 4 * 30 });
     bench.run(add("stock", 100));

@@ -10,6 +10,12 @@ const bytesPerEntryMin = 16;
 const growthIgnored = 32;
 /** The steps (budget.ts) that take as long as the end of one key. */
 const stepsPerKey = 50;
+/**
+ * A table with very many holds gets a multiple of its share. Unlike an expired key, an expired hold keeps its amounts
+ * from others until a record ends it, and each record takes a sync.
+ */
+const manyHoldsPerShare = 100;
+const manyHoldsFactor = 4;
 
 /**
  * Ends due entries, the earliest first, and so few that no record takes long (docs/design/state-machine.md#expiry). The
@@ -18,13 +24,18 @@ const stepsPerKey = 50;
  */
 export function endDue(state: State, commandBytes: number): void {
   if (state.failpoint === "participant-aborts-alone") abortOverdueBranches(state);
-  const share = state.limits.expiriesPerRecordMax;
   state.hasMoreToEnd = false;
   for (const ending of state.endings) {
     if (ending.expiry.nextMs > state.logTimeMs) continue;
-    const keepsUpLater = ending.table === state.counters || ending.table === state.holds;
-    endSome(state, ending, keepsUpLater ? share : Math.max(share, commandBytes / bytesPerEntryMin));
+    endSome(state, ending, shareOf(state, ending, commandBytes));
   }
+}
+
+/** Keys and holds need no share for the record's own commands: see {@link keepUp}. */
+function shareOf({ limits, counters, holds }: State, { table }: Ending, commandBytes: number): number {
+  const share = limits.expiriesPerRecordMax;
+  if (table === holds) return holds.size > manyHoldsPerShare * share ? manyHoldsFactor * share : share;
+  return table === counters ? share : Math.max(share, commandBytes / bytesPerEntryMin);
 }
 
 /**
