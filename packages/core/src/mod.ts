@@ -64,4 +64,4 @@ export {
   resultItems,
   type ResultName,
 } from "./results.ts";
-export { sleep, waitUntil, withTimeout } from "./timing.ts";
+export { dateMsMax, sleep, waitUntil, withTimeout } from "./timing.ts";

@@ -34,3 +34,6 @@ export async function waitUntil(
   }
   return true;
 }
+
+/** The latest time that a `Date` can represent. */
+export const dateMsMax = 8.64e15;

@@ -9,6 +9,7 @@ export {
   recordNotUnderstood,
   replicaStopped,
   stopping,
+  isDamage,
 } from "./common/log-errors.ts";
 export type {
   ArchiveFailpoint,

@@ -11,7 +11,7 @@
  * date is only for people: backups are ordered by their log positions.
  */
 import { isStoredMap } from "@quipu/cluster";
-import { type ErrorCode, QuipuError } from "@quipu/core";
+import { dateMsMax, type ErrorCode, QuipuError } from "@quipu/core";
 import { checkpointSchema, filesOf } from "@quipu/store";
 import { z } from "zod";
 import { type BackupPlace, parseTime, randomBytes, timeText } from "../common/context.ts";
@@ -60,8 +60,6 @@ export interface BackupManifest {
   readonly parts: readonly Part[];
 }
 
-/** The highest value of a JavaScript date. */
-const dateMsMax = 8.64e15;
 const count = z.number().int().min(0);
 /** A cluster id. Its characters are restricted because it becomes part of file names. */
 const clusterId = z.string().regex(/^[0-9a-z-]{1,64}$/);

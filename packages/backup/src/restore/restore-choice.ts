@@ -66,7 +66,7 @@ export class RestoreChoice {
         return await action({ id, moment, backup, later, successors, notes });
       } catch (error) {
         if (isUnreadable(error) && this.#damageCount > damageCount) continue;
-        if (!isDamage(error) || this.#selector.backup !== undefined) throw error;
+        if (!isBackupDamage(error) || this.#selector.backup !== undefined) throw error;
         this.#damaged.set(id, error);
       }
     }
@@ -236,7 +236,7 @@ function originOf({ description: { cluster, ancestors = [] } }: StoredBackup): s
   return ancestors[0] ?? cluster;
 }
 
-function isDamage(error: unknown): error is QuipuError {
+function isBackupDamage(error: unknown): error is QuipuError {
   return error instanceof QuipuError && error.code === "BACKUP_CORRUPT";
 }
 

@@ -18,7 +18,7 @@ import { type ClusterFailpoint, SnapshotRepository, type WriterIdentity } from "
 import { type Rollback, RollbackCheck } from "../disk-rollback/rollback-check.ts";
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
-import { clusterWalDirectory, isDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
+import { clusterWalDirectory, isLogDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
 import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterRolledBack } from "../logs/only-voter.ts";
 import { isClusterEngine, metadataGroup } from "../metadata/group-numbers.ts";
 import { IdentityRegister, newGeneration } from "../metadata/identity.ts";
@@ -205,7 +205,7 @@ async function openMember(
     return { hub, opening, rollbackCheck, suspend: (reason) => wal.wal.suspend(reason) };
   } catch (error) {
     // If the write-ahead log is intact but the data of an engine or chain in it is not, the log also counts as lost.
-    if (isNew || !isDamage(error) || opening?.isServiceError(error) === true) throw error;
+    if (isNew || !isLogDamage(error) || opening?.isServiceError(error) === true) throw error;
     while (closers.length > closersBefore) await closers.pop()?.();
     return error.message;
   }
@@ -234,7 +234,7 @@ export async function openMetadata(options: {
     try {
       return { metadata: await fileMetadataStore(disk, clusterMetadataDirectory, onFatal), damage };
     } catch (error) {
-      if (damage !== undefined || !isDamage(error)) throw error;
+      if (damage !== undefined || !isLogDamage(error)) throw error;
       damage = error.message;
       await setAside(disk, clusterMetadataDirectory);
     }

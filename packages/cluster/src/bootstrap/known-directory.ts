@@ -2,7 +2,7 @@
 import { type Disk, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
-import { isDamage } from "../logs/node-wal.ts";
+import { isLogDamage } from "../logs/node-wal.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
 import { membershipOf } from "./membership.ts";
@@ -32,7 +32,7 @@ export async function readKnownDirectory(disk: Disk): Promise<KnownDirectory> {
       identity === undefined ? undefined : membershipOf(identity, "member", bootstrap).bootstrappedWith;
     return { identity, cluster, name: cluster?.name ?? bootstrappedWith?.[(identity?.node ?? 0) - 1] };
   } catch (error) {
-    if (isDamage(error) || (error instanceof QuipuError && error.code === "STORE_CORRUPT")) return nothing;
+    if (isLogDamage(error) || (error instanceof QuipuError && error.code === "STORE_CORRUPT")) return nothing;
     throw error;
   } finally {
     await metadata?.close?.();

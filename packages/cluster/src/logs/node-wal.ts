@@ -57,7 +57,7 @@ export async function openWal(options: WalOptions, identity: IdentityRegister): 
     await wal.close();
     return `${clusterWalDirectory}/ holds no group`;
   } catch (error) {
-    if (isNew || !isDamage(error)) throw error;
+    if (isNew || !isLogDamage(error)) throw error;
     return error.message;
   }
 }
@@ -76,6 +76,6 @@ export async function isUsed(disk: Disk, directory: string): Promise<boolean> {
 }
 
 /** True if the error means that stored data is corrupt (LOG_CORRUPT). */
-export function isDamage(error: unknown): error is QuipuError {
+export function isLogDamage(error: unknown): error is QuipuError {
   return error instanceof QuipuError && error.code === "LOG_CORRUPT";
 }

@@ -2,7 +2,7 @@
  * /v1/counters: reads, lists and changes counters. Each change maps to a Redis command, so a retry may use either
  * protocol.
  */
-import { QuipuError } from "@quipu/core";
+import { dateMsMax, QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
 import { type Answer, readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
@@ -270,9 +270,7 @@ const throttledReply = z
   })
   .meta({ id: "Throttled" });
 
-const timeMsMax = 8.64e15;
-
-const time = z.coerce.number().int().min(0).max(timeMsMax).optional();
+const time = z.coerce.number().int().min(0).max(dateMsMax).optional();
 
 const historyQuery = z.strictObject({
   database,

@@ -1,12 +1,9 @@
-/** What operators and clients are told while a file of retained entries is damaged (docs/design/storage.md#damage). */
-import { QuipuError } from "@quipu/core";
+/** Reports damaged files of retained entries, and refuses the requests that need them (docs/design/storage.md#damage). */
+import { dateMsMax, QuipuError } from "@quipu/core";
 import type { Command, CounterMachine } from "@quipu/state";
 import { damagedFilesOf } from "@quipu/store";
 import { isDamage } from "../common/log-errors.ts";
 import type { HandlerRequest, OnceAddRequest } from "../requests/caller.ts";
-
-/** The latest time that a Date can have. A retention may be longer. */
-const dateMsMax = 8.64e15;
 
 /** Says where the damage is, until when it matters, and what to do. Returns undefined if none is known. */
 export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string | undefined {

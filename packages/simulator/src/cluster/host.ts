@@ -5,6 +5,7 @@
 import type { ClusterRequest } from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
 import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/core";
+import { isDamage } from "@quipu/shard";
 import type { Chain, VirtualLog } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import type { Effect } from "../effects.ts";
@@ -20,7 +21,7 @@ import { DiskPast } from "./disk-past.ts";
 import { checkStoreOrder, durablePosition } from "./durable-store.ts";
 import { DurableTime } from "./durable-time.ts";
 import { EngineFaults } from "./engine-faults.ts";
-import { describe, isDamage, rootOf } from "./error-text.ts";
+import { describe, rootOf } from "./error-text.ts";
 import { HostDisks } from "./host-disks.ts";
 import { HostStores } from "./host-stores.ts";
 import type { HostSurroundings } from "./host-surroundings.ts";

@@ -8,7 +8,7 @@ import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
 import type { FileContent, Horizon } from "../format/jobs.ts";
 import { bytesOf, type Checkpoint, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
-import { isDamage, pathOf, type StateFile } from "../format/state-file.ts";
+import { isStoreDamage, pathOf, type StateFile } from "../format/state-file.ts";
 import { liveEntriesOf, mergedBytesOf, retainedMerges, type Span, stateMerges } from "./merge-policy.ts";
 import { retainedFilesOf } from "./write.ts";
 
@@ -167,7 +167,7 @@ export class Compactor {
         lane.mayHaveWork = true;
         lane.notBeforeMs = clock.monotonicMs() + Math.min(retryMsMax, retryMsMin * 2 ** lane.failures++);
         lane.lacksRoom = error instanceof NoRoom;
-        if (isDamage(error)) this.#nextScrubMs = -Infinity;
+        if (isStoreDamage(error)) this.#nextScrubMs = -Infinity;
         if (!(error instanceof QuipuError) || error.code !== "SHUTTING_DOWN") onFailure(error);
         return;
       } finally {
@@ -313,7 +313,7 @@ export class Compactor {
     if (file === undefined) return false;
     pins.add([file]);
     await store.verify(file, this.#abort.signal).catch((error: unknown) => {
-      if (!isDamage(error)) throw error;
+      if (!isStoreDamage(error)) throw error;
       if (file.index !== undefined) this.#report();
       else if (!this.#abort.signal.aborted) onDamage(file, error);
     });

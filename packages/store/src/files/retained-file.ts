@@ -10,7 +10,7 @@ import {
   blockHeadBytes,
   damagedAt,
   type IndexPlace,
-  isDamage,
+  isStoreDamage,
   openStateFile,
   readFailed,
   type StateFile,
@@ -73,7 +73,7 @@ export class OpenRetainedFile implements RetainedFile {
     try {
       return this.#search(key);
     } catch (error) {
-      if (isDamage(error)) this.damage ??= error;
+      if (isStoreDamage(error)) this.damage ??= error;
       throw error;
     }
   }

@@ -10,9 +10,16 @@
  */
 import { type Disk, DiskError, invariant, QuipuError } from "@quipu/core";
 import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
-import { decodeManifest, encodeManifest, fileNamePattern, filesOf, type Manifest } from "../format/manifest.ts";
 import {
-  isDamage,
+  bytesOf,
+  decodeManifest,
+  encodeManifest,
+  fileNamePattern,
+  filesOf,
+  type Manifest,
+} from "../format/manifest.ts";
+import {
+  isStoreDamage,
   NewFile,
   newNameHash,
   openStateFile,
@@ -122,6 +129,12 @@ export class StateStore {
   /** The number of shards that have a manifest, once any has been asked for. */
   get shardCount(): number {
     return [...this.#shards.values()].filter(({ manifest }) => manifest !== undefined).length;
+  }
+
+  /** Returns the size of the shard's files; 0 if no manifest is known. */
+  bytesOf(shard: number): number {
+    const manifest = this.#shards.get(shard)?.manifest;
+    return manifest === undefined || manifest instanceof QuipuError ? 0 : bytesOf(filesOf(manifest));
   }
 
   /** Resolves to true if the shard has a manifest, damaged or not. */
@@ -293,7 +306,7 @@ export class StateStore {
   async verify(file: StateFile, signal?: AbortSignal): Promise<void> {
     await this.#runJob({ type: "verify", path: pathOf(file), file }, signal).catch((error: unknown) => {
       const open = this.#open.get(file.name);
-      if (open !== undefined && isDamage(error)) open.damage ??= error;
+      if (open !== undefined && isStoreDamage(error)) open.damage ??= error;
       translate(error);
     });
   }
@@ -455,7 +468,7 @@ function translate(cause: unknown): never {
 }
 
 function falseIfDamaged(error: unknown): false {
-  if (isDamage(error)) return false;
+  if (isStoreDamage(error)) return false;
   throw error;
 }
 

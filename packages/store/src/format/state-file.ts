@@ -61,7 +61,7 @@ export function damagedAt(file: Pick<StateFile, "name">, offset: number, what: s
   return new QuipuError("STORE_CORRUPT", `${pathOf(file)} is damaged at offset ${offset}: ${what}`);
 }
 
-export function isDamage(error: unknown): error is QuipuError {
+export function isStoreDamage(error: unknown): error is QuipuError {
   return error instanceof QuipuError && error.code === "STORE_CORRUPT";
 }
 

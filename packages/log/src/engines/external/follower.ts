@@ -196,7 +196,7 @@ export class Follower implements ReaderSource {
       try {
         return await this.#readFrom(from);
       } catch (error) {
-        if (isDamage(error) && failpoint === "hole-passed") return [new Uint8Array(0)];
+        if (isBugOrDamage(error) && failpoint === "hole-passed") return [new Uint8Array(0)];
         if (!isUnreachable(error)) throw error;
         await this.pauses.pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
       }
@@ -252,7 +252,7 @@ export class Follower implements ReaderSource {
         failures = 0;
         this.#failure = undefined;
       } catch (error) {
-        if (isDamage(error)) this.fail(error);
+        if (isBugOrDamage(error)) this.fail(error);
         failures += 1;
         const text = error instanceof Error ? error.message : String(error);
         this.#failure = { sinceMs: this.#failure?.sinceMs ?? this.#polledAtMs, text };
@@ -313,7 +313,7 @@ export class Follower implements ReaderSource {
         this.#take(batch);
       }
     } catch (error) {
-      if (isDamage(error)) this.fail(error);
+      if (isBugOrDamage(error)) this.fail(error);
       throw error;
     }
   }
@@ -345,7 +345,7 @@ export class Follower implements ReaderSource {
   }
 }
 
-function isDamage(error: unknown): boolean {
+function isBugOrDamage(error: unknown): boolean {
   return !(error instanceof QuipuError) || error.code === "LOG_CORRUPT";
 }
 

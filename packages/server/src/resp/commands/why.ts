@@ -2,7 +2,7 @@
  * `Q.WHY`: the last changes of a counter, from the archive. Another process reads them (history-reader.ts), and only
  * this connection waits.
  */
-import { type ErrorCode, int64Parse, QuipuError } from "@quipu/core";
+import { dateMsMax, type ErrorCode, int64Parse, QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { changesDefault, changesMax, lookBackMsDefault } from "../../common/limits.ts";
@@ -60,16 +60,13 @@ function questionOf(args: CommandArguments, database: number, nowMs: number): Hi
   return { ...name, sinceMs: sinceMs ?? Math.max(0, nowMs - lookBackMsDefault), untilMs, limit };
 }
 
-/** The latest time that a `Date` can represent. */
-const timeMsMax = 8.64e15;
-
 /** Parses a time: a duration before now, such as `12h`, or Unix time in ms. */
 function timeAt(args: CommandArguments, index: number, nowMs: number): number {
   const agoMs = parseDuration(textAt(args, index));
   if (agoMs !== undefined) return Math.max(0, nowMs - agoMs);
   const text = "ERR a time is written 7d, 12h or 30m (how long ago), or is a Unix time in milliseconds";
   const timeMs = integerAt(args, index, text);
-  if (timeMs < 0 || timeMs > timeMsMax) throw new Refusal(text);
+  if (timeMs < 0 || timeMs > dateMsMax) throw new Refusal(text);
   return timeMs;
 }
 
