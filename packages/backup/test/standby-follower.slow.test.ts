@@ -250,35 +250,44 @@ describe("a standby cluster", () => {
     expect(await replica.ask("read", get("stock"))).toBe("4");
   });
 
-  test("needs one copy, although loading it takes longer than the primary cluster keeps its log", async () => {
-    const cluster = new PlacedCluster(3, { shards: 1 });
-    await cluster.startAll();
-    const [files, { clock }, source] = [new Map<string, Uint8Array>(), cluster, sourceOf(cluster, 2)];
-    const leftover = "parts/20260101T000000Z-abcdef/shard-0/log-0/000000";
-    files.set(leftover, bytes("of a copy that was killed"));
-    const place = placeOn(files, { clock, random: new SeededRandom(1) });
-    const [troubles, getAtOnce]: [unknown[], typeof place.blobs.get] = [[], place.blobs.get.bind(place.blobs)];
-    const note = (...what: unknown[]): void => void troubles.push(what);
-    place.blobs.get = (name) => sleep(clock, name.includes("/state/") ? 70_000 : 0).then(() => getAtOnce(name));
-    const options = {
-      directory: { place, exists: () => false, scratchStore: () => undefined },
-      link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
-      ...{ log: { info: () => undefined, warn: note }, onFatal: note, serve: () => undefined },
-    };
-    for (const start of ["with a new copy", "with the stored one"]) {
-      const standby = new Standby(options as unknown as StandbyOptions);
-      standby.open();
-      while (standby.follower === undefined) {
-        await cluster.add(1, "stock");
-        await cluster.run(3_000);
+  test.each([1, 2])(
+    "needs one copy of %i shards, although loading takes longer than their logs are kept",
+    async (shards) => {
+      const cluster = new PlacedCluster(3, { shards });
+      await cluster.startAll();
+      const [files, { clock }, source] = [new Map<string, Uint8Array>(), cluster, sourceOf(cluster, 2)];
+      const leftover = "parts/20260101T000000Z-abcdef/shard-0/log-0/000000";
+      files.set(leftover, bytes("of a copy that was killed"));
+      const place = placeOn(files, { clock, random: new SeededRandom(1) });
+      const [troubles, getAtOnce]: [unknown[], typeof place.blobs.get] = [[], place.blobs.get.bind(place.blobs)];
+      const note = (...what: unknown[]): void => void troubles.push(what);
+      place.blobs.get = (name) => sleep(clock, name.includes("/state/") ? 70_000 : 0).then(() => getAtOnce(name));
+      const options = {
+        directory: { place, exists: () => false, scratchStore: () => undefined },
+        link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
+        ...{ log: { info: () => undefined, warn: note }, onFatal: note, serve: () => undefined },
+      };
+      for (const start of ["with a new copy", "with the stored one"]) {
+        const standby = new Standby(options as unknown as StandbyOptions);
+        standby.open();
+        while (standby.follower === undefined) {
+          expect(troubles, start).toEqual([]);
+          // These keys are in different halves of the slots.
+          for (const key of ["a", "b"]) await cluster.add(1, key);
+          await cluster.run(3_000);
+        }
+        await cluster.run(2_000);
+        expect(troubles, start).toEqual([]);
+        const hashes = [...(cluster.host(2).up.openShards?.entries() ?? [])].map(([, { machine }]) =>
+          machine.stateHash(),
+        );
+        expect(hashes).toHaveLength(shards);
+        expect(standby.follower.shards.map(({ machine }) => machine.stateHash())).toEqual(hashes);
+        expect([...files.keys()].filter((name) => name.startsWith("spool/") || name === leftover)).toEqual([]);
+        await during(cluster, standby.close());
       }
-      await cluster.run(2_000);
-      expect(troubles, start).toEqual([]);
-      expect(standby.follower.shards[0]?.machine.stateHash()).toBe(cluster.host(2).up.machine.stateHash());
-      expect([...files.keys()].filter((name) => name.startsWith("spool/") || name === leftover)).toEqual([]);
-      await during(cluster, standby.close());
-    }
-  });
+    },
+  );
 
   test("counts as behind while its node is cut off, and after a restart", async () => {
     const cluster = new PlacedCluster(3, { shards: 1 });

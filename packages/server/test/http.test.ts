@@ -1,11 +1,14 @@
 /** The HTTP server on a real state machine: injected requests, and some through a real socket. */
 import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { silentLog } from "@quipu/platform/process/log";
+import { ShardMap } from "@quipu/routing";
 import { type ListedTransaction, type Replica, submit } from "@quipu/shard";
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import type { LightMyRequestResponse } from "fastify";
@@ -490,4 +493,26 @@ test("transactions over several shards can be listed and resolved", async () => 
   expect((await send("POST", `/v1/transactions/${open.id}/resolve`, {})).status).toBe(200);
   expect((await send("POST", "/v1/transactions/1-2-3-4/resolve", {})).status).toBe(404);
   expect((await send("POST", "/v1/transactions/everything/resolve", {})).status).toBe(400);
+});
+
+test("a status hashes the changes in slices, with turns for other clients in between", async () => {
+  const own = await memoryReplica();
+  const { machine } = own;
+  const hashed = (): NodeStatus => {
+    machine.stateHash();
+    return status;
+  };
+  const watched = { map: ShardMap.even(1), machineOf: () => machine };
+  const http = await testApplication(own, hashed, undefined, { watched: () => watched });
+  const keys = Array.from({ length: 7_000 }, (_, n) => Buffer.from(`k${n}`));
+  await Promise.all(keys.map((key) => submit(own, { type: "add", database: 0, key, delta: 1 })));
+  expect(machine.hashPendingCount).toBeGreaterThanOrEqual(keys.length);
+  const reply = http.send("GET", "/v1/cluster");
+  for (let left = machine.hashPendingCount; left > 0; left = machine.hashPendingCount) {
+    await nextTurn();
+    expect(left - machine.hashPendingCount).toBeLessThanOrEqual(2 * 2_048);
+  }
+  expect((await reply).status).toBe(200);
+  await http.application.close();
+  own.close();
 });

@@ -442,9 +442,9 @@ const absenceMsMax = 30_000;
 /**
  * Limits the trimming of each log to what backups, the archive and standby clusters have read.
  */
-class KeptLogs {
+export class KeptLogs {
   /** The shards for which the archiver has named a position. Another reader's position says nothing about its needs. */
-  readonly knownToArchiver = new Set<number>();
+  readonly knownToArchiver: Set<number> = new Set();
   /**
    * The number of positions that are kept for standby clusters. While there are any, the logs of new shards are kept
    * whole too.
