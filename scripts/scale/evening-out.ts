@@ -115,6 +115,7 @@ class ShrunkCluster {
         isDraining: false,
         cpuShare: 0.5,
         bytesMax: undefined,
+        diskRoomBytes: Infinity,
       })),
       shards: this.#shards.map((each, shard) => ({
         shard,
@@ -125,6 +126,7 @@ class ShrunkCluster {
         replicas: [...each.servesFromMs].map(([node, fromMs]) => ({ node, isServing: fromMs <= nowMs })),
         leader: each.leader,
         busiestSlots: [],
+        diskBytes: 0,
         isBusy: false,
         movedAgoMs: nowMs - each.movedMs,
         ledAgoMs: nowMs - each.ledMs,

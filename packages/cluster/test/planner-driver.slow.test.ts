@@ -69,10 +69,11 @@ class PlannedCluster extends PlacedCluster {
       isDraining: this.draining.has(number),
       cpuShare: 0,
       bytesMax: undefined,
+      diskRoomBytes: Infinity,
     }));
     const seen = (shard: number): ObservedCluster["shards"] extends ReadonlyMap<number, infer Seen> ? Seen : never => ({
       // Large enough to be split, if these nodes could do that.
-      ...{ bytes: 2 ** 40, commandsPerSecond: 0, busiestSlots: [], isBusy: false },
+      ...{ bytes: 2 ** 40, diskBytes: 0, commandsPerSecond: 0, busiestSlots: [], isBusy: false },
       serving: this.serving(shard),
       leader: undefined,
     });

@@ -34,7 +34,7 @@ function sightOf(...reports: readonly (readonly [string, NodeReport])[]): Cluste
 describe("what the planner sees", () => {
   const first = report(1, {
     loads: [[1, 600]],
-    work: { ...idle, led: [[1, 2_048]], busiest: [[1, 77, 40]] },
+    work: { ...idle, diskRoomMebibytes: 0, led: [[1, 2_048, 3]], busiest: [[1, 77, 40]] },
   });
   const second = report(2, { loads: [[1, 400]], unserved: [1] });
 
@@ -48,9 +48,10 @@ describe("what the planner sees", () => {
       [true, 4_000, false],
       [false, 4_000, true],
     ]);
-    expect(seen?.nodes[0]).toMatchObject({ labels: { zone: "z1", size: "2" }, cpuShare: 0.5 });
+    expect(seen?.nodes[0]).toMatchObject({ labels: { zone: "z1", size: "2" }, cpuShare: 0.5, diskRoomBytes: 0 });
     expect(seen?.shards.get(1)).toEqual({
       bytes: 2 * 1024 ** 2,
+      diskBytes: 3_072,
       commandsPerSecond: 1_000,
       leader: 1,
       serving: [1],

@@ -119,6 +119,7 @@ export class CapacityWatch {
       this.#controller.alarm(advice.filters);
     }
     gate.shortages = shortages;
+    gate.diskRoomBytes = this.roomOf("disk");
     if (shortages === 0 || clock.monotonicMs() - this.#reportedMs < shortageMs / 4) return;
     this.#reportedMs = clock.monotonicMs();
     for (const replica of gate.replicas) replica.moveTime();

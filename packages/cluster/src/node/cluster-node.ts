@@ -480,6 +480,15 @@ export class ClusterNode {
     return this.#shards?.isServing ?? false;
   }
 
+  /** The bytes that the disk takes before new entries are refused. Infinity if unknown. */
+  get diskRoomBytes(): number {
+    return this.#options.gate?.diskRoomBytes ?? Infinity;
+  }
+
+  diskBytesOf(shard: number): number {
+    return this.#options.store.bytesOf(shard);
+  }
+
   get groups(): readonly ConsensusGroup[] {
     return this.#log?.opening.engines.groups() ?? [];
   }

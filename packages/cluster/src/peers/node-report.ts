@@ -84,8 +84,10 @@ export interface ProcessUsage {
 
 /** The load of a node, for the planner and the autoscaler. */
 export interface WorkReport extends ProcessUsage {
-  /** The memory usage of each shard that the node leads. */
-  readonly led: readonly (readonly [shard: number, kibibytes: number])[];
+  /** What the disk takes before new entries are refused. Undefined if unknown. */
+  readonly diskRoomMebibytes?: number | undefined;
+  /** The memory usage and the size of the files of each shard that the node leads. */
+  readonly led: readonly (readonly [shard: number, kibibytes: number, diskKibibytes: number])[];
   /** The slots that get a large share of their shard's changes, with that share in percent. */
   readonly busiest: readonly (readonly [shard: number, slot: number, percent: number])[];
   /** The things that the planner cannot do, with the reasons. Only the leader of the cluster reports them. */
@@ -116,7 +118,8 @@ const workReportSchema: z.ZodType<WorkReport> = z.object({
   busyPercent: amount,
   memoryMebibytes: amount,
   memoryMebibytesMax: amount,
-  led: z.array(z.tuple([amount, amount])).max(shardsMax),
+  diskRoomMebibytes: amount.optional(),
+  led: z.array(z.tuple([amount, amount, amount])).max(shardsMax),
   busiest: z.array(z.tuple([amount, amount, amount])).max(shardsMax),
   remarks: z.array(z.string().max(remarkLengthMax)).max(remarksMax),
   recommendation: z.object({ wanted: amount, reason: z.string().max(remarkLengthMax) }).optional(),

@@ -51,6 +51,8 @@ export interface DraftNode extends PlannedNode {
   bytes: number;
   /** The number of replicas that are being copied to the node. */
   copies: number;
+  /** The size of their files. A replica that leaves is not subtracted, because it keeps its files for a while. */
+  copiedBytes: number;
 }
 
 export interface DraftShard extends PlannedShard {
@@ -123,6 +125,12 @@ export class Draft {
     if (first !== undefined && shard.leader !== undefined && !nodes.includes(shard.leader)) this.lead(shard, first);
   }
 
+  /** Counts a replica that is being copied to the node. */
+  copy({ diskBytes }: DraftShard, node: DraftNode): void {
+    node.copies += 1;
+    node.copiedBytes += diskBytes;
+  }
+
   lead(shard: DraftShard, number: number): void {
     const work = leaderWork(shard);
     const before = shard.leader === undefined ? undefined : this.find(shard.leader);
@@ -167,7 +175,7 @@ export class Draft {
     if (shard.placement === undefined) return;
     for (const number of shard.nodes) {
       const node = this.find(number);
-      if (node?.isAlive === true && !isServing(shard, number)) node.copies += 1;
+      if (node?.isAlive === true && !isServing(shard, number)) this.copy(shard, node);
     }
   }
 
@@ -202,7 +210,7 @@ export function relativeLoad({ work, size }: DraftNode): number {
 function draftNode(node: PlannedNode, zones: ReadonlyMap<number, string>, settings: PlannerSettings): DraftNode {
   const availability = availabilityOf(node, settings);
   const own = { availability, size: sizeLabel(node) ?? 1, zone: zones.get(node.node) };
-  return { ...node, ...own, work: 0, leaderLoad: 0, bytes: 0, copies: 0 };
+  return { ...node, ...own, work: 0, leaderLoad: 0, bytes: 0, copies: 0, copiedBytes: 0 };
 }
 
 function availabilityOf(

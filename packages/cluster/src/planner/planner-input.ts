@@ -26,6 +26,8 @@ export interface PlannedNode {
   readonly cpuShare: number;
   /** The memory that the node has for shards. Undefined if unknown. */
   readonly bytesMax: number | undefined;
+  /** What its disk takes before new entries are refused. Infinity if unknown. */
+  readonly diskRoomBytes: number;
 }
 
 export interface PlannedReplica {
@@ -39,6 +41,8 @@ export interface PlannedShard {
   readonly shard: number;
   readonly slots: readonly SlotSpan[];
   readonly bytes: number;
+  /** The size of its files. With idempotency keys, it can be many times its memory. */
+  readonly diskBytes: number;
   /** The shard's command rate over about the last minute. */
   readonly commandsPerSecond: number;
   /**

@@ -23,6 +23,9 @@ const unevenMin = 0.1;
 /** A move must reduce the load of the busier of its two nodes by at least this share of the average. */
 const gainMin = 0.05;
 
+/** A new replica needs this multiple of its files on the disk. The rest is for its log and its merges. */
+const diskFactor = 1.5;
+
 const remarkMs = 30_000;
 
 /** Replaces replicas that are lost, missing or on a draining node, and removes surplus ones. */
@@ -118,7 +121,7 @@ function addReplica(draft: Draft, shard: DraftShard, staying: readonly number[],
     const hasLeft = shard.nodes.some((node) => !staying.includes(node) && draft.find(node) === undefined);
     return hasLeft && staying.length > 0 ? place(draft, shard, staying, why) : remarkNoTarget(draft, shard, why);
   }
-  target.copies += 1;
+  draft.copy(shard, target);
   place(draft, shard, [...staying, target.node], `${why}; ${target.name} gets a replica`);
 }
 
@@ -146,8 +149,9 @@ function bestTarget(draft: Draft, shard: DraftShard, others: readonly number[]):
   return smallest(able, (node) => [draft.zoneConflicts([...others, node.node]), (node.work + work) / node.size]);
 }
 
-function canTake({ settings }: Draft, node: DraftNode, { bytes }: DraftShard): boolean {
+function canTake({ settings }: Draft, node: DraftNode, { bytes, diskBytes }: DraftShard): boolean {
   if (node.availability !== "healthy" || node.copies >= settings.copiesPerNodeMax) return false;
+  if (diskFactor * (node.copiedBytes + diskBytes) >= node.diskRoomBytes) return false;
   return node.bytesMax === undefined || node.bytes + bytes <= node.bytesMax * settings.memoryShareMax;
 }
 
@@ -170,7 +174,7 @@ function spreadOverZones(draft: Draft, shard: DraftShard): void {
   if (target === undefined) return;
   const next = onlyNeeded(draft, [...shard.nodes, target.node]);
   if (draft.zoneConflicts(next) >= present) return;
-  target.copies += 1;
+  draft.copy(shard, target);
   place(draft, shard, next, `${target.name} gets a replica: it is in zone ${target.zone}, where no other one is`);
 }
 
@@ -188,7 +192,7 @@ function evenOut(draft: Draft): boolean {
     const { shard, target } = found;
     const percent = (node: DraftNode): string => `${Math.round((100 * relativeLoad(node)) / average)} %`;
     const why = `${source.name} has ${percent(source)} of the average work, ${target.name} ${percent(target)}`;
-    target.copies += 1;
+    draft.copy(shard, target);
     place(draft, shard, [...without(shard.nodes, source.node), target.node], `${why}; the replica moves there`, true);
     return true;
   }

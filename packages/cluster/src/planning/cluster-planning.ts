@@ -86,10 +86,12 @@ export class ClusterPlanning {
     const led = [...(node.openShards?.entries() ?? [])].flatMap(([shard, { machine }]) => {
       if (node.leadershipOf(shard).role !== "leader") return [];
       const { keys, storedBytes } = machine.statistics;
-      return [[shard, Math.ceil((storedBytes + keys * bytesPerCounter) / kibibyte)] as const];
+      const kibibytes = Math.ceil((storedBytes + keys * bytesPerCounter) / kibibyte);
+      return [[shard, kibibytes, Math.ceil(node.diskBytesOf(shard) / kibibyte)] as const];
     });
     return {
       ...this.#usage,
+      diskRoomMebibytes: node.diskRoomBytes === Infinity ? undefined : Math.floor(node.diskRoomBytes / kibibyte ** 2),
       led,
       busiest: (node.openShards?.busiestSlots ?? []).map(
         ({ shard, slot, share }) => [shard, slot, Math.round(100 * share)] as const,

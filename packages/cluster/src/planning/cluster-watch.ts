@@ -50,6 +50,7 @@ interface FoundShard {
   readonly busiestSlots: Map<number, number>;
   leader: number | undefined;
   bytes: number;
+  diskBytes: number;
 }
 
 export class ClusterWatch {
@@ -107,6 +108,7 @@ export class ClusterWatch {
         isDraining: draining.includes(node),
         cpuShare: (work?.busyPercent ?? 0) / 100,
         bytesMax: work === undefined ? undefined : work.memoryMebibytesMax * mebibyte,
+        diskRoomBytes: (work?.diskRoomMebibytes ?? Infinity) * mebibyte,
       };
     });
     return { nodes, shards: this.#shards(nowMs, observation) };
@@ -125,18 +127,22 @@ export class ClusterWatch {
         const known = this.#loads.get(shard);
         const isJustSplit = known?.epoch !== epochOf(shard) || nowMs - known.splitMs < settlingMs;
         const load = { commandsPerSecond: known?.commandsPerSecond ?? 0, isBusy: isSwitching(shard), isJustSplit };
-        return [shard, { ...load, serving: [], busiestSlots: new Map(), leader: undefined, bytes: 0 }] as const;
+        return [
+          shard,
+          { ...load, serving: [], busiestSlots: new Map(), leader: undefined, bytes: 0, diskBytes: 0 },
+        ] as const;
       }),
     );
     for (const { member, ready, unserved, work } of reports.values()) {
       const node = nodeOf(member as MemberId);
       const without = new Set(unserved);
       if (ready) for (const [shard, { serving }] of found) if (!without.has(shard)) serving.push(node);
-      for (const [shard, kibibytes] of work?.led ?? []) {
+      for (const [shard, kibibytes, diskKibibytes] of work?.led ?? []) {
         const led = found.get(shard);
         if (led === undefined) continue;
         led.leader = node;
         led.bytes = Math.max(led.bytes, kibibytes * 1024);
+        led.diskBytes = Math.max(led.diskBytes, diskKibibytes * 1024);
       }
       for (const [shard, slot, percent] of work?.busiest ?? []) {
         const busy = found.get(shard);

@@ -16,7 +16,7 @@ import type { Topology } from "../topology/topology.ts";
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
 export interface ObservedShard extends Pick<
   PlannedShard,
-  "bytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy" | "isJustSplit"
+  "bytes" | "diskBytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy" | "isJustSplit"
 > {
   /** The nodes whose replica is up to date and serving. */
   readonly serving: readonly number[];

@@ -294,6 +294,20 @@ test("a node whose memory is nearly full gets nothing", () => {
   expect(cluster.shards.filter(({ replicas }) => replicas.has(4)).length).toBe(4);
 });
 
+test.each([
+  [0, 0, 0],
+  [1_000, 1_400, 0],
+  [1_000, 2_000, 1],
+  [1_000, 4_000, 2],
+])("of shards with files of %i MiB, a disk with room for %i MiB gets %i at once", (files, room, count) => {
+  const cluster = new ToyCluster(4, 12);
+  cluster.fill(1.2 * files * mebibyte, 0);
+  pin(cluster, 1, 2, 3);
+  cluster.nodes[2] = { ...cluster.node(3), isDraining: true };
+  cluster.nodes[3] = { ...cluster.node(4), diskRoomBytes: room * mebibyte };
+  expect(cluster.advance(0).steps.filter(({ type }) => type === "place")).toHaveLength(count);
+});
+
 test("the only slot of a shard is not divided", () => {
   const slots = [{ first: 7, last: 7 }];
   expect(upperHalf({ slots, busiestSlots: [], commandsPerSecond: 0 }, "keys")).toEqual(slots);

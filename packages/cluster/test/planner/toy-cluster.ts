@@ -64,7 +64,14 @@ export class ToyCluster {
 
   join(labels: Record<string, string> = {}): ToyNode {
     const node = (this.nodes.at(-1)?.node ?? 0) + 1;
-    const state = { isAlive: true, sinceMs: 1e9, isDraining: false, cpuShare: 0.2, bytesMax: undefined };
+    const state = {
+      isAlive: true,
+      sinceMs: 1e9,
+      isDraining: false,
+      cpuShare: 0.2,
+      bytesMax: undefined,
+      diskRoomBytes: Infinity,
+    };
     const joined: ToyNode = { node, name: `n${node}`, labels, ...state };
     this.nodes.push(joined);
     return joined;
@@ -201,6 +208,7 @@ export class ToyCluster {
       ...shard,
       replicas: [...shard.replicas].map(([node, isServing]) => ({ node, isServing })),
       bytes,
+      diskBytes: 10 * bytes,
       commandsPerSecond,
       busiestSlots,
       isBusy: false,

@@ -18,6 +18,8 @@ export class WriteGate {
   readonly admitted: Set<Admitted> = new Set();
   /** The `shortageBits` that the node's replicas report in their records. The state machines do the refusing. */
   shortages = 0;
+  /** The bytes that the disk takes before it is short. Infinity if unknown. */
+  diskRoomBytes: number = Infinity;
   /** The replicas of the node, which add and remove themselves. An idle one has to write a record to report anything. */
   readonly replicas: Set<{ moveTime(): void; readonly machine: Pick<CounterMachine, "memoryBytes" | "filterBytes"> }> =
     new Set();
