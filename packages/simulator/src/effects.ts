@@ -21,6 +21,7 @@ export type Effect =
   | "archive complete"
   | "whole archive restored"
   | "earlier moment restored"
+  | "spooled log read"
   | "standby took over"
   | "standby switched over"
   | "lost majority recovered"

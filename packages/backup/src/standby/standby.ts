@@ -37,6 +37,7 @@ const temporaryCodes: ReadonlySet<ErrorCode> = new Set([
   "NOT_READY",
   "OVERLOADED",
   "SHUTTING_DOWN",
+  "STORE_CORRUPT",
   "NOT_PERMITTED",
   "UNAUTHENTICATED",
 ]);

@@ -34,6 +34,7 @@ export function drawFeatures(
   | "tidyMs"
   | "keysPerTurn"
   | "badBlocks"
+  | "standbyLoadMs"
   | "disturbsBootstrap"
   | "adminRequests"
   | "shortages"
@@ -101,6 +102,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "archive complete": ({ archives }) => archives,
   "whole archive restored": ({ archives }) => archives,
   "earlier moment restored": (swarm) => swarm.archives && runs("bank")(swarm),
+  "spooled log read": ({ isFollowed, standbyLoadMs }) => isFollowed && standbyLoadMs > 0,
   "standby took over": ({ isFollowed }) => isFollowed,
   "standby switched over": ({ isFollowed }) => isFollowed,
   "lost majority recovered": ({ recovers }) => recovers,

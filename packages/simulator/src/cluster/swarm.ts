@@ -70,6 +70,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly archives: boolean;
   /** True if standby clusters follow this one and are promoted, one after another. Needs the bank workload. */
   readonly isFollowed: boolean;
+  /** The time that a standby needs for the first file of its state. Meanwhile it spools the logs. */
+  readonly standbyLoadMs: number;
   /** True if copies of some disks are recovered after the run, as if all other nodes were lost. */
   readonly recovers: boolean;
   /** True if the nodes are external-log nodes: they share a log on the service, and know nothing of each other. */
@@ -219,6 +221,7 @@ export type Features = Pick<
   | "backsUp"
   | "archives"
   | "isFollowed"
+  | "standbyLoadMs"
   | "recovers"
   | "isExternalLog"
   | "grows"
@@ -243,6 +246,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   backsUp: false,
   archives: false,
   isFollowed: false,
+  standbyLoadMs: 0,
   recovers: false,
   isExternalLog: false,
   plans: false,

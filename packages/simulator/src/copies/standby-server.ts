@@ -74,11 +74,20 @@ export class StandbyServer {
     const scratch = new WatchedStore(new SimulatedDisk({ random, complete: (action) => machine.complete(action) }), {
       random,
     });
+    const place = placeOn(this.#copy, { clock, random, request });
+    let loadMs = this.#options.swarm.standbyLoadMs;
+    const get = (name: string): Promise<Uint8Array | undefined> => {
+      if (name.startsWith("spool/")) this.#options.effects.count("spooled log read");
+      if (loadMs === 0 || !name.includes("/state/")) return place.blobs.get(name);
+      const loaded = sleep(clock, loadMs);
+      loadMs = 0;
+      return loaded.then(() => place.blobs.get(name));
+    };
     return {
       scratchStore: () => scratch,
       path: "data",
       blobs: placeOn(this.#marks, { clock, random, request }).blobs,
-      place: placeOn(this.#copy, { clock, random, request }),
+      place: { ...place, blobs: { ...place.blobs, get } },
       exists: (name) => {
         const [top = "", file] = name.split("/");
         if (top !== standbyDirectory) return this.#marks.has(top);
