@@ -15,7 +15,7 @@ import { type KeyName, samePosition } from "../common/keys.ts";
 import { ownerPrefix, readOwnerPrefix } from "../common/owners.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import type { CounterStore } from "../counters/counter-store.ts";
-import { ByteColumn } from "../storage/byte-column.ts";
+import { ByteColumn, fromSlab } from "../storage/byte-column.ts";
 import { ByteTable, type EntryChunks, ownerField, shapeField } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { Int32Column } from "../storage/columns.ts";
@@ -572,17 +572,6 @@ export class HoldStore implements EndingTable, TrackedEntries {
   forget(id: number): void {
     this.#table.remove(id);
   }
-}
-
-const slabBytes = 2_048;
-let slab = new Uint8Array(0);
-let slabUsed = 0;
-
-/** Returns new bytes of which views are cheap. The first view of a short array of its own takes V8 a microsecond. */
-function fromSlab(length: number): Uint8Array {
-  if (slabUsed + length > slab.length) [slab, slabUsed] = [new Uint8Array(Math.max(slabBytes, length)), 0];
-  slabUsed += length;
-  return slab.subarray(slabUsed - length, slabUsed);
 }
 
 /** FNV-1a. */

@@ -71,3 +71,14 @@ export class ByteColumn {
 function wordsOf(length: number): number {
   return (length + 3) >>> 2;
 }
+
+const slabBytes = 2_048;
+let slab = new Uint8Array(0);
+let slabUsed = 0;
+
+/** Returns new bytes of which views are cheap. The first view of a short array of its own takes V8 a microsecond. */
+export function fromSlab(length: number): Uint8Array {
+  if (slabUsed + length > slab.length) [slab, slabUsed] = [new Uint8Array(Math.max(slabBytes, length)), 0];
+  slabUsed += length;
+  return slab.subarray(slabUsed - length, slabUsed);
+}
