@@ -9,13 +9,15 @@ interface Batch {
 
 export class RecordWindow {
   readonly #bytesMax: number;
+  readonly #batchesMax: number;
   #batches: Batch[] = [];
   /** Batches before this one are dropped; the array is compacted occasionally, so that dropping is cheap. */
   #head = 0;
   #bytes = 0;
 
-  constructor(bytesMax: number) {
+  constructor(bytesMax: number, batchesMax: number = Infinity) {
     this.#bytesMax = bytesMax;
+    this.#batchesMax = batchesMax;
   }
 
   /** Index of the first record in the window; undefined while it is empty. */
@@ -32,6 +34,7 @@ export class RecordWindow {
     this.#bytes += bytes;
     // Keep the newest batch regardless of its size, for readers that wait for it.
     while (this.#bytes > this.#bytesMax && this.#head < this.#batches.length - 1) this.#dropOldest();
+    if (this.#batches.length - this.#head > this.#batchesMax) this.#dropOldest();
   }
 
   /** Drops whole batches up to index `upTo`. */
@@ -62,7 +65,8 @@ export class RecordWindow {
     this.#bytes -= this.#batches[this.#head]?.bytes ?? 0;
     this.#head++;
     if (this.#head > 64 && this.#head * 2 > this.#batches.length) {
-      this.#batches = this.#batches.slice(this.#head);
+      // In place, because an abandoned array in the old generation would keep its batches alive.
+      this.#batches.splice(0, this.#head);
       this.#head = 0;
     } else if (this.#head === this.#batches.length) {
       this.#batches = [];

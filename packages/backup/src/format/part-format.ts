@@ -5,7 +5,6 @@
  * detected.
  */
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, timingSafeEqual } from "node:crypto";
-import { promisify } from "node:util";
 import { brotliDecompress, brotliDecompressSync, type BrotliOptions } from "node:zlib";
 import { QuipuError } from "@quipu/core";
 import { type BackupKey, type BackupPlace, type OnRead, randomBytes } from "../common/context.ts";
@@ -168,9 +167,7 @@ export async function* streamOfPart(...part: Parameters<typeof checkedChunks>): 
   const ahead: (() => Promise<Uint8Array>)[] = [];
   for (const chunk of checkedChunks(...part)) {
     const isPooled = chunk.length >= pooledBytesMin && chunk.body.length !== chunk.length;
-    const pooled = isPooled
-      ? promisify(brotliDecompress)(chunk.body, optionsFor(chunk)).catch(() => undefined)
-      : undefined;
+    const pooled = isPooled ? decompressedInPool(chunk) : undefined;
     // After a failure, the second attempt throws the error, when somebody waits for it.
     ahead.push(async () => (await pooled) ?? decompressed(part[0], chunk));
     for (const next of ahead.splice(0, ahead.length - (isPooled ? chunksAhead : 0))) yield await next();
@@ -207,6 +204,13 @@ function* checkedChunks(
 function optionsFor({ length }: Compressed): BrotliOptions {
   // By default, Node.js joins pieces of 16 KiB. The extra byte keeps it from allocating a second buffer.
   return { maxOutputLength: Math.max(1, length), chunkSize: Math.max(chunkSizeMin, length + 1) };
+}
+
+/** Resolves to undefined if the chunk cannot be decompressed. */
+function decompressedInPool(chunk: Compressed): Promise<Uint8Array | undefined> {
+  return new Promise((resolve) => {
+    brotliDecompress(chunk.body, optionsFor(chunk), (error, bytes) => resolve(error === null ? bytes : undefined));
+  });
 }
 
 function decompressed(name: string, chunk: Compressed): Uint8Array {

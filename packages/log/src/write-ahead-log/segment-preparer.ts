@@ -14,6 +14,8 @@ import { isDiskFull, segmentPath, writeAllAndSync } from "./segment.ts";
  * zeros.
  */
 const fillChunkBytes = 1024 * 1024;
+/** The size while no commit waits for the segment. Commits go on then, and each may have to wait for one piece. */
+const calmChunkBytes = 256 * 1024;
 
 /** The pause before a retry after the disk was full. An attempt may use up the little space that is left. */
 const retryAfterMs = 1000;
@@ -38,6 +40,7 @@ export class SegmentPreparer {
   #nextNumber: number;
   #fullSinceMs: number | undefined;
   #closing = false;
+  #isAwaited = false;
 
   constructor(
     disk: Disk,
@@ -76,7 +79,9 @@ export class SegmentPreparer {
     }
     this.begin();
     const next = this.#next;
+    this.#isAwaited = true;
     const taken = await next;
+    this.#isAwaited = false;
     // In the meantime space may have been freed, and another preparation started.
     if (this.#next === next) this.#next = undefined;
     if (taken !== undefined) this.#nextNumber++;
@@ -106,13 +111,17 @@ export class SegmentPreparer {
     try {
       file = await this.#disk.open(unfinished, { create: "new" });
       const zeros = new Uint8Array(Math.min(fillChunkBytes, this.#segmentBytes));
-      for (let position = 0; position < this.#segmentBytes; position += zeros.length) {
+      for (let position = 0; position < this.#segmentBytes;) {
         if (this.#closing) {
           await file.close();
           return undefined;
         }
-        const chunk = zeros.subarray(0, Math.min(zeros.length, this.#segmentBytes - position));
+        const chunk = zeros.subarray(
+          0,
+          Math.min(this.#isAwaited ? fillChunkBytes : calmChunkBytes, this.#segmentBytes - position),
+        );
         await writeAllAndSync(file, unfinished, chunk, position);
+        position += chunk.length;
       }
       const path = segmentPath(this.#directory, number);
       await this.#disk.rename(unfinished, path);

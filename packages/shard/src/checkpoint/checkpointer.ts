@@ -108,6 +108,8 @@ const heldPauseMs = 10;
 const calmMsMax = 2_000;
 /** The factor by which the slices grow at most while the changes outrun a checkpoint. */
 const sliceGrowthMax = 64;
+/** From this pressure on, entries change faster than a checkpoint at the normal pace writes them. */
+const pressedMin = 1 / 2;
 const idleCheckIntervalMs = 1_000;
 /** The number of entries hashed in one slice: about a millisecond. */
 const backlogEntriesPerSlice = 10_000;
@@ -289,7 +291,8 @@ export class Checkpointer {
       return false;
     const intervals = (clock.monotonicMs() - this.#lastMs) / this.#settings.intervalMs;
     if (intervals < 1) return !this.#hasFailed && this.#pressure >= 1;
-    const isQuiet = !this.#isStored && appliedLsn - this.#checkpointedUpTo < quietRecordsMax && !this.#isPressed;
+    const isQuiet =
+      !this.#isStored && appliedLsn - this.#checkpointedUpTo < quietRecordsMax && this.#pressure < pressedMin;
     return !isQuiet || intervals >= store.shardCount / quietCheckpointsMax;
   }
 
@@ -342,8 +345,8 @@ export class Checkpointer {
 
   async #writeChanges(): Promise<void> {
     const { store, shard, machine, log, clock, logStart: starts, failpoint } = this.#options;
-    // Before the freeze, many dirty entries may come from a split or a flush, and say nothing about the clients.
-    const [pause, growingPause] = [this.#pauses(1), this.#pauses(sliceGrowthMax)];
+    // Before the freeze, the dirty entries are those of a whole interval, a split or a flush, so they say less.
+    const [pause, growingPause] = [this.#pauses(1, 1), this.#pauses(sliceGrowthMax, pressedMin)];
     await this.#hashChanges(pause);
     while (this.#isHeld()) {
       if (this.#isRetired) throw retired();
@@ -378,7 +381,8 @@ export class Checkpointer {
     }
   }
 
-  #pauses(growthMax: number): () => Promise<void> | undefined {
+  /** Returns the pauses of a checkpoint. It hurries when the pressure reaches `pressureMax`. */
+  #pauses(growthMax: number, pressureMax: number): () => Promise<void> | undefined {
     const { sliceMs, hurriedSliceMs } = this.#settings;
     // With pauses, the process stays mostly idle, and the operating system runs it at once when a request comes.
     const calm = { sliceMs, pauseMs: 1 };
@@ -388,20 +392,12 @@ export class Checkpointer {
       pauseMs: 0,
     });
     const calmUntilMs = this.#options.clock.monotonicMs() + calmMsMax;
-    const isCalm = (): boolean => !this.#isPressed && this.#options.clock.monotonicMs() < calmUntilMs;
+    const isCalm = (): boolean => this.#pressure < pressureMax && this.#options.clock.monotonicMs() < calmUntilMs;
     return pausesOf(
       this.#options.clock,
       () => (isCalm() ? calm : hurried()),
       (tookMs) => (this.#longestSliceMs = Math.max(this.#longestSliceMs, tookMs)),
     );
-  }
-
-  /**
-   * True if entries change faster than a checkpoint at the normal pace writes them, so that the next one would be even
-   * larger.
-   */
-  get #isPressed(): boolean {
-    return this.#pressure >= 1 / 2;
   }
 
   /** The new changes, as a fraction of those that start a checkpoint at once. */

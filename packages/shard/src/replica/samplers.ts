@@ -12,18 +12,14 @@ export interface BusyKey extends KeyName {
   readonly share: number;
 }
 
-interface SampledKey extends KeyName {
-  weight: number;
-}
-
 /**
  * Estimates which counters of a node's shards change most often, for operators. Like {@link SlotSampler}, it samples
  * the keys of one record per interval.
  */
 export class KeySampler {
   readonly #weights: SampleWeights;
-  /** By database and key. */
-  readonly #keys = new Map<string, SampledKey>();
+  /** The weights, by a character for the database and one for each byte of the key. */
+  readonly #keys = new Map<string, number>();
   #total = 0;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
@@ -40,31 +36,23 @@ export class KeySampler {
     eachKeyIn(record, operationsMax, (key, times, database, isCounter) => {
       if (!isCounter) return;
       this.#total += weight * times;
-      const name = `${database}:${stringOfBytes(key)}`;
-      const known = this.#keys.get(name);
-      if (known === undefined) this.#keys.set(name, { database, key: key.slice(), weight: weight * times });
-      else known.weight += weight * times;
+      const name = String.fromCharCode(database) + stringOfBytes(key);
+      this.#keys.set(name, (this.#keys.get(name) ?? 0) + weight * times);
     });
-    if (this.#keys.size > keysMax) this.#forgetQuiet();
+    if (this.#keys.size > keysMax) forgetQuiet(this.#keys, keysMax / 2);
   }
 
   /** Returns up to `countMax` keys, the busiest first. */
   busiest(countMax: number): readonly BusyKey[] {
-    return [...this.#keys.values()]
-      .toSorted(heaviestFirst)
+    return busiestFirst(this.#keys)
       .slice(0, countMax)
-      .map(({ database, key, weight }) => ({ database, key, share: weight / this.#total }));
-  }
-
-  #forgetQuiet(): void {
-    for (const [name] of [...this.#keys]
-      .toSorted(([, left], [, right]) => heaviestFirst(left, right))
-      .slice(keysMax / 2))
-      this.#keys.delete(name);
+      .map(([name, weight]) => ({
+        database: name.charCodeAt(0),
+        key: Uint8Array.from(name.slice(1), (character) => character.charCodeAt(0)),
+        share: weight / this.#total,
+      }));
   }
 }
-
-const heaviestFirst = (left: SampledKey, right: SampledKey): number => right.weight - left.weight;
 
 const slotIntervalMs = 20;
 /** The maximum number of tracked slots per shard. Beyond it, the less busy half is forgotten. */
@@ -116,7 +104,7 @@ export class SlotSampler {
     });
     if (sampled.samples === 0) return;
     this.#shards.set(shard, sampled);
-    if (sampled.slots.size > slotsMax) forgetQuiet(sampled.slots);
+    if (sampled.slots.size > slotsMax) forgetQuiet(sampled.slots, slotsMax / 2);
   }
 
   /** The busiest slot of each shard that has one. */
@@ -128,9 +116,12 @@ export class SlotSampler {
   }
 }
 
-function forgetQuiet(slots: Map<number, number>): void {
-  const busiestFirst = [...slots].toSorted(([, left], [, right]) => right - left);
-  for (const [slot] of busiestFirst.slice(slotsMax / 2)) slots.delete(slot);
+function busiestFirst<Name>(weights: ReadonlyMap<Name, number>): readonly (readonly [Name, number])[] {
+  return [...weights].sort((left, right) => right[1] - left[1]);
+}
+
+function forgetQuiet<Name>(weights: Map<Name, number>, kept: number): void {
+  for (const [name] of busiestFirst(weights).slice(kept)) weights.delete(name);
 }
 
 /** The maximum number of operations sampled from one record. The first ones are as representative as the rest. */

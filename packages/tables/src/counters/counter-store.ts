@@ -31,7 +31,7 @@ import { RuleTable } from "../rules/rule-table.ts";
 import { enterWindow, hasEnded } from "../rules/window-entry.ts";
 import { ByteTable, type EntryChunks, keyWordsOf, shapeField, tableKeyBytesMax } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
-import { Float64Column, IdMap } from "../storage/columns.ts";
+import { IdMap } from "../storage/columns.ts";
 import { CopiedEntries, endDeparted, type LargeTable } from "../storage/copied-entries.ts";
 import {
   counterWords,
@@ -63,6 +63,7 @@ import type { EndContext, EndingTable } from "../storage/state-table.ts";
 import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
 import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
 import type { Lookahead } from "./lookahead.ts";
+import { OwnBounds } from "./own-bounds.ts";
 import { Removals } from "./removals.ts";
 
 /** First byte of its keys in the store. */
@@ -780,31 +781,4 @@ function hashRest(store: CounterStore, table: ByteTable, id: number, hash: Conte
   if (mark === null) return;
   hash.double(mark.lsn);
   hash.double(mark.index);
-}
-
-/** The own bounds of counters, which override their rules, by counter id. Few counters have any. */
-class OwnBounds {
-  /** The bounds as doubles. NaN means that the bound is in #bigs. */
-  readonly #bounds = new Float64Column(2);
-  readonly #bigs = new IdMap<bigint>();
-
-  /** Returns the bound. The counter must have one at this end. */
-  get(id: number, end: BoundEnd): Int64 {
-    const bound = this.#bounds.get(id, end);
-    return Number.isNaN(bound) ? (this.#bigs.get(id * 2 + end) as bigint) : bound;
-  }
-
-  set(id: number, end: BoundEnd, bound: Int64 | null): void {
-    this.#bigs.delete(id * 2 + end);
-    if (bound === null) return;
-    this.#bounds.ensure(id);
-    this.#bounds.set(id, typeof bound === "number" ? bound : Number.NaN, end);
-    if (typeof bound === "bigint") this.#bigs.set(id * 2 + end, bound);
-  }
-
-  forget(id: number): void {
-    if (this.#bigs.size === 0) return;
-    this.#bigs.delete(id * 2 + minimumEnd);
-    this.#bigs.delete(id * 2 + maximumEnd);
-  }
 }
