@@ -1,8 +1,9 @@
 /** Loads with many keys in a slot, which take whole runs of entries at once. */
 import { lsn, SeededRandom } from "@quipu/core";
-import { type Command, type CounterMachine, RecordBuilder } from "@quipu/state";
+import { SlotSet } from "@quipu/routing";
+import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 import { bytesOf } from "@quipu/state/testing";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { StateStore } from "../src/mod.ts";
 import { add, apply, newDisk, remove, StoredShard } from "./stored-shard.ts";
 
@@ -50,4 +51,19 @@ test.each([300, 1_100, 9_000])("a slot with %i keys comes back from files that i
     expect(machine.stateHash()).toBe(shard.machine.stateHash());
     expect(JSON.stringify(pagesOf(machine))).toBe(JSON.stringify(pagesOf(shard.machine)));
   }
+});
+
+test("the child of a split reuses the entries of keys that it gets again and again", () => {
+  const [machine, loads] = [new CounterMachine(), vi.spyOn(CounterMachine.prototype, "load")];
+  for (let round = 0; round < 20; round++) {
+    apply(
+      machine,
+      Array.from({ length: 100 }, (_, at) => add(`key ${at}`)),
+    );
+    while (machine.prepareSplit(SlotSet.of([[8_192, 16_383]]), 1_000));
+  }
+  const [child, count] = [loads.mock.contexts[0] as CounterMachine, loads.mock.calls.length];
+  loads.mockRestore();
+  expect(count).toBeGreaterThan(500);
+  expect(child.dirtyCount).toBeLessThan(100);
 });

@@ -629,6 +629,11 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     const database = bytes[entry.keyStart + 3] as number;
     const run = this.#run;
     const table = this.#table;
+    // A split removes each key that changes from its child, and loads it again.
+    if (table.hasFreeIds) {
+      reader.reset(bytes, entry.valueStart, entry.end);
+      return this.load(slot, entry.key, reader);
+    }
     if (slot !== run.slot || database !== run.database || table.idLimit !== run.to || run.to - run.from >= runMax) {
       checkStoredKey(database, slot, 0);
       this.#endRun();

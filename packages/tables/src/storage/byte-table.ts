@@ -184,6 +184,11 @@ export class ByteTable implements KeyOrder {
     return this.#size;
   }
 
+  /** True if an insertion would use the id of a removed entry. {@link ByteTable.append} never does. */
+  get hasFreeIds(): boolean {
+    return this.#free !== 0;
+  }
+
   /** One past the highest id that was ever used. */
   get idLimit(): number {
     return this.#idLimit;

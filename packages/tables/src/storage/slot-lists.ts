@@ -114,8 +114,8 @@ export class SlotLists {
     this.#addTo(this.#divide(slot), id);
   }
 
-  #divide(slot: number): DividedSlot {
-    const divided = new DividedSlot(1 << (31 - Math.clz32(this.sizeOf(slot) / dividedListKeys)));
+  #divide(slot: number, keys: number = this.sizeOf(slot)): DividedSlot {
+    const divided = new DividedSlot(1 << (31 - Math.clz32(keys / dividedListKeys)));
     this.#divided.set(slot, divided);
     for (let link = this.#heads[slot] as number; link !== 0;) {
       const next = this.#entries.word(link - 1, this.#next);
@@ -129,6 +129,8 @@ export class SlotLists {
 
   /** Adds the ids `[from, to)`. */
   addRange(slot: number, from: number, to: number): void {
+    // Divided first, so that no key is moved again.
+    if (to - from > loadedKeysMax && this.sizeOf(slot) === 0) this.#divide(slot, 2 * (to - from));
     if (to - from > loadedKeysMax || this.sizeOf(slot) > 0) {
       for (let id = from; id < to; id++) this.add(slot, id);
       return;
