@@ -181,14 +181,15 @@ export class Batcher implements Admitted {
   closeLater(): void {
     if (this.#isCloseScheduled) return;
     this.#isCloseScheduled = true;
-    const close = (): void => {
-      this.#isCloseScheduled = false;
-      this.closeBatches();
-    };
     const { groupCommit } = this.#options;
-    if (groupCommit === undefined) this.#clock.endOfTurn(close);
-    else groupCommit.schedule(close);
+    if (groupCommit === undefined) this.#clock.endOfTurn(this.#closeNow);
+    else groupCommit.schedule(this.#closeNow);
   }
+
+  readonly #closeNow = (): void => {
+    this.#isCloseScheduled = false;
+    this.closeBatches();
+  };
 
   /** Writes as many batches as there is room for. */
   closeBatches(): void {

@@ -157,7 +157,9 @@ export class Proposer {
   ): void {
     invariant(this.hasRoom, `no room: ${this.#unresolved.length} records in flight`);
     batch.number = this.#nextNumber++;
-    const id = { ...this.#identity, number: batch.number, epoch, shortages };
+    // With a spread, V8 would make new hidden classes for each record, which then slow down every young collection.
+    const { node, incarnation, isRemote = false } = this.#identity;
+    const id = { node, incarnation, isRemote, number: batch.number, epoch, shortages };
     batch.record = batch.builder.finish(id, stampMs, level, clock.clockMs(), clock.isClockHeard);
     batch.submittedMs = this.#clock.monotonicMs();
     this.#unresolved.push(batch);
