@@ -119,7 +119,12 @@ async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): P
       const { machine, writer, split } = restored;
       for (const each of restored.skipped) skipped.push(each);
       if (restored.lateByClock !== undefined) lateByClock.push(restored.lateByClock);
-      if (split !== undefined) map = withSplit(map, split, plan);
+      if (split !== undefined) map = withSplit(map, split);
+      else if (plan.splits.length > 0 && (machine.slots?.size ?? Infinity) < before.slotsOf(restored.shard).size) {
+        const text =
+          "the cluster has split shards since the backup: restore without --shards, and split them when it runs";
+        throw new QuipuError("CONFLICT", text);
+      }
       await divideShard(restored.shard, machine, writer, { plan, initialMember, clock, workspace, done });
     }
   }
@@ -165,7 +170,7 @@ async function requireEmpty(disk: Disk, store: StateStore): Promise<void> {
 
 // Splits restored shards into more shards, in the same way as a running cluster does (docs/design/sharding.md#splits).
 
-export interface MoreShards {
+interface MoreShards {
   readonly map: ShardMap;
   /** The splits, in the order in which they are made. */
   readonly splits: readonly ShardSplit[];
@@ -205,15 +210,8 @@ function splitsFor(before: ShardMap, count: number): MoreShards {
   return { map, splits };
 }
 
-/**
- * Returns the map after a split that the cluster made since the backup. Throws CONFLICT if the restore has also planned
- * splits.
- */
-export function withSplit(map: ShardMap, split: ShardSplit, { splits: planned }: MoreShards): ShardMap {
-  if (planned.length > 0) {
-    const text = "the cluster has split shards since the backup: restore without --shards, and split them when it runs";
-    throw new QuipuError("CONFLICT", text);
-  }
+/** Returns the map after a split that the cluster made since the backup. */
+export function withSplit(map: ShardMap, split: ShardSplit): ShardMap {
   const { epoch, ranges, epochs } = map;
   const nextShard = Math.max(map.nextShard, split.child + 1);
   return new ShardMap(epoch, ranges, { epochs, nextShard, splits: [split] }).divide(split.child);

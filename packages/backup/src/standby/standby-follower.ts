@@ -225,7 +225,7 @@ export class StandbyFollower implements ShardSet {
     const followed = new StandbyShard({ shard, machine, clock, catchUp, readOnly });
     this.#shards.set(shard, followed);
     this.#upToDateMs.set(shard, upToDateMs);
-    if (split !== undefined) this.#map = withSplit(this.#map, split, { map: this.#map, splits: [] });
+    if (split !== undefined) this.#map = withSplit(this.#map, split);
   }
 
   #poll(shard: StandbyShard, pauseMs: number): void {

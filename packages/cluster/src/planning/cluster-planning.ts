@@ -25,9 +25,6 @@ export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
   readonly reports: () => ReadonlyMap<string, NodeReport>;
 }
 
-/** The memory that a counter needs in addition to its key and value. */
-const bytesPerCounter = 73;
-
 const kibibyte = 1024;
 
 export class ClusterPlanning {
@@ -85,8 +82,7 @@ export class ClusterPlanning {
     const { node } = this.#options;
     const led = [...(node.openShards?.entries() ?? [])].flatMap(([shard, { machine }]) => {
       if (node.leadershipOf(shard).role !== "leader") return [];
-      const { keys, storedBytes } = machine.statistics;
-      const kibibytes = Math.ceil((storedBytes + keys * bytesPerCounter) / kibibyte);
+      const kibibytes = Math.ceil((machine.memoryBytes + machine.filterBytes) / kibibyte);
       return [[shard, kibibytes, Math.ceil(node.diskBytesOf(shard) / kibibyte)] as const];
     });
     return {

@@ -233,11 +233,13 @@ export class SnapshotRepository {
    */
   async #cancel(id: string): Promise<void> {
     await this.#options.blobs.remove(this.#nameOf(id, claimName));
+    // A listing is not atomic. It could miss both the new manifest and `complete`, which is removed after it.
+    if ((await this.#options.blobs.get(this.#nameOf(id, completeName))) !== undefined) return;
     const all = await this.survey();
     const stored = all.find((each) => each.id === id);
     // Below the newest snapshot, it may have been published meanwhile, and its chunks shared.
     if (stored === undefined || id <= (newestOf(all) ?? "")) return;
-    if (!stored.chunks.includes(this.#nameOf(id, completeName))) await this.#remove(id, stored.chunks);
+    await this.#remove(id, stored.chunks);
   }
 
   /** Removes all snapshots. */
