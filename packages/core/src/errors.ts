@@ -129,7 +129,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   CROSS_SLOT: definite(
     400,
     "CROSSSLOT",
-    "The keys of a script are on different shards, or those of a hold in a batch in different slots; give them the same hash tag.",
+    "The keys of a hold in a batch are in different slots, or those of a script are and have more than 512 KiB; give them the same hash tag.",
   ),
   NO_SCRIPT: definite(400, "NOSCRIPT", "No matching script. Please use EVAL."),
   NOT_FOUND: definite(404, "ERR", "Nothing with this name exists."),

@@ -163,11 +163,11 @@ describe("in a cluster with several shards", () => {
     return client();
   }
 
-  test("the keys of a script are on one shard", async () => {
+  test("the keys of a script may be on any shards", async () => {
     const client = await openCluster();
     const sum = `EVAL "return redis.call('INCR', KEYS[1]) + redis.call('INCR', KEYS[2])" 2`;
-    expect(await client.ask(`${sum} a b`)).toMatch(/^-CROSSSLOT /);
-    expect(await client.ask("EXISTS a b")).toBe(":0\r\n");
+    expect(await client.ask(`${sum} a b`)).toBe(":2\r\n");
+    expect(await client.ask("EXISTS a b")).toBe(":2\r\n");
     expect(await client.ask(`${sum} {order}a {order}b`)).toBe(":2\r\n");
   });
 

@@ -129,12 +129,13 @@ test.each<readonly [string, OnceCommand["command"], SlotSet]>([
 
 test("an impossible request is refused only if its shard says that there was no earlier one", async () => {
   const { shards, transactions, ask } = await world(undefined, { requestMs: 220 });
-  await ask(transfer, 1);
+  const impossible = multi(add("b"), { type: "databaseSize", database });
+  await ask(impossible, 1);
   shards.split(0, slotOf("a"));
   await shards.clock.settle();
-  expect(await ask(transfer, 2)).toBe("0:!CROSS_SLOT/definite");
+  expect(await ask(impossible, 2)).toBe("0:!INVALID_ARGUMENT/definite");
   shards.replicas[0]?.close();
-  expect(await ask(transfer, 1)).toBe("0:!INDOUBT/unknown");
+  expect(await ask(impossible, 1)).toBe("0:!INDOUBT/unknown");
   transactions.close();
 });
 

@@ -41,6 +41,7 @@ export type Effect =
   | "fenced write refused"
   | "read by the next holder"
   | "script called by its hash"
+  | "script run over shards"
   | "event read"
   | "hash changed"
   | "hash changed over shards"

@@ -33,7 +33,7 @@ export {
   writeFieldKey,
 } from "@quipu/tables/common/field-name";
 export { hashValue } from "@quipu/tables/common/counter-entry";
-export type { Database, KeyName, Position } from "@quipu/tables/common/keys";
+export { type Database, type KeyName, keyText, type Position } from "@quipu/tables/common/keys";
 export { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
 export { HashingMachine } from "./machine/hashing-machine.ts";
 export {
@@ -64,6 +64,7 @@ export {
   type ReadOperation,
   type WriteOperation,
   writeOperation,
+  isRefusedOperation,
 } from "./operations/operations.ts";
 export type { ExpireConditions } from "./operations/keys.ts";
 export { type ThrottleRate } from "./operations/counters.ts";
@@ -146,3 +147,5 @@ export { type CountedUser, type Usage, UsageSearch } from "./searches/usage-sear
 export { exhaustedOfSender, senderOf } from "./record/record-users.ts";
 export { withShortages } from "@quipu/tables/common/record-header";
 export { shortageBits, shortageMs } from "@quipu/tables/common/shortage";
+export { noChanges, type ScriptOperation, spansSlots } from "./operations/scripts.ts";
+export { type ImagedKey, type ScriptRun, ScriptSandbox } from "./scripts/sandbox.ts";

@@ -72,6 +72,8 @@ export class State implements EndContext, Meta {
    * trusted yet. So if that clock is right, nothing ends too early.
    */
   clockMs = 0;
+  /** While a branch is amended: the time that scripts and reads see in place of log time. */
+  pinnedMs: number | undefined = undefined;
   /**
    * The ms by which the clock of the record's writer is behind log time; 0 if it is not, or the record does not say.
    */

@@ -193,7 +193,7 @@ class Generator {
     // Without the replies of its calls, we could not tell a known difference from Redis from a fault.
     const isPlain = ({ words }: PlainCommand): boolean =>
       /^(INCR|DECRBY|DEL|HDEL|HINCRBY|HSET)$/.test(words[0] ?? "") && words.join().length < 1_000;
-    const placed = this.#inOneSlot(parts, first);
+    const placed = first === undefined && parts.length > 2 ? parts : this.#inOneSlot(parts, first);
     const kept = this.#isForRedis && ending.includes("RETURNED") ? placed.filter(isPlain) : placed;
     const script: Script = { type: "script", name, call, parts: kept, ending };
     this.#scripts.push(script);

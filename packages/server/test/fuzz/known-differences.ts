@@ -6,25 +6,13 @@
 import { defaultLimits, fieldNameBytes } from "@quipu/state";
 import type { Difference } from "./comparison.ts";
 import { areEqual, isAggregate, isError, type Reply, shown } from "./reply.ts";
-import {
-  compile,
-  headOf,
-  keysOf,
-  plain,
-  type PlainCommand,
-  type Request,
-  type Script,
-  treeOf,
-  type Words,
-} from "./request.ts";
+import { headOf, keysOf, plain, type PlainCommand, type Request, type Script, treeOf, type Words } from "./request.ts";
 import { session } from "./values.ts";
 
 /** The information that a row can use besides the request and the replies. */
 export interface Context {
   /** See `Scenario.isLarge`. */
   readonly isLarge: boolean;
-  /** On the node with several shards. */
-  shardOf(this: void, key: string): number;
   /** The key was a hash before the step, or the step has a command that can make it one. */
   mayBeHash(this: void, key: string): boolean;
   /** This step or an earlier one has a Q.SETTLE or a Q.RELEASE. */
@@ -76,7 +64,6 @@ function named({ request }: Difference, names: string): readonly Words[] {
 const has = (difference: Difference, names: string): boolean => named(difference, names).length > 0;
 const is = ({ request }: Difference, names: string): boolean => names.split(" ").includes(headOf(request));
 const fails = (reply: Reply, text: RegExp): boolean => isError(reply) && text.test(reply.text);
-const isOverShards = (keys: Words, { shardOf }: Context): boolean => new Set(keys.map(shardOf)).size > 1;
 const bothSucceed = ({ reply, expected }: Difference): boolean => !isError(reply) && !isError(expected);
 
 /** The items of an array, in groups of `size`, in an order that does not depend on the given one. */
@@ -117,12 +104,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Refused",
-    text: "The keys of a script must be on one shard, otherwise you get `CROSSSLOT`. Give them the same hash tag: `{order:17}:a`, `{order:17}:b`.",
-    example: [script("return r", "INCR a", "INCR b")],
-    changesState: true,
-    matches: ({ request, reply }, context) =>
-      fails(reply, /^CROSSSLOT/) &&
-      treeOf(request).some((part) => part.type === "script" && isOverShards(compile(part).keys, context)),
+    text: "A standby cluster refuses `EVAL_RO` with keys on several shards, because it cannot show one moment of them.",
   },
   {
     from: "shards",
@@ -132,14 +114,14 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Refused",
-    text: "A transaction over several shards may be refused as a whole if its reply has more than 16 MiB, if the values that it changes on one shard have more than 16 MiB, or if its `RENAME`s to one shard name more than 3 MiB of values.",
+    text: "A transaction over several shards may be refused as a whole if its reply has more than 16 MiB, if the values that it changes on one shard have more than 16 MiB, or if its `RENAME`s and scripts copy more than 3 MiB of values to one shard.",
     changesState: true,
     matches: ({ reply }, { isLarge }) => isLarge && fails(reply, /is longer than the limit|bytes in the log/),
   },
   {
     from: "shards",
     subject: "Other replies",
-    text: "If the reply to a transaction over several shards has more than 3 MiB, it is not stored. A repetition with its idempotency key changes nothing, and gets `INDOUBT`. A `Q.BATCH` whose replies from all shards have more than 64 MiB is executed, and gets `INDOUBT`.",
+    text: "If the reply to a transaction over several shards has more than 3 MiB (1 MiB for a script), it is not stored. A repetition with its idempotency key changes nothing, and gets `INDOUBT`. A `Q.BATCH` whose replies from all shards have more than 64 MiB is executed, and gets `INDOUBT`.",
     matches: ({ reply, expected }) => isTooLongToRepeat(reply, expected),
   },
   {
@@ -161,7 +143,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "A transaction with several `RENAME`s between shards can get `TRYAGAIN` after 10 seconds if others change their keys all the time, or if hundreds of them form a chain. Nothing is changed then. Give both names the same hash tag.",
+    text: "A script or `RENAME` over shards keeps its keys to itself for four log writes, so one key takes only some hundred of them a second. It gets `TRYAGAIN` if it has waited for 10 seconds, and so may a `MULTI` in which hundreds of them alternate with other changes of their keys. Nothing is changed then. Give the keys the same hash tag.",
   },
   {
     from: "shards",

@@ -315,7 +315,6 @@ class Run {
     this.#options = options;
     this.#context = {
       isLarge: scenario.isLarge === true,
-      shardOf: (key) => this.#sharded.node.shardOf(key),
       mayBeHash: (key) => this.#hashes.has(key),
       mayHaveEndedHold: () => this.transcript.some((line) => /Q\.(SETTLE|RELEASE)/.test(line)),
     };

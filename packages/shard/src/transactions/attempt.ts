@@ -28,8 +28,8 @@ export type AttemptFailure =
    */
   | { readonly type: "again"; readonly because: "conflict" | "late" | "loss" | "assumption" }
   | { readonly type: "changed" }
-  /** Each command of a MULTI has failed, so there is nothing to commit. */
-  | { readonly type: "allFailed"; readonly reply: OutcomeValue }
+  /** There is nothing to commit: each command of a MULTI has failed, or a script has changed nothing. */
+  | { readonly type: "unchanged"; readonly reply: OutcomeValue }
   | Extract<StepAnswer, { readonly type: "refused" }>
   | Extract<StepAnswer, { readonly type: "replied" | "pending" }>
   /** A shard accepts no commands at the moment. */
@@ -41,6 +41,15 @@ export type AttemptResult =
   | { readonly type: "done"; readonly outcomes: readonly OutcomeValue[] }
   /** The transaction is committed, or may be, but its reply is not known. */
   | { readonly type: "doubt"; readonly error: QuipuError };
+
+export type Votes = readonly (OutcomeValue | undefined)[];
+
+/** Work that replaces the prepared work, because the votes have corrected an assumption. */
+export interface Amendment {
+  readonly type: "amend";
+  readonly branches: readonly Branch[];
+  readonly operationCount: number;
+}
 
 export interface AttemptOptions {
   readonly steps: Steps;
@@ -58,19 +67,11 @@ export interface AttemptOptions {
   readonly user: string | undefined;
   /**
    * Called when all participants have voted yes, with the outcomes by place. Outcomes of additions are still undefined.
-   * Returns a reason to stop.
+   * Resolves to a reason to stop, to other work, or to undefined if the transaction may commit.
    */
-  readonly objection: (outcomes: readonly (OutcomeValue | undefined)[]) => AttemptFailure | undefined;
+  readonly review: ((outcomes: Votes) => Promise<AttemptFailure | Amendment | undefined>) | undefined;
   /** Returns the value to store under the idempotency key if the transaction commits with these outcomes. */
   readonly toStore: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
-  /**
-   * Returns the branches that receive renamed keys, with the values that the other branches have reported in
-   * `outcomes`.
-   */
-  readonly withValues: (
-    targets: readonly Branch[],
-    outcomes: readonly (OutcomeValue | undefined)[],
-  ) => readonly Branch[];
 }
 
 /**
@@ -87,8 +88,9 @@ export class Attempt {
    */
   readonly participants: readonly number[];
   /** True if all branches only read. False if there is an idempotency key, because the reply has to be stored. */
-  readonly isReadOnly: boolean;
-  readonly #outcomes: (OutcomeValue | undefined)[];
+  isReadOnly: boolean;
+  #amendsAtMs: number | undefined;
+  #outcomes: (OutcomeValue | undefined)[];
   readonly #isLarge: boolean;
   /** The size of the outcomes in all votes so far. */
   #voteBytes = 0;
@@ -123,29 +125,40 @@ export class Attempt {
    * reservations are released. `before` is a refusal that is already known.
    */
   async prepare(branches: readonly Branch[], before?: AttemptFailure): Promise<AttemptFailure | undefined> {
-    const targets = branches.filter(isRenameTarget);
-    let attemptFailure = await this.#votesOf(
-      branches.filter((branch) => !targets.includes(branch)),
-      before,
-    );
-    // The keys to rename are reserved now, so their values stay as the votes have shown them.
-    if (targets.length > 0 && !endsAtOnce(attemptFailure)) {
-      attemptFailure = await this.#votesOf(this.options.withValues(targets, this.#outcomes), attemptFailure);
+    const { review } = this.options;
+    this.#holders.push(...branches);
+    let failure = await this.#votesOf(branches, before, undefined);
+    while (failure === undefined && review !== undefined && !this.isGivenUp) {
+      const finding = await review(this.#outcomes);
+      if (finding === undefined) break;
+      failure = finding.type === "amend" ? await this.#amend(finding) : finding;
     }
-    const isGivenUp = this.isGivenUp ? ({ type: "again", because: "loss" } as const) : undefined;
-    const outcome = attemptFailure ?? isGivenUp ?? this.options.objection(this.#outcomes);
-    if (outcome !== undefined) this.abort();
-    return outcome;
+    if (this.isGivenUp) failure ??= { type: "again", because: "loss" };
+    if (failure !== undefined) this.abort();
+    return failure;
   }
 
-  #votesOf(branches: readonly Branch[], before: AttemptFailure | undefined): Promise<AttemptFailure | undefined> {
+  async #amend({ branches, operationCount }: Amendment): Promise<AttemptFailure | undefined> {
+    // Recovery and the majority of a decision depend on the participants.
+    if (slotsText(branches) !== slotsText(this.#holders)) return { type: "again", because: "assumption" };
+    this.#holders = [...branches];
+    this.#outcomes = Array.from({ length: operationCount });
+    this.#voteBytes = 0;
+    this.isReadOnly &&= branches.every((branch) => branch.isReadOnly);
+    return await this.#votesOf(branches, undefined, (this.#amendsAtMs ??= this.logTimeMs));
+  }
+
+  #votesOf(
+    branches: readonly Branch[],
+    before: AttemptFailure | undefined,
+    amendsAtMs: number | undefined,
+  ): Promise<AttemptFailure | undefined> {
     return new Promise((resolve) => {
       let outstanding = branches.length;
       if (outstanding === 0) resolve(undefined);
       let worst = before;
       for (const branch of branches) {
-        this.#holders.push(branch);
-        void this.#prepareOne(branch).then((vote) => {
+        void this.#prepareOne(branch, amendsAtMs).then((vote) => {
           outstanding -= 1;
           if (vote !== undefined) worst = worst === undefined ? vote : toReport(worst, vote);
           if (outstanding === 0 || endsAtOnce(vote)) resolve(worst);
@@ -154,7 +167,7 @@ export class Attempt {
     });
   }
 
-  async #prepareOne(branch: Branch): Promise<AttemptFailure | undefined> {
+  async #prepareOne(branch: Branch, amendsAtMs: number | undefined): Promise<AttemptFailure | undefined> {
     const { steps, protocol, transaction, startedAtMs, deadlineMs, once, user } = this.options;
     const isPrimary = branch.slot === transaction.primarySlot;
     const step: PrepareCommand = {
@@ -167,6 +180,7 @@ export class Attempt {
       participants: this.participants,
       remembers: once !== null || protocol === "three",
       once: isPrimary ? once : null,
+      amendsAtMs,
     };
     const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user));
     if (result.type === "prepared") {
@@ -176,11 +190,16 @@ export class Attempt {
       return undefined;
     }
     // If it is unknown whether the shard received the prepare, the shard may still reserve something.
-    if (result.type !== "lost" || result.error.outcome === "definite")
+    if (amendsAtMs === undefined && (result.type !== "lost" || result.error.outcome === "definite"))
       this.#holders = this.#holders.filter((holder) => holder !== branch);
     // The shard counts only its own conditions.
     const place = result.type === "refused" ? branch.conditionPlaces[-1 - result.place] : undefined;
     return failureOf(result.type === "refused" && place !== undefined ? { ...result, place } : result);
+  }
+
+  /** A log time that is not before any vote so far. */
+  get logTimeMs(): number {
+    return this.options.steps.logTimeMs(this.participants);
   }
 
   take(outcomes: readonly PlacedOutcome[]): void {
@@ -232,7 +251,7 @@ export class Attempt {
 
   #result(): AttemptResult {
     const outcomes = this.#known;
-    if (outcomes.length === this.options.operationCount) return { type: "done", outcomes };
+    if (outcomes.length === this.#outcomes.length) return { type: "done", outcomes };
     return this.doubt("the transaction is committed, but a shard did not send its results in time");
   }
 
@@ -255,8 +274,8 @@ function keysOf({ work }: Branch): number {
   return work.operations.length + work.conditions.length + work.watches.length;
 }
 
-function isRenameTarget({ work }: Branch): boolean {
-  return work.operations.some(({ type }) => type === "putEntry");
+function slotsText(branches: readonly Branch[]): string {
+  return branches.map(({ slots }) => Uint16Array.from(slots).sort().join()).join(" ");
 }
 
 /**

@@ -1,5 +1,4 @@
 /** Divides a flat transaction into branches: one for each shard that has keys of it. */
-import { QuipuError } from "@quipu/core";
 import { type BranchWork, type Condition, isRead, type Operation, type Watch } from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { slotsOf } from "./command-shares.ts";
@@ -32,7 +31,7 @@ interface OpenBranch {
 /**
  * Returns the branches of a transaction. The first is that of the primary shard: the shard with the lowest slot among
  * the keys that the client has named, where the state machine also looks for an idempotency key. Watches and conditions
- * count only if there are no operations. Throws CROSS_SLOT for a script whose keys are on several shards.
+ * count only if there are no operations.
  */
 export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branch[] {
   const byShard = new Map<number, OpenBranch>();
@@ -54,13 +53,9 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     const slot = named[0] ?? flat.primarySlot;
     const others = named.slice(1);
     const branch = branchAt(slot);
-    const isScript = operation.type === "runScript" || operation.type === "readScript";
     if (operation.type === "rename") for (const other of others) branchAt(other);
     // If a split has divided the hold since the coordinator read it, the branch is not sent.
     if (operation.type === "settle") for (const other of others) branch.slots.add(other);
-    if (isScript && others.some((other) => branchAt(other) !== branch)) {
-      throw new QuipuError("CROSS_SLOT", "the keys of a script are on different shards; give them the same {hash tag}");
-    }
     if (slot < branch.slot) branch.slot = slot;
     branch.operations.push(operation);
     branch.places.push(place);

@@ -46,7 +46,6 @@ export function probesOf(operation: Operation): readonly Operation[] {
     { type: "rename", database, key, target: key, ifAbsent: true },
     { type: "rename", database, key: target, target, ifAbsent: true },
     { type: "describe", database, key },
-    { type: "timeToLive", database, key, unit: "ms", absolute: false },
   ];
 }
 
@@ -131,19 +130,8 @@ function integerOf(outcome: OutcomeValue | undefined): Int64 | null {
 
 /** True if the operations that were made for `assumed` are right for `probed`, too. */
 export function hasSameShares(operation: Operation, assumed: Probed, probed: Probed, isOnOneShard: boolean): boolean {
-  // After `SET a 1 EX 9`, the key expires a moment later in each attempt. The expiry time of any attempt is correct.
-  const ignoresEnd = operation.type === "rename" && isEqual(assumed[3], probed[3]);
-  const operationsFor = (outcomes: Probed): readonly Operation[] =>
-    sharesOf(operation, outcomes, isOnOneShard).operations.map((each) =>
-      ignoresEnd && each.type === "putEntry" ? { ...each, expiresAtMs: 0 } : each,
-    );
+  const operationsFor = (outcomes: Probed): unknown => sharesOf(operation, outcomes, isOnOneShard).operations;
   return isEqual(operationsFor(assumed), operationsFor(probed));
-}
-
-/** True if both lists have the same operations, apart from what they put under the new names of renamed keys. */
-export function differInValuesOnly(left: readonly Operation[], right: readonly Operation[]): boolean {
-  const withoutValue = (each: Operation): unknown => (each.type === "putEntry" ? [each.database, each.key] : each);
-  return isEqual(left.map(withoutValue), right.map(withoutValue));
 }
 
 /** Compares plain data deeply. */

@@ -38,6 +38,7 @@ import { HoldParts } from "./hold-parts.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
 import { completeAbandoned, findInProgress, type ListedTransaction, listInProgress, Recovery } from "./recovery.ts";
 import { earlierReplyOr, isImpossible, Request, unknownReply } from "./request.ts";
+import { SharedScripts } from "./script-shares.ts";
 import { Steps } from "./steps.ts";
 import { Tidying } from "./tidying.ts";
 
@@ -81,6 +82,7 @@ export class Coordinator implements TransactionRunner {
   readonly #limits: CoordinatorLimits;
   readonly #steps: Steps;
   readonly #tidying: Tidying;
+  readonly #scripts: SharedScripts;
   readonly #recovery: Recovery;
   readonly #holdParts: HoldParts;
   /** The requests in progress, by number. All have the same timeout, so the lowest number expires first. */
@@ -99,6 +101,7 @@ export class Coordinator implements TransactionRunner {
     this.#steps = new Steps(options.shards, options.clock, this.#limits);
     this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
     const { clock, random, rankOf = () => 0 } = options;
+    this.#scripts = new SharedScripts(clock, random, () => options.shards.handler(0).machine?.limits);
     this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
     this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
   }
@@ -155,6 +158,7 @@ export class Coordinator implements TransactionRunner {
     const request = new Request({
       steps: this.#steps,
       tidying: this.#tidying,
+      scripts: this.#scripts,
       clock,
       random,
       limits: this.#limits,

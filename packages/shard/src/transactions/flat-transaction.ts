@@ -17,6 +17,7 @@ import { type Probed, probesOf, sharesOf } from "./command-shares.ts";
 import { isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import type { ReplyPlan } from "./reply-plan.ts";
+import { type AssumedRun, isSharedScript, shareScript } from "./script-shares.ts";
 
 /** The coordinator's assumption about one command, until the shards have voted: see `revise`. */
 export interface Assumption {
@@ -25,6 +26,8 @@ export interface Assumption {
   readonly withheld: readonly boolean[];
   /** True if the keys that the command names are on one shard in this attempt. */
   readonly isOnOneShard?: boolean;
+  /** For a script with keys in several slots: its run in this attempt. */
+  readonly run?: AssumedRun | undefined;
 }
 
 export const nothingAssumed: Assumption = { probed: [], withheld: [] };
@@ -114,7 +117,9 @@ export function flatten(
     if (keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
     const probes = isProbed ? probesOf(operation) : [];
     const assumption = assume(index, operations.length, probes.length);
-    const shares = sharesOf(operation, assumption.probed, assumption.isOnOneShard === true);
+    const shares = isSharedScript(operation)
+      ? shareScript(operation, assumption.run)
+      : sharesOf(operation, assumption.probed, assumption.isOnOneShard === true);
     if (isHoldCommand(operation) || operation.type === "hold") {
       holdParts += shares.operations.filter(({ type }) => type === operation.type).length - 1;
     }

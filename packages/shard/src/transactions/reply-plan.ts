@@ -19,6 +19,8 @@ type Combination =
   | { readonly type: "lists" }
   /** Q.HOLD: `places` has, for each outcome, the places of its amounts in the reply. */
   | { readonly type: "hold"; readonly places: readonly (readonly number[])[] }
+  /** A script. `reply` is set if this coordinator has run it; otherwise the first outcome has the reply. */
+  | { readonly type: "script"; readonly reply: OutcomeValue | undefined }
   /** Q.SETTLE. */
   | { readonly type: "settle" }
   /** MSET. */
@@ -126,6 +128,8 @@ function makeReply(plan: ReplyPlan, own: readonly OutcomeValue[]): OutcomeValue 
       return { type: "array", items: own.flatMap((each) => (each.type === "array" ? each.items : [])) };
     case "hold":
       return { type: "array", items: inOrder(plan.places, own) };
+    case "script":
+      return plan.reply ?? itemsOf(own[0])[0] ?? nil;
     case "settle":
       return settled(own);
     case "set":

@@ -7,6 +7,7 @@ import { keySlot } from "@quipu/routing";
 import {
   type CommitProtocol,
   exhaustedOfSender,
+  isRefusedOperation,
   type Operation,
   type OutcomeValue,
   type StepAnswer,
@@ -14,28 +15,23 @@ import {
   type TransactionId,
   type TransactionOnce,
 } from "@quipu/state";
-import { Attempt, type AttemptResult, type AttemptFailure } from "./attempt.ts";
+import { hasAssumptions, revise, type Revision, wrongAssumption } from "./assumptions.ts";
+import { type Amendment, Attempt, type AttemptResult, type AttemptFailure, type Votes } from "./attempt.ts";
 import { type Branch, branchesOf } from "./branches.ts";
 import { completeAbandoned, type AbandonedOptions } from "./recovery.ts";
-import { differInValuesOnly, hasSameShares, type Probed, slotsOf } from "./command-shares.ts";
+import { slotsOf } from "./command-shares.ts";
 import { type Assumption, Copier, flatten, type FlatTransaction, nothingAssumed } from "./flat-transaction.ts";
 import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
-import {
-  isCheckedByKind,
-  isWholeOrNothing,
-  makeReplies,
-  refusalOf,
-  storedOutcomes,
-  storedReply,
-  type ReplyPlan,
-} from "./reply-plan.ts";
+import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes, storedReply } from "./reply-plan.ts";
+import type { ScriptPass, SharedScripts } from "./script-shares.ts";
 import type { Steps } from "./steps.ts";
 import { threePhase, twoPhase } from "./commit-protocols.ts";
 import type { Tidying } from "./tidying.ts";
 
 export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock" | "random"> {
   readonly tidying: Tidying;
+  readonly scripts: SharedScripts;
   readonly limits: CoordinatorLimits;
   readonly protocol: CommitProtocol;
   readonly once: TransactionOnce | null;
@@ -59,10 +55,10 @@ function haveSameErrors(left: OutcomeValue, right: OutcomeValue | undefined): bo
 }
 
 /**
- * Converts the error of an attempt into a result. An attempt throws before it has sent anything, if the command is
+ * Converts the error of an attempt into a result. An attempt throws before it has decided anything, if the command is
  * impossible on the present shards.
  */
-function failedBy(error: unknown): AttemptResult {
+function failedBy(error: unknown): AttemptFailure {
   if (error instanceof QuipuError) return { type: "failed", error };
   throw error;
 }
@@ -80,6 +76,9 @@ export class Request {
   #revised: readonly Assumption[] | undefined;
   /** True if all shards vote, also on operations after one that fails, and the coordinator finds the refusal. */
   #isJoint = false;
+  readonly #hasScripts: boolean;
+  /** Each amendment corrects at least one command. If there are more, the attempt gives its keys to others. */
+  #amendmentsLeft = 0;
   #startedAtMs = 0;
   /**
    * The time allowed for an attempt. It grows if shards are slow, because another attempt of the same length would fail
@@ -102,6 +101,7 @@ export class Request {
     this.#command = copier.copy(command);
     this.bytes = copier.bytes;
     this.#flat = flatten(this.#command, limits);
+    this.#hasScripts = this.#flat.replies.some(({ type }) => type === "script");
   }
 
   /** Resolves when no step is in progress any more. The answer may come earlier. Never rejects. */
@@ -180,7 +180,7 @@ export class Request {
       if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
       this.#revised = [{ probed: [head], withheld: [] }];
     }
-    const flat = this.#flattenAgain();
+    const flat = this.#flattenAgain(false);
     const isJoint = (this.#isJoint ||= hasAssumptions(flat));
     // With two phases, the primary shard would show its outcomes only when it decides.
     const protocol = isJoint ? "three" : this.#options.protocol;
@@ -201,18 +201,18 @@ export class Request {
       untilMs: this.untilMs,
       once,
       user: this.#options.user,
-      objection: (outcomes) => (isJoint ? this.#objection(outcomes) : undefined),
+      review: isJoint ? (outcomes) => this.#review(outcomes).catch(failedBy) : undefined,
       toStore: (outcomes) => this.#toStore(outcomes),
-      withValues: (targets, outcomes) => this.#withValues(targets, outcomes),
     });
-    const { isReadOnly } = this.#attempt;
+    this.#amendmentsLeft = 2 * flat.commands.length + 2;
     const result =
       protocol === "two"
         ? await twoPhase(this.#attempt)
         : await threePhase(this.#attempt, { random, nowMs: () => clock.monotonicMs() });
     // Reads have no decision. They belong to one moment only if no participant's clock had reached the deadline.
     const isLate = clock.monotonicMs() - beganMs > attemptMs - limits.clocksDifferMs;
-    return isReadOnly && isLate && result.type === "done" ? { type: "again", because: "late" } : result;
+    const hasOnlyRead = result.type === "unchanged" || (result.type === "done" && this.#attempt.isReadOnly);
+    return hasOnlyRead && isLate ? { type: "again", because: "late" } : result;
   }
 
   /**
@@ -226,8 +226,8 @@ export class Request {
     return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(askHold(command)) : known;
   }
 
-  /** Builds the operations for the next attempt, from the findings of the last one and the present shards. */
-  #flattenAgain(): FlatTransaction {
+  /** Builds the operations for the next vote, from the findings of the last one and the present shards. */
+  #flattenAgain(isSameAttempt: boolean): FlatTransaction {
     const { limits, steps } = this.#options;
     const [revised, { commands }] = [this.#revised, this.#flat];
     if (revised === undefined && commands.every(({ assumption }) => assumption === nothingAssumed)) return this.#flat;
@@ -235,48 +235,48 @@ export class Request {
     return (this.#flat = flatten(this.#command, limits, (index) => {
       const { operation, assumption } = commands[index] as FlatTransaction["commands"][number];
       const shards = new Set(slotsOf(operation).map((slot) => steps.shardOf(slot)));
-      return { ...(revised?.[index] ?? assumption), isOnOneShard: shards.size === 1 };
+      const { probed, withheld, run } = revised?.[index] ?? assumption;
+      // In another attempt a script runs again, because it may have read the time.
+      return { probed, withheld, isOnOneShard: shards.size === 1, run: isSameAttempt ? run : undefined };
     }));
   }
 
-  /**
-   * Puts the values that the votes have reported into the branches that receive renamed keys. Without this, a RENAME of
-   * a counter that changes all the time would find another value in each attempt.
-   */
-  #withValues(targets: readonly Branch[], outcomes: readonly (OutcomeValue | undefined)[]): readonly Branch[] {
-    const { commands, operations } = this.#flat;
-    const next = flatten(this.#command, this.#options.limits, (index, place) => {
-      const assumption = commands[index]?.assumption ?? nothingAssumed;
-      return { ...assumption, probed: assumption.probed.map((assumed, at) => outcomes[place + at] ?? assumed) };
-    });
-    if (!differInValuesOnly(operations, next.operations)) return targets;
-    this.#flat = next;
-    return targets.map(({ work, ...branch }) => ({
-      ...branch,
-      work: { ...work, operations: work.places.map((place) => next.operations[place] as Operation) },
-    }));
-  }
-
-  #objection(outcomes: readonly (OutcomeValue | undefined)[]): AttemptFailure | undefined {
-    const { assumptions, attemptFailure } = revise(this.#flat, outcomes, this.#isAtLimit);
+  /** Compares the votes with the assumptions, and runs scripts on the images that they have brought. */
+  async #review(outcomes: Votes): Promise<AttemptFailure | Amendment | undefined> {
+    const { scripts, once, steps } = this.#options;
+    const reviseWith = (pass?: ScriptPass): Revision => revise(this.#flat, outcomes, this.#isAtLimit, pass);
+    const { assumptions, attemptFailure } = this.#hasScripts
+      ? await scripts.withPass(() => (this.#attempt as Attempt).logTimeMs, once !== null, reviseWith)
+      : reviseWith();
     this.#revised = assumptions;
+    if (attemptFailure !== wrongAssumption) return attemptFailure ?? this.#nothingToCommit(outcomes);
+    const run = this.#command.type === "transaction" ? undefined : assumptions[0]?.run;
+    // Under an idempotency key, only a refusal may be stored without a commit.
+    const needsNoCommit = (reply: OutcomeValue): boolean =>
+      once === null || isRefusedOperation(this.#command as Operation, reply);
+    if (run?.keys.every(({ entries }) => entries.length === 0) === true && needsNoCommit(run.stored))
+      return { type: "unchanged", reply: run.reply };
+    if (this.#amendmentsLeft-- === 0) return attemptFailure;
+    const flat = this.#flattenAgain(true);
+    const branches = branchesOf({ ...flat, atomicity: "each" }, steps.map);
+    return { type: "amend", branches, operationCount: flat.operations.length };
+  }
+
+  #nothingToCommit(outcomes: Votes): AttemptFailure | undefined {
     // A RENAMENX whose new name is taken has nothing but its probes. That is a refusal, like an unmet condition.
     const isTaken =
       this.#command.type === "rename" && this.#flat.replies.every(({ count, probes }) => count === probes);
-    return (
-      attemptFailure ??
-      (isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : this.#allFailed(outcomes))
-    );
+    return isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : this.#allFailed(outcomes);
   }
 
   /**
    * Ends a MULTI with an idempotency key as a refusal if all its commands have failed. If it were committed and this node
    * died, recovery could not tell that from the outcomes of its probes, and would keep the reply for the whole retention.
    */
-  #allFailed(outcomes: readonly (OutcomeValue | undefined)[]): AttemptFailure | undefined {
+  #allFailed(outcomes: Votes): AttemptFailure | undefined {
     if (this.#options.once === null) return undefined;
     const reply = this.#toStore(outcomes.filter((outcome) => outcome !== undefined));
-    return storedOutcomes(reply) === undefined ? { type: "allFailed", reply } : undefined;
+    return storedOutcomes(reply) === undefined ? { type: "unchanged", reply } : undefined;
   }
 
   /**
@@ -312,7 +312,7 @@ export class Request {
         return true;
       case "changed":
         return await this.#refuse(changed);
-      case "allFailed":
+      case "unchanged":
         return await this.#refuse(attemptFailure.reply);
       case "refused": {
         // The hold was created, or a transaction has put intents on its counters, after the coordinator read it.
@@ -409,7 +409,7 @@ export class Request {
    * outcomes of its probes determine it.
    */
   #flatOf(outcomes: readonly OutcomeValue[]): FlatTransaction {
-    if (this.#flat.replies.every(({ probes }) => probes === 0)) return this.#flat;
+    if (!this.#hasScripts && this.#flat.replies.every(({ probes }) => probes === 0)) return this.#flat;
     return flatten(this.#command, this.#options.limits, (_, place, probes) => ({
       probed: outcomes.slice(place, place + probes),
       withheld: [],
@@ -417,7 +417,7 @@ export class Request {
   }
 
   #shape(outcomes: readonly OutcomeValue[], isRepeated: boolean): OutcomeValue {
-    const flat = this.#flatOf(outcomes);
+    const flat = isRepeated ? this.#flatOf(outcomes) : this.#flat;
     const items = makeReplies(flat.replies, outcomes);
     if (this.#options.once?.describes === true) {
       const replayed = { type: "integer", value: isRepeated ? 1 : 0 } as const;
@@ -443,71 +443,11 @@ export class Request {
   }
 }
 
-// Checks the coordinator's assumptions about the commands of a transaction against the votes of the shards.
-//
-// - The operations of a RENAME, for example, are built for the outcomes that its probes are assumed to have
-//   (`command-shares.ts`).
-// - In a MULTI, each command is executed entirely or not at all: an MSET whose second value is out of bounds sets
-//   nothing, and the commands after it are executed. So if a shard refuses an operation, the other operations of the
-//   same command are withheld.
-//
-// All shards vote before anything is decided. If an assumption was wrong, the coordinator begins a new attempt with
-// what it has learned. The first wrong assumption is then correct, unless another client has changed its keys.
-
-/** True if the coordinator has to see the outcomes of all shards before the transaction may commit. */
-function hasAssumptions({ atomicity, replies }: FlatTransaction): boolean {
-  return replies.some((plan) => plan.probes > 0 || (atomicity === "each" && isWholeOrNothing(plan)));
-}
-
-const budgetCodes: readonly ErrorCode[] = ["TOO_MANY_STEPS", "VALUE_TOO_LARGE"];
-
-interface Revision {
-  /** The assumptions for the next attempt, one for each command. */
-  readonly assumptions: readonly Assumption[];
-  /** The reason why the attempt must not commit, or undefined if it may. */
-  readonly attemptFailure: AttemptFailure | undefined;
-}
-
-/**
- * Compares the votes with the assumptions. `outcomes` are those of the votes, by place, and undefined for successful
- * additions. `isAtLimit` is true if the user has exhausted a resource.
- */
-function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefined)[], isAtLimit: boolean): Revision {
-  const assumptions: Assumption[] = [];
-  let attemptFailure: AttemptFailure | undefined;
-  let from = 0;
-  for (const [index, plan] of flat.replies.entries()) {
-    const { operation, assumption } = flat.commands[index] as FlatTransaction["commands"][number];
-    const own = outcomes.slice(from, from + plan.count);
-    const probed = own.slice(0, plan.probes) as Probed;
-    const isAsAssumed =
-      plan.probes === 0 || hasSameShares(operation, assumption.probed, probed, assumption.isOnOneShard === true);
-    const refusal = isAsAssumed ? refusalOf(plan, own) : undefined;
-    const isPartly = refusal !== undefined && isWholeOrNothing(plan);
-    // If the other operations were withheld, the refused one would find the room, the steps or the bytes of the reply
-    // that they have used. So each attempt would reverse the finding of the last.
-    const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
-    const isOverBudget = isPartly && isBudgetError(plan, refusal.code) && own[plan.probes]?.type !== "error";
-    // The command itself may have succeeded although its probe found no room, so its reply cannot be that error.
-    const unprobed = probed.find((each) => each.type === "error" && budgetCodes.includes(each.code));
-    if (unprobed?.type === "error") attemptFailure ??= { ...unprobed, type: "refused", place: from };
-    if (refusal !== undefined && (flat.atomicity === "all" || isShardFull || isOverBudget)) {
-      attemptFailure ??= { ...refusal, type: "refused", place: from };
-    }
-    const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];
-    if (!isAsAssumed || withheld.join() !== assumption.withheld.join())
-      attemptFailure ??= { type: "again", because: "assumption" };
-    assumptions.push({ probed: isAsAssumed ? assumption.probed : probed, withheld });
-    from += plan.count;
-  }
-  return { assumptions, attemptFailure };
-}
-
 // Finds the original reply to a repeated command that can no longer be executed. It may have been executed while its
 // keys were on one shard. A client that repeats it under its idempotency key must get that reply, and not an error that
 // says that nothing was done.
 
-const lastingCodes: ReadonlySet<ErrorCode> = new Set(["INVALID_ARGUMENT", "CROSS_SLOT", "VALUE_TOO_LARGE"]);
+const lastingCodes: ReadonlySet<ErrorCode> = new Set(["INVALID_ARGUMENT", "VALUE_TOO_LARGE"]);
 
 /**
  * True if every repetition would get this error too. After other errors the client tries again, and finds its reply
@@ -541,12 +481,4 @@ export function unknownReply({ message }: QuipuError): QuipuError {
     "INDOUBT",
     `${message}; but an earlier request with this idempotency key may be done, so retry`,
   );
-}
-
-/**
- * True if the error means that the request has used up its steps or the size of its reply. In an MSET, VALUE_TOO_LARGE is
- * about one value.
- */
-function isBudgetError({ type }: ReplyPlan, code: ErrorCode): boolean {
-  return code === "TOO_MANY_STEPS" || (code === "VALUE_TOO_LARGE" && (type === "hold" || type === "settle"));
 }

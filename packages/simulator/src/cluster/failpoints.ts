@@ -554,6 +554,8 @@ const called: Favours = { ...turns, workloads: ["scripts"], coldKeys: 6, shards:
 
 const scripts: Readonly<Record<ScriptFailpoint, Trap>> = {
   "snapshot-without-scripts": ["not-live", { ...called, checkpoints: 5_000, checkpointIntervalMs: 300 }],
+  "stale-image-accepted": ["transaction-torn", { ...crowd, workloads: ["bank", "scripts"] }],
+  "image-without-minimum": ["bounds", { ...crowd, workloads: ["bank", "scripts"] }],
   "split-forgets-scripts": ["script-forgotten", { ...called, splits: 3_000 }],
   "throttle-admits-one-more": ["bounds", called],
 };

@@ -122,6 +122,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "fenced write refused": runs("locks"),
   "read by the next holder": runs("locks"),
   "script called by its hash": runs("scripts"),
+  "script run over shards": (swarm) => runs("scripts")(swarm) && runs("bank")(swarm) && hasShards(swarm),
   "event read": runs("scripts"),
   "hash changed": (swarm) => swarm.usesHashes || runs("hashes")(swarm),
   "hash changed over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),

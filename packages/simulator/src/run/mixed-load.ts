@@ -36,7 +36,7 @@ const turnUsMax = 3_000_000;
 const eventReaders = 2;
 
 const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load: LoadOptions) => MixedWorkload>> = {
-  bank: (options, { swarm }) => new BankWorkload(options, swarm.accounts),
+  bank: (options, { swarm }) => new BankWorkload(options, swarm.accounts, swarm.workloads.includes("scripts")),
   sale: (options) => new SaleWorkload(options),
   registers: (options, { swarm }) => new RegisterWorkload(options, swarm.registers),
   tallies: (options) => new TallyWorkload(options),

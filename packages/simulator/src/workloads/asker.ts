@@ -236,7 +236,7 @@ export class Asker {
  * undefined.
  */
 function refusalOf({ code }: QuipuError): OutcomeValue | undefined {
-  return code === "CROSS_SLOT" || code === "INVALID_ARGUMENT" ? { type: "error", code } : undefined;
+  return code === "INVALID_ARGUMENT" ? { type: "error", code } : undefined;
 }
 
 /** True if the reply says that nothing was done and nothing was remembered, so that a retry may succeed. */

@@ -3,15 +3,30 @@
  * in one transaction; and deposits by plain adds. Every transfer is retried under an idempotency key until its outcome
  * is known, so that a ledger can say what each account must hold.
  */
-import type { Command, OutcomeValue } from "@quipu/state";
+import type { Command, Operation, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
 import { check } from "../failure.ts";
 import type { Effects } from "../effects.ts";
+import { outcomeText } from "../text.ts";
 import type { Asker } from "./asker.ts";
-import { type MixedWorkload, numberOf, type ReadState, transaction, type WorkloadOptions } from "./workload.ts";
+import {
+  itemsOf,
+  type MixedWorkload,
+  named,
+  numberOf,
+  type ReadState,
+  scriptCall,
+  transaction,
+  type WorkloadOptions,
+} from "./workload.ts";
 
 const openingBalance = 100;
 const encoder = new TextEncoder();
+
+/** It writes what it has read, so it loses each change that comes in between. The bound of the account may refuse it. */
+const transferScript = `redis.call('SET', KEYS[2], redis.call('GET', KEYS[2]) + ARGV[1])
+redis.call('SET', KEYS[1], redis.call('GET', KEYS[1]) - ARGV[1])
+return tonumber(redis.call('GET', KEYS[1]))`;
 
 export class BankWorkload implements MixedWorkload {
   readonly #effects: Effects;
@@ -20,13 +35,15 @@ export class BankWorkload implements MixedWorkload {
   readonly #accounts: readonly Uint8Array[];
   /** The balance of each account, from the operations that certainly happened. */
   readonly #ledger: number[];
+  readonly #usesScripts: boolean;
   #transfers = 0;
   /** The total that is certainly in all accounts. `#doubtful` counts the deposits whose outcome is unknown. */
   #total = 0;
   #doubtful = 0;
   #isOpen = false;
 
-  constructor({ asker, random, effects }: WorkloadOptions, accounts: number) {
+  constructor({ asker, random, effects }: WorkloadOptions, accounts: number, usesScripts: boolean) {
+    this.#usesScripts = usesScripts;
     this.#effects = effects;
     this.#asker = asker;
     this.#random = random;
@@ -67,19 +84,41 @@ export class BankWorkload implements MixedWorkload {
     const from = this.#random.below(count);
     const to = (from + 1 + this.#random.below(count - 1)) % count;
     const amount = 1 + this.#random.below(openingBalance);
+    const isScripted = this.#usesScripts && amount % 3 === 0;
+    if (!(await (isScripted ? this.#moveByScript(from, to, amount) : this.#moveByAdds(from, to, amount)))) return;
+    this.#ledger[from] = (this.#ledger[from] as number) - amount;
+    this.#ledger[to] = (this.#ledger[to] as number) + amount;
+    this.#effects.count("transfer made");
+  }
+
+  /** Resolves to false if the account has too little. */
+  async #moveByScript(from: number, to: number, amount: number): Promise<boolean> {
+    const move = (moved: number): Operation =>
+      scriptCall(transferScript, [`account${from}`, `account${to}`], [String(moved)]);
+    // The addition keeps the coordinator from foreseeing what the second script finds.
+    const between = { type: "add", ...named(`account${to}`), delta: 0 } as const;
+    const command = amount % 2 === 0 ? move(amount) : transaction("each", [move(amount), between, move(0)]);
+    const outcome = await this.#asker.askUntilKnown(`transfer${this.#transfers++}`, command);
+    const reply = outcomeText(itemsOf(outcome)[0] ?? outcome);
+    if (reply.includes("-OUTOFBOUNDS")) return false;
+    check(reply.startsWith('b:":'), "reply-differs", () => `a script for a transfer answered ${reply}`);
+    check(!reply.includes("-"), "bounds", () => `a script took an account to ${reply}`);
+    if (this.#asker.isOverShards(command)) this.#effects.count("script run over shards");
+    return true;
+  }
+
+  async #moveByAdds(from: number, to: number, amount: number): Promise<boolean> {
     const add = (account: number, delta: number) =>
       ({ type: "add", database: 0, key: this.#accounts[account] as Uint8Array, delta }) as const;
     const command = transaction("all", [add(from, -amount), add(to, amount)]);
     const outcome = await this.#asker.askUntilKnown(`transfer${this.#transfers++}`, command);
     if (outcome.type === "error") {
       check(outcome.code === "OUT_OF_BOUNDS", "reply-differs", () => `a transfer answered ${outcome.code}`);
-      return;
+      return false;
     }
     check(outcome.type === "array" && outcome.items.length === 2, "reply-differs", () => JSON.stringify(outcome));
     for (const value of integersOf(outcome)) check(value >= 0, "bounds", () => `an account went to ${value}`);
-    this.#ledger[from] = (this.#ledger[from] as number) - amount;
-    this.#ledger[to] = (this.#ledger[to] as number) + amount;
-    this.#effects.count("transfer made");
+    return true;
   }
 
   /** Deposits 1 with a plain add, which runs beside transfers but waits for audits. Its outcome may stay unknown. */

@@ -1,7 +1,7 @@
 /**
  * Clients repeat earlier requests of all workloads with their idempotency keys, and must get the first reply again,
- * also after a split. They also call a script on two keys of different slots: it works only while both are on one
- * shard, but a repetition must get the first reply after a split has separated them.
+ * also after a split. They also call a script on two keys of different slots, which a split may separate before the
+ * repetition.
  */
 import { check } from "../failure.ts";
 import { outcomeText } from "../text.ts";
@@ -46,8 +46,6 @@ export class RepeatWorkload implements MixedWorkload {
     const pair = this.#pairs[random.below(pairsCount)] as readonly Tally[];
     const keys = pair.map(({ key }) => key);
     const outcome = await asker.askUntilKnown(`pair${this.#requests++}`, scriptCall(incrementBoth, keys));
-    // The error is definite: the counters at the end show whether that is true.
-    if (outcome.type === "error" && outcome.code === "CROSS_SLOT") return;
     const reply = outcomeText(outcome);
     check(reply.startsWith('b:":'), "reply-differs", () => `a script on ${keys.join(" and ")} answered ${reply}`);
     for (const tally of pair) tally.acknowledged += 1;

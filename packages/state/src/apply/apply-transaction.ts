@@ -116,6 +116,8 @@ export function lacksScript({ scripts }: State, operations: readonly Operation[]
     } else if ((operation.type === "runScript" || operation.type === "readScript") && operation.source === null) {
       const { hash } = operation;
       if (loaded?.has(scriptName(hash)) !== true && (isFlushed || scripts.get(hash) === undefined)) return true;
+    } else if ((operation.type === "compareImage" || operation.type === "swapImage") && operation.script !== null) {
+      if (scripts.get(operation.script) === undefined) return true;
     }
   }
   return false;

@@ -5,6 +5,7 @@ import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
 import { databaseEnd } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
+import type { MachineLimits } from "@quipu/tables/common/limits";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { CommandPlace } from "@quipu/tables/common/resumed";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
@@ -171,6 +172,10 @@ export abstract class MachineView {
     if (entry.slot === slot) return true;
     if (entry.prefix === this.state.counters.prefix) return entry.bytes[entry.keyStart + 3] === systemDatabase;
     return entry.prefix !== idempotencyPrefix;
+  }
+
+  get limits(): MachineLimits {
+    return this.state.limits;
   }
 
   get openHolds(): number {

@@ -1,18 +1,25 @@
 /** The operations that load and run scripts. `scripts/` has the runner. */
 import { codec, DecodeError, invariant } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
 import {
   allDatabases,
   bytesList,
   bytesOrNull,
   databaseCodec,
+  keyFields,
+  listOf,
   readUserName,
   userNameCodec,
 } from "@quipu/tables/common/codec-fields";
-import type { Database } from "@quipu/tables/common/keys";
-import { array, failure, ok, one, zero } from "@quipu/tables/common/outcome";
+import { outcomeCodec } from "@quipu/tables/common/codec-outcome";
+import type { Database, KeyName } from "@quipu/tables/common/keys";
+import { array, bytes, failure, integer, nil, ok, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import { hashBytes, type ScriptCall, type ScriptRunner } from "@quipu/tables/scripts/script-store";
 import type { State } from "@quipu/tables/state";
-import { allKeys, keysFields, type Kinds, type ReadKind, type WriteKind } from "./kind.ts";
+import { changeCodec, type EntryChange, type ReservedRoom, roomCodec } from "@quipu/tables/transactions/branch";
+import { encodeImage, entrySteps, imageOf, writeBack } from "../access/key-image.ts";
+import { allKeys, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface RunScript extends ScriptCall {
   readonly type: "runScript";
@@ -62,6 +69,95 @@ export const readScript: ReadKind<ReadScript> = {
   keys: allKeys,
   encoding: callFields,
   evaluate: (state, operation, bytesMax, nowMs) => runnerOf(state).read(operation, bytesMax, nowMs),
+};
+
+export type ScriptOperation = RunScript | ReadScript;
+
+/** True if the keys of a script are in several slots. */
+export function spansSlots({ keys }: Pick<ScriptCall, "keys">): boolean {
+  if (keys.length < 2) return false;
+  const slot = keySlot(keys[0] as Uint8Array);
+  return keys.some((key) => keySlot(key) !== slot);
+}
+
+/** One key of a script whose keys are in several slots: see key-image.ts. Only coordinators send it. */
+interface ImageCheck extends KeyName {
+  /** The hash of the script, if the coordinator needs its text. */
+  readonly script: Uint8Array | null;
+  /** The image on which the script ran; null if it has not run yet. */
+  readonly expected: Uint8Array | null;
+  /** The script's reply. It becomes an outcome of the transaction, so that any node can store it. */
+  readonly outcome: OutcomeValue;
+}
+
+const checkFields: codec.Fields<ImageCheck> = {
+  ...keyFields,
+  script: bytesOrNull,
+  expected: bytesOrNull,
+  outcome: outcomeCodec,
+};
+
+/** Returns the outcome for a key that does not have the expected image, otherwise undefined. */
+function mismatchOf(state: State, check: ImageCheck): OutcomeValue | undefined {
+  const image = encodeImage(imageOf(state, check));
+  if (check.expected !== null && compareBytes(image, check.expected) === 0) return undefined;
+  if (check.expected !== null && state.failpoint === "stale-image-accepted") return undefined;
+  const source = check.script === null ? undefined : state.scripts.get(check.script);
+  return array([
+    integer(state.clockMs),
+    bytes(image),
+    integer(state.exhausted),
+    source === undefined ? nil : bytes(source),
+  ]);
+}
+
+export interface CompareImage extends ImageCheck {
+  readonly type: "compareImage";
+}
+
+/** For EVAL_RO: array [outcome] if the key has the expected image, otherwise [clock in ms, image, exhausted resources, text]. */
+export const compareImage: ReadKind<CompareImage> = {
+  opcode: 87,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  on: "anything",
+  keys: oneKey,
+  encoding: checkFields,
+  evaluate: (state, check) => mismatchOf(state, check) ?? array([check.outcome]),
+};
+
+export interface ImageChanges {
+  readonly entries: readonly EntryChange[];
+  readonly room: ReservedRoom;
+}
+
+export const noChanges: ImageChanges = { entries: [], room: { keys: 0, bytes: 0 } };
+
+export interface SwapImage extends ImageCheck, ImageChanges {
+  readonly type: "swapImage";
+}
+
+/** For EVAL: as {@link compareImage}, but a key with the expected image gets the changes | error OVERLOADED. */
+export const swapImage: WriteKind<SwapImage> = {
+  opcode: 63,
+  level: 1,
+  mode: "write",
+  stepsMax: Infinity,
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: { ...checkFields, entries: listOf(changeCodec), room: roomCodec },
+  apply(state, swap) {
+    const mismatch = mismatchOf(state, swap);
+    const outcome = mismatch ?? array([swap.outcome]);
+    if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
+    if (mismatch !== undefined) return mismatch;
+    if (!state.shardHasRoom(swap.room.keys, swap.room.bytes)) return failure("OVERLOADED");
+    state.budget.spend(swap.entries.length * entrySteps);
+    writeBack(state, swap.entries);
+    return outcome;
+  },
 };
 
 export interface LoadScript {
@@ -147,6 +243,19 @@ export const knownScripts: ReadKind<KnownScripts> = {
   evaluate: ({ scripts }, { hashes }) => array(hashes.map((hash) => (scripts.get(hash) === undefined ? zero : one))),
 };
 
-export type ScriptKind = typeof runScript | typeof readScript | typeof loadScript | typeof knownScripts;
+export type ScriptKind =
+  | typeof runScript
+  | typeof readScript
+  | typeof compareImage
+  | typeof swapImage
+  | typeof loadScript
+  | typeof knownScripts;
 
-export const scriptKinds: Kinds<ScriptKind> = { runScript, readScript, loadScript, knownScripts };
+export const scriptKinds: Kinds<ScriptKind> = {
+  runScript,
+  readScript,
+  compareImage,
+  swapImage,
+  loadScript,
+  knownScripts,
+};

@@ -86,6 +86,7 @@ const compoundCodec = codec.union<Exclude<Command, Operation | OnceCommand>>("ty
       participants: slotsCodec,
       remembers: flag,
       once: onceCodec,
+      amendsAtMs: codec.optional(varint),
     },
   ],
   decide: [

@@ -79,6 +79,12 @@ export interface PrepareCommand extends Timed {
   readonly remembers: boolean;
   /** The idempotency key. Set only for the primary shard of a three-phase transaction, which gets no `decide`. */
   readonly once: TransactionOnce | null;
+  /**
+   * If set, `work` replaces that of the prepared branch, and nobody gets its keys in between. All amendments of an attempt
+   * name the same log time, so that unchanged operations compute the same again. A coordinator sends an amendment once,
+   * and only after it has the answer to the previous one.
+   */
+  readonly amendsAtMs?: number | undefined;
 }
 
 /** Two-phase: the primary shard does its work and decides, in one record. */

@@ -31,7 +31,9 @@ import {
   type ScriptRunner,
 } from "@quipu/tables/scripts/script-store";
 import type { State } from "@quipu/tables/state";
+import { imagesBytesMax, sizeOfKey } from "../access/key-image.ts";
 import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
+import { spansSlots } from "../operations/scripts.ts";
 import { Refusal } from "../redis/arguments.ts";
 import { redisLibrary } from "./redis-library.ts";
 import { sha1 } from "./sha1.ts";
@@ -128,7 +130,7 @@ export class StateScriptRunner implements ScriptRunner {
   }
 
   get #timeMs(): number {
-    return this.#present.nowMs ?? this.#state.logTimeMs;
+    return this.#present.nowMs ?? this.#state.pinnedMs ?? this.#state.logTimeMs;
   }
 
   check(hash: Uint8Array, source: Uint8Array): OutcomeValue | undefined {
@@ -236,7 +238,13 @@ export class StateScriptRunner implements ScriptRunner {
     state.counters.fields.beginScript();
     state.journal.begin();
     try {
-      const [value] = this.#lua.run(script, state.lsn + index);
+      const limited = spansSlots(call) ? keys.names : [];
+      requireSmall(state, limited);
+      const [value] = this.#lua.run(
+        script,
+        state.pinnedMs === undefined ? state.lsn + index : state.pinnedMs + outcomeBytesLeft,
+      );
+      if (!isReadOnly) requireSmall(state, limited);
       outcome = textOutcome(ScriptReply.of(this.#lua.runtime, value, replyBytesMax));
       if (nowMs === undefined) state.outcomeBytesLeft = outcomeBytesLeft;
       if (nowMs === undefined && !state.takesOutcome(outcome)) throw new ReplyTooLong();
@@ -257,6 +265,7 @@ export class StateScriptRunner implements ScriptRunner {
     const { budget } = this.#state;
     if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
     budget.take(2 * errorSteps);
+    if (error instanceof KeysTooLarge) return keysTooLarge;
     if (error instanceof ReplyTooLong) return failure("VALUE_TOO_LARGE");
     const { runtime } = this.#lua;
     const place = `script: ${hashText(hash)}, on @${chunk}:${Math.max(1, Math.abs(runtime.line))}.`;
@@ -298,6 +307,20 @@ export class StateScriptRunner implements ScriptRunner {
   }
 }
 
+class KeysTooLarge extends Error {}
+
+export const keysTooLarge: OutcomeValue = textOutcome(
+  errorReply(
+    `CROSSSLOT the keys of this script are in several slots, so they may have ${imagesBytesMax / 1024} KiB together; give them the same {hash tag}`,
+  ),
+);
+
+/** Throws KeysTooLarge if the keys could not be copied. One shard need not copy them, but a split must break no script. */
+function requireSmall(state: State, names: readonly KeyName[]): void {
+  let bytes = 0;
+  for (const name of names) if ((bytes += sizeOfKey(state, name)) > imagesBytesMax) throw new KeysTooLarge();
+}
+
 /** Steps to make KEYS and ARGV. */
 function stepsOfArguments({ keys, args }: ScriptCall): number {
   let steps = 0;
@@ -331,23 +354,23 @@ const comparedMax = 8;
 
 /** A set of key names. Most scripts use one or two, which are compared directly; larger sets use a hash set. */
 class NameList {
-  readonly #names: KeyName[] = [];
+  readonly names: KeyName[] = [];
   #texts: Set<string> | undefined;
 
   /** Adds a name. Returns false if it was already there. `key` is not copied. */
   add(database: Database, key: Uint8Array): boolean {
     if (this.has(database, key)) return false;
-    this.#names.push({ database, key });
+    this.names.push({ database, key });
     if (this.#texts !== undefined) this.#texts.add(keyText(database, key));
-    else if (this.#names.length > comparedMax) {
-      this.#texts = new Set(this.#names.map((name) => keyText(name.database, name.key)));
+    else if (this.names.length > comparedMax) {
+      this.#texts = new Set(this.names.map((name) => keyText(name.database, name.key)));
     }
     return true;
   }
 
   has(database: Database, key: Uint8Array): boolean {
     if (this.#texts !== undefined) return this.#texts.has(keyText(database, key));
-    return this.#names.some((name) => name.database === database && compareBytes(name.key, key) === 0);
+    return this.names.some((name) => name.database === database && compareBytes(name.key, key) === 0);
   }
 }
 

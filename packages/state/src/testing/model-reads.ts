@@ -82,6 +82,8 @@ export function answerRead(state: ModelState, operation: ReadOperation): Expecte
       return ruleOf(state, operation);
     case "readScript":
       return callScript(state, operation, true, (each) => answerRead(state, each as ReadOperation));
+    case "compareImage":
+      throw new Error("the model has no images: tests compare scripts over shards with those on one shard");
     case "knownScripts":
       return array(...operation.hashes.map((hash) => integer(state.scripts.has(hashText(hash)) ? 1 : 0)));
     case "versionOf":

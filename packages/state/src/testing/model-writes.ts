@@ -134,6 +134,8 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return callScript(state, operation, false, (each) =>
         each.type === "get" ? answerRead(state, each) : applyWrite(state, each as WriteOperation),
       );
+    case "swapImage":
+      throw new Error("the model has no images: tests compare scripts over shards with those on one shard");
     case "loadScript":
       return loadModelScript(state, operation.script);
     case "flush":

@@ -6,6 +6,7 @@ import { unreachable } from "@quipu/core";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { TransactionStep } from "../record/step-commands.ts";
+import { applyAmendment } from "./amend.ts";
 import { applyDecide, applyResolve } from "./decide.ts";
 import { applyComplete, applyForget, applyFinish } from "./finish.ts";
 import { applyPrepare } from "./prepare.ts";
@@ -20,7 +21,7 @@ export function applyStep(state: State, step: TransactionStep): StepAnswer | Sta
   }
   switch (step.type) {
     case "prepare":
-      return applyPrepare(state, step);
+      return step.amendsAtMs === undefined ? applyPrepare(state, step) : applyAmendment(state, step, step.amendsAtMs);
     case "decide":
       return applyDecide(state, step);
     case "refuse":

@@ -6,12 +6,12 @@ import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { Branch, Reservation } from "@quipu/tables/transactions/branch";
+import { redoEntries } from "../access/key-changes.ts";
 import { presentLock } from "../access/present-lock.ts";
 import { createCounter } from "../access/windows.ts";
 import { afterSteps } from "../common/fold.ts";
 import { endHoldIfDue } from "../holds/known-hold.ts";
 import type { CompleteCommand, FinishCommand, ForgetCommand } from "../record/step-commands.ts";
-import { redoEntries } from "./key-changes.ts";
 import { answerAgain } from "./prepare.ts";
 import { storeReply } from "./replies.ts";
 
@@ -44,13 +44,18 @@ export function applyFinish(state: State, step: FinishCommand): StepAnswer {
 }
 
 /** Remembers the decision until the deadline, because a late step may still come. */
-function fence(state: State, transaction: TransactionId, deadlineMs: number, decision: "aborted" | "complete"): void {
+export function fence(
+  state: State,
+  transaction: TransactionId,
+  deadlineMs: number,
+  decision: "aborted" | "complete",
+): void {
   if (state.logTimeMs > deadlineMs || state.decisions.get(transaction) !== undefined) return;
   state.decisions.add(transaction, deadlineMs, decision);
 }
 
 /** Ends all reservations. If the transaction is committed, they become values. */
-function settle(state: State, branch: Branch, commit: boolean): void {
+export function settle(state: State, branch: Branch, commit: boolean): void {
   const reservations: Reservation[] = [];
   for (const slot of branch.slots) for (const reservation of slot.reservations) reservations.push(reservation);
   if (commit) applyReservations(state, branch, reservations);

@@ -11,6 +11,7 @@ import type { Need } from "@quipu/tables/storage/intents";
 import type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
 import { Branch, copied, type ReservedRoom } from "@quipu/tables/transactions/branch";
 import { refusalOfAdd } from "../access/apply-run.ts";
+import { bytesOfChanges, changesInJournal } from "../access/key-changes.ts";
 import {
   isMet,
   isUnchanged,
@@ -22,7 +23,6 @@ import {
 import type { Add } from "../operations/counters.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
-import { bytesOfChanges, changesInJournal } from "./key-changes.ts";
 import { needsOfWork, onlyAddOf } from "./needs.ts";
 import { replyKnown } from "./replies.ts";
 import { Stall, stallOf } from "./stall.ts";
@@ -40,6 +40,12 @@ export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | S
     return { type: "failed", code: "INVALID_ARGUMENT" };
   const stall = stallOf(state, { keys: needs, everything: false });
   if (stall !== undefined) return stall.lets(step) ? stall : { type: "die" };
+  return vote(state, step, needs);
+}
+
+/** Prepares a branch whose keys are free. */
+export function vote(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
+  const { work } = step;
   if (state.hasOverdue) removeOverdueOfAll(state, work);
   const refusal = refusalOf(state, work);
   if (refusal !== null) return refusal;

@@ -91,5 +91,9 @@ export type ScriptFailpoint =
   | "snapshot-without-scripts"
   /** The new shard does not know the scripts of the old one. */
   | "split-forgets-scripts"
+  /** A shard takes the changes of a script that ran on another image of the key. */
+  | "stale-image-accepted"
+  /** A script over shards does not see the minimum of a counter. */
+  | "image-without-minimum"
   /** A rate limiter admits one request too many. */
   | "throttle-admits-one-more";

@@ -179,13 +179,14 @@ const progressCodec = codec.struct<Pick<Branch, "state" | "decidedAtMs" | "promi
   accepted: codec.nullable(codec.struct<Accepted>({ attempt: varint, commit: flag, decidedAtMs: varint })),
 });
 
-const changeCodec = codec.struct<EntryChange>({
+export const changeCodec: codec.Codec<EntryChange> = codec.struct<EntryChange>({
   ...copiedKeyFields,
   wasRemoved: flag,
   content: codec.nullable({ bytesMin: 3, write: writeContent, read: readContent }),
 });
 
-const reserved = { ...copiedKeyFields, room: codec.struct<ReservedRoom>({ keys: varint, bytes: varint }) };
+export const roomCodec: codec.Codec<ReservedRoom> = codec.struct<ReservedRoom>({ keys: varint, bytes: varint });
+const reserved = { ...copiedKeyFields, room: roomCodec };
 
 const reservationsCodec = listOf(
   codec.union<Reservation, "mode">("mode", {

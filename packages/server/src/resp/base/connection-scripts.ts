@@ -1,6 +1,6 @@
 /**
  * The scripts that one connection has sent with EVAL, so that its EVALSHA works on every shard
- * (docs/design/transactions.md#scripts).
+ * (docs/design/transactions.md#known-scripts).
  *
  * EVAL asks all shards to store the script, without waiting for them. Until all have confirmed that, each EVALSHA of
  * the connection carries the text, as if it were an EVAL. If the shards have no room, it always does.

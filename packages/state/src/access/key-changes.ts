@@ -7,7 +7,7 @@ import { firstFieldDatabase, hashNameOf, isFieldDatabase, isLeftoverDatabase } f
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import type { State } from "@quipu/tables/state";
 import type { EntryChange, KeyChanges, ReservedRoom } from "@quipu/tables/transactions/branch";
-import { putContent } from "../access/put-content.ts";
+import { putContent } from "./put-content.ts";
 
 interface Found {
   readonly entries: EntryChange[];

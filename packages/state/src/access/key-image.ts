@@ -1,0 +1,144 @@
+/**
+ * Images of keys: everything about a key that a script can notice. A script whose keys are on several shards runs on
+ * their images, and its changes are written back (docs/design/transactions.md#scripts-over-shards).
+ */
+import { ByteReader, ByteWriter, codec, type Int64, int64Saturate, lsn } from "@quipu/core";
+import { listOf } from "@quipu/tables/common/codec-fields";
+import { type CounterContent, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { KeyName, Position } from "@quipu/tables/common/keys";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import { type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
+import { expiresAt } from "@quipu/tables/rules/window-entry";
+import type { State } from "@quipu/tables/state";
+import { changeCodec, type EntryChange } from "@quipu/tables/transactions/branch";
+import { redoEntries } from "./key-changes.ts";
+import { findForRead } from "./overdue.ts";
+
+/** The size of all keys of a script with keys in several slots. Their images and changes must fit into one command. */
+export const imagesBytesMax: number = 512 * 1024;
+/** The size that a key or field counts besides its name and its string. */
+const entryBytes = 64;
+/** Steps to copy an entry into an image, or to write it back. */
+export const entrySteps = 40;
+
+export interface KeyImage {
+  /** See {@link sizeOfKey}. Above {@link imagesBytesMax}, the image has no entries. */
+  readonly bytes: number;
+  /** The key, and then its fields by name. Empty if it does not exist. Versions are left out. */
+  readonly entries: readonly EntryChange[];
+  /** Amounts that reserve as much as all open holds on the key. Empty if it has none. */
+  readonly held: readonly Int64[];
+  /** The rules whose prefixes the key has. */
+  readonly rules: RuleList;
+}
+
+const imageCodec = codec.struct<KeyImage>({
+  bytes: codec.varint,
+  entries: listOf(changeCodec),
+  held: listOf(codec.int64),
+  rules: rulesCodec,
+});
+
+/** Stands for a counter's mark for holds, which stays on its shard. */
+const someMark: Position = { lsn: lsn(0), index: 0 };
+
+/** Returns the size of a key with its fields, or just more than {@link imagesBytesMax}. Throws OutOfSteps. */
+export function sizeOfKey(state: State, { database, key }: KeyName): number {
+  const { counters } = state;
+  const id = findForRead(state, database, key);
+  if (id < 0) return 0;
+  const count = counters.fields.isHash(id) ? counters.fields.count(id) : 0;
+  let bytes = (1 + count) * entryBytes + key.length + counters.textBytes(id);
+  if (count > 0 && bytes <= imagesBytesMax) {
+    state.budget.spend(2 * count);
+    for (const field of fieldsOf(state, id)) bytes += counters.keyLength(field) + counters.textBytes(field);
+  }
+  return Math.min(bytes, imagesBytesMax + 1);
+}
+
+function fieldsOf({ counters: { fields } }: State, id: number): readonly number[] {
+  return fields.isHash(id) ? fields.lists.idsOf(fields.listOf(id)) : [];
+}
+
+/** Returns the image of a key, which is the same on every replica. Throws OutOfSteps. */
+export function imageOf(state: State, name: KeyName): KeyImage {
+  const { database, key } = name;
+  const { version, rules: all } = state.counters.rules.list;
+  const bytes = sizeOfKey(state, name);
+  state.budget.spend(all.length * (1 + (key.length >> 6)));
+  const rules = all.filter((rule) => rule.database === database && rule.prefix.every((byte, at) => key[at] === byte));
+  const id = bytes > imagesBytesMax ? -1 : findForRead(state, database, key);
+  const entries = id < 0 ? [] : entriesOf(state, id, bytes);
+  return { bytes, entries, held: heldOf(state, name), rules: { version, rules } };
+}
+
+function entriesOf(state: State, id: number, bytes: number): readonly EntryChange[] {
+  const { counters } = state;
+  const ids = fieldsOf(state, id);
+  state.budget.spend((1 + ids.length) * entrySteps + (bytes >> 3));
+  const entryOf = (each: number, heldMark: Position | null, expiresAtMs: number): EntryChange => {
+    const [value, maximum] = [counters.value(each), counters.ownBound(each, maximumEnd)];
+    const minimum = state.failpoint === "image-without-minimum" ? null : counters.ownBound(each, minimumEnd);
+    const content = { value, versionLsn: 0, versionIndex: 0, expiresAtMs, minimum, maximum, heldMark, warned: 0 };
+    return { database: counters.database(each), key: counters.key(each), wasRemoved: false, content };
+  };
+  const fields = ids.map((each) => entryOf(each, null, -1)).sort((left, right) => compareBytes(left.key, right.key));
+  return [entryOf(id, someMark, expiresAt(state, id)), ...fields];
+}
+
+function heldOf({ counters }: State, { database, key }: KeyName): readonly Int64[] {
+  const id = counters.lookup(database, key, 0, key.length);
+  if (id < 0 || counters.held.holds(id) === 0) return [];
+  const amounts: Int64[] = [];
+  for (const end of [minimumEnd, maximumEnd] as const) {
+    // A sum may have 65 bits.
+    let rest = BigInt(counters.held.sum(id, end));
+    do {
+      amounts.push(int64Saturate(rest));
+      rest -= BigInt(int64Saturate(rest));
+    } while (rest !== 0n);
+  }
+  return amounts;
+}
+
+const writer = new ByteWriter(256);
+
+export function encodeImage(image: KeyImage): Uint8Array {
+  writer.reset();
+  imageCodec.write(writer, image);
+  return writer.copy();
+}
+
+export function decodeImage(bytes: Uint8Array): KeyImage {
+  const reader = new ByteReader();
+  reader.reset(bytes);
+  return imageCodec.read(reader);
+}
+
+/** Applies the changes that a script has made to the present image of one key. Version index 0 means "as it is". */
+export function writeBack(state: State, changes: readonly EntryChange[]): void {
+  const { counters } = state;
+  const own = changes.map(({ database, key, wasRemoved, content }): EntryChange => {
+    const id = counters.find(database, key);
+    // A field of a hash that was deleted earlier is in no image.
+    const isReplaced = wasRemoved || (id >= 0 && counters.fields.isLeft(id));
+    const kept = isReplaced ? -1 : id;
+    return { database, key, wasRemoved: isReplaced, content: content && contentHere(state, kept, content) };
+  });
+  redoEntries(state, own);
+}
+
+/** Completes the content for entry `id`, or for a new one (-1), with what an image leaves out. */
+function contentHere({ counters, logTimeMs }: State, id: number, content: CounterContent): CounterContent {
+  if (id < 0) return { ...content, heldMark: null };
+  const { expiresAtMs, versionIndex, heldMark } = content;
+  // The script ran a moment ago. A held counter must not expire before the transaction has finished.
+  const mustStay = expiresAtMs >= 0 && counters.held.holdsByMark(id) > 0;
+  return {
+    ...content,
+    expiresAtMs: mustStay ? Math.max(expiresAtMs, logTimeMs + 1) : expiresAtMs,
+    versionLsn: versionIndex === 0 ? counters.versionLsn(id) : -1,
+    versionIndex: counters.versionIndex(id),
+    heldMark: heldMark && counters.heldMark(id),
+  };
+}

@@ -1,0 +1,156 @@
+/**
+ * Runs scripts on the images of their keys, outside any shard. It is an empty state with the usual interpreter and
+ * commands, so a script computes the same here as on a shard that has all its keys.
+ */
+import { invariant, lsn, OutOfSteps, stringOfBytes } from "@quipu/core";
+import { type KeyName, keyText } from "@quipu/tables/common/keys";
+import { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
+import { failure, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { encodeRules } from "@quipu/tables/rules/rule";
+import { State } from "@quipu/tables/state";
+import { changesInJournal, redoEntries } from "../access/key-changes.ts";
+import { decodeImage, encodeImage, imageOf, imagesBytesMax, type KeyImage } from "../access/key-image.ts";
+import { removeOverdueKey } from "../access/overdue.ts";
+import { applyOperation } from "../operations/operations.ts";
+import { type ImageChanges, noChanges, type ScriptOperation } from "../operations/scripts.ts";
+import { keysTooLarge, StateScriptRunner } from "./script-runner.ts";
+
+/** A key with its encoded image. */
+export interface ImagedKey extends KeyName {
+  readonly image: Uint8Array;
+}
+
+export interface ScriptRun {
+  readonly reply: OutcomeValue;
+  readonly steps: number;
+  /** The keys as the script found them, each with its changes and the image that these lead to. */
+  readonly keys: readonly (ImagedKey & ImageChanges & { readonly after: Uint8Array })[];
+}
+
+/** What the shards of the keys have reported besides the images. */
+export type Circumstances = Pick<State, "exhausted" | "clockMs">;
+
+type Loaded = ImagedKey & { readonly decoded: KeyImage };
+
+export class ScriptSandbox {
+  readonly #state: State;
+  /** Names the rules that the state has. */
+  #rules = "";
+
+  /** `seed` protects the hash tables against keys that collide. */
+  constructor(seed: number, limits: MachineLimits = defaultLimits) {
+    // Only the shards know how much room they have.
+    this.#state = new State({ ...limits, keysMax: Infinity, storedBytesMax: Infinity }, seed, undefined);
+    this.#state.scripts.runner = new StateScriptRunner(this.#state);
+  }
+
+  /** The steps of all requests so far. */
+  get spent(): number {
+    return this.#state.budget.spent;
+  }
+
+  /** Begins a request, whose scripts share its steps and the size of its reply. `seed` is that of `math.random`. */
+  begin(logTimeMs: number, seed: number): void {
+    const state = this.#state;
+    state.budget.begin();
+    state.outcomeBytesLeft = state.limits.outcomeBytesMax;
+    state.logTimeMs = logTimeMs;
+    state.lsn = lsn(seed);
+  }
+
+  /** Charges the request for a script that has run already. */
+  charge({ steps, reply }: ScriptRun): void {
+    const state = this.#state;
+    state.budget.take(steps);
+    state.outcomeBytesLeft = Math.max(0, state.outcomeBytesLeft - outcomeBytes(reply));
+  }
+
+  /**
+   * Runs a script that has its source. `keys` has each of its keys once.
+   * Returns undefined if the images do not belong together: one shard has newer rules, or is not yet at the
+   * time at which a held counter expires. After an exception, the sandbox must not be used again.
+   */
+  run(call: ScriptOperation, keys: readonly ImagedKey[], { exhausted, clockMs }: Circumstances): ScriptRun | undefined {
+    const state = this.#state;
+    if (state.budget.isUsedUp) return unchanged(keys, failure("TOO_MANY_STEPS"));
+    const loaded = keys.map((each) => ({ ...each, decoded: decodeImage(each.image) }));
+    const images = loaded.map(({ decoded }) => decoded);
+    if (images.reduce((sum, { bytes }) => sum + bytes, 0) > imagesBytesMax) return unchanged(keys, keysTooLarge);
+    const isBehind = ({ rules, held, entries }: KeyImage): boolean => {
+      const endMs = entries[0]?.content?.expiresAtMs ?? -1;
+      return rules.version !== images[0]?.rules.version || (held.length > 0 && endMs >= 0 && endMs <= state.logTimeMs);
+    };
+    if (images.some(isBehind)) return undefined;
+    this.#adoptRules(images);
+    state.exhausted = exhausted;
+    state.clockMs = Math.max(state.logTimeMs, clockMs);
+    state.lsn = lsn(state.lsn + 1);
+    state.index = 0;
+    this.#hold(loaded, 1);
+    state.journal.begin();
+    for (const { entries } of images) redoEntries(state, entries);
+    state.noteOverdue();
+    const run = this.#runLoaded(call, loaded);
+    state.journal.rollBack();
+    this.#hold(loaded, -1);
+    return run;
+  }
+
+  #runLoaded(call: ScriptOperation, keys: readonly Loaded[]): ScriptRun {
+    const state = this.#state;
+    const { spent } = state.budget;
+    state.journal.begin();
+    for (const { database, key } of keys) removeOverdueKey(state, database, key);
+    const reply = applyOperation(state, call);
+    const changes = call.type === "runScript" ? changesInJournal(state) : undefined;
+    const found = keys.map((each) => {
+      const { entries, room } = changes?.get(keyText(each.database, each.key)) ?? noChanges;
+      return { ...each, entries, room, after: entries.length === 0 ? each.image : this.#imageAfter(each) };
+    });
+    state.journal.rollBack();
+    return {
+      reply,
+      steps: state.budget.spent - spent,
+      keys: found.map(({ database, key, image, after, entries, room }) => ({
+        ...{ database, key, image, after, room },
+        // No limit counts the fields that the script has both created and deleted.
+        entries: entries.filter(
+          (each) =>
+            each.content !== null || each.database === database || state.counters.find(each.database, each.key) >= 0,
+        ),
+      })),
+    };
+  }
+
+  #imageAfter(key: Loaded): Uint8Array {
+    try {
+      return encodeImage({ ...imageOf(this.#state, key), rules: key.decoded.rules });
+    } catch (error) {
+      // No further script of this request will run.
+      if (error instanceof OutOfSteps) return key.image;
+      throw error;
+    }
+  }
+
+  #hold(keys: readonly Loaded[], sign: 1 | -1): void {
+    for (const key of keys)
+      for (const amount of key.decoded.held) this.#state.counters.heldNames.change(key, amount, sign, 0);
+  }
+
+  #adoptRules(images: readonly KeyImage[]): void {
+    const { rules } = this.#state.counters;
+    const all = new Map(
+      images.flatMap((image) => image.rules.rules).map((rule) => [keyText(rule.database, rule.prefix), rule]),
+    );
+    const list = { version: rules.list.version + 1, rules: [...all.values()] };
+    const name = stringOfBytes(encodeRules({ ...list, version: 0 }));
+    if (name === this.#rules) return;
+    this.#rules = name;
+    invariant(rules.adopt(list, { lsn: lsn(0), index: 0 }, 0, 0) === "adopted", "the rules of some keys are invalid");
+    rules.settleWindows(list.version);
+  }
+}
+
+function unchanged(keys: readonly ImagedKey[], reply: OutcomeValue): ScriptRun {
+  return { reply, steps: 0, keys: keys.map((each) => ({ ...each, ...noChanges, after: each.image })) };
+}

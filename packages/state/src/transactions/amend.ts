@@ -1,0 +1,46 @@
+/** Amends a prepared branch: aborts it and prepares other work in one step, ahead of all commands that wait for its keys. */
+import { keyText } from "@quipu/tables/common/keys";
+import type { State } from "@quipu/tables/state";
+import type { Need } from "@quipu/tables/storage/intents";
+import type { StepAnswer } from "@quipu/tables/transactions/answers";
+import type { Branch } from "@quipu/tables/transactions/branch";
+import type { PrepareCommand } from "../record/step-commands.ts";
+import { fence, settle } from "./finish.ts";
+import { needsOfWork } from "./needs.ts";
+import { vote } from "./prepare.ts";
+import { stallOf } from "./stall.ts";
+
+/** After any answer but "prepared", the coordinator has to abort the transaction. */
+export function applyAmendment(state: State, step: PrepareCommand, atMs: number): StepAnswer {
+  const branch = state.branches.get(step.transaction);
+  // Once a decision is proposed or another coordinator has taken over, the branch must stay as it is.
+  if (branch?.state !== "prepared" || branch.promisedAttempt > 0 || branch.accepted !== null) return { type: "late" };
+  if (state.logTimeMs > step.deadlineMs) return { type: "late" };
+  const needs = needsOfWork(step.work);
+  if (needs === undefined) return { type: "failed", code: "INVALID_ARGUMENT" };
+  const keys = notReserved(branch, needs);
+  if (keys.length > 0 && stallOf(state, { keys, everything: false }) !== undefined) return { type: "die" };
+  state.branches.beforeChange(branch);
+  branch.state = "aborted";
+  settle(state, branch, false);
+  state.branches.remove(branch);
+  const { clockMs } = state;
+  // The writer's clock is rarely ahead. In whole seconds, its lead is the same for the next amendment.
+  state.clockMs = atMs + 1_000 * Math.ceil((clockMs - state.logTimeMs) / 1_000);
+  state.pinnedMs = atMs;
+  const answer = vote(state, step, needs);
+  state.clockMs = clockMs;
+  state.pinnedMs = undefined;
+  if (answer.type !== "prepared") fence(state, step.transaction, step.deadlineMs, "aborted");
+  return answer;
+}
+
+function notReserved({ slots }: Branch, needs: readonly Need[]): readonly Need[] {
+  const reserved = new Map(
+    slots.flatMap(({ reservations }) => reservations).map((each) => [keyText(each.database, each.key), each]),
+  );
+  return needs.filter(({ database, key, mode, delta }) => {
+    const own = reserved.get(keyText(database, key));
+    return own?.mode !== "write" && (own?.mode !== mode || (own.mode === "add" && own.delta !== delta));
+  });
+}
