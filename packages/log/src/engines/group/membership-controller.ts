@@ -8,7 +8,7 @@
  */
 import { type CoreView, isJoint, isLearner, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { GroupHost } from "./group-host.ts";
-import { type GroupPlacement, learnersToPromote, nextMembers } from "./next-members.ts";
+import { type GroupPlacement, learnersToPromote, nextMembers, swapForZones } from "./next-members.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 
 export type ChangeMembers = (voters: readonly MemberId[], learners: readonly MemberId[]) => Promise<void>;
@@ -90,7 +90,7 @@ export class MembershipController {
     if (leadership.role !== "leader") return this.#hasLeaderGone;
     if (!this.#membersChange) return false;
     const placement = this.#placement;
-    if (placement === undefined && this.#hasSuccessor && this.#leavingVoter !== undefined) return true;
+    if (placement === undefined && this.#swapWith(this.#successors) !== undefined) return true;
     return membersOf(configuration).some(
       (member) => settings.expels(member, group) || placement?.mayGo(member) === true,
     );
@@ -134,16 +134,29 @@ export class MembershipController {
     return configuration.voters.find((voter) => voter !== self && (settings.yields(voter) || isLost(voter)));
   }
 
-  /** True if a learner can replace a voter: it is alive, and its node is not about to be switched off. */
-  get #hasSuccessor(): boolean {
+  /** Returns the voter that one of these learners should replace, and that learner. */
+  #swapWith(learners: readonly MemberId[]): readonly [leaving: MemberId, successor: MemberId] | undefined {
+    const {
+      configuration: { voters },
+      settings,
+      member: self,
+    } = this.#host;
+    const [first] = learners;
+    if (first === undefined) return undefined;
+    const leaving = this.#leavingVoter;
+    return leaving === undefined ? swapForZones({ voters, learners }, self, settings.zoneOf) : [leaving, first];
+  }
+
+  /** The learners that can replace a voter: they are alive, and their nodes are not about to be switched off. */
+  get #successors(): readonly MemberId[] {
     const { configuration, settings } = this.#host;
     const isAlive = (member: MemberId): boolean => this.#nodeHeartbeats.silentTicks(member) === 0;
-    return settings.promoteLearners && configuration.learners.some((each) => isAlive(each) && !settings.yields(each));
+    return configuration.learners.filter((each) => settings.promoteLearners && isAlive(each) && !settings.yields(each));
   }
 
   /**
    * Promotes learners that have caught up to voters, in steps that keep the number of voters odd. If there are enough
-   * voters, a learner replaces a leaving voter, which becomes a learner.
+   * voters, a learner replaces a voter that leaves or whose zone has too many, which becomes a learner.
    */
   #promote(): void {
     if (!this.#mayChange()) return;
@@ -165,8 +178,7 @@ export class MembershipController {
       );
       return;
     }
-    const [successor] = ready;
-    const leaving = successor === undefined ? undefined : this.#leavingVoter;
+    const [leaving, successor] = this.#swapWith(ready) ?? [];
     if (successor === undefined || leaving === undefined) return;
     this.#begin(
       [...voters.filter((member) => member !== leaving), successor],

@@ -3,7 +3,7 @@
  * leaving voter in one joint change. So the number of voters with all data never drops, and the number of voters is
  * never even for long. A leaving leader transfers its leadership as soon as a remaining voter can lead.
  */
-import { type CoreView, isJoint, type MemberId } from "@quipu/consensus";
+import { type Configuration, type CoreView, isJoint, type MemberId } from "@quipu/consensus";
 
 /** The wanted members of a group. */
 export interface GroupPlacement {
@@ -75,4 +75,27 @@ export function nextMembers(view: CoreView, placement: GroupPlacement, lagMax: n
 export function learnersToPromote(voters: number, learners: number, votersMax: number): number {
   const count = voters % 2 === 0 ? 1 : 2;
   return count <= learners && voters + count <= votersMax ? count : 0;
+}
+
+/**
+ * Returns a voter and one of the `learners` that spreads the votes more evenly over zones if it takes that voter's place.
+ * Undefined if there is none. The leader keeps its vote, and members without a zone stay as they are.
+ */
+export function swapForZones(
+  { voters, learners }: Pick<Configuration, "voters" | "learners">,
+  leader: MemberId,
+  zoneOf: (member: MemberId) => string | undefined,
+): readonly [leaving: MemberId, successor: MemberId] | undefined {
+  const zones = voters.map(zoneOf);
+  const byVotes = (members: readonly MemberId[]): readonly { member: MemberId; votes: number }[] =>
+    members
+      .flatMap((member) => {
+        const zone = zoneOf(member);
+        return zone === undefined ? [] : [{ member, votes: zones.filter((each) => each === zone).length }];
+      })
+      .sort((left, right) => left.votes - right.votes);
+  const crowded = byVotes(voters.filter((voter) => voter !== leader)).at(-1);
+  if (crowded === undefined) return undefined;
+  const [sparse] = byVotes(learners);
+  return sparse !== undefined && crowded.votes - sparse.votes >= 2 ? [crowded.member, sparse.member] : undefined;
 }

@@ -99,6 +99,8 @@ export interface GroupSettings {
    * it.
    */
   readonly yields: (member: MemberId) => boolean;
+  /** Returns a name for the members that may fail together with this one, if it is known. */
+  readonly zoneOf: (member: MemberId) => string | undefined;
   /**
    * A voter that is silent for this long loses its vote to a learner, if there is one. It may come back as a learner.
    */
@@ -186,6 +188,7 @@ export const groupSettings: GroupSettings = {
   expels: () => false,
   belongs: () => false,
   yields: () => false,
+  zoneOf: () => undefined,
   // 10 min, as in the planner: time to restart a machine.
   lostTicks: 12_000,
   placementOf: () => undefined,
