@@ -51,6 +51,7 @@ class World {
       peers: () => [memberId(1), memberId(2)].filter((other) => other !== member),
       near: () => [],
       keepNear: () => undefined,
+      handleDown: () => undefined,
       send: (to, message) => {
         const isHandshake = "rpc" in message && "nonce" in message.rpc;
         if (!isHandshake) this.sent.push(`${member} to ${to}: ${message.type}`);

@@ -113,6 +113,11 @@ export type Input<Message> =
    * before a restart.
    */
   | { readonly type: "installed"; readonly start: LogStart; readonly isOwn?: boolean }
+  /**
+   * A hint that the process of a member has ended. If that is the leader, this member no longer refuses votes for its
+   * sake, and stands for election if `campaigns` is set.
+   */
+  | { readonly type: "leaderDown"; readonly member: MemberId; readonly campaigns: boolean }
   /** A hint: a message to that member was certainly lost. */
   | { readonly type: "peerUnreachable"; readonly member: MemberId };
 

@@ -79,8 +79,15 @@ export interface Network {
    * Identifies this process as `member`, and receives its frames. The handler owns the bytes. Called again only if the
    * node finds that its log is damaged, and continues as another member. The handler may return false if the bytes are
    * damaged: a network based on streams then opens a new stream; others may ignore it.
+   *
+   * `onDown` gets a hint that the process of a member has ended: its connection was closed, and its port refuses new ones.
+   * The hint may be missing, late or wrong.
    */
-  listen(member: number, onFrame: (from: number, frame: Uint8Array) => boolean | void): void;
+  listen(
+    member: number,
+    onFrame: (from: number, frame: Uint8Array) => boolean | void,
+    onDown?: (member: number) => void,
+  ): void;
   /** Never throws and never waits: if a queue is full the frame is dropped. The network owns the bytes. */
   send(to: number, frame: Uint8Array): void;
   /** Other members that can currently be addressed, ascending, whether they are in a configuration or not. */

@@ -315,3 +315,18 @@ test("a secret that is too short, a port in use", async () => {
   const n1 = await startNode("n1");
   await expect(startNode("n2", { listen: addressOf(n1) })).rejects.toMatchObject({ code: "PORT_IN_USE" });
 });
+
+test("a node is reported as down when its port refuses, but not when it only renews its links", async () => {
+  const { n1, n2 } = await pair();
+  const down: number[] = [];
+  n1.transport.network.listen(
+    1,
+    () => undefined,
+    (member) => void down.push(member),
+  );
+  n2.transport.network.listen(3, () => undefined);
+  await until(() => n1.transport.network.peers().includes(3));
+  await n2.transport.close();
+  await until(() => down.length > 0);
+  expect(down).toEqual([3]);
+});

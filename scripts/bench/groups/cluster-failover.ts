@@ -28,8 +28,13 @@ const events: readonly Event[] = [
   { name: "nothing", target: "–", strike: () => Promise.resolve(() => Promise.resolve()) },
   {
     name: "leader killed with SIGKILL",
-    target: "p50 < 1,000, maximum < 3,000",
+    target: "p50 ≤ 150, maximum < 3,000",
     strike: async (cluster) => await kill(cluster, await leaderOf(cluster)),
+  },
+  {
+    name: "leader stopped with SIGTERM",
+    target: "p50 ≤ 150",
+    strike: async (cluster) => await kill(cluster, await leaderOf(cluster), "SIGTERM"),
   },
   {
     name: "planned transfer of leadership",
@@ -83,8 +88,8 @@ async function repeat(cluster: QuipuCluster, { name, target, strike }: Event, ti
   print(`| ${name} | **${median.toFixed(0)}** | ${minimum.toFixed(0)}–${maximum.toFixed(0)} | ${all} | ${target} |`);
 }
 
-async function kill(cluster: QuipuCluster, name: string): Promise<() => Promise<void>> {
-  await cluster.kill(name);
+async function kill(cluster: QuipuCluster, name: string, signal?: "SIGTERM"): Promise<() => Promise<void>> {
+  await cluster.kill(name, signal);
   return () => cluster.start(name);
 }
 

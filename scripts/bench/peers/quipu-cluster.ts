@@ -103,8 +103,8 @@ export class QuipuCluster implements Peer {
     return this.#server(name).restart();
   }
 
-  async kill(name: string): Promise<void> {
-    await this.#server(name).stop("SIGKILL");
+  async kill(name: string, signal: "SIGKILL" | "SIGTERM" = "SIGKILL"): Promise<void> {
+    await this.#server(name).stop(signal);
   }
 
   /** Stops all processes, so that they take no processor time from another cluster. */

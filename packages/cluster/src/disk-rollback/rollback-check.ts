@@ -275,6 +275,10 @@ class ConfirmedHub implements PeerHub {
     });
   }
 
+  handleDown(handler: (member: MemberId) => void): void {
+    this.#hub.handleDown(handler);
+  }
+
   statistics(): PeerHubStatistics {
     return this.#hub.statistics();
   }

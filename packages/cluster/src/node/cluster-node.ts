@@ -42,6 +42,7 @@ import { RemoteShards } from "../shards/remote-shards.ts";
 import { everywhere, hasReplicaOn, type Placement, servesFromStart } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
 import { type ClusterMember, type ClusterNodeOptions, shardExtras } from "./cluster-node-options.ts";
+import { handOver } from "./hand-over.ts";
 
 export interface ClusterNodeStatus {
   readonly member: MemberId;
@@ -318,6 +319,11 @@ export class ClusterNode {
     await this.#stopShards();
     // Wait for a log that is still being opened, because the caller closes the disk next.
     const log = await this.#opening?.catch(() => undefined);
+    // This comes last, because other nodes would soon give the leaderships back.
+    const groups = [this.metadataGroup, ...[...this.#logs.values()].map(({ group }) => group)].flatMap(
+      (group) => group ?? [],
+    );
+    if (this.#log !== undefined) await handOver(groups, this.#log.hub, this.#options.clock);
     await log?.close();
   }
 

@@ -88,6 +88,9 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
       case "installed":
         installed(state, input.start, input.isOwn === true);
         break;
+      case "leaderDown":
+        if (input.campaigns && state.leader === input.member) takeOver(state);
+        break;
       case "peerUnreachable":
         if (state.role.role === "leader") onPeerUnreachable(state.role, input.member);
         break;

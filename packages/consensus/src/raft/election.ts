@@ -163,3 +163,11 @@ export function onTimeoutNow(state: RaftState, from: MemberId): void {
 export function takeOver(state: RaftState): void {
   if (state.role.role === "follower" && mayCampaign(state)) campaign(state, true);
 }
+
+/** Acts as if the election timeout had passed. If the others still hear the leader, they refuse the pre-vote. */
+export function onLeaderDown(state: RaftState, member: MemberId, campaigns: boolean): void {
+  const { role } = state.role;
+  if (role === "leader" || role === "candidate" || (state.leader ?? member) !== member) return;
+  if (campaigns && mayCampaign(state)) preCampaign(state);
+  else if (state.leader === member) state.becomeFollower(state.term, undefined);
+}

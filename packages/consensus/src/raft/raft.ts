@@ -20,6 +20,7 @@ import type { Configuration, LogIndex, MemberId, Term } from "../quantities.ts";
 import {
   countOwnVote,
   isContent,
+  onLeaderDown,
   onRequestPreVote,
   onRequestVote,
   onTimeoutNow,
@@ -103,6 +104,9 @@ export class Raft implements ConsensusCore<RaftMessage> {
         break;
       case "installed":
         installed(state, input.start);
+        break;
+      case "leaderDown":
+        onLeaderDown(state, input.member, input.campaigns);
         break;
       case "peerUnreachable":
         if (state.role.role === "leader") onPeerUnreachable(state.role, input.member);

@@ -61,6 +61,8 @@ export interface PeerHub {
   send(to: MemberId, message: PeerMessage): void;
   /** Registers the handler for a message type; one per type. */
   handle<Type extends PeerMessageType>(type: Type, handler: PeerHandler<Type>): void;
+  /** Registers the handler for the network's hints that the process of a member has ended: see {@link Network.listen}. */
+  handleDown(handler: (member: MemberId) => void): void;
   statistics(): PeerHubStatistics;
 }
 
@@ -73,12 +75,17 @@ export interface PeerHubOptions {
 
 export function openPeerHub(options: PeerHubOptions): PeerHub {
   const hub = new FramingPeerHub(options);
-  options.network.listen(options.member, (from, frame) => hub.onFrame(from, frame));
+  options.network.listen(
+    options.member,
+    (from, frame) => hub.onFrame(from, frame),
+    (member) => hub.onDown?.(member as MemberId),
+  );
   return hub;
 }
 
 class FramingPeerHub implements PeerHub {
   readonly member: MemberId;
+  onDown?: (member: MemberId) => void;
   readonly #network: Network;
   readonly #cluster: number;
   readonly #handlers: Map<PeerMessageType, (from: MemberId, message: PeerMessage) => void> = new Map();
@@ -136,6 +143,10 @@ class FramingPeerHub implements PeerHub {
   handle<Type extends PeerMessageType>(type: Type, handler: PeerHandler<Type>): void {
     invariant(!this.#handlers.has(type), `two handlers for messages of type ${type}`);
     this.#handlers.set(type, handler as unknown as PeerHandler<PeerMessageType>);
+  }
+
+  handleDown(handler: (member: MemberId) => void): void {
+    this.onDown = handler;
   }
 
   statistics(): PeerHubStatistics {

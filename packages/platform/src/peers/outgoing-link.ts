@@ -13,7 +13,13 @@ import { bindingOf, dialPeer } from "./tls.ts";
 export interface OutgoingOwner extends LinkContext {
   readonly random: { below(limit: number): number };
   outgoingChanged(link: OutgoingLink, isReachable: boolean): void;
+  /** Called once after each loss of the link, if the port of the other node refuses connections. */
+  onDown(member: number): void;
 }
+
+/** The attempts that follow the loss of a steady link without a backoff. A dying process may still accept the first. */
+const quickAttempts = 3;
+const quickAttemptMs = 2;
 
 /** One connection attempt, and the state of its handshake. */
 interface Attempt {
@@ -35,6 +41,9 @@ export class OutgoingLink {
   #attempt: Attempt | undefined;
   #cancelWait: (() => void) | undefined;
   #failures = 0;
+  #quickAttemptsLeft = 0;
+  /** The member to which the link was lost, until its port has refused a connection. */
+  #lostMember = 0;
   #isStopped = false;
 
   constructor(name: string, address: PeerAddress, owner: OutgoingOwner) {
@@ -99,6 +108,9 @@ export class OutgoingLink {
     // yet.
     const isPlain = tls?.isOptional === true && this.#failures % 2 === 1;
     const socket = dialPeer(this.address, isPlain ? undefined : tls, () => connection.post(linkKind.hello, ownBytes));
+    socket.on("error", ({ code }: NodeJS.ErrnoException) => {
+      if (code === "ECONNREFUSED" && attempt === this.#attempt) this.#refused();
+    });
     const connection: PeerConnection = new PeerConnection(socket, this.#owner, {
       onFrame: (kind, payload) => this.#onFrame(attempt, kind, payload),
       onFault: (reason) => connection.refuse(reason),
@@ -106,6 +118,12 @@ export class OutgoingLink {
     });
     const attempt: Attempt = { connection, own, ownBytes, hello: undefined, transcript: undefined, isProven: false };
     this.#attempt = attempt;
+  }
+
+  #refused(): void {
+    const member = this.#lostMember;
+    this.#lostMember = this.#quickAttemptsLeft = 0;
+    if (member !== 0) this.#owner.onDown(member);
   }
 
   #onFrame(attempt: Attempt, kind: number, payload: Uint8Array): void {
@@ -163,6 +181,7 @@ export class OutgoingLink {
     if (refusal !== undefined) return connection.refuse(refusal);
     connection.open(this.#owner.trafficOf(this.name));
     this.hello = hello;
+    this.#lostMember = this.#quickAttemptsLeft = 0;
     this.problem = undefined;
     this.#owner.outgoingChanged(this, true);
   }
@@ -173,7 +192,11 @@ export class OutgoingLink {
     this.problem = reason;
     const { settings, clock, random, refusals } = this.#owner;
     const wasOpen = this.hello !== undefined && attempt.hello === this.hello;
-    if (wasOpen && clock.monotonicMs() - attempt.connection.startedMs >= settings.steadyMs) this.#failures = 0;
+    if (wasOpen && clock.monotonicMs() - attempt.connection.startedMs >= settings.steadyMs) {
+      this.#failures = 0;
+      this.#quickAttemptsLeft = quickAttempts;
+    }
+    if (wasOpen) this.#lostMember = attempt.hello?.member ?? 0;
     const { host, port } = this.address;
     refusals.warn(wasOpen ? "lost the link to a node" : "cannot reach a node", {
       address: `${host}:${port}`,
@@ -182,9 +205,11 @@ export class OutgoingLink {
     });
     // Half of the wait is random, so that two nodes that lost each other do not retry in step forever.
     const waitMs = Math.min(settings.backoffMsMax, settings.backoffMsMin * 2 ** this.#failures);
-    this.#failures = Math.min(this.#failures + 1, 20);
+    const isQuick = this.#quickAttemptsLeft > 0;
+    if (isQuick) this.#quickAttemptsLeft--;
+    else this.#failures = Math.min(this.#failures + 1, 20);
     const halfMs = Math.ceil(waitMs / 2);
-    this.#cancelWait = clock.setTimer(halfMs + random.below(halfMs + 1), () => this.#dial());
+    this.#cancelWait = clock.setTimer(isQuick ? quickAttemptMs : halfMs + random.below(halfMs + 1), () => this.#dial());
     if (wasOpen) this.#owner.outgoingChanged(this, false);
   }
 }

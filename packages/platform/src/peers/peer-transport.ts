@@ -82,6 +82,7 @@ export class PeerTransport implements PeerLinks {
   #self: PeerSelf;
   #member = 0;
   #onFrame: ((from: number, frame: Uint8Array) => boolean | void) | undefined;
+  #onDown: ((member: number) => void) | undefined;
   #isRenewalScheduled = false;
   #isClosed = false;
   #stopTicks: () => void = () => {};
@@ -120,7 +121,10 @@ export class PeerTransport implements PeerLinks {
     });
     this.#server.on("connection", (socket) => this.#accept(socket));
     this.network = {
-      listen: (member, onFrame) => this.#listenAs(member, onFrame),
+      listen: (member, onFrame, onDown) => {
+        this.#onDown = onDown;
+        this.#listenAs(member, onFrame);
+      },
       send: (to, frame) => {
         const connection = this.#byMember.get(to)?.connection;
         connection?.offer(linkKind.datagram, frame, this.#settings.queuedBytesMax);
@@ -286,7 +290,7 @@ export class PeerTransport implements PeerLinks {
       this.#findMembers();
       onReachable?.(link.name, isReachable);
     };
-    return { ...context, random, outgoingChanged };
+    return { ...context, random, outgoingChanged, onDown: (member) => this.#onDown?.(member) };
   }
 
   #newHello(): LinkHello {

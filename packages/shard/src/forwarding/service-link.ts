@@ -300,7 +300,10 @@ export class ServiceLink {
     for (const call of this.#waiting.splice(0)) call.reject(noService());
   }
 
-  #isSilent({ client, heardMs }: ChosenService, nowMs: number): boolean {
+  #isSilent({ member, client, heardMs }: ChosenService, nowMs: number): boolean {
+    const { link } = this.#options;
+    // Without a connection, there is nothing to wait for.
+    if (member !== link.member && !link.peers().includes(member)) return true;
     const sinceMs = client.calls[0]?.sentMs ?? Infinity;
     return nowMs - Math.max(sinceMs, heardMs) >= this.#options.limits.serviceSilentMsMax;
   }

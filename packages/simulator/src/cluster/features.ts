@@ -35,6 +35,7 @@ export function drawFeatures(
   | "keysPerTurn"
   | "badBlocks"
   | "standbyLoadMs"
+  | "portsRefuse"
   | "disturbsBootstrap"
   | "adminRequests"
   | "shortages"

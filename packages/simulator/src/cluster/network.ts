@@ -13,12 +13,12 @@ import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import { DamagedStream } from "./damaged-stream.ts";
 import type { LinkFailpoint } from "./failpoint-set.ts";
 import type { DirectedLink } from "./partitions.ts";
-import type { NetworkRates } from "./swarm.ts";
+import type { ClusterSwarm, NetworkRates } from "./swarm.ts";
 
 export interface SimulatedNetworkOptions {
   readonly scheduler: Scheduler;
   readonly random: Random;
-  readonly rates: NetworkRates;
+  readonly rates: NetworkRates & Pick<ClusterSwarm, "portsRefuse">;
   /** False during healing, when frames only have latency. */
   readonly faulty: () => boolean;
   /** Called when a fault hits a frame that `node` sent. */
@@ -34,6 +34,7 @@ interface Listener {
   readonly node: number;
   readonly incarnation: ProcessIncarnation;
   readonly onFrame: (from: number, frame: Uint8Array) => boolean | void;
+  readonly onDown: ((member: number) => void) | undefined;
 }
 
 /** One direction between two nodes. */
@@ -95,10 +96,10 @@ export class SimulatedNetwork {
   port(node: number, incarnation: ProcessIncarnation, beforeSend: () => void, linked: ReadonlySet<number>): Network {
     let own = 0;
     return {
-      listen: (member, onFrame) => {
+      listen: (member, onFrame, onDown) => {
         own = member;
         this.#nodes.set(member, node);
-        this.#listeners.set(member, { node, incarnation, onFrame });
+        this.#listeners.set(member, { node, incarnation, onFrame, onDown });
       },
       send: (to, frame) => {
         if (!incarnation.alive) return;
@@ -118,10 +119,19 @@ export class SimulatedNetwork {
     for (const [member, listener] of this.#listeners) {
       if (listener.incarnation !== incarnation) continue;
       this.#listeners.delete(member);
+      for (const other of this.#listeners.values()) this.#reportDown(member, other, "port of a dead node refused");
       for (const link of this.#links.values()) {
         if (link.ends.includes(listener.node)) link.stream = link.stream.renewed();
       }
     }
+  }
+
+  /** Usually tells `to` soon that the port of `member` refuses connections. Frames of that member may still follow. */
+  #reportDown(member: number, to: Listener, fault: string): void {
+    const { rates, random, scheduler, met } = this.#options;
+    if (!rates.portsRefuse || random.chance(1, 5)) return;
+    met(fault, to.node);
+    scheduler.schedule(random.below(reorderUsMax), to.incarnation, () => to.onDown?.(member));
   }
 
   /** Draws the delay of each copy of a control message that arrives: none if it is lost, two if it is repeated. */
@@ -141,6 +151,13 @@ export class SimulatedNetwork {
 
   setCut(links: readonly DirectedLink[], isCut: boolean): void {
     for (const [from, to] of links) this.#link(from, to).isCut = isCut;
+    // A firewall may refuse connections to a node that is alive.
+    for (const [member, { node }] of isCut ? this.#listeners : []) {
+      const others = [...this.#listeners.values()].filter((other) =>
+        links.some(([from, to]) => from === other.node && to === node),
+      );
+      for (const other of others) this.#reportDown(member, other, "port of a live node refused");
+    }
   }
 
   setSlow(links: readonly DirectedLink[], slowUs: number): void {

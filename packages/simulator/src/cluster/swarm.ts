@@ -72,6 +72,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly isFollowed: boolean;
   /** The time that a standby needs for the first file of its state. Meanwhile it spools the logs. */
   readonly standbyLoadMs: number;
+  /** True if nodes mostly get a hint when another one has ended or is cut off. Otherwise it only falls silent. */
+  readonly portsRefuse: boolean;
   /** True if copies of some disks are recovered after the run, as if all other nodes were lost. */
   readonly recovers: boolean;
   /** True if the nodes are external-log nodes: they share a log on the service, and know nothing of each other. */
@@ -222,6 +224,7 @@ export type Features = Pick<
   | "archives"
   | "isFollowed"
   | "standbyLoadMs"
+  | "portsRefuse"
   | "recovers"
   | "isExternalLog"
   | "grows"
@@ -247,6 +250,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   archives: false,
   isFollowed: false,
   standbyLoadMs: 0,
+  portsRefuse: false,
   recovers: false,
   isExternalLog: false,
   plans: false,

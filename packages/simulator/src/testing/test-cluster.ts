@@ -29,6 +29,7 @@ export class TestHost {
   incarnation: object | undefined;
   /** True if the host neither receives nor sends anything. */
   isCut = false;
+  onDown: ((member: number) => void) | undefined;
   readonly fatal: unknown[] = [];
 
   constructor(number: number) {
@@ -111,6 +112,11 @@ export class TestCluster {
     host.disk = host.disk.crash("none");
     host.onFrame = undefined;
     host.node = undefined;
+  }
+
+  /** Tells the nodes `to` that the port of a node refuses connections. */
+  reportDown(number: number, to: readonly number[]): void {
+    for (const other of to) this.host(other).onDown?.(this.host(number).member);
   }
 
   async stop(number: number): Promise<void> {
@@ -198,7 +204,8 @@ export class TestCluster {
   #network(host: TestHost): Network {
     const incarnation = {};
     return {
-      listen: (member, onFrame) => {
+      listen: (member, onFrame, onDown) => {
+        host.onDown = onDown;
         host.member = member;
         host.onFrame = onFrame;
         host.incarnation = incarnation;

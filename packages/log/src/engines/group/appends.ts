@@ -102,10 +102,13 @@ export class Appends {
     const { delivered, sealedAt } = this.#delivery;
     if (sealedAt !== undefined) this.#endWaiting(sealedAt);
     if (this.#placed.length === 0) return;
+    // A later leader may have a shorter log, which nobody fills up to the positions that an earlier one gave out.
+    const lastTerm = this.#host.entry(delivered as LogIndex)?.term ?? 0;
     const open: Placed[] = [];
     const ended: Placed[] = [];
     for (const placed of this.#placed) {
-      const hasEnded = placed.last <= delivered || (sealedAt !== undefined && placed.last >= sealedAt);
+      const hasEnded =
+        placed.last <= delivered || placed.term < lastTerm || (sealedAt !== undefined && placed.last >= sealedAt);
       (hasEnded ? ended : open).push(placed);
     }
     if (ended.length === 0) return;
@@ -266,7 +269,11 @@ export class Appends {
       this.#end(operation).reject(sealedError());
       return;
     }
-    if (this.#isOurs(term, first, last) && (sealedAt === undefined || last < sealedAt)) {
+    if (
+      last <= this.#delivery.delivered &&
+      this.#isOurs(term, first, last) &&
+      (sealedAt === undefined || last < sealedAt)
+    ) {
       this.#end(operation).resolve(appendedAt({ first, last }));
     } else {
       this.#end(operation).reject(unknownError("another leader's entries replaced it"));

@@ -38,6 +38,7 @@ import { MembershipController } from "./membership-controller.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 import { noLeaderError } from "./operation.ts";
 import { type GroupWriter, Persister } from "./persister.ts";
+import { replaceLeader } from "./quick-election.ts";
 import { Quiescence } from "./quiescence.ts";
 import type { GroupSettings } from "./settings.ts";
 import { Trimming } from "./trimming.ts";
@@ -75,7 +76,7 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly restored: RestoredState;
   readonly writer: GroupWriter;
   readonly hub: PeerHub;
-  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "silentTicks">;
+  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "isDown" | "silentTicks">;
   readonly clock: Pick<Clock, "endOfTurn" | "setTimer">;
   readonly random: Random;
   readonly settings: GroupSettings;
@@ -115,6 +116,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   readonly #observe: GroupOptions<Message>["observe"];
   readonly #onConfiguration: GroupOptions<Message>["onConfiguration"];
   readonly #onWoken: () => void;
+  readonly #clock: GroupOptions<Message>["clock"];
+  readonly #nodeHeartbeats: GroupOptions<Message>["nodeHeartbeats"];
   readonly #answers: NumberMap<(answer: Answer) => void> = new NumberMap();
   readonly #onSnapshotNeeded: ((source: MemberId, atLeast: LogIndex) => void)[] = [];
   /** The reject functions of the promises that wait for the disk. */
@@ -149,6 +152,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.#observe = options.observe;
     this.#onConfiguration = options.onConfiguration;
     this.#onWoken = options.onWoken;
+    this.#clock = options.clock;
+    this.#nodeHeartbeats = options.nodeHeartbeats;
     const { restored } = options;
     const { role, term, leader, configuration } = options.core.inspect();
     this.#leadership = { role, term, leader };
@@ -225,6 +230,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     const ticks = this.quiesce.wake(by);
     this.#onWoken();
     if (ticks === 0) return;
+    const { leader } = this.#leadership;
+    if (leader !== undefined && this.#nodeHeartbeats.isDown(leader)) return replaceLeader(this, this.#clock, leader);
     this.runWithoutWaking(() => {
       for (let tick = 0; tick < ticks; tick++) this.step({ type: "tick" });
     });

@@ -14,6 +14,7 @@ import { GroupLoglet } from "./loglet.ts";
 import { NodeHeartbeats } from "./node-heartbeats.ts";
 import type { GroupEnginesOptions } from "./options.ts";
 import type { GroupParameters } from "./parameters.ts";
+import { replaceLeader } from "./quick-election.ts";
 import { bootstrapStart, corrupt, initialWrite, joiningStart, type RestoredGroup, restoreGroup } from "./restore.ts";
 import { type GroupSettings, raftSettings } from "./settings.ts";
 
@@ -48,6 +49,11 @@ export class NodeGroups {
     this.#options = options;
     this.#settings = settings;
     this.#quiescedGroups = new QuiescedGroups(options.hub, options.clock, settings, () => this.all());
+    options.hub.handleDown((member) => {
+      this.#quiescedGroups.nodeHeartbeats.markDown(member);
+      // The others follow when they wake.
+      for (const group of this.all()) if (!group.quiesce.isQuiesced) replaceLeader(group, options.clock, member);
+    });
   }
 
   tick(): void {

@@ -35,6 +35,7 @@ export class NodeHeartbeats {
   readonly #heard: Map<MemberId, Heard> = new Map();
   /** The tick since which each silent member has been silent. */
   readonly #silentSince: Map<MemberId, number> = new Map();
+  readonly #down = new Set<MemberId>();
   #nowTicks = 0;
 
   constructor(options: NodeHeartbeatOptions) {
@@ -56,17 +57,30 @@ export class NodeHeartbeats {
     return this.#heard.has(member) ? 0 : this.#nowTicks - (this.#silentSince.get(member) ?? 0);
   }
 
+  /** True if the network has reported the end of the member's process, and it was not heard since. */
+  isDown(member: MemberId): boolean {
+    return this.#down.has(member);
+  }
+
+  markDown(member: MemberId): void {
+    this.#down.add(member);
+    if (this.#heard.has(member)) this.#lose(member, this.#nowTicks);
+  }
+
+  #lose(member: MemberId, sinceTicks: number): void {
+    this.#heard.delete(member);
+    this.#silentSince.set(member, sinceTicks);
+    this.#options.onGone(member);
+  }
+
   tick(): void {
-    const { hub, everyTicks, silenceTicks, onGone } = this.#options;
+    const { hub, everyTicks, silenceTicks } = this.#options;
     this.#nowTicks++;
     if (this.#nowTicks % everyTicks === 0) {
       for (const peer of hub.near()) hub.send(peer, { type: "nodeHeartbeat", incarnation: this.#incarnation });
     }
     for (const [member, { atTicks }] of this.#heard) {
-      if (this.#nowTicks - atTicks <= silenceTicks) continue;
-      this.#heard.delete(member);
-      this.#silentSince.set(member, atTicks);
-      onGone(member);
+      if (this.#nowTicks - atTicks > silenceTicks) this.#lose(member, atTicks);
     }
   }
 
@@ -78,6 +92,7 @@ export class NodeHeartbeats {
     }
     this.#heard.set(from, { incarnation, atTicks: this.#nowTicks });
     this.#silentSince.delete(from);
+    this.#down.delete(from);
     if (heard !== undefined) this.#options.onGone(from);
     this.#options.onBack(from);
   }
