@@ -170,7 +170,7 @@ export class Attempt {
   async #prepareOne(branch: Branch, amendsAtMs: number | undefined): Promise<AttemptFailure | undefined> {
     const { steps, protocol, transaction, startedAtMs, deadlineMs, once, user } = this.options;
     const isPrimary = branch.slot === transaction.primarySlot;
-    const step: PrepareCommand = {
+    const prepare: PrepareCommand = {
       type: "prepare",
       transaction,
       startedAtMs,
@@ -180,8 +180,8 @@ export class Attempt {
       participants: this.participants,
       remembers: once !== null || protocol === "three",
       once: isPrimary ? once : null,
-      amendsAtMs,
     };
+    const step = amendsAtMs === undefined ? prepare : ({ ...prepare, type: "amend", atMs: amendsAtMs } as const);
     const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user));
     if (result.type === "prepared") {
       for (const { outcome } of result.outcomes) this.#voteBytes += outcomeBytes(outcome);

@@ -194,7 +194,7 @@ export class KeyHistory {
     // Only steps of transactions move log time within a record.
     const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
     if (machine.applyNext() === commandWaits) this.#noteWaiting(command);
-    else if (command.type === "prepare") this.#notePrepared(this.#causeOf(command));
+    else if (command.type === "prepare" || command.type === "amend") this.#notePrepared(this.#causeOf(command));
     else if (command.type === "finish") {
       // An aborted transaction changes nothing, but the keys that it reserved may expire at this point.
       const cause = this.#takeLater(this.#causeOf(command).transaction ?? "");

@@ -65,6 +65,16 @@ const completed = codec.struct<CompleteCommand["transactions"][number]>({
   reply: codec.nullable(outcomeCodec),
 });
 
+const prepareFields = {
+  ...stepHead,
+  startedAtMs: varint,
+  work: workCodec,
+  protocol: protocolCodec,
+  participants: slotsCodec,
+  remembers: flag,
+  once: onceCodec,
+};
+
 /** All commands but operations and `once`. The commit protocol of a transaction is not encoded: only routers use it. */
 const compoundCodec = codec.union<Exclude<Command, Operation | OnceCommand>>("type", {
   session: [
@@ -76,19 +86,8 @@ const compoundCodec = codec.union<Exclude<Command, Operation | OnceCommand>>("ty
     codec.variant<Omit<TransactionCommand, "protocol">, "type">("type", "transaction", togetherFields),
   ],
   split: [opcodes.split, splitCodec],
-  prepare: [
-    opcodes.prepare,
-    {
-      ...stepHead,
-      startedAtMs: varint,
-      work: workCodec,
-      protocol: protocolCodec,
-      participants: slotsCodec,
-      remembers: flag,
-      once: onceCodec,
-      amendsAtMs: codec.optional(varint),
-    },
-  ],
+  prepare: [opcodes.prepare, prepareFields],
+  amend: [opcodes.amend, { ...prepareFields, atMs: varint }],
   decide: [
     opcodes.decide,
     {

@@ -22,6 +22,7 @@ export const opcodes: Readonly<Record<"once" | "session" | "transaction" | "spli
     complete: 12,
     forget: 13,
     refuse: 14,
+    amend: 15,
   };
 
 /** True if the command is a step of a cross-shard transaction. */

@@ -79,12 +79,16 @@ export interface PrepareCommand extends Timed {
   readonly remembers: boolean;
   /** The idempotency key. Set only for the primary shard of a three-phase transaction, which gets no `decide`. */
   readonly once: TransactionOnce | null;
-  /**
-   * If set, `work` replaces that of the prepared branch, and nobody gets its keys in between. All amendments of an attempt
-   * name the same log time, so that unchanged operations compute the same again. A coordinator sends an amendment once,
-   * and only after it has the answer to the previous one.
-   */
-  readonly amendsAtMs?: number | undefined;
+}
+
+/**
+ * Replaces the work of a prepared branch, and lets nobody have its keys in between. Unlike other steps, a coordinator sends
+ * it only once, and only after it has the answer to the previous one.
+ */
+export interface AmendCommand extends Omit<PrepareCommand, "type"> {
+  readonly type: "amend";
+  /** A log time. It is the same in all amendments of an attempt, so that unchanged operations compute the same again. */
+  readonly atMs: number;
 }
 
 /** Two-phase: the primary shard does its work and decides, in one record. */
@@ -179,6 +183,7 @@ export interface ForgetCommand {
 
 export type TransactionStep =
   | PrepareCommand
+  | AmendCommand
   | DecideCommand
   | RefuseCommand
   | ResolveCommand

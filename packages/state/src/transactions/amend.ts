@@ -4,14 +4,14 @@ import type { State } from "@quipu/tables/state";
 import type { Need } from "@quipu/tables/storage/intents";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { Branch } from "@quipu/tables/transactions/branch";
-import type { PrepareCommand } from "../record/step-commands.ts";
+import type { AmendCommand } from "../record/step-commands.ts";
 import { fence, settle } from "./finish.ts";
 import { needsOfWork } from "./needs.ts";
 import { vote } from "./prepare.ts";
 import { stallOf } from "./stall.ts";
 
 /** After any answer but "prepared", the coordinator has to abort the transaction. */
-export function applyAmendment(state: State, step: PrepareCommand, atMs: number): StepAnswer {
+export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
   const branch = state.branches.get(step.transaction);
   // Once a decision is proposed or another coordinator has taken over, the branch must stay as it is.
   if (branch?.state !== "prepared" || branch.promisedAttempt > 0 || branch.accepted !== null) return { type: "late" };
@@ -26,9 +26,9 @@ export function applyAmendment(state: State, step: PrepareCommand, atMs: number)
   state.branches.remove(branch);
   const { clockMs } = state;
   // The writer's clock is rarely ahead. In whole seconds, its lead is the same for the next amendment.
-  state.clockMs = atMs + 1_000 * Math.ceil((clockMs - state.logTimeMs) / 1_000);
-  state.pinnedMs = atMs;
-  const answer = vote(state, step, needs);
+  state.clockMs = step.atMs + 1_000 * Math.ceil((clockMs - state.logTimeMs) / 1_000);
+  state.pinnedMs = step.atMs;
+  const answer = vote(state, { ...step, type: "prepare" }, needs);
   state.clockMs = clockMs;
   state.pinnedMs = undefined;
   if (answer.type !== "prepared") fence(state, step.transaction, step.deadlineMs, "aborted");

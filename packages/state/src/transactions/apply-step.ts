@@ -21,7 +21,9 @@ export function applyStep(state: State, step: TransactionStep): StepAnswer | Sta
   }
   switch (step.type) {
     case "prepare":
-      return step.amendsAtMs === undefined ? applyPrepare(state, step) : applyAmendment(state, step, step.amendsAtMs);
+      return applyPrepare(state, step);
+    case "amend":
+      return applyAmendment(state, step);
     case "decide":
       return applyDecide(state, step);
     case "refuse":
