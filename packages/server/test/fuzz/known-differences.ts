@@ -143,7 +143,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "A script or `RENAME` over shards keeps its keys to itself for four log writes, so one key takes only some hundred of them a second. It gets `TRYAGAIN` if it has waited for 10 seconds, and so may a `MULTI` in which hundreds of them alternate with other changes of their keys. Nothing is changed then. Give the keys the same hash tag.",
+    text: "A script or `RENAME` over shards keeps its keys to itself for four log writes, so one connection gets about a hundred a second on the same key. Scripts of different connections share these writes, unless they are in a `MULTI` or under `Q.ONCE`. It gets `TRYAGAIN` if it has waited for 10 seconds, and so may a `MULTI` in which hundreds of them alternate with other changes of their keys. Nothing is changed then. Give the keys the same hash tag.",
   },
   {
     from: "shards",

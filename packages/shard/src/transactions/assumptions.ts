@@ -26,7 +26,8 @@ export function hasAssumptions({ atomicity, replies }: FlatTransaction): boolean
   );
 }
 
-const budgetCodes: readonly ErrorCode[] = ["TOO_MANY_STEPS", "VALUE_TOO_LARGE"];
+/** The errors of a request that has used up its steps or the size of its reply. */
+export const budgetCodes: readonly ErrorCode[] = ["TOO_MANY_STEPS", "VALUE_TOO_LARGE"];
 
 export interface Revision {
   /** The assumptions for the next attempt, one for each command. */

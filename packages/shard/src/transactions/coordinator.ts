@@ -34,10 +34,13 @@ import {
 import type { ControllerMonitor } from "../common/controller.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
+import { slotsOf } from "./command-shares.ts";
+import { Copier } from "./flat-transaction.ts";
 import { HoldParts } from "./hold-parts.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
 import { completeAbandoned, findInProgress, type ListedTransaction, listInProgress, Recovery } from "./recovery.ts";
 import { earlierReplyOr, isImpossible, Request, unknownReply } from "./request.ts";
+import { isSmall, ScriptBatches, type Settle } from "./script-batches.ts";
 import { SharedScripts } from "./script-shares.ts";
 import { Steps } from "./steps.ts";
 import { Tidying } from "./tidying.ts";
@@ -83,6 +86,7 @@ export class Coordinator implements TransactionRunner {
   readonly #steps: Steps;
   readonly #tidying: Tidying;
   readonly #scripts: SharedScripts;
+  readonly #batches: ScriptBatches;
   readonly #recovery: Recovery;
   readonly #holdParts: HoldParts;
   /** The requests in progress, by number. All have the same timeout, so the lowest number expires first. */
@@ -102,6 +106,7 @@ export class Coordinator implements TransactionRunner {
     this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
     const { clock, random, rankOf = () => 0 } = options;
     this.#scripts = new SharedScripts(clock, random, () => options.shards.handler(0).machine?.limits);
+    this.#batches = new ScriptBatches(clock, (command, settle, user) => this.#runAlone(command, settle, settle, user));
     this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
     this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
   }
@@ -112,6 +117,15 @@ export class Coordinator implements TransactionRunner {
     fail: (error: QuipuError) => void,
     user?: string,
   ): void {
+    if (command.type !== "runScript" || !isSmall(command)) return this.#runAlone(command, answer, fail, user);
+    const shards = [...new Set(slotsOf(command).map((slot) => this.#steps.shardOf(slot)))].sort(
+      (left, right) => left - right,
+    );
+    const settle: Settle = (result) => (result instanceof QuipuError ? fail(result) : answer(result));
+    this.#batches.add({ script: new Copier().copy(command), user, settle }, shards);
+  }
+
+  #runAlone(...[command, answer, fail, user]: Parameters<TransactionRunner["run"]>): void {
     try {
       this.#begin(command, answer, fail, user);
     } catch (error) {

@@ -75,7 +75,7 @@ export class BankWorkload implements MixedWorkload {
   async step(): Promise<void> {
     const choice = this.#random.below(10);
     if (choice === 0) await this.#audit();
-    else if (choice === 1) await this.#deposit();
+    else if (choice === 1) await this.#deposits();
     else await this.#transfer();
   }
 
@@ -121,12 +121,19 @@ export class BankWorkload implements MixedWorkload {
     return true;
   }
 
-  /** Deposits 1 with a plain add, which runs beside transfers but waits for audits. Its outcome may stay unknown. */
-  async #deposit(): Promise<void> {
+  async #deposits(): Promise<void> {
     const account = this.#random.below(this.#accounts.length);
+    if (!this.#usesScripts || account % 2 === 0) return await this.#deposit(account, false);
+    await Promise.all(Array.from({ length: 8 }, () => this.#deposit(account, true)));
+  }
+
+  /** Deposits 1. A plain add runs beside transfers but waits for audits. Its outcome may stay unknown. */
+  async #deposit(account: number, isScripted: boolean): Promise<void> {
     const key = this.#accounts[account] as Uint8Array;
     this.#doubtful += 1;
-    const answer = await this.#asker.ask({ type: "add", database: 0, key, delta: 1 });
+    // Scripts without an idempotency key can share a transaction.
+    const script = scriptCall("return redis.call('INCR', KEYS[1])", [`account${account}`, "account0"]);
+    const answer = await this.#asker.ask(isScripted ? script : { type: "add", database: 0, key, delta: 1 });
     if (answer instanceof QuipuError && answer.outcome === "unknown") return;
     this.#doubtful -= 1;
     if (answer instanceof QuipuError || answer.type === "error") return;

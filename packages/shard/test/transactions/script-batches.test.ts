@@ -1,0 +1,49 @@
+/** Scripts of several clients share a transaction, and none gets another reply for that. */
+import { createHash } from "node:crypto";
+import { SeededRandom } from "@quipu/core";
+import type { Operation } from "@quipu/state";
+import { replyText } from "@quipu/state/testing";
+import { expect, test } from "vitest";
+import { Coordinator } from "../../src/mod.ts";
+import { memoryShards } from "../memory-shards.ts";
+import { bytes } from "./random-commands.ts";
+
+function script(text: string, isSent = true): Operation {
+  const [hash, source] = [new Uint8Array(createHash("sha1").update(text).digest()), isSent ? bytes(text) : null];
+  return { type: "runScript", database: 0, keys: ["a", "b"].map(bytes), args: [], hash, source };
+}
+
+const count = script("redis.call('INCR', 'a') return redis.call('INCR', 'b')");
+
+/** Begins all scripts at once. Returns their replies, and the number of branches that a shard has prepared. */
+async function runAll(scripts: readonly Operation[]): Promise<{ replies: readonly string[]; prepared: number }> {
+  const shards = await memoryShards(2);
+  const [{ clock }, random, identity] = [shards, new SeededRandom(1), { node: 1, incarnation: 1 }];
+  const coordinator = new Coordinator({ shards, clock, random, identity, protocol: "two" });
+  const replies = scripts.map(() => "");
+  for (const [at, each] of scripts.entries()) {
+    const note = (text: string): void => void (replies[at] = /[A-Z_]+|\d+/.exec(text)?.[0] ?? text);
+    coordinator.run(
+      each,
+      (outcome) => note(replyText(outcome)),
+      ({ code }) => note(code),
+    );
+  }
+  for (; replies.includes(""); clock.advance(1)) await clock.settle();
+  coordinator.close();
+  return { replies, prepared: shards.machines[0]?.preparedCount ?? 0 };
+}
+
+test("fifty scripts on the same keys take two transactions", async () => {
+  const replies = Array.from({ length: 50 }, (_, at) => String(at + 1));
+  expect(await runAll(replies.map(() => count))).toEqual({ replies, prepared: 4 });
+});
+
+test.each([
+  ["ERR", script("redis.call('INCR', 'b') error('no')")],
+  ["NO_SCRIPT", script("return 1", false)],
+  ["TOO_MANY_STEPS", script("redis.call('INCR', 'b') while true do end")],
+])("a script that gets %s costs the others nothing", async (code, failing) => {
+  const { replies } = await runAll([count, count, failing, count]);
+  expect([replies[2], replies.toSpliced(2, 1).sort()]).toEqual([code, ["1", "2", "3"]]);
+});
