@@ -137,8 +137,9 @@ export async function* watch(
       try {
         connection ??= await requests.open(silenceTimeoutMs, failed);
         failed = connection.endpoint;
-        const after = position === undefined ? [] : ["AFTER", position];
-        const page = pageOf(await connection.ask([...words, ...after, "WAIT", String(waitMs)]));
+        // The first request does not wait: until the watch has a position, a failure would lose changes.
+        const after = position === undefined ? [] : ["AFTER", position, "WAIT", String(waitMs)];
+        const page = pageOf(await connection.ask([...words, ...after]));
         position = page.position;
         failed = undefined;
         options.onTrouble?.(undefined);

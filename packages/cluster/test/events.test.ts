@@ -1,7 +1,7 @@
 /** Readers of events, while nodes crash, and shards are split and move. */
 import { SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
-import { SlotSet } from "@quipu/routing";
+import { keySlot, SlotSet } from "@quipu/routing";
 import { type EventReader, KeyEvents, parsePositions, type WatchedShards } from "@quipu/shard";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
@@ -66,6 +66,10 @@ class Watching {
   /** Notes the current position, as a heartbeat would. */
   notePosition(): void {
     this.#position = this.#reader?.position;
+  }
+
+  get endedBecause(): string | undefined {
+    return this.#reader?.endedBecause?.message;
   }
 
   get lastValues(): Record<string, number | null | undefined> {
@@ -151,15 +155,79 @@ test("a split is not noticed by readers, nor by one that was away meanwhile", as
   expect(Object.fromEntries(present.values)).toEqual(
     Object.fromEntries(upTo(8).map((key) => [`key ${key - 1}`, upTo(3)])),
   );
-  expect(present.gaps).toBe(0);
+  expect([present.gaps, away.gaps]).toEqual([0, 0]);
   expect(Object.fromEntries(away.values)).toEqual(Object.fromEntries(upTo(8).map((key) => [`key ${key - 1}`, [1, 3]])));
 });
 
-test("a reader whose replica moves away is told to go to another node", async () => {
-  const cluster = new PlacedCluster(4);
+async function move(cluster: PlacedCluster, shard: number, nodes: readonly number[]): Promise<void> {
+  await cluster.place(shard, nodes);
+  await cluster.untilMoved(shard, nodes);
+}
+
+test("readers on every node get each single change, while a shard moves, is split, and loses nodes", async () => {
+  const cluster = new PlacedCluster(5, { shards: 2 });
   await cluster.startAll();
-  await cluster.place(2, [1, 2, 3]);
-  await cluster.untilMoved(2, [1, 2, 3]);
-  const client = new Watching(cluster, "key ");
-  expect(() => client.open(4)).toThrowError(/no replica of shard 2/);
+  await move(cluster, 1, [1, 2, 3]);
+  const keys = upTo(6).map((number) => cluster.keyOf(1, `key ${number}`));
+  const ofPrefix = [1, 2, 4, 4].map((node) => ({ node, keys, client: new Watching(cluster, "key ") }));
+  const ofKeys = keys.map((key) => ({ node: 1, keys: [key], client: new Watching(cluster, key, false) }));
+  for (const { node, client } of [...ofPrefix, ...ofKeys]) client.open(node);
+  await cluster.run(200);
+  let rounds = 0;
+  const countUntil = async (isDone: () => boolean): Promise<void> => {
+    for (let more = 3; more > 0; more -= isDone() ? 1 : 0) {
+      expect(++rounds).toBeLessThan(1_000);
+      for (const key of keys) {
+        let reply = await cluster.count(1, key);
+        // These nodes have no router, which would send the command again after a split.
+        while (reply.endsWith("/definite")) reply = await cluster.count(1, key);
+        expect(reply).toBe(`1:${rounds}`);
+      }
+    }
+  };
+  await cluster.place(1, [3, 4, 5]);
+  await countUntil(() => cluster.remains(1).join() === "3,4,5");
+  const leaving = keys.slice(3).map((key) => keySlot(bytesOf(key)));
+  void requestSplit(cluster.host(1).up, 1, SlotSet.of(leaving.map((slot) => [slot, slot])));
+  await countUntil(() => cluster.hosts.every(({ node }) => node?.shards.map.shards.length === 3));
+  for (const node of [3, 5]) {
+    cluster.crash(node);
+    await countUntil(() => true);
+    void cluster.start(node);
+    await cluster.run(5_000);
+  }
+  for (const { client, keys: own } of [...ofPrefix, ...ofKeys]) {
+    client.read(10_000);
+    const values = own === keys ? upTo(rounds) : [null, ...upTo(rounds)];
+    expect(Object.fromEntries(client.values)).toEqual(Object.fromEntries(own.map((key) => [key, values])));
+    expect(client.gaps).toBe(0);
+  }
+});
+
+test("a reader resumes on a node without a replica, and is ended when no replica answers any more", async () => {
+  const cluster = new PlacedCluster(3, { shards: 2 });
+  await cluster.startAll();
+  await move(cluster, 1, [3]);
+  const key = cluster.keyOf(1);
+  const client = new Watching(cluster, "key");
+  client.open(3);
+  client.notePosition();
+  for (let round = 0; round < 2; round++) await cluster.count(1, key);
+  client.open(1);
+  await cluster.run(10_000);
+  client.read();
+  expect([client.values.get(key), client.endedBecause]).toEqual([[2], undefined]);
+  cluster.crash(3);
+  await cluster.run(7_000);
+  expect(client.endedBecause).toMatch(/no replica of shard 1/);
+});
+
+test("a node that is cut off ends its readers, instead of leaving them without events", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  const client = new Watching(cluster, "key");
+  client.open(1);
+  for (const node of [2, 3]) cluster.crash(node);
+  await cluster.until(() => client.endedBecause !== undefined, 15_000);
+  expect(client.endedBecause).toMatch(/no replica of shard 0/);
 });

@@ -30,6 +30,9 @@ export {
   ControllerMonitor,
   type ControllerStatus,
 } from "./common/controller.ts";
+export { EventLink } from "./events/event-messages.ts";
+export { EventService } from "./events/event-service.ts";
+export { EventSources } from "./events/event-sources.ts";
 export { EventReader } from "./events/event-reader.ts";
 export { type ChangeEvent, type EventQuery, parsePositions, type ReadEvent } from "./events/event.ts";
 export { KeyEvents, type WatchedShards } from "./events/key-events.ts";

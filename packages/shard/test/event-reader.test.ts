@@ -1,17 +1,15 @@
 /** The queue of an event reader never exceeds its limit, and delivers no event twice. */
 import { lsn, SeededRandom } from "@quipu/core";
-import type { SplitCommand } from "@quipu/state";
-import { SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
-import type { ChangeEvent } from "../src/events/event.ts";
+import type { ChangeEvent, EventPage } from "../src/events/event.ts";
 import { EventReader, SendingTurns } from "../src/events/event-reader.ts";
 import { Interest } from "../src/events/interest.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const waitingMax = 10;
 const host = {
-  waitingMax,
-  appliedOf: () => undefined,
+  waitingMax: () => waitingMax,
+  followsMore: () => undefined,
   closed: () => undefined,
   turns: { run: (send: () => void) => send() },
 };
@@ -21,13 +19,17 @@ const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 /** A reader at position 0 of shard 0. */
 function opened(): EventReader {
   const reader = new EventReader(host, query, undefined);
-  reader.begin(0, 0, []);
+  reader.follow(0, 0, true);
   return reader;
 }
 
 /** A change whose value is its position. */
 function eventOf(shard: number, position: number, key: string): ChangeEvent {
   return { type: "change", shard, position: lsn(position), database: 0, key: bytesOf(key), value: position };
+}
+
+function pageOf(upTo: number, events: EventPage["events"] = [], children: EventPage["children"] = []): EventPage {
+  return { upTo, events, children, gap: undefined };
 }
 
 /** One record with one change. */
@@ -61,7 +63,8 @@ test("if too many keys have changed, a slow reader gets a gap, and then later ch
 
 test("a node that is behind the reader tells it nothing twice", () => {
   const reader = new EventReader(host, query, new Map([[0, lsn(5)]]));
-  reader.begin(0, 3, []);
+  reader.follow(0, 0);
+  reader.receive(0, pageOf(3));
   for (let position = 4; position <= 6; position++) change(reader, position, "a");
   expect(taken(reader)).toEqual(["a=6 0:6"]);
   expect(reader.position).toBe("0:6");
@@ -84,9 +87,7 @@ test("a page ends with a record, because nobody can go on in the middle of one",
 
 test("a page is not empty while there are events", () => {
   const reader = opened();
-  const none = SlotSet.of([]);
-  const split: SplitCommand = { type: "split", child: 1, base: lsn(3), epoch: 1, leaving: none, staying: none };
-  reader.split(0, split);
+  reader.handOver(0, [{ child: 1, after: 3 }]);
   record(reader, 9, "a");
   expect(reader.take(1).map(({ resumeAt }) => resumeAt)).toEqual(["0:9,1:3"]);
 });
@@ -100,19 +101,27 @@ test("the changes of a key stay in order when a split moves it while its earlier
   const reader = opened();
   change(reader, 11, "a");
   // The child has applied a change before the reader joins it, and applies another during the search.
-  expect(reader.begin(1, 101, [0])).toBe(11);
+  reader.handOver(0, [{ child: 1, after: 100 }]);
+  reader.attach(1, { appliedLsn: 101 });
   reader.changed(1, lsn(102), [eventOf(1, 102, "a")]);
-  reader.caughtUp(1, 101, [eventOf(1, 101, "a")], undefined);
+  reader.receive(1, pageOf(101, [eventOf(1, 101, "a")]));
   expect(values(reader)).toBe("a=11,a=101,a=102");
 });
 
-test("the changes of a key stay in order when the search of a split child ends before that of its parent", () => {
+test("after a search in a shard that was split, each position says where the keys that have left continue", () => {
   const reader = new EventReader(host, query, new Map([[0, lsn(5)]]));
-  reader.begin(0, 20, []);
-  reader.begin(1, 101, [0]);
-  reader.caughtUp(1, 101, [eventOf(1, 101, "a")], undefined);
-  reader.caughtUp(0, 20, [eventOf(0, 8, "a")], undefined);
-  expect(values(reader)).toBe("a=8,a=101");
+  reader.follow(0, 0);
+  reader.receive(0, pageOf(20, [eventOf(0, 8, "a")], [{ child: 1, after: 5 }]));
+  expect(reader.isSearching).toBe(true);
+  reader.receive(1, pageOf(101, [eventOf(1, 6, "b"), eventOf(1, 101, "a")]));
+  expect(taken(reader)).toEqual(["a=8 0:8,1:5", "b=6 0:20,1:6", "a=101 0:20,1:101"]);
+});
+
+test("empty pages of an idle shard do not fill the queue of a reader that does not read", () => {
+  const reader = opened();
+  change(reader, 1, "a");
+  for (let upTo = 2; upTo < 100; upTo++) reader.receive(0, pageOf(upTo));
+  expect(values(reader)).toBe("a=1");
 });
 
 test("long keys fill the queue sooner, and are told apart by their ends", () => {
@@ -124,7 +133,7 @@ test("long keys fill the queue sooner, and are told apart by their ends", () => 
 
 test("a record with many events for many readers wakes a few of them in each turn", () => {
   const clock = new ManualClock();
-  const busy = { ...host, waitingMax: 1_000, turns: new SendingTurns(clock) };
+  const busy = { ...host, waitingMax: () => 1_000, turns: new SendingTurns(clock) };
   const events = Array.from({ length: 500 }, (_, index) => eventOf(0, 1, `${index}`));
   let woken = 0;
   for (let count = 0; count < 10; count++) {
@@ -151,8 +160,8 @@ test("the index of readers finds exactly those that want a key, while they come 
     for (const gone of readers.splice(random.below(20), 1, added)) interest.delete(gone);
     interest.add(added);
     const name = anyName();
-    const found = [...interest.divide([name]).keys()].flatMap((audience) => [...audience.readers]);
+    const found = [...interest.divide([name]).keys()].flatMap((audience) => [...audience.watchers]);
     expect(readers.map((reader) => found.includes(reader))).toEqual(readers.map((reader) => reader.wants(name)));
-    expect(found.every((reader) => readers.includes(reader))).toBe(true);
+    expect(found.every((reader) => readers.includes(reader as EventReader))).toBe(true);
   }
 });

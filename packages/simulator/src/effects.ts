@@ -43,6 +43,7 @@ export type Effect =
   | "script called by its hash"
   | "script run over shards"
   | "event read"
+  | "event read from another node"
   | "hash changed"
   | "hash changed over shards"
   | "script on a hash over shards"

@@ -22,6 +22,7 @@ import type {
   ClusterFailpoint,
   ControllerMonitor,
   DivergenceReport,
+  EventFailpoint,
   ForwardingFailpoint,
   PublisherSettings,
   RemoteShardFailpoint,
@@ -46,6 +47,7 @@ export interface ClusterFailpoints {
   readonly replica?: ReplicaFailpoint;
   readonly forwarding?: ForwardingFailpoint;
   readonly remoteShard?: RemoteShardFailpoint;
+  readonly events?: EventFailpoint;
   readonly checkpointer?: CheckpointerFailpoint;
   readonly cluster?: ClusterFailpoint;
   readonly bootstrap?: BootstrapFailpoint;

@@ -10,6 +10,10 @@ import {
   type BusySlot,
   type ClusterFailpoint,
   defaultSnapshotSettings,
+  type EventFailpoint,
+  EventLink,
+  EventService,
+  EventSources,
   GroupCommit,
   KeySampler,
   Shard,
@@ -46,6 +50,7 @@ export interface NodeShardsOptions {
   readonly observeLog?: ((log: VirtualLog, shard: number) => VirtualLog) | undefined;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
+  readonly eventFailpoint?: EventFailpoint | undefined;
 }
 
 /** The time after the start for which the node waits for an archiver. After that, moves proceed without it. */
@@ -53,6 +58,9 @@ const archiverMsMax = 60_000;
 
 /** The replicas on one node, and the request handler for every shard of the cluster. */
 export class NodeShards implements ShardSet {
+  /** Where readers of events get them. */
+  readonly events: NonNullable<WatchedShards["events"]>;
+  readonly #eventService: EventService;
   readonly #options: NodeShardsOptions;
   readonly #groupCommit: GroupCommit;
   readonly #sampler: SlotSampler;
@@ -90,6 +98,8 @@ export class NodeShards implements ShardSet {
     this.#groupCommit = new GroupCommit(common.clock);
     this.#sampler = new SlotSampler(common.clock);
     this.#keySampler = new KeySampler(common.clock);
+    this.events = this.#newEvents();
+    this.#eventService = new EventService(this.events.sources, this.events.peers.link, common.clock);
     for (const [shard, log] of logs) {
       this.#shards.set(shard, this.#newShard(shard, log));
       if (options.isElsewhere(shard)) this.#elsewhere.add(shard);
@@ -124,6 +134,7 @@ export class NodeShards implements ShardSet {
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#splits.stop();
+    this.#eventService.close();
     await Promise.all(this.all().map((shard) => shard.stop()));
   }
 
@@ -193,6 +204,7 @@ export class NodeShards implements ShardSet {
     this.#arriving.delete(shard);
     this.handlersChanged();
     this.#splits.closed(shard);
+    this.events.sources.refresh();
     await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} has moved to other nodes`));
   }
 
@@ -384,6 +396,30 @@ export class NodeShards implements ShardSet {
     return this.#shards.get(shard)?.applied?.recordBytes ?? 0;
   }
 
+  #newEvents(): NodeShards["events"] {
+    const { common, linkOf, remoteShards, eventFailpoint } = this.#options;
+    const sources = new EventSources({
+      clock: common.clock,
+      map: () => this.map,
+      machines: () =>
+        new Map(
+          [...this.#shards].flatMap(([shard, { parts }]) =>
+            parts.replica === undefined ? [] : [[shard, parts.replica.machine]],
+          ),
+        ),
+      // A replica without a leader may be cut off, and its readers would never know.
+      isServing: (shard) => this.hasReplica(shard) && this.of(shard).isServing && !this.isLeaderless(shard),
+      failpoint: eventFailpoint,
+    });
+    const peers = {
+      link: new EventLink(linkOf(0)),
+      random: common.random,
+      replicasOf: (shard: number) => linkOf(shard).peers(),
+      seenOf: (shard: number) => remoteShards.find(shard)?.seen ?? 0,
+    };
+    return { sources, peers };
+  }
+
   #newShard(shard: number, log: VirtualLog): Shard {
     const { common, observeLog, linkOf, trimLimitOf } = this.#options;
     return new Shard({
@@ -399,6 +435,7 @@ export class NodeShards implements ShardSet {
         this.#awaited.get(shard)?.();
         common.onApplyFailure?.(shard, failure);
       },
+      onReplica: () => this.events.sources.refresh(),
       onRecord: (record) => {
         this.#keySampler.applied(record);
         // A single node has no other node to give a busy slot to, so it does not sample slots.
@@ -413,6 +450,7 @@ export function watchedShards(shards: NodeShards, cluster?: string): WatchedShar
   return {
     map: shards.map,
     cluster,
+    events: shards.events,
     machineOf(number) {
       const shard = shards.hasReplica(number) ? shards.find(number) : undefined;
       return shard?.isServing === true ? shard.machine : undefined;

@@ -16,6 +16,7 @@ import {
 } from "./fields.ts";
 import { groupEngines } from "./group-state.ts";
 import {
+  eventsBytesMax,
   forwardedBytesMax,
   logStartBytesMax,
   peerEntriesMax,
@@ -194,4 +195,5 @@ export const nodeCodec: codec.Union<NodeMessage> = codec.union<NodeMessage>("typ
   wallTime: [65, { wallMs: varint }],
   shardRequest: [72, { shard: u32, rpc: rpcRequest(bytesUpTo(forwardedBytesMax)) }],
   shardReply: [73, { shard: u32, rpc: rpcResponse(replyPart) }],
+  events: [80, { shard: u32, body: bytesUpTo(eventsBytesMax) }],
 });

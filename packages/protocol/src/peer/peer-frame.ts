@@ -57,6 +57,8 @@ function frameBytesBound(message: PeerMessage): number {
     bytes += message.rpc.body.length;
   } else if (message.type === "shardReply" && message.rpc.kind === "reply") {
     bytes += message.rpc.body.data.length;
+  } else if (message.type === "events") {
+    bytes += message.body.length;
   } else if (message.type === "stateHash") {
     bytes += message.hashes.length * stateHashBytesMax;
   } else if (message.type === "groupMade") {

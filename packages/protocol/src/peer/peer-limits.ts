@@ -30,6 +30,9 @@ export const snapshotChunkBytesMax: number = 4 * 1024 * 1024;
  */
 export const forwardedBytesMax: number = 8 * 1024 * 1024;
 
+/** Size of the body of one message about events: the full queue of a reader fits. */
+export const eventsBytesMax: number = 12 * 1024 * 1024;
+
 /** Size of an engine's description of where its log continues: a log start, or the equivalent of another engine. */
 export const logStartBytesMax: number = 4096;
 

@@ -34,7 +34,8 @@ export type PeerMessage =
   | ServiceAppend
   | ServiceAppendReply
   | ShardRequest
-  | ShardReply;
+  | ShardReply
+  | EventsMessage;
 
 /** One message of one Raft group. */
 export interface RaftPeerMessage {
@@ -334,4 +335,11 @@ export interface ReplyPart {
   readonly totalBytes: number;
   readonly offset: number;
   readonly data: Uint8Array;
+}
+
+/** A message about the changes of watched keys. Its body is opaque to this package. */
+interface EventsMessage {
+  readonly type: "events";
+  readonly shard: number;
+  readonly body: Uint8Array;
 }

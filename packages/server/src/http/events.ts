@@ -66,7 +66,7 @@ export function registerEvents(application: HttpApplication, { events, users, cl
       headers,
       response: { 200: stream, ...problems },
     },
-    handler: (request, reply) => {
+    handler: async (request, reply) => {
       const { database, key, prefix = "", only, after = request.headers["last-event-id"] } = request.query;
       const name = encodeText(key ?? prefix);
       // Rights can change while the client reads.
@@ -77,6 +77,7 @@ export function registerEvents(application: HttpApplication, { events, users, cl
         { database, key: name, isPrefix: key === undefined, only, user: userOf(request) },
         positions,
       );
+      await reader.begun();
       let taken: readonly ReadEvent[] = [];
       let sent = 0;
       reader.onEvents = sendEvents(reply, clock, {
@@ -95,6 +96,7 @@ export function registerEvents(application: HttpApplication, { events, users, cl
         heartbeatMs,
         close: () => reader.close(),
       });
+      return reply;
     },
   });
   application.addHook("preClose", (done) => {

@@ -112,5 +112,9 @@ export type BootstrapFailpoint =
 export type EventFailpoint =
   /** A reader that resumes is not told the changes that it has missed. */
   | "missed-changes-not-told"
+  /** A replica that takes over a reader from another one reports only later changes. */
+  | "new-source-skips-recent-events"
+  /** A reader that was away during a split is not told the earlier changes of the keys that have left. */
+  | "child-begins-at-split"
   /** A reader that has received only a part of a record resumes after that record. */
   | "position-inside-record";

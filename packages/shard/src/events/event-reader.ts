@@ -1,17 +1,24 @@
 /**
  * One reader of events. The events that it has not taken yet wait in a queue. If the queue gets long, only the last
  * change and the last warning of each key are kept; if there are too many keys, the reader gets a gap instead.
+ *
+ * A reader follows some shards. Each of them reports to it from a local replica or from another node, and that can change
+ * at any time. A split child is followed only after its parent has reported all before the split, which keeps the events
+ * of each key in order.
  */
 import { type Clock, type Lsn, type QuipuError, stringOfBytes } from "@quipu/core";
-import { digestOf, type KeyName, type SplitCommand } from "@quipu/state";
+import { digestOf, type KeyName } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import type { ShardPositions } from "../requests/caller.ts";
 import {
   type ChangeEvent,
+  type ChildPosition,
+  type EventPage,
   type EventQuery,
   type GapReason,
   positionsText,
   type ReadEvent,
+  type ReportedEvent,
   type WarningEvent,
 } from "./event.ts";
 
@@ -20,17 +27,39 @@ interface Mark {
   readonly type: "mark";
   readonly shard: number;
   readonly position: number;
+  /** True for the first position in a split child. Other marks only save work, and may be dropped. */
+  readonly isFirst?: true;
 }
 
-type ReportedEvent = ChangeEvent | WarningEvent;
 type Waiting = ReportedEvent | Mark;
+
+/** The state of a shard that a reader follows. */
+interface Followed {
+  /** See {@link EventReader.isLive}. */
+  isLive: boolean;
+  /** The local replica that reports the changes, if one does. */
+  replica?: { readonly appliedLsn: number } | undefined;
+}
+
+/**
+ * The maximum number of events that wait for all readers of a node together: some 60 MB, and at most 512 MB of keys. Each
+ * reader gets an equal share. As many again may wait for other nodes.
+ */
+const waitingMaxOfAll = 1_000_000;
+/** The maximum number of events that wait for one reader. More would be stale by the time it reads them. */
+const waitingMaxOfOne = 20_000;
+
+/** Returns the number of events that may wait for each reader, if there are `readers` of them. */
+export function waitingMaxOf(readers: number): number {
+  return Math.min(waitingMaxOfOne, Math.floor(waitingMaxOfAll / Math.max(1, readers)));
+}
 
 /** The services that a reader needs from its node. */
 export interface ReaderHost {
-  /** The maximum number of events that may wait for one reader. */
-  readonly waitingMax: number;
-  /** Returns the applied position of the shard, or undefined if this node gets no changes of it at present. */
-  appliedOf(shard: number): number | undefined;
+  /** Returns the maximum number of events that may wait for one reader. */
+  waitingMax(): number;
+  /** Called when a shard has handed the reader on to a split child. */
+  followsMore(reader: EventReader): void;
   closed(reader: EventReader): void;
   readonly turns: Pick<SendingTurns, "run">;
   /** The cluster to which the positions belong. */
@@ -56,16 +85,12 @@ export class EventReader {
   /** By shard: changes after this position are being searched. */
   readonly #catchingUp = new Map<number, number>();
   #gap: GapReason | undefined;
-  readonly #resumes: boolean;
+  readonly #followed = new Map<number, Followed>();
 
-  /**
-   * `after` is the position to resume from, or undefined to begin now. A reader of one key that begins now gets its
-   * present value first.
-   */
+  /** `after` is the position to resume from, or undefined to begin now. */
   constructor(host: ReaderHost, query: EventQuery, after: ShardPositions | undefined) {
     this.#host = host;
     this.query = query;
-    this.#resumes = after !== undefined;
     this.#seen = new Map(after);
     this.#taken = new Map(after);
   }
@@ -91,6 +116,27 @@ export class EventReader {
     return events;
   }
 
+  /** Takes all that waits, for a node that reads only this shard. Returns undefined during a search. */
+  takePage(shard: number): EventPage | undefined {
+    const upTo = this.seenOf(shard);
+    if (upTo === undefined || this.#catchingUp.has(shard)) return undefined;
+    const events = this.#queue.filter((item) => item.type !== "mark");
+    const others = [...this.shards].filter((each) => each !== shard);
+    const page = {
+      upTo,
+      events,
+      gap: this.#gap,
+      children: others.map((child) => ({ child, after: this.seenOf(child) })),
+    };
+    this.#gap = undefined;
+    this.#replaceQueue([]);
+    return page;
+  }
+
+  get hasQueued(): boolean {
+    return this.#queue.length > 0 || this.hasGap;
+  }
+
   /**
    * Returns the number of queue items that hold `count` events. Marks do not count, because an empty result must mean
    * that no event waits.
@@ -105,16 +151,26 @@ export class EventReader {
     return this.#queue.length;
   }
 
-  /** True while missed changes are being searched. Nothing can be taken until they are found. */
+  /** True while missed changes are being searched, or a shard has not answered yet. Nothing can be taken meanwhile. */
   get isSearching(): boolean {
-    return this.#catchingUp.size > 0;
+    return this.#catchingUp.size > 0 || [...this.#followed.values()].some(({ isLive }) => !isLive);
+  }
+
+  /** True once the reader has a position in each shard, so that it gets every change from now on. */
+  get hasBegun(): boolean {
+    return [...this.shards].every((shard) => this.#seen.has(shard));
+  }
+
+  /** Resolves when {@link EventReader.hasBegun}, or the reader is closed. Rejects if it is ended. Uses `onEvents`. */
+  async begun(): Promise<void> {
+    while (!this.hasBegun) await new Promise<void>((resolve) => (this.onEvents = resolve));
+    if (this.endedBecause !== undefined) throw this.endedBecause;
   }
 
   /** The position from which to resume after the events taken so far. It also advances while the keys do not change. */
   get position(): string {
     if (this.#queue.length === 0 && this.#catchingUp.size === 0 && this.#gap === undefined) {
-      for (const shard of this.#seen.keys()) this.passed(shard, this.#host.appliedOf(shard) ?? 0);
-      for (const [shard, seen] of this.#seen) this.#taken.set(shard, seen);
+      for (const [shard, seen] of this.#seen) this.#taken.set(shard, this.seenOf(shard) ?? seen);
     }
     return this.#takenText;
   }
@@ -129,7 +185,7 @@ export class EventReader {
 
   /** The maximum number of events that may wait for this reader at present. */
   get waitingMax(): number {
-    return this.#host.waitingMax;
+    return this.#host.waitingMax();
   }
 
   /** True if the key is one of those that this reader follows. */
@@ -148,50 +204,128 @@ export class EventReader {
   }
 
   close(): void {
+    this.#followed.clear();
+    this.#catchingUp.clear();
+    // The position must not pass the events that are dropped here.
+    this.#seen.clear();
     this.#replaceQueue([]);
     this.#host.closed(this);
+    this.onEvents();
   }
 
   end(why: QuipuError): void {
     this.endedBecause = why;
     this.close();
-    this.onEvents();
   }
 
-  // Called by the shards
+  // Shards
 
-  /**
-   * Called when the shard starts to report its changes after `applied`. Returns the position after which the reader has
-   * missed changes, or undefined. `parents` are the shards from which this one was split off, the most recent first.
-   */
-  begin(shard: number, applied: number, parents: readonly number[]): number | undefined {
-    const known = [shard, ...parents].map((each) => this.#catchingUp.get(each) ?? this.#seen.get(each));
-    const beginning = this.#resumes || !this.query.isPrefix ? 0 : applied;
-    const after = known.find((position) => position !== undefined) ?? beginning;
-    this.#seen.set(shard, Math.max(after, applied));
-    if (!this.#taken.has(shard)) this.#taken.set(shard, after);
-    if (after >= applied || this.#host.failpoint === "missed-changes-not-told") return undefined;
-    // Drop the queued events after that position: the search finds them again.
-    this.#replaceQueue(this.#queue.filter((item) => item.shard !== shard || item.position <= after));
-    this.#catchingUp.set(shard, after);
-    return after;
+  /** The shards that the reader follows. It also yields those that are added meanwhile. */
+  get shards(): Iterable<number> {
+    return this.#followed.keys();
+  }
+
+  follows(shard: number): boolean {
+    return this.#followed.has(shard);
+  }
+
+  /** Follows the shard from the reader's position in it. If it has none, from `after`, and without that from now on. */
+  follow(shard: number, after: number | undefined, isLive = false): void {
+    if (this.follows(shard)) return;
+    this.#followed.set(shard, { isLive });
+    if (after === undefined || this.#seen.has(shard)) return;
+    this.#seen.set(shard, after);
+    this.#taken.set(shard, after);
   }
 
   /**
-   * Delivers the missed events that {@link EventReader.begin} asked for, in order. `applied` is the value that was
-   * passed to `begin`.
+   * True if the reader has been up to date with the keys of the shard. It is then owed each single change, while one that
+   * was away gets only the present values.
    */
-  caughtUp(shard: number, applied: number, found: readonly ReportedEvent[], gap: GapReason | undefined): void {
-    this.#catchingUp.delete(shard);
-    const isWanted = ({ type }: ReportedEvent): boolean => type === "warning" || !this.#skipsChanges;
+  isLive(shard: number): boolean {
+    return this.#followed.get(shard)?.isLive === true;
+  }
+
+  /** Returns the position after which the reader needs the shard's events, or undefined if it begins now. */
+  seenOf(shard: number): number | undefined {
+    const seen = this.#seen.get(shard);
+    if (seen === undefined) return undefined;
+    return this.#catchingUp.get(shard) ?? Math.max(seen, this.#followed.get(shard)?.replica?.appliedLsn ?? 0);
+  }
+
+  /** Called when a local replica starts to report its changes. It must send the earlier ones to `receive`. */
+  attach(shard: number, replica: NonNullable<Followed["replica"]>): void {
+    const after = this.#seen.get(shard);
+    if (after !== undefined) this.#catchingUp.set(shard, after);
+    this.#followed.set(shard, { isLive: this.isLive(shard), replica });
+  }
+
+  /** Called when the local replica reports no more changes. */
+  detach(shard: number): void {
+    const [followed, seen] = [this.#followed.get(shard), this.seenOf(shard)];
+    if (followed === undefined || seen === undefined) return;
+    followed.replica = undefined;
+    this.#seen.set(shard, seen);
+    // The next source reports again what was queued during a search.
+    if (this.#catchingUp.delete(shard)) this.#takeAbove(shard, seen);
+  }
+
+  /** Takes the shard's items above a position out of the queue. */
+  #takeAbove(shard: number, position: number): readonly Waiting[] {
+    const isAbove = (item: Waiting): boolean => item.shard === shard && item.position > position;
+    const above = this.#queue.filter(isAbove);
+    if (above.length > 0) this.#replaceQueue(this.#queue.filter((item) => !isAbove(item)));
+    return above;
+  }
+
+  /** Queues a page. It may begin before the reader's position, but not after it. */
+  receive(shard: number, { upTo, events, gap, children }: EventPage): void {
+    const followed = this.#followed.get(shard);
+    if (followed === undefined) return;
+    const seen = this.#catchingUp.get(shard) ?? this.#seen.get(shard);
+    const later = this.#catchingUp.delete(shard) ? this.#takeAbove(shard, Math.max(upTo, seen ?? 0)) : [];
+    if (seen === undefined) this.#taken.set(shard, upTo);
+    const count = this.#queue.length;
+    const keyBytes = this.#keyBytes;
+    // A search does not find the keys that have left. So the position must name their new shard before it moves on.
+    for (const { child, after } of children) {
+      if (after !== undefined && after <= upTo) this.#mark(child, Math.max(after, seen ?? 0));
+    }
+    // A key that has never existed has its present value at position 0.
+    const isNew = ({ position }: ReportedEvent): boolean => seen === undefined || seen === 0 || position > seen;
+    this.#push(events.filter((event) => isNew(event) && (event.type === "warning" || !this.#skipsChanges)));
+    if (upTo > (seen ?? 0)) this.#queue.push({ type: "mark", shard, position: upTo });
+    this.#push(later);
+    this.#seen.set(shard, Math.max(upTo, this.#seen.get(shard) ?? 0));
+    this.handOver(shard, children);
+    followed.isLive = true;
+    if (gap === "changes" && upTo > (seen ?? 0)) return this.lose(gap);
     // Unknown removals are no gap for a reader that wants only warnings.
-    if (!this.#skipsChanges || gap !== "removals") this.#gap ??= gap;
-    const missed: readonly Waiting[] = [...found.filter(isWanted), { type: "mark", shard, position: applied }];
-    // The positions of a split child begin above those of its parent. So this order is right for each key, whichever of
-    // their searches ends first.
-    const all = [...this.#queue, ...missed];
-    this.#replaceQueue(all.sort((left, right) => left.position - right.position || left.shard - right.shard));
-    this.#queued(missed.length, keyBytesOf(missed));
+    if (gap === "removals" && !this.#skipsChanges) this.#gap ??= gap;
+    this.#queued(this.#queue.length - count, this.#keyBytes - keyBytes);
+  }
+
+  /** Follows the children of a shard that has reported all its changes before their splits. */
+  handOver(shard: number, children: readonly ChildPosition[]): void {
+    for (const { child, after } of children) {
+      if (this.follows(child) || !this.follows(shard)) continue;
+      if (after !== undefined) this.#mark(child, after);
+      this.#followed.set(child, { isLive: this.isLive(shard) });
+      if (!this.query.isPrefix) this.#followed.delete(shard);
+      this.#host.followsMore(this);
+    }
+  }
+
+  /** Gives the reader a position in a split child, unless it has one. */
+  #mark(child: number, position: number): void {
+    if (this.#seen.has(child) || this.follows(child)) return;
+    this.#seen.set(child, position);
+    this.#queue.push({ type: "mark", shard: child, position, isFirst: true });
+  }
+
+  #push(items: readonly Waiting[]): void {
+    for (const item of items) this.#queue.push(item);
+    this.#keyBytes += keyBytesOf(items);
   }
 
   /** Queues the changes and warnings of one record. */
@@ -203,23 +337,9 @@ export class EventReader {
     if (!this.#skipsChanges && changes.length > this.waitingMax) return this.lose("changes");
     const events = this.#skipsChanges ? warnings : [...changes, ...warnings];
     if (events.length === 0) return;
-    for (const event of events) this.#queue.push(event);
-    const keyBytes = keyBytesOf(events);
-    this.#keyBytes += keyBytes;
-    this.#queued(events.length, keyBytes);
-  }
-
-  /** Notes that the shard has reported all changes up to `applied`. */
-  passed(shard: number, applied: number): void {
-    if (!this.#catchingUp.has(shard)) this.#seen.set(shard, Math.max(this.#seen.get(shard) ?? 0, applied));
-  }
-
-  /** Notes that some slots have moved to a split child. The parent reports all changes before the split. */
-  split(shard: number, { child, base }: SplitCommand): void {
-    const missedAfter = this.#catchingUp.get(shard);
-    if (missedAfter !== undefined) return void this.#seen.set(child, missedAfter);
-    this.#seen.set(child, base);
-    this.#queue.push({ type: "mark", shard: child, position: base });
+    const keyBytes = this.#keyBytes;
+    this.#push(events);
+    this.#queued(events.length, this.#keyBytes - keyBytes);
   }
 
   /** Drops the queue and reports a gap. */
@@ -236,16 +356,16 @@ export class EventReader {
   }
 
   /** The used part of the queue's room, by events or by bytes. Above 1, the queue is too long. */
-  get #fullness(): number {
+  get fullness(): number {
     return Math.max(this.#queue.length, this.#keyBytes / keyBytesPerEvent) / this.waitingMax;
   }
 
   /** Called after `count` events were queued. Shortens the queue if necessary, and wakes the reader in its turn. */
   #queued(count: number, keyBytes: number): void {
-    if (this.#fullness > 1) {
+    if (this.fullness > 1) {
       this.#replaceQueue(withLastChanges(this.#queue, this.waitingMax / 2));
       // Require half of the queue to be free, so that it is not shortened again for each new event.
-      if (this.#fullness > 1 / 2) return this.lose("changes");
+      if (this.fullness > 1 / 2) return this.lose("changes");
     }
     // Matching and sending 32 bytes of a key can take as long as a short event.
     this.#host.turns.run(this.#wake, count + (keyBytes >> 5));
@@ -255,9 +375,13 @@ export class EventReader {
 /** The room for keys in a queue, for each event that it may hold. */
 const keyBytesPerEvent = 512;
 
-function keyBytesOf(items: readonly Waiting[]): number {
+/** Returns the size of the keys and fields. */
+export function keyBytesOf(items: readonly Waiting[]): number {
   let bytes = 0;
-  for (const item of items) if (item.type !== "mark") bytes += item.key.length;
+  for (const item of items) {
+    if (item.type !== "mark") bytes += item.key.length;
+    if (item.type === "warning") bytes += item.field?.length ?? 0;
+  }
   return bytes;
 }
 
@@ -272,7 +396,8 @@ function withLastChanges(queue: readonly Waiting[], countMax: number): Waiting[]
   const kept: Waiting[] = [];
   for (let at = queue.length - 1; at >= 0 && kept.length <= countMax; at--) {
     const item = queue[at] as Waiting;
-    if (item.type === "mark" || seen.size < seen.add(nameOf(item)).size) kept.push(item);
+    const isKept = item.type === "mark" ? item.isFirst === true : seen.size < seen.add(nameOf(item)).size;
+    if (isKept) kept.push(item);
   }
   return kept.reverse();
 }

@@ -15,6 +15,8 @@ export interface EventQuery {
    * changes.
    */
   readonly includesOperations?: boolean;
+  /** True if a reader of one key that begins now wants only later changes. */
+  readonly skipsPresentValue?: boolean;
   /** The reading user. An owner gets only its share of the readers of a node, and no more than its limit. */
   readonly user?: { readonly owner: string | undefined; readonly limits: { readonly readers?: number } } | undefined;
 }
@@ -52,8 +54,26 @@ export interface GapEvent {
   readonly reason: GapReason;
 }
 
+export type ReportedEvent = ChangeEvent | WarningEvent;
+
+/** A shard that has taken over keys, and reports their changes after this position. Undefined means from now on. */
+export interface ChildPosition {
+  readonly child: number;
+  readonly after: number | undefined;
+}
+
+/** What one shard has to tell a reader, from the reader's position up to `upTo`. */
+export interface EventPage {
+  readonly upTo: number;
+  /** In the order of their positions. */
+  readonly events: readonly ReportedEvent[];
+  readonly gap: GapReason | undefined;
+  /** The shards that were split off up to `upTo`, and may have keys of the reader. */
+  readonly children: readonly ChildPosition[];
+}
+
 export interface ReadEvent {
-  readonly event: ChangeEvent | WarningEvent | GapEvent;
+  readonly event: ReportedEvent | GapEvent;
   /** The position from which to resume after this event. Undefined if the record has more events. */
   readonly resumeAt: string | undefined;
 }

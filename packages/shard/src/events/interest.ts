@@ -4,12 +4,16 @@
  */
 import { stringOfBytes } from "@quipu/core";
 import type { EventQuery } from "./event.ts";
-import type { EventReader } from "./event-reader.ts";
+
+/** A reader, or another node that has one. */
+export interface Watcher {
+  readonly query: EventQuery;
+}
 
 /** The readers of one key, or of one prefix. */
 export interface Audience {
   readonly name: string;
-  readonly readers: Set<EventReader>;
+  readonly watchers: Set<Watcher>;
   /** The audience of the longest prefix of this one's name. It wants all the keys that this one wants. */
   wider: Audience | undefined;
 }
@@ -18,22 +22,31 @@ export class Interest {
   /** Sorted by name, so that all names with the same prefix directly follow that prefix. */
   readonly #audiences: Audience[] = [];
 
-  add(reader: EventReader): void {
-    const name = nameOf(reader.query);
+  get isEmpty(): boolean {
+    return this.#audiences.length === 0;
+  }
+
+  /** Returns the watcher's audience. */
+  add(watcher: Watcher): Audience {
+    const name = nameOf(watcher.query);
     const wider = this.#narrowest(name);
-    if (wider?.name === name) return void wider.readers.add(reader);
-    const audience = { name, readers: new Set([reader]), wider };
+    if (wider?.name === name) {
+      wider.watchers.add(watcher);
+      return wider;
+    }
+    const audience = { name, watchers: new Set([watcher]), wider };
     const at = this.#countUpTo(name);
     for (const other of this.#audiences.slice(at, this.#countUpTo(name + endOfKey + endOfKey))) {
       if (other.wider === wider) other.wider = audience;
     }
     this.#audiences.splice(at, 0, audience);
+    return audience;
   }
 
-  delete(reader: EventReader): void {
-    const at = this.#countUpTo(nameOf(reader.query)) - 1;
+  delete(watcher: Watcher): void {
+    const at = this.#countUpTo(nameOf(watcher.query)) - 1;
     const audience = this.#audiences[at];
-    if (audience?.readers.delete(reader) !== true || audience.readers.size > 0) return;
+    if (audience?.watchers.delete(watcher) !== true || audience.watchers.size > 0) return;
     this.#audiences.splice(at, 1);
     for (const other of this.#audiences) if (other.wider === audience) other.wider = audience.wider;
   }
@@ -41,6 +54,11 @@ export class Interest {
   /** Returns the narrowest audience that wants the key, if any does. {@link Audience.wider} leads to the others. */
   of(database: number, key: Uint8Array): Audience | undefined {
     return this.#narrowest(nameOf({ database, key, isPrefix: false }));
+  }
+
+  /** Returns the narrowest audience that wants all keys of the query. */
+  covering(query: EventQuery): Audience | undefined {
+    return this.#narrowest(nameOf(query));
   }
 
   /** Returns the audience with the longest name that `name` begins with. */
@@ -84,4 +102,9 @@ const endOfKey = "\u0100";
 
 function nameOf({ database, key, isPrefix }: EventQuery): string {
   return String.fromCharCode(database) + stringOfBytes(key) + (isPrefix ? "" : endOfKey);
+}
+
+/** Returns a text that is equal for queries with the same events. */
+export function queryName(query: EventQuery): string {
+  return `${query.only} ${query.includesOperations} ${nameOf(query)}`;
 }

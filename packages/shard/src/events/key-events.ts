@@ -1,47 +1,29 @@
 /**
- * Reports changes of keys to the clients that watch them (docs/design/interfaces.md#events). This node derives the
- * events from the records that its replicas apply. So events are not replicated, and a reader can resume from its
- * position on any other node.
+ * Reports changes of keys to the clients that watch them (docs/design/interfaces.md#events). Events are derived from the
+ * records that replicas apply. So they are not replicated, and a reader can resume from its position on any other node.
  *
- *   replica → machine → ShardEvents → EventReader → a client that watches a key or a prefix
+ *   replica here  → ShardEvents ──────────────────────────────┬→ EventReader → a client that watches a key or a prefix
+ *   replica there → ShardEvents → EventService → RemoteFeeds ─┘
  *
- * Replicas come and go, so this class checks periodically which ones exist. The changes that a reader misses in between
- * are found in the same way as after a reconnect.
+ * Replicas come and go, so this class checks periodically where each reader has to get the events of each shard.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/samplers.ts";
+import type { ShardPositions } from "../requests/caller.ts";
 import type { EventPosition, EventQuery } from "./event.ts";
-import { EventReader, type ReaderHost, SendingTurns } from "./event-reader.ts";
-import { Interest } from "./interest.ts";
-import { ShardEvents } from "./shard-events.ts";
+import { EventReader, type ReaderHost, SendingTurns, waitingMaxOf } from "./event-reader.ts";
+import { EventSources } from "./event-sources.ts";
+import { type EventPeers, RemoteFeeds } from "./remote-feeds.ts";
 
 /** A node that is behind may lack a split of each shard, and this many more. */
 const unknownShardsMax = 16;
 /** The maximum number of readers on one node. Each has a connection. */
 const readersMax = 1_000;
-/**
- * The maximum number of events that wait for all readers of a node together: some 60 MB, and at most 512 MB of keys. Each reader gets an equal
- * share.
- */
-const waitingMax = 1_000_000;
-/** The maximum number of events that wait for one reader. More would be stale by the time it reads them. */
-const waitingMaxOfOne = 20_000;
-
-/** Returns the number of events that may wait for each reader, if there are `readers` of them. */
-function waitingMaxOf(readers: number): number {
-  return Math.min(waitingMaxOfOne, Math.floor(waitingMax / Math.max(1, readers)));
-}
-
 /** The interval between checks for the present replicas, while there are readers. */
 const checkIntervalMs = 50;
-/**
- * If a shard has no serving replica for this long, its readers are ended and must go to another node. A replica that
- * copies its state is usually back sooner.
- */
-const timeoutMs = 5_000;
 
 /** The replicas of a node. */
 export interface WatchedShards {
@@ -50,6 +32,8 @@ export interface WatchedShards {
   readonly cluster?: string | undefined;
   /** Returns the shard's machine, or undefined if the node has no serving replica of the shard. */
   machineOf(shard: number): CounterMachine | undefined;
+  /** Absent if no other node can stand in for these replicas, as on a standby. */
+  readonly events?: { readonly sources: EventSources; readonly peers: EventPeers };
   /** Returns the keys with the most changes, the busiest first. Absent if changes are not counted. */
   busiestKeys?(countMax: number): readonly BusyKey[];
 }
@@ -61,19 +45,21 @@ export interface KeyEventsOptions {
   readonly failpoint?: EventFailpoint | undefined;
 }
 
+/** Where the present readers get their events. */
+interface Supply extends Pick<WatchedShards, "cluster"> {
+  readonly events: WatchedShards["events"];
+  readonly sources: EventSources;
+  readonly feeds: RemoteFeeds;
+}
+
 export class KeyEvents implements ReaderHost {
   readonly turns: SendingTurns;
   readonly #options: KeyEventsOptions;
   readonly #readers = new Set<EventReader>();
-  readonly #interest = new Interest();
-  /** The event source of each shard. Empty while there are no readers. */
-  readonly #shards = new Map<number, ShardEvents>();
-  /** By shard: the time since which this node has had no serving replica. */
-  readonly #missingSinceMs = new Map<number, number>();
   readonly #owned = new OwnerUsage();
   #cancelCheck: (() => void) | undefined;
-  /** The cluster to which the positions of the present readers belong. */
-  #cluster: string | undefined;
+  #cancelConnect: (() => void) | undefined;
+  #supply: Supply | undefined;
 
   constructor(options: KeyEventsOptions) {
     this.#options = options;
@@ -83,6 +69,7 @@ export class KeyEvents implements ReaderHost {
   /**
    * Opens a reader. `after` is the position of an earlier reader of the same keys. If it is from another cluster, the
    * reader starts over: with the present value of its key, or with a gap for a prefix. Throws OVERLOADED or NOT_READY.
+   * The reader may need other nodes before it has begun: see {@link EventReader.begun}.
    */
   open(query: EventQuery, after?: EventPosition): EventReader {
     const shards = this.#options.shards();
@@ -99,12 +86,7 @@ export class KeyEvents implements ReaderHost {
       const text = `user ${owner} has ${this.#owned.countOf(owner)} readers of events on this node, and may have no more; close some, or ask another node`;
       throw new QuipuError("OVERLOADED", text);
     }
-    const missing = shards.map.shards.find(
-      (shard) => isNeeded(shards.map, shard, query) && presentMachine(shards, shard) === undefined,
-    );
-    if (missing !== undefined) throw noReplica(missing);
-    this.#endOfOtherCluster(shards);
-    this.#refresh(shards);
+    const supply = this.#supplyOf(shards);
     const isForeign = after?.cluster !== undefined && shards.cluster !== undefined && after.cluster !== shards.cluster;
     // Each event carries the positions of all shards, so a client must not be able to invent thousands.
     if (!isForeign && (after?.shards.size ?? 0) > 2 * shards.map.shards.length + unknownShardsMax) {
@@ -113,14 +95,16 @@ export class KeyEvents implements ReaderHost {
         "the position names many shards that this node does not know; ask another node",
       );
     }
-    const reader = new EventReader(this, query, isForeign ? undefined : after?.shards);
+    const positions = isForeign ? undefined : after?.shards;
+    const reader = new EventReader(this, query, positions);
     if (isForeign && query.isPrefix) reader.lose("changes");
     this.#readers.add(reader);
     this.#owned.add(owner, 1, 0);
-    this.#interest.add(reader);
-    // A reader that begins now has missed nothing in a shard that was split off before.
-    const isNew = isForeign || after === undefined;
-    for (const [shard, events] of this.#shards) this.#join(shards.map, shard, events, reader, isNew);
+    supply.sources.add(reader);
+    // A reader of one key gets its present value as a change after position 0.
+    const isFromNow = positions === undefined && (query.isPrefix || query.skipsPresentValue === true);
+    for (const shard of firstShards(shards.map, query, positions)) reader.follow(shard, isFromNow ? undefined : 0);
+    connect(reader, supply);
     this.#checkLater();
     return reader;
   }
@@ -151,111 +135,110 @@ export class KeyEvents implements ReaderHost {
   }
 
   get cluster(): string | undefined {
-    return this.#cluster;
+    return this.#supply?.cluster;
   }
 
-  get waitingMax(): number {
+  waitingMax(): number {
     return waitingMaxOf(this.#readers.size);
   }
 
-  appliedOf(shard: number): number | undefined {
-    return this.#shards.get(shard)?.machine.appliedLsn;
+  followsMore(): void {
+    // Later, because a replica may be in the middle of a split.
+    this.#cancelConnect ??= this.#options.clock.setTimer(0, () => {
+      this.#cancelConnect = undefined;
+      this.#check();
+    });
   }
 
   closed(reader: EventReader): void {
     if (!this.#readers.delete(reader)) return;
     this.#owned.add(reader.query.user?.owner, -1, 0);
-    this.#interest.delete(reader);
+    this.#supply?.sources.delete(reader);
+    this.#supply?.feeds.leaveAll(reader);
     if (this.#readers.size > 0) return;
     this.#cancelCheck?.();
     this.#cancelCheck = undefined;
-    for (const events of this.#shards.values()) events.close();
-    this.#shards.clear();
-    this.#missingSinceMs.clear();
   }
 
-  // Replicas
+  // Sources
 
   #checkLater(): void {
     this.#cancelCheck ??= this.#options.clock.setTimer(checkIntervalMs, () => {
       this.#cancelCheck = undefined;
-      const shards = this.#options.shards();
-      if (shards !== undefined) this.#endOfOtherCluster(shards);
-      if (shards !== undefined && this.#readers.size > 0) {
-        this.#refresh(shards);
-        this.#endWithout(shards.map);
-      }
+      this.#check();
       if (this.#readers.size > 0) this.#checkLater();
     });
   }
 
+  #check(): void {
+    const shards = this.#options.shards();
+    const supply = shards === undefined ? this.#supply : this.#supplyOf(shards);
+    if (supply === undefined) return;
+    const { sources, feeds } = supply;
+    sources.refresh();
+    const roots = rootsOf(sources.map);
+    for (const reader of this.#readers) {
+      // On a standby, a shard can appear whose split the map no longer has.
+      if (reader.query.isPrefix) for (const shard of roots) reader.follow(shard, 0);
+      connect(reader, supply);
+    }
+    feeds.check();
+    // As long as there is one shard, every node has it.
+    if (sources.map.nextShard > 1) feeds.announce(this.#readers);
+  }
+
   /**
-   * Ends all readers if the cluster has changed. That happens when a standby is promoted: its log continues at other
-   * positions.
+   * Returns the supply for these replicas. Ends all readers if the cluster has changed. That happens when a standby is
+   * promoted: its log continues at other positions.
    */
-  #endOfOtherCluster({ cluster }: WatchedShards): void {
-    if (cluster === this.#cluster) return;
+  #supplyOf(shards: WatchedShards): Supply {
+    const { cluster, events } = shards;
+    const present = this.#supply;
+    if (present !== undefined && present.cluster === cluster && present.events === events) return present;
     this.close(new QuipuError("NOT_READY", "this node belongs to another cluster now; ask it again"));
-    this.#cluster = cluster;
+    const sources = events?.sources ?? this.#ownSources(shards);
+    this.#supply = { cluster, events, sources, feeds: new RemoteFeeds(events?.peers, this.#options.clock) };
+    return this.#supply;
   }
 
-  /** Attaches the readers to the present machine of each shard. */
-  #refresh(shards: WatchedShards): void {
-    for (const shard of shards.map.shards) {
-      const machine = shards.machineOf(shard);
-      const present = this.#shards.get(shard);
-      if (machine !== undefined && machine === present?.machine) continue;
-      present?.close();
-      this.#shards.delete(shard);
-      if (machine === undefined || machine.isSplitting) {
-        if (!this.#missingSinceMs.has(shard)) this.#missingSinceMs.set(shard, this.#options.clock.monotonicMs());
-        continue;
-      }
-      this.#missingSinceMs.delete(shard);
-      const { clock } = this.#options;
-      const common = { interest: this.#interest, readers: this.#readers, clock };
-      const events = new ShardEvents({ shard, machine, ...common });
-      this.#shards.set(shard, events);
-      for (const reader of this.#readers) this.#join(shards.map, shard, events, reader);
-    }
-  }
-
-  #join(map: ShardMap, shard: number, events: ShardEvents, reader: EventReader, isNew = false): void {
-    if (isNeeded(map, shard, reader.query)) events.join(reader, isNew ? [] : parentsOf(map, shard));
-  }
-
-  #endWithout(map: ShardMap): void {
-    const nowMs = this.#options.clock.monotonicMs();
-    for (const [shard, sinceMs] of this.#missingSinceMs) {
-      if (nowMs - sinceMs < timeoutMs) continue;
-      for (const reader of [...this.#readers]) if (isNeeded(map, shard, reader.query)) reader.end(noReplica(shard));
-    }
+  #ownSources(first: WatchedShards): EventSources {
+    const { clock, shards } = this.#options;
+    const map = (): ShardMap => (shards() ?? first).map;
+    const entryOf = (shard: number): readonly (readonly [number, CounterMachine])[] => {
+      const machine = shards()?.machineOf(shard);
+      return machine === undefined ? [] : [[shard, machine]];
+    };
+    return new EventSources({
+      clock,
+      map,
+      machines: () => new Map(map().shards.flatMap(entryOf)),
+      isServing: () => true,
+    });
   }
 }
 
-function presentMachine(shards: WatchedShards, shard: number): CounterMachine | undefined {
-  const machine = shards.machineOf(shard);
-  return machine?.isSplitting === true ? undefined : machine;
-}
-
-function isNeeded(map: ShardMap, shard: number, { key, isPrefix }: EventQuery): boolean {
-  return isPrefix || map.shardOf(keySlot(key)) === shard;
-}
-
-/** Returns the shards from which this one was split off, the most recent first. */
-function parentsOf(map: ShardMap, shard: number): readonly number[] {
-  const parents: number[] = [];
-  for (let split = splitInto(map, shard); split !== undefined; split = splitInto(map, split.shard)) {
-    parents.push(split.shard);
+/** Gives the reader a source for each of its shards: the local replica if it serves, otherwise another node. */
+function connect(reader: EventReader, { sources, feeds }: Supply): void {
+  for (const shard of reader.shards) {
+    if (sources.serving(shard)?.join(reader) === true) feeds.leave(reader, shard);
+    else feeds.join(reader, shard);
   }
-  return parents;
 }
 
-function splitInto({ past }: ShardMap, child: number): ShardMap["past"][number] | undefined {
-  return past.find((split) => split.child === child);
+/** Returns the shards that a new reader follows at first. They hand it on to those that were split off since `after`. */
+function firstShards(
+  map: ShardMap,
+  { key, isPrefix }: EventQuery,
+  after: ShardPositions | undefined,
+): readonly number[] {
+  if (isPrefix) return after === undefined ? map.shards : rootsOf(map);
+  const present = map.shardOf(keySlot(key));
+  let shard: number | undefined = present;
+  while (shard !== undefined && after?.has(shard) !== true) shard = map.originOf(shard)?.shard;
+  return [shard ?? present];
 }
 
-function noReplica(shard: number): QuipuError {
-  const text = `this node has no replica of shard ${shard} at present, which may have such keys; ask a node that has (quipu shards)`;
-  return new QuipuError("NOT_READY", text);
+/** Returns the shards that come from no split. */
+function rootsOf(map: ShardMap): readonly number[] {
+  return map.shards.filter((shard) => map.originOf(shard) === undefined);
 }

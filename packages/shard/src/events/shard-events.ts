@@ -2,22 +2,30 @@
  * Reports to readers the changes that the replica of one shard applies, and the earlier changes that they have missed.
  */
 import type { Clock } from "@quipu/core";
+import { keySlot, type ShardMap } from "@quipu/routing";
 import {
   ChangeSearch,
   type CounterMachine,
   type FoundChange,
   type KeyWatcher,
   lastOperations,
+  type SplitCommand,
   type WatchedRecord,
 } from "@quipu/state";
-import { type ChangeEvent, warningEvent, type WarningEvent } from "./event.ts";
-import type { EventReader } from "./event-reader.ts";
-import type { Interest } from "./interest.ts";
+import type { EventFailpoint } from "../common/failpoint.ts";
+import {
+  type ChangeEvent,
+  type ChildPosition,
+  type GapReason,
+  type ReportedEvent,
+  warningEvent,
+  type WarningEvent,
+} from "./event.ts";
+import { type EventReader, keyBytesOf } from "./event-reader.ts";
+import type { Audience, Interest, Watcher } from "./interest.ts";
 
 /** The pause between two slices of a search, in which the node does other work. */
 const pauseMs = 1;
-/** The pause before a search is tried again while a split is being carried out. */
-const splittingPauseMs = 50;
 
 /** A reader of a prefix that has missed the changes after `after`, up to `upTo`. */
 interface Absent {
@@ -33,7 +41,10 @@ export interface ShardEventsOptions {
   readonly shard: number;
   readonly machine: CounterMachine;
   readonly interest: Interest;
-  readonly readers: ReadonlySet<EventReader>;
+  readonly map: () => ShardMap;
+  /** Returns the number of recent events that this replica may remember. */
+  readonly journalRoom: () => number;
+  readonly failpoint?: EventFailpoint | undefined;
   readonly clock: Pick<Clock, "setTimer">;
 }
 
@@ -41,40 +52,112 @@ export class ShardEvents implements KeyWatcher {
   readonly machine: CounterMachine;
   readonly #options: ShardEventsOptions;
   readonly #shard: number;
-  /** The readers that wait for the next search. One search serves all that arrived since the last one began. */
-  #waiting: Absent[] = [];
+  readonly #readers = new Set<Watcher>();
+  readonly #journal: Journal;
+  /** The first positions of the children that were split off while this object watched. */
+  readonly #bases = new Map<number, number>();
+  /** The readers that wait for a search, or are in one. One search serves all that arrived since the last one began. */
+  readonly #absent = new Map<Watcher, Absent>();
   #cancelSearch: (() => void) | undefined;
 
   constructor(options: ShardEventsOptions) {
     this.#options = options;
     this.machine = options.machine;
     this.#shard = options.shard;
+    this.#journal = new Journal(this.machine.appliedLsn);
     this.machine.watch(this);
   }
 
   close(): void {
     this.#cancelSearch?.();
     this.machine.watch(undefined);
-    for (const reader of this.#options.readers) reader.passed(this.#shard, this.machine.appliedLsn);
+    this.dismiss();
   }
 
-  /** Attaches a reader, and finds the changes that it has missed. For `parents`, see {@link EventReader.begin}. */
-  join(reader: EventReader, parents: readonly number[]): void {
-    const upTo = this.machine.appliedLsn;
-    const after = reader.begin(this.#shard, upTo, parents);
-    if (after === undefined) return;
-    if (!reader.query.isPrefix) return this.#reportCurrent(reader, after, upTo);
-    this.#waiting.push({ reader, after, upTo, found: [] });
-    this.#searchAfter(0);
+  /** The position up to which all changes were reported. */
+  get appliedLsn(): number {
+    return this.machine.appliedLsn - (this.machine.failure === undefined ? 0 : 1);
   }
 
-  #reportCurrent(reader: EventReader, after: number, upTo: number): void {
+  /** Notes that the keys of a new audience are watched from now on. */
+  widen(audience: Audience): void {
+    this.#journal.widen(audience, this.machine.appliedLsn);
+  }
+
+  /** True if the watcher is a reader that has joined. */
+  has(watcher: Watcher): watcher is EventReader {
+    return this.#readers.has(watcher);
+  }
+
+  /** Attaches a reader, and finds the changes that it has missed. Returns false if a split makes that impossible for now. */
+  join(reader: EventReader): boolean {
+    if (this.#readers.has(reader)) return true;
+    const { machine, shard, map, interest, failpoint } = this.#options;
+    if (machine.isSplitting || map().epochOf(shard) < machine.epoch) return false;
+    const [after, upTo] = [reader.seenOf(shard), machine.appliedLsn];
+    this.#readers.add(reader);
+    reader.attach(shard, this);
+    const recent =
+      after !== undefined && reader.isLive(shard)
+        ? this.#journal.after(after, interest.covering(reader.query))
+        : undefined;
+    if (recent !== undefined) {
+      const events =
+        failpoint === "new-source-skips-recent-events" ? [] : recent.filter((event) => reader.wants(event));
+      const children = this.#childrenFor(reader).map((child) => ({ child, after: this.#bases.get(child) ?? after }));
+      reader.receive(shard, { upTo, events, gap: undefined, children });
+    } else if (after === undefined || after >= upTo || failpoint === "missed-changes-not-told") {
+      this.#report(reader, after, upTo, []);
+    } else if (reader.query.isPrefix) {
+      this.#absent.set(reader, { reader, after, upTo, found: [] });
+      this.#searchSoon();
+    } else this.#report(reader, after, upTo, this.#missedOfKey(reader, after, upTo));
+    return true;
+  }
+
+  leave(watcher: Watcher): void {
+    if (!this.has(watcher)) return;
+    this.#readers.delete(watcher);
+    this.#absent.delete(watcher);
+    watcher.detach(this.#shard);
+  }
+
+  /** Detaches all readers. */
+  dismiss(): void {
+    for (const reader of this.#readers) this.leave(reader);
+  }
+
+  /** Reports what the state says about the time after `after`. The children do the same for the keys that have left. */
+  #report(
+    reader: EventReader,
+    after: number | undefined,
+    upTo: number,
+    events: readonly ReportedEvent[],
+    gap?: GapReason,
+  ): void {
+    const from = this.#options.failpoint === "child-begins-at-split" ? upTo : after;
+    const children = this.#childrenFor(reader).map((child): ChildPosition => ({ child, after: from }));
+    reader.receive(this.#shard, { upTo, events, gap, children });
+  }
+
+  /** Returns the shards to which keys of the reader have left. */
+  #childrenFor({ query }: EventReader): readonly number[] {
+    const map = this.#options.map();
+    const splits = map.past.filter(({ shard, epoch }) => shard === this.#shard && epoch <= this.machine.epoch);
+    if (query.isPrefix) return splits.map(({ child }) => child);
+    const slot = keySlot(query.key);
+    if (this.machine.slots?.has(slot) !== false) return [];
+    // The map of a standby does not keep all past splits.
+    return [splits.findLast(({ leaving }) => leaving.has(slot))?.child ?? map.shardOf(slot)];
+  }
+
+  #missedOfKey(reader: EventReader, after: number, upTo: number): readonly ReportedEvent[] {
+    if (this.#childrenFor(reader).length > 0) return [];
     const change = this.machine.lastChangeOf(reader.query);
-    const hasChanged = after === 0 || change.position.lsn > after;
-    const reported = hasChanged ? [this.#eventOf(change)] : [];
-    // A reader that begins now gets no old warnings.
-    const missed = after === 0 ? [] : this.#warningsFor(reader, after, upTo);
-    reader.caughtUp(this.#shard, upTo, inOrder([...reported, ...missed]), undefined);
+    // A reader that begins now gets the present value, and no old warnings.
+    if (after === 0) return [this.#eventOf(change)];
+    const changed = change.position.lsn > after ? [this.#eventOf(change)] : [];
+    return inOrder([...changed, ...this.#warningsFor(reader, after, upTo)]);
   }
 
   #eventOf({ database, key, value, position }: FoundChange): ChangeEvent {
@@ -100,20 +183,41 @@ export class ShardEvents implements KeyWatcher {
 
   applied(record: WatchedRecord): void {
     const { position, changes, isWhole, bytes, byScripts, split } = record;
-    const { interest, readers } = this.#options;
-    const warnings = interest.divide(record.warnings.map((warning) => warningEvent(this.#shard, warning)));
+    const { interest, journalRoom } = this.#options;
+    const raised = record.warnings.map((warning) => warningEvent(this.#shard, warning));
+    const warnings = interest.divide(raised);
     // All readers share the objects of the events.
     const events = changes.map((change) => ({ type: "change" as const, shard: this.#shard, position, ...change }));
     const wanted = interest.divide(events);
-    if ([...wanted.keys()].some((audience) => [...audience.readers].some(({ query }) => query.includesOperations))) {
+    if ([...wanted.keys()].some((audience) => [...audience.watchers].some(({ query }) => query.includesOperations))) {
       const operationOn = lastOperations(bytes, byScripts);
       for (const event of events) Object.assign(event, { changedBy: operationOn(event) });
     }
+    this.#journal.add(position, isWhole ? [...events, ...raised] : undefined, journalRoom());
     for (const [audience, own] of wanted) {
-      for (const reader of audience.readers) reader.changed(this.#shard, position, own, warnings.get(audience));
+      for (const watcher of audience.watchers) {
+        if (this.has(watcher)) watcher.changed(this.#shard, position, own, warnings.get(audience));
+      }
     }
-    if (!isWhole) for (const reader of readers) this.#reportTruncated(reader, position);
-    if (split !== undefined) for (const reader of readers) reader.split(this.#shard, split);
+    if (!isWhole) for (const reader of this.#following) this.#reportTruncated(reader, position);
+    if (split !== undefined) this.#reportSplit(split);
+  }
+
+  /** The readers whose keys have not all left the shard. */
+  get #following(): readonly EventReader[] {
+    return [...this.#readers].filter((watcher) => this.has(watcher)).filter((reader) => reader.follows(this.#shard));
+  }
+
+  #reportSplit({ child, base, leaving }: SplitCommand): void {
+    this.#bases.set(child, base);
+    // A search would not find the keys that leave now. Its readers join again after the split.
+    for (const reader of this.#absent.keys()) this.leave(reader);
+    this.#cancelSearch?.();
+    this.#cancelSearch = undefined;
+    for (const reader of this.#following) {
+      const { isPrefix, key } = reader.query;
+      if (isPrefix || leaving.has(keySlot(key))) reader.handOver(this.#shard, [{ child, after: base }]);
+    }
   }
 
   /** Handles a record that has changed more keys than it reports. */
@@ -125,17 +229,14 @@ export class ShardEvents implements KeyWatcher {
 
   // Readers that have missed changes
 
-  #searchAfter(delayMs: number): void {
-    this.#cancelSearch ??= this.#options.clock.setTimer(delayMs, () => {
+  #searchSoon(): void {
+    this.#cancelSearch ??= this.#options.clock.setTimer(0, () => {
       this.#cancelSearch = undefined;
-      if (this.#waiting.length === 0) return;
-      // Keys leave the machine during a split.
-      if (this.machine.isSplitting) this.#searchAfter(splittingPauseMs);
-      else this.#search(new Map(this.#waiting.splice(0).map((absent) => [absent.reader, absent])));
+      if (this.#absent.size > 0) this.#search(new Map(this.#absent));
     });
   }
 
-  #search(absent: ReadonlyMap<EventReader, Absent>): void {
+  #search(absent: ReadonlyMap<Watcher, Absent>): void {
     const { interest, clock } = this.#options;
     const slice: FoundChange[] = [];
     const search = new ChangeSearch({
@@ -145,29 +246,24 @@ export class ShardEvents implements KeyWatcher {
     });
     const step = (): void => {
       this.#cancelSearch = undefined;
-      if (this.machine.isSplitting) {
-        this.#waiting.push(...[...absent.values()].map((each) => ({ ...each, found: [] })));
-        return this.#searchAfter(splittingPauseMs);
-      }
       const hasMore = this.machine.search(search);
-      for (const [{ readers }, changes] of interest.divide(slice.splice(0))) {
-        for (const reader of readers) note(absent.get(reader), changes);
+      for (const [{ watchers }, changes] of interest.divide(slice.splice(0))) {
+        for (const watcher of watchers) note(absent.get(watcher), changes);
       }
       if (hasMore) {
         this.#cancelSearch = clock.setTimer(pauseMs, step);
         return;
       }
-      for (const each of absent.values()) this.#found(each);
-      this.#searchAfter(0);
+      for (const each of absent.values()) if (this.#absent.get(each.reader) === each) this.#found(each);
+      this.#searchSoon();
     };
     step();
   }
 
   #found({ reader, after, upTo, found, isTooFarBehind }: Absent): void {
-    if (isTooFarBehind === true || found.length > reader.waitingMax) {
-      reader.caughtUp(this.#shard, upTo, [], undefined);
-      return reader.lose("changes");
-    }
+    this.#absent.delete(reader);
+    if (isTooFarBehind === true || found.length > reader.waitingMax)
+      return this.#report(reader, after, upTo, [], "changes");
     const removed = this.machine.removedAfter(after);
     const changes = [
       ...found.map((change) => ({ event: this.#eventOf(change), index: change.position.index })),
@@ -179,12 +275,54 @@ export class ShardEvents implements KeyWatcher {
     ];
     changes.sort((left, right) => left.event.position - right.event.position || left.index - right.index);
     const events = inOrder([...changes.map(({ event }) => event), ...this.#warningsFor(reader, after, upTo)]);
-    reader.caughtUp(this.#shard, upTo, events, removed === undefined ? "removals" : undefined);
+    this.#report(reader, after, upTo, events, removed === undefined ? "removals" : undefined);
   }
 }
 
+/** The recent events of a replica, with which it takes over readers from another replica, or from its parent. */
+class Journal {
+  readonly #events: ReportedEvent[] = [];
+  #size = 0;
+  /** The journal has the events after this position. */
+  #since: number;
+  /** The same for the keys of each audience that came later than the journal. */
+  readonly #watchedSince = new WeakMap<Audience, number>();
+
+  constructor(since: number) {
+    this.#since = since;
+  }
+
+  widen(audience: Audience, position: number): void {
+    this.#watchedSince.set(audience, position);
+  }
+
+  /** Adds the events of a record. They are undefined if not all are known. */
+  add(position: number, events: readonly ReportedEvent[] | undefined, room: number): void {
+    if (events === undefined) this.#since = position;
+    for (const event of events ?? []) this.#events.push(event);
+    this.#size += sizeOf(events ?? []);
+    while (this.#size > room) {
+      const dropped = this.#events.splice(0, Math.ceil(this.#events.length / 4));
+      this.#size -= sizeOf(dropped);
+      this.#since = Math.max(this.#since, dropped.at(-1)?.position ?? 0);
+    }
+  }
+
+  /** Returns the events after the position, or undefined if some that the audience wants may be missing. */
+  after(position: number, audience: Audience | undefined): readonly ReportedEvent[] | undefined {
+    if (position < this.#since || audience === undefined) return undefined;
+    if (position < (this.#watchedSince.get(audience) ?? 0)) return this.after(position, audience.wider);
+    return this.#events.slice(this.#events.findLastIndex((event) => event.position <= position) + 1);
+  }
+}
+
+/** Counts events. 256 bytes of keys take about as much memory as one. */
+function sizeOf(events: readonly ReportedEvent[]): number {
+  return events.length + keyBytesOf(events) / 256;
+}
+
 /** Sorts events by position. The sort is stable, so within a record, changes stay before warnings. */
-function inOrder(events: readonly (ChangeEvent | WarningEvent)[]): readonly (ChangeEvent | WarningEvent)[] {
+function inOrder(events: readonly ReportedEvent[]): readonly ReportedEvent[] {
   return events.toSorted((left, right) => left.position - right.position);
 }
 

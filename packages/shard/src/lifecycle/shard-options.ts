@@ -67,6 +67,8 @@ export interface ShardOptions {
   readonly gate?: WriteGate | undefined;
   /** The write latency metrics that all shards of the node share. */
   readonly writeTimes?: WriteTimes | undefined;
+  /** Called when the shard has a new replica, before that applies a record. */
+  readonly onReplica?: () => void;
   /** Called with each record that this replica has applied. */
   readonly onRecord?: (record: Uint8Array) => unknown;
   /** The wall clocks of the voters of the node's cluster. */

@@ -313,6 +313,7 @@ export class Shard {
     this.#phase = "replaying";
     const replica = this.#newReplica(identity, installed !== undefined);
     this.#replica = replica;
+    this.#options.onReplica?.();
     this.#noteDamage();
     replica.remembered.listener = this.#service;
     if (this.#isShared) this.#agreement.begin(this.machine, identity);

@@ -51,6 +51,7 @@ export type SnapshotMessageType =
   | "snapshotRefused"
   | "stateHash"
   | "stored"
+  | "events"
   | "shardRequest"
   | "shardReply";
 

@@ -1,7 +1,7 @@
 /** The failpoints that can be switched on in a simulated cluster, from all packages. */
 import type { ClusterFailpoints, RecoverClusterOptions } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
-import type { ArchiveFailpoint, BackupFailpoint, EventFailpoint } from "@quipu/shard";
+import type { ArchiveFailpoint, BackupFailpoint } from "@quipu/shard";
 import type { StoreFailpoint } from "@quipu/store";
 
 export interface ClusterFailpointSet extends ClusterFailpoints {
@@ -11,7 +11,6 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   readonly backup?: BackupFailpoint;
   readonly archive?: ArchiveFailpoint;
   readonly recovery?: RecoveryFailpoint;
-  readonly events?: EventFailpoint;
   /** A failpoint in the streams between nodes. */
   readonly link?: LinkFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */

@@ -125,6 +125,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "script called by its hash": runs("scripts"),
   "script run over shards": (swarm) => runs("scripts")(swarm) && runs("bank")(swarm) && hasShards(swarm),
   "event read": runs("scripts"),
+  "event read from another node": (swarm) => runs("scripts")(swarm) && swarm.placements > 0,
   "hash changed": (swarm) => swarm.usesHashes || runs("hashes")(swarm),
   "hash changed over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),
   "script on a hash over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),

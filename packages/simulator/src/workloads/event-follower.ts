@@ -17,11 +17,6 @@ const retryUsMax = 100_000;
  * copy their state.
  */
 const lateUsMax = 30_000_000;
-/**
- * The time after which the follower gives up if no node serves its prefix. Only a node with a replica of every shard
- * does, and the placement may leave none.
- */
-const unservedUsMax = 10_000_000;
 
 export interface EventFollowerOptions {
   readonly hosts: readonly ClusterHost[];
@@ -45,8 +40,6 @@ export class EventFollower {
   /** The position from which to resume. */
   #position: string | undefined;
   #finalSinceUs: number | undefined;
-  /** The time since which nodes have refused for lack of a replica, and none has accepted. */
-  #unservedSinceUs: number | undefined;
 
   constructor(options: EventFollowerOptions) {
     this.#options = options;
@@ -68,12 +61,9 @@ export class EventFollower {
     const query = { database: 0, key: bytesOf(this.#options.prefix), isPrefix: true } as const;
     try {
       // From the beginning of the log, so that no change is missed before the first position.
-      const reader = process?.events.open(query, parsePositions(this.#position ?? "0:0"));
-      if (reader !== undefined) this.#unservedSinceUs = undefined;
-      return reader;
+      return process?.events.open(query, parsePositions(this.#position ?? "0:0"));
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
-      if (error.message.includes("has no replica")) this.#unservedSinceUs ??= this.#options.nowUs();
       return undefined;
     }
   }
@@ -86,7 +76,7 @@ export class EventFollower {
       // Events that were not read before the node died are lost with it.
       if (!incarnation.alive || reader.endedBecause !== undefined) return;
       if (host.isPaused) continue;
-      for (const event of reader.take(1 + random.below(4))) this.#read(event);
+      for (const event of reader.take(1 + random.below(4))) this.#read(event, host);
       if (random.chance(1, 10)) this.#position = reader.position;
       if (!this.#isComplete() && !random.chance(1, 30)) continue;
       reader.close();
@@ -94,9 +84,10 @@ export class EventFollower {
     }
   }
 
-  #read({ event, resumeAt }: ReadEvent): void {
+  #read({ event, resumeAt }: ReadEvent, { process }: ClusterHost): void {
     if (event.type === "change") {
       this.#options.effects.count("event read");
+      if (process?.serves(event.shard) === false) this.#options.effects.count("event read from another node");
       const key = textOf(event.key);
       const value = Number(event.value ?? 0);
       const before = this.#seen.get(key) ?? { value: 0, position: 0 };
@@ -115,13 +106,12 @@ export class EventFollower {
     this.#position = resumeAt ?? this.#position;
   }
 
-  /** True if the follower has seen the last value of each counter, or no node can serve the events. */
+  /** True if the follower has seen the last value of each counter. */
   #isComplete(): boolean {
     const { nowUs, last } = this.#options;
     const counters = last();
     if (counters === undefined) return false;
     this.#finalSinceUs ??= nowUs();
-    if (nowUs() - Math.max(this.#finalSinceUs, this.#unservedSinceUs ?? Infinity) > unservedUsMax) return true;
     const missing = [...counters].find(([key, value]) => this.#seen.get(key)?.value !== value);
     check(
       missing === undefined || nowUs() - this.#finalSinceUs < lateUsMax,

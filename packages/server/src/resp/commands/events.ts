@@ -133,10 +133,7 @@ function readerFor(connection: RespConnection, { key, isPrefix, only, after }: Q
     { database, key, isPrefix, only, user: connection.client.user },
     after === undefined ? undefined : parsePositions(after),
   );
-  const leave = connection.onLeave(() => {
-    drop(connection);
-    reader.onEvents();
-  });
+  const leave = connection.onLeave(() => drop(connection));
   const kept = { reader, position: undefined, leave };
   keptReaders.set(connection, kept);
   return kept;

@@ -7,7 +7,8 @@ import { type CommandArguments, Refusal } from "@quipu/state/redis";
 import { databaseCount } from "../../common/limits.ts";
 import { shortPattern } from "../base/command-arguments.ts";
 import { commandRows } from "../base/command-rows.ts";
-import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
+import type { CommandAction, CommandEntry, RespConnection } from "../base/connection-interface.ts";
+import { replyAfter } from "../base/deferred-reply.ts";
 import { failureText } from "../base/refusal.ts";
 import { writeTree } from "../base/reply-tree.ts";
 import { bytesOf } from "../base/transaction-state.ts";
@@ -18,26 +19,52 @@ function stateOf(connection: RespConnection): Subscriptions {
   return subscriptionsOf(connection, events);
 }
 
-const subscribe =
-  (isPattern: boolean) =>
-  (connection: RespConnection, args: CommandArguments, reply: RespWriter): void => {
-    const subscriptions = stateOf(connection);
-    if (subscriptions.count + args.length - 1 > subscriptionsMax) {
-      throw new Refusal(`OVERLOADED a connection has at most ${subscriptionsMax} subscriptions`);
-    }
-    if (isPattern) for (const pattern of args.slice(1)) shortPattern(pattern);
-    else if (bytesOf([...subscriptions.names(false), ...args.slice(1)]) > subscribedBytesMax) {
-      throw new Refusal(`OVERLOADED the channels of a connection have at most ${subscribedBytesMax} bytes together`);
-    }
-    for (const name of args.slice(1)) {
-      try {
-        if (!subscriptions.add(name, isPattern)) throw new Refusal(noChannel);
-      } catch (error) {
-        throw error instanceof QuipuError ? new Refusal(failureText(error)) : error;
-      }
+const subscribeAction = (isPattern: boolean): CommandAction => ({
+  type: "flow",
+  mustWait: ({ pendingOrdered }) => pendingOrdered > 0,
+  run: (connection, args) =>
+    subscribe(
+      connection,
+      args.slice(1).map((name) => name.slice()),
+      isPattern,
+    ),
+});
+
+/** Subscribes to all names or to none, and confirms that when no later change can be missed. */
+function subscribe(connection: RespConnection, names: readonly Uint8Array[], isPattern: boolean): void {
+  const subscriptions = stateOf(connection);
+  if (subscriptions.count + names.length > subscriptionsMax) {
+    throw new Refusal(`OVERLOADED a connection has at most ${subscriptionsMax} subscriptions`);
+  }
+  if (isPattern) for (const pattern of names) shortPattern(pattern);
+  else if (bytesOf([...subscriptions.names(false), ...names]) > subscribedBytesMax) {
+    throw new Refusal(`OVERLOADED the channels of a connection have at most ${subscribedBytesMax} bytes together`);
+  }
+  const opened = subscriptions.open(names, isPattern);
+  const readers = [...opened.values()].flatMap((each) => each.readers);
+  const confirmAll = (reply: RespWriter): void => {
+    for (const name of names) {
+      const subscription = opened.get(idOf(name, isPattern));
+      if (subscription !== undefined) subscriptions.add(subscription);
       confirm(reply, isPattern ? "psubscribe" : "subscribe", name, subscriptions.count);
     }
   };
+  if (readers.every(({ hasBegun }) => hasBegun)) return connection.replyLocally(confirmAll);
+  const stopWaiting = connection.onLeave(() => closeAll(readers));
+  const fail = (error: unknown): never => {
+    closeAll(readers);
+    throw error;
+  };
+  const begun = Promise.all(readers.map((reader) => reader.begun())).finally(stopWaiting);
+  replyAfter(
+    connection,
+    begun.then(() => confirmAll, fail),
+  );
+}
+
+function closeAll(readers: readonly EventReader[]): void {
+  for (const reader of readers) reader.close();
+}
 
 const noChannel =
   "ERR Quipu has only the channels of keyspace notifications, such as __keyspace@0__:stock:7 and __keyevent@0__:expired";
@@ -74,13 +101,13 @@ export const subscribeCommands: readonly CommandEntry[] = commandRows(subscribeR
     name: "subscribe",
     syntax: "channel [channel ...]",
     summary: "Get a message for each change of a key",
-    run: subscribe(false),
+    action: subscribeAction(false),
   },
   {
     name: "psubscribe",
     syntax: "pattern [pattern ...]",
     summary: "The same for all channels that match a pattern",
-    run: subscribe(true),
+    action: subscribeAction(true),
   },
   {
     name: "unsubscribe",
@@ -193,38 +220,43 @@ class Subscriptions {
     return [...this.#all.values()].filter((each) => each.isPattern === isPattern).map(({ name }) => name);
   }
 
-  /** Subscribes to a channel or pattern. Returns false if there is no such channel. Throws OVERLOADED or NOT_READY. */
-  add(name: Uint8Array, isPattern: boolean): boolean {
-    const id = idOf(name, isPattern);
-    if (this.#all.has(id)) return true;
-    const queries = queriesOf(name, isPattern);
-    if (queries.length === 0) return false;
-    const readers: EventReader[] = [];
+  /** Opens the readers of the names that are new, and returns their subscriptions by id. Throws a Refusal. */
+  open(names: readonly Uint8Array[], isPattern: boolean): ReadonlyMap<string, Subscription> {
+    const opened = new Map<string, Subscription>();
+    const { user } = this.#connection.client;
     try {
-      for (const query of queries) readers.push(this.#events.open({ ...query, user: this.#connection.client.user }));
+      for (const name of names) {
+        const id = idOf(name, isPattern);
+        if (this.#all.has(id) || opened.has(id)) continue;
+        const readers: EventReader[] = [];
+        opened.set(id, { id, name, isPattern, readers });
+        for (const query of queriesOf(name, isPattern)) readers.push(this.#events.open({ ...query, user }));
+        if (readers.length === 0) throw new Refusal(noChannel);
+      }
+      return opened;
     } catch (error) {
-      for (const reader of readers) reader.close();
-      throw error;
+      for (const { readers } of opened.values()) closeAll(readers);
+      throw error instanceof QuipuError ? new Refusal(failureText(error)) : error;
     }
-    for (const reader of readers) {
-      // Discard the current value, which is not a notification.
-      reader.take(eventsAtOnce);
-      reader.onEvents = () => this.#schedule(queueMicrotask);
-    }
-    this.#all.set(id, { id, name: name.slice(), isPattern, readers });
+  }
+
+  /** Starts to send the messages of a subscription. */
+  add(subscription: Subscription): void {
+    for (const reader of subscription.readers) reader.onEvents = () => this.#schedule(queueMicrotask);
+    this.#all.set(subscription.id, subscription);
     this.#changed();
-    return true;
+    this.#schedule(queueMicrotask);
   }
 
   delete(name: Uint8Array, isPattern: boolean): void {
     const id = idOf(name, isPattern);
-    for (const reader of this.#all.get(id)?.readers ?? []) reader.close();
+    closeAll(this.#all.get(id)?.readers ?? []);
     this.#all.delete(id);
     this.#changed();
   }
 
   end(): void {
-    for (const { readers } of this.#all.values()) for (const reader of readers) reader.close();
+    for (const { readers } of this.#all.values()) closeAll(readers);
     this.#all.clear();
     this.#changed();
   }
@@ -321,6 +353,7 @@ function queriesOf(name: Uint8Array, isPattern: boolean): readonly EventQuery[] 
     key: new Uint8Array(0),
     isPrefix: true,
     includesOperations: true,
+    skipsPresentValue: true,
   });
   for (let database = 0; database < databaseCount; database++) {
     const keyspace = keyspaceOf(database);

@@ -1,0 +1,155 @@
+/** Encodes what nodes send each other about events: the bodies of `EventsMessage` of packages/protocol. */
+import type { MemberId } from "@quipu/consensus";
+import { ByteReader, ByteWriter, type Codec, codec, DecodeError } from "@quipu/core";
+import { type ChangedBy, lsnCodec } from "@quipu/state";
+import type { SnapshotLink } from "../snapshot/settings.ts";
+import type { ChildPosition, EventPage, EventQuery, ReportedEvent } from "./event.ts";
+
+/** Asks for the events of one shard. The reply comes when there are some, or after {@link pollMsMax}. */
+export interface Poll {
+  readonly type: "poll";
+  /** Names a series of polls with the same shard and query. */
+  readonly feed: number;
+  /** Counts the polls of the feed. */
+  readonly sequence: number;
+  readonly shard: number;
+  readonly query: EventQuery;
+  /** Undefined to begin now. */
+  readonly after: number | undefined;
+  /** See {@link EventReader.isLive}. */
+  readonly isLive: boolean;
+  /** The position that the sender's clients have seen. A replica that is behind it must not say what "now" is. */
+  readonly atLeast: number;
+}
+
+export interface PollReply {
+  readonly type: "reply";
+  readonly feed: number;
+  readonly sequence: number;
+  /** "refused": ask another replica. "searching": ask again. */
+  readonly page: EventPage | "refused" | "searching";
+}
+
+export type EventMessage =
+  | Poll
+  | PollReply
+  /** The feed has no readers any more. */
+  | { readonly type: "close"; readonly feed: number }
+  /** The sender has readers of these keys, and may ask any replica for their recent events. */
+  | { readonly type: "watched"; readonly queries: readonly EventQuery[] };
+
+/** The longest time for which a poll waits. The empty reply shows that the replica is alive, and its position. */
+export const pollMsMax = 1_000;
+
+const { copiedBytes, flag, int64, list, oneOf, optional, u8, varint } = codec;
+
+/** More than the queue of a reader holds. */
+const itemsMax = 100_000;
+
+const query = codec.struct<Omit<EventQuery, "user" | "skipsPresentValue">>({
+  database: u8,
+  key: copiedBytes,
+  isPrefix: flag,
+  only: oneOf([undefined, "warnings"]),
+  includesOperations: optional(flag),
+});
+
+/** One of a few words, or a value. */
+function wordOr<const Word extends string | null, Value>(
+  words: readonly Word[],
+  other: Codec<Value>,
+): Codec<Word | Value> {
+  const kind = oneOf([undefined, ...words]);
+  return {
+    bytesMin: 1,
+    write(writer, value) {
+      const word = words.find((each) => each === value);
+      kind.write(writer, word);
+      if (word === undefined) other.write(writer, value as Value);
+    },
+    read(reader) {
+      const word = kind.read(reader);
+      return word === undefined ? other.read(reader) : word;
+    },
+  };
+}
+
+const [encoder, decoder] = [new TextEncoder(), new TextDecoder()];
+
+/** As text, so that a node of an older version takes a new kind of operation like any that it has no word for. */
+const changedBy = codec.mapped(
+  codec.bytes,
+  (name: ChangedBy) => encoder.encode(name),
+  (bytes) => decoder.decode(bytes) as ChangedBy,
+);
+
+const ofKey = { shard: varint, position: lsnCodec, database: u8, key: copiedBytes };
+
+const event = codec.union<ReportedEvent>("type", {
+  change: [0, { ...ofKey, value: wordOr(["string", "hash", null], int64), changedBy: optional(changedBy) }],
+  warning: [
+    1,
+    { ...ofKey, field: codec.nullable(copiedBytes), end: oneOf(["below", "above"]), limit: int64, value: int64 },
+  ],
+});
+
+const page = codec.struct<EventPage>({
+  upTo: varint,
+  events: list(event, itemsMax),
+  gap: oneOf([undefined, "removals", "changes"]),
+  children: list(codec.struct<ChildPosition>({ child: varint, after: optional(varint) }), itemsMax),
+});
+
+const pollId = { feed: varint, sequence: varint };
+
+const messageCodec = codec.union<EventMessage>("type", {
+  poll: [0, { ...pollId, shard: varint, query, after: optional(varint), isLive: flag, atLeast: varint }],
+  reply: [1, { ...pollId, page: wordOr(["refused", "searching"], page) }],
+  close: [2, { feed: varint }],
+  watched: [3, { queries: list(query, itemsMax) }],
+});
+
+/** Sends and receives the messages. They may be lost, repeated or late. */
+export class EventLink {
+  readonly #link: SnapshotLink;
+  /** Gets the messages for the side of the replicas. */
+  onRequest: (from: MemberId, message: Exclude<EventMessage, PollReply>) => void = () => undefined;
+  /** Gets the messages for the side of the readers. */
+  onReply: (from: MemberId, reply: PollReply) => void = () => undefined;
+
+  /** `link` is that of the first shard, which reaches every node. */
+  constructor(link: SnapshotLink) {
+    this.#link = link;
+    link.handle("events", (from, { body }) => {
+      const message = decode(body);
+      if (message?.type === "reply") this.onReply(from, message);
+      else if (message !== undefined) this.onRequest(from, message);
+    });
+  }
+
+  /** The other nodes. */
+  get peers(): readonly MemberId[] {
+    return this.#link.peers();
+  }
+
+  /** Returns the size of the message. */
+  send(receivers: readonly MemberId[], message: EventMessage): number {
+    const writer = new ByteWriter(256);
+    messageCodec.write(writer, message);
+    const body = writer.copy();
+    for (const to of receivers) this.#link.send(to, { type: "events", shard: 0, body });
+    return body.length;
+  }
+}
+
+/** Returns undefined if the bytes are no message. */
+function decode(body: Uint8Array): EventMessage | undefined {
+  const reader = new ByteReader();
+  reader.reset(body);
+  try {
+    return messageCodec.read(reader);
+  } catch (error) {
+    if (error instanceof DecodeError) return undefined;
+    throw error;
+  }
+}

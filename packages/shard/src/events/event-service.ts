@@ -1,0 +1,180 @@
+/**
+ * Serves the events of this node's replicas to other nodes (docs/design/interfaces.md#events). Each of their feeds has a
+ * reader here, whose queue is the reply to the next poll. A poll says all that is needed to open that reader again.
+ */
+import type { MemberId } from "@quipu/consensus";
+import type { Clock } from "@quipu/core";
+import type { EventQuery } from "./event.ts";
+import { type EventLink, type Poll, pollMsMax } from "./event-messages.ts";
+import { EventReader, type ReaderHost, waitingMaxOf } from "./event-reader.ts";
+import type { EventSources } from "./event-sources.ts";
+import { queryName, type Watcher } from "./interest.ts";
+
+/** The maximum number of feeds that a node serves. With more, their queues would be too short for a large record. */
+const feedsMax = 8_000;
+/** The maximum number of queries whose recent events a node remembers for others. Further ones need a search. */
+const leasesMax = 8_000;
+/** Feeds and queries are forgotten if their node has not named them for this long. */
+export const leaseMs = 6_000;
+const checkIntervalMs = 50;
+/** Replies leave at about 32 MB/s at most, because the logs need the same connections. */
+const bytesPerMs = 32 * 1024;
+
+interface Lease extends Watcher {
+  heardMs: number;
+}
+
+interface ServedFeed {
+  readonly node: MemberId;
+  readonly reader: EventReader;
+  /** The last poll, and its time. */
+  poll: Poll;
+  heardMs: number;
+  /** The position of the reply to that poll. Undefined while it waits. */
+  sentUpTo: number | undefined;
+}
+
+export class EventService {
+  readonly #sources: EventSources;
+  readonly #link: EventLink;
+  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  readonly #host: ReaderHost;
+  readonly #feeds = new Map<string, ServedFeed>();
+  readonly #leases = new Map<string, Lease>();
+  /** The feeds whose polls are answered next. */
+  readonly #due = new Set<ServedFeed>();
+  #cancelCheck: (() => void) | undefined;
+  #cancelSending: (() => void) | undefined;
+
+  constructor(sources: EventSources, link: EventLink, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+    this.#sources = sources;
+    this.#link = link;
+    this.#clock = clock;
+    this.#host = {
+      waitingMax: () => waitingMaxOf(this.#feeds.size),
+      closed: (reader) => sources.delete(reader),
+      followsMore: (reader) => reader.onEvents(),
+      turns: { run: (wake) => wake() },
+    };
+    link.onRequest = (node, message): void => {
+      if (message.type === "poll") this.#onPoll(node, message);
+      else if (message.type === "close") this.#drop(nameOf(node, message));
+      else for (const query of message.queries) this.#lease(query);
+      this.#checkLater();
+    };
+  }
+
+  /** Sends the other nodes to other replicas. */
+  close(): void {
+    this.#link.onRequest = (node, message): void => {
+      if (message.type === "poll") this.#refuse(node, message);
+    };
+    this.#cancelCheck?.();
+    this.#cancelSending?.();
+    for (const { node, poll } of this.#feeds.values()) this.#refuse(node, poll);
+  }
+
+  #lease(query: EventQuery): void {
+    const name = queryName(query);
+    const known = this.#leases.get(name);
+    const heardMs = this.#clock.monotonicMs();
+    if (known !== undefined) known.heardMs = heardMs;
+    else if (this.#leases.size < leasesMax) {
+      const lease = { query, heardMs };
+      this.#leases.set(name, lease);
+      this.#sources.add(lease);
+    }
+  }
+
+  #onPoll(node: MemberId, poll: Poll): void {
+    const feed = this.#feeds.get(nameOf(node, poll));
+    if (feed === undefined) return this.#open(node, poll);
+    if (poll.sequence <= feed.poll.sequence) return;
+    if (feed.sentUpTo !== poll.after || !this.#isServed(feed)) return this.#refuse(node, poll);
+    feed.poll = poll;
+    feed.heardMs = this.#clock.monotonicMs();
+    feed.sentUpTo = undefined;
+    if (feed.reader.hasQueued) this.#wake(feed);
+  }
+
+  #open(node: MemberId, poll: Poll): void {
+    const { shard, query, after, isLive, atLeast } = poll;
+    if (this.#feeds.size >= feedsMax) return this.#refuse(node, poll);
+    const reader = new EventReader(this.#host, query, undefined);
+    const feed = { node, reader, poll, heardMs: this.#clock.monotonicMs(), sentUpTo: undefined };
+    this.#feeds.set(nameOf(node, poll), feed);
+    this.#sources.add(reader);
+    reader.follow(shard, after, isLive);
+    reader.onEvents = () => this.#wake(feed);
+    const source = this.#sources.serving(shard);
+    if (source === undefined || source.machine.appliedLsn < atLeast || !source.join(reader)) this.#refuse(node, poll);
+  }
+
+  #isServed({ reader, poll }: ServedFeed): boolean {
+    return this.#sources.serving(poll.shard)?.has(reader) === true;
+  }
+
+  #refuse(node: MemberId, poll: Poll): void {
+    this.#drop(nameOf(node, poll));
+    this.#link.send([node], { type: "reply", feed: poll.feed, sequence: poll.sequence, page: "refused" });
+  }
+
+  #drop(name: string): void {
+    const feed = this.#feeds.get(name);
+    if (feed === undefined) return;
+    this.#feeds.delete(name);
+    this.#due.delete(feed);
+    feed.reader.close();
+  }
+
+  #wake(feed: ServedFeed): void {
+    if (feed.sentUpTo !== undefined) return;
+    this.#due.add(feed);
+    this.#cancelSending ??= this.#clock.setTimer(0, () => this.#send());
+  }
+
+  #send(): void {
+    let bytes = 0;
+    // The shortest replies go first, so that one user's flood of events does not hold up those of others.
+    for (const feed of [...this.#due].sort((left, right) => left.reader.fullness - right.reader.fullness)) {
+      if (bytes >= 4 * bytesPerMs) break;
+      this.#due.delete(feed);
+      const { node, reader, poll } = feed;
+      const page = reader.takePage(poll.shard);
+      feed.sentUpTo = page?.upTo ?? poll.after;
+      bytes += this.#link.send([node], {
+        type: "reply",
+        feed: poll.feed,
+        sequence: poll.sequence,
+        page: page ?? "searching",
+      });
+    }
+    this.#cancelSending =
+      bytes === 0 ? undefined : this.#clock.setTimer(Math.ceil(bytes / bytesPerMs), () => this.#send());
+  }
+
+  #checkLater(): void {
+    if (this.#feeds.size + this.#leases.size === 0) return;
+    this.#cancelCheck ??= this.#clock.setTimer(this.#feeds.size > 0 ? checkIntervalMs : pollMsMax / 2, () => {
+      this.#cancelCheck = undefined;
+      this.#check(this.#clock.monotonicMs());
+      this.#checkLater();
+    });
+  }
+
+  #check(nowMs: number): void {
+    for (const [name, lease] of this.#leases) {
+      if (nowMs - lease.heardMs < leaseMs) continue;
+      this.#leases.delete(name);
+      this.#sources.delete(lease);
+    }
+    for (const feed of this.#feeds.values()) {
+      if (nowMs - feed.heardMs >= leaseMs || !this.#isServed(feed)) this.#refuse(feed.node, feed.poll);
+      else if (nowMs - feed.heardMs >= pollMsMax) this.#wake(feed);
+    }
+  }
+}
+
+function nameOf(node: MemberId, { feed }: Pick<Poll, "feed">): string {
+  return `${node} ${feed}`;
+}
