@@ -111,7 +111,7 @@ function reviseScript(
   const run = scripts.run(call, assumption.run, own);
   if (run === undefined) return [nothingAssumed, { type: "again", because: "conflict" }];
   if (isAll && run.reply.type === "error") return [nothingAssumed, { ...run.reply, type: "refused", place }];
-  return run === assumption.run ? [assumption, undefined] : [{ ...nothingAssumed, run }, wrongAssumption];
+  return run === assumption.run ? [assumption, undefined] : [{ run, ...nothingAssumed }, wrongAssumption];
 }
 
 /**

@@ -113,7 +113,7 @@ export class ScriptPass {
     if (run === undefined) return undefined;
     for (const { key, after } of run.keys) this.#predicted.set(keyText(database, key), after);
     const isStored = this.#storesReplies && outcomeBytes(run.reply) <= storedBytesMax;
-    return { ...run, source, exhausted, clockMs, stored: isStored ? run.reply : { type: "error", code: "INDOUBT" } };
+    return { source, exhausted, clockMs, stored: isStored ? run.reply : { type: "error", code: "INDOUBT" }, ...run };
   }
 }
 

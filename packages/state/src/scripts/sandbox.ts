@@ -73,7 +73,7 @@ export class ScriptSandbox {
   run(call: ScriptOperation, keys: readonly ImagedKey[], { exhausted, clockMs }: Circumstances): ScriptRun | undefined {
     const state = this.#state;
     if (state.budget.isUsedUp) return unchanged(keys, failure("TOO_MANY_STEPS"));
-    const loaded = keys.map((each) => ({ ...each, decoded: decodeImage(each.image) }));
+    const loaded = keys.map((each) => ({ decoded: decodeImage(each.image), ...each }));
     const images = loaded.map(({ decoded }) => decoded);
     if (images.reduce((sum, { bytes }) => sum + bytes, 0) > imagesBytesMax) return unchanged(keys, keysTooLarge);
     const isBehind = ({ rules, held, entries }: KeyImage): boolean => {
@@ -105,14 +105,18 @@ export class ScriptSandbox {
     const changes = call.type === "runScript" ? changesInJournal(state) : undefined;
     const found = keys.map((each) => {
       const { entries, room } = changes?.get(keyText(each.database, each.key)) ?? noChanges;
-      return { ...each, entries, room, after: entries.length === 0 ? each.image : this.#imageAfter(each) };
+      return { entries, room, after: entries.length === 0 ? each.image : this.#imageAfter(each), ...each };
     });
     state.journal.rollBack();
     return {
       reply,
       steps: state.budget.spent - spent,
       keys: found.map(({ database, key, image, after, entries, room }) => ({
-        ...{ database, key, image, after, room },
+        database,
+        key,
+        image,
+        after,
+        room,
         // No limit counts the fields that the script has both created and deleted.
         entries: entries.filter(
           (each) =>
@@ -143,7 +147,7 @@ export class ScriptSandbox {
       images.flatMap((image) => image.rules.rules).map((rule) => [keyText(rule.database, rule.prefix), rule]),
     );
     const list = { version: rules.list.version + 1, rules: [...all.values()] };
-    const name = stringOfBytes(encodeRules({ ...list, version: 0 }));
+    const name = all.size === 0 ? "" : stringOfBytes(encodeRules({ ...list, version: 0 }));
     if (name === this.#rules) return;
     this.#rules = name;
     invariant(rules.adopt(list, { lsn: lsn(0), index: 0 }, 0, 0) === "adopted", "the rules of some keys are invalid");
