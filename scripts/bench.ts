@@ -23,6 +23,7 @@ import { benchmarkScripts } from "./bench/groups/lua-scripts.ts";
 import { benchmarkLocks } from "./bench/groups/locks.ts";
 import { benchmarkCores } from "./bench/groups/raft.ts";
 import { benchmarkLargeState, benchmarkManyRetries } from "./bench/groups/large-state.ts";
+import { benchmarkMoves } from "./bench/groups/moves.ts";
 import { benchmarkOpenHolds } from "./bench/groups/open-holds.ts";
 import { benchmarkIncrements, benchmarkReads } from "./bench/groups/redis-loads.ts";
 import { benchmarkStandbyLag } from "./bench/groups/standby-lag.ts";
@@ -70,7 +71,8 @@ const groups = {
   forwarding: [benchmarkForwarding, "increments through a node without a replica of the shard"],
   "shard-steps": [benchmarkShardSteps, "time without a write while a shard is split or moved"],
   "large-split": [benchmarkLargeSplit, "the split of a shard with two million counters"],
-  growth: [benchmarkGrowth, "a million counters move; a node joins and gets its share"],
+  growth: [benchmarkGrowth, "processor time for an addition on three, six and nine nodes"],
+  moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
   scale: [benchmarkScale, "1, 3 and 5 nodes, beside what the cost model predicts"],
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos beside Raft"],
   "engine-postgresql": [benchmarkPostgresql, "a log in PostgreSQL, beside rows there"],

@@ -8,7 +8,7 @@ import { connect } from "quipudb-client";
 import { FailoverLoad } from "../failover-load.ts";
 import { quipuAddress, startCluster } from "../peers/quipu-cluster.ts";
 import { type BenchOptions, print } from "../report.ts";
-import { fill } from "./growth.ts";
+import { fill } from "./moves.ts";
 
 const repetitions = 10;
 /** The number of other counters, spread over all shards. They give splits and moves data to copy. */

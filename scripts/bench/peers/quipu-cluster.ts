@@ -1,6 +1,7 @@
 /** Quipu for benchmarks: a single server, or a cluster whose nodes can be killed and restarted one by one. */
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import type { ClusterShardStatus } from "@quipu/cluster";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
 import type { Peer } from "./services.ts";
@@ -223,10 +224,16 @@ export class QuipuCluster implements Peer {
     return [...this.#servers.values()].filter(({ isRunning }) => isRunning);
   }
 
-  async #hasSettled(replicas: number): Promise<boolean> {
+  async shards(): Promise<readonly ClusterShardStatus[]> {
     const response = await fetch(`${this.httpUrls[0]}/v1/cluster`);
-    const { cluster } = (await response.json()) as { readonly cluster: { readonly shards: readonly PlacedShard[] } };
-    return cluster.shards.every(
+    const { cluster } = (await response.json()) as {
+      readonly cluster: { readonly shards: readonly ClusterShardStatus[] };
+    };
+    return cluster.shards;
+  }
+
+  async #hasSettled(replicas: number): Promise<boolean> {
+    return (await this.shards()).every(
       (each) => each.shard === 0 || (each.replicas.length === replicas && each.move === null),
     );
   }
@@ -242,12 +249,6 @@ export class QuipuCluster implements Peer {
     const replies = await Promise.all(this.ports.map((port) => askRedis(port, "GET bench:probe").catch(() => "")));
     return replies.every((reply) => reply.startsWith("$"));
   }
-}
-
-interface PlacedShard {
-  readonly shard: number;
-  readonly replicas: readonly string[];
-  readonly move: unknown;
 }
 
 /** The name of the leader, or of the server itself if it is alone; undefined if it knows none. */
