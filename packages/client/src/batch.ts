@@ -15,8 +15,15 @@ import type { Session } from "./session.ts";
 export type Resolve = (result: OperationResult) => void;
 export type Reject = (error: QuipuError) => void;
 
+/** The sender of a batch. */
+export interface Lane {
+  /** Sends what can be sent, at the end of the turn. */
+  wake(): void;
+}
+
 export class Batch {
-  /** The position of the batch in call order, by its first operation. Never changes. */
+  readonly lane: Lane;
+  /** The position of the batch among those of all lanes, by its first operation. Never changes. */
   readonly sequence: number;
   readonly deadlineMs: number;
   /** The operations as words in multibulk form; set when the batch accepts no more. */
@@ -50,8 +57,13 @@ export class Batch {
   readonly #rejects: Reject[] = [];
   /** The keys, as long as the batch contains only reads. */
   #readKeys: string[] | undefined = [];
+  /** The older batches for which this one is held. Undefined if there are none. */
+  #awaited: Set<Batch> | undefined = undefined;
+  /** The lanes that hold a batch for this one. */
+  #waitingLanes: Set<Lane> | undefined = undefined;
 
-  constructor(sequence: number, deadlineMs: number) {
+  constructor(lane: Lane, sequence: number, deadlineMs: number) {
+    this.lane = lane;
     this.sequence = sequence;
     this.deadlineMs = deadlineMs;
   }
@@ -84,6 +96,35 @@ export class Batch {
     return this.inDoubt || this.pending > 0;
   }
 
+  /** Keeps this batch behind `earlier`, which has a call on one of its slots. */
+  follow(earlier: Batch): void {
+    if (earlier === this || !this.#mustAwait(earlier)) return;
+    (this.#awaited ??= new Set()).add(earlier);
+    (earlier.#waitingLanes ??= new Set()).add(this.lane);
+  }
+
+  /** Ends the hold if nothing has to be awaited any more. Returns true if the batch may be sent. */
+  release(): boolean {
+    if (this.#awaited === undefined) return true;
+    for (const earlier of this.#awaited) {
+      if (this.#mustAwait(earlier)) return false;
+      this.#awaited.delete(earlier);
+    }
+    this.#awaited = undefined;
+    return true;
+  }
+
+  /** Within a lane, the queue keeps the order of all batches that are not held. */
+  #mustAwait(earlier: Batch): boolean {
+    return !earlier.settled && (earlier.lane !== this.lane || earlier.#awaited !== undefined);
+  }
+
+  #end(): void {
+    this.settled = true;
+    this.#awaited = undefined;
+    this.#waitingLanes?.forEach((lane) => lane.wake());
+  }
+
   /** Adds an operation; the caller appends its words to the body. */
   push(operation: Operation, key: string, words: number, resolve: Resolve, reject: Reject): void {
     invariant(this.body === undefined, "an operation for a sealed batch");
@@ -98,7 +139,7 @@ export class Batch {
   /** Resolves or rejects each operation with its reply. `replies` has one per operation. */
   settle(replies: readonly ReplyValue[]): void {
     if (this.settled) return;
-    this.settled = true;
+    this.#end();
     for (let index = 0; index < this.#asked.length; index++) {
       const result = readResult(this.#asked[index] as Operation, replies[index], this.#isUnknown);
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
@@ -121,7 +162,7 @@ export class Batch {
    */
   fail(code: ErrorCode, message: string, cause?: unknown): void {
     if (this.settled) return;
-    this.settled = true;
+    this.#end();
     const isRead = this.#readKeys !== undefined || (this.isCommand && this.#asked[0]?.isRead === true);
     const outcome: Outcome = this.#isUnknown && !isRead ? "unknown" : "definite";
     for (const reject of this.#rejects) reject(new QuipuError(code, message, { outcome, cause }));
@@ -192,6 +233,9 @@ export class Attempt implements Expectation {
 
 const utf8BytesPerUnitMax = 3;
 
+/** The most held batches that others overtake. It limits the work of a turn, however long the queue is. */
+const passedMax = 256;
+
 /**
  * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. The last one accepts more
  * operations until it is full or sent.
@@ -202,7 +246,8 @@ export class BatchQueue {
   /** The last batch of #waiting, while it accepts more operations; its words are in #words. */
   #open: Batch | undefined = undefined;
   readonly #words = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes));
-  #lastSequence = 0;
+  /** The number of held batches at the head of #waiting that {@link next} has passed. */
+  #passed = 0;
 
   get length(): number {
     return this.#waiting.length;
@@ -217,15 +262,14 @@ export class BatchQueue {
    * Returns the batch to add an operation to, given the operation's size in `words` and `characters`. Calls `begin` if
    * a new batch is needed. `isAlone` is true if the operation needs its own batch.
    */
-  openFor(words: number, characters: number, isAlone: boolean, begin: (sequence: number) => Batch): Batch {
+  openFor(words: number, characters: number, isAlone: boolean, begin: () => Batch): Batch {
     const open = this.#open;
     if (!isAlone && open !== undefined && !open.settled && open.takesMore) {
       const bytes = this.#words.length + characters * utf8BytesPerUnitMax;
       if (bytes < batchBodyBytesMax && open.words + words <= batchWordsMax) return open;
     }
     this.#seal();
-    this.#lastSequence++;
-    const batch = begin(this.#lastSequence);
+    const batch = begin();
     this.#open = batch;
     this.#waiting.push(batch);
     return batch;
@@ -236,20 +280,34 @@ export class BatchQueue {
     if (this.#open !== undefined && this.#open.deadlineMs < timeMs) this.#seal();
   }
 
+  /** Closes the open batch for further operations if it is older than `batch`. */
+  sealOlderThan(batch: Batch): void {
+    if (this.#open !== undefined && this.#open.sequence < batch.sequence) this.#seal();
+  }
+
   /**
-   * The next batch to send, with its body complete; undefined if there is none. It stays in the queue until {@link
-   * shift}.
+   * The first batch that is not held, with its body complete; undefined if there is none. It stays in the queue until
+   * {@link shift}.
    */
   first(): Batch | undefined {
-    while (this.#waiting[0]?.settled === true) this.shift();
-    const batch = this.#waiting[0];
-    if (batch !== undefined && batch === this.#open) this.#seal();
-    return batch;
+    this.#passed = 0;
+    return this.next();
+  }
+
+  /** Like {@link first}, but does not look again at the batches that were held then. */
+  next(): Batch | undefined {
+    while (this.#passed < Math.min(passedMax, this.#waiting.length)) {
+      const batch = this.#waiting[this.#passed] as Batch;
+      if (batch === this.#open) this.#seal();
+      if (batch.settled) this.shift();
+      else if (batch.release()) return batch;
+      else this.#passed++;
+    }
+    return undefined;
   }
 
   shift(): void {
-    if (this.#waiting[0] === this.#open) this.#seal();
-    const batch = this.#waiting.shift();
+    const batch = this.#passed === 0 ? this.#waiting.shift() : this.#waiting.splice(this.#passed, 1)[0];
     if (batch !== undefined) batch.queued = false;
   }
 

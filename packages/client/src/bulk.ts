@@ -2,7 +2,7 @@
 import { namedResult, QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import { type CommandWords, countedKeyAt, countedWords, enqueue, sendAlone } from "./commands.ts";
-import type { Dispatcher } from "./dispatcher.ts";
+import type { Lanes } from "./lanes.ts";
 import { invalidReply, itemsOf, type Operation, operation, plainCommand, type Reply } from "./operations.ts";
 
 /** A session that the caller stores, so that another process can continue it. */
@@ -36,10 +36,10 @@ const sessionCommand: Operation = operation("Q.SESSION", (reply) => {
 
 /** See {@link Client.bulk}. */
 export class Bulk {
-  readonly #dispatcherOf: (key: string | Uint8Array) => Dispatcher;
+  readonly #lanes: Lanes;
 
-  constructor(dispatcherOf: (key: string | Uint8Array) => Dispatcher) {
-    this.#dispatcherOf = dispatcherOf;
+  constructor(lanes: Lanes) {
+    this.#lanes = lanes;
   }
 
   /**
@@ -58,7 +58,7 @@ export class Bulk {
         };
         try {
           const words = countedWords(command);
-          enqueue(this.#dispatcherOf(words[countedKeyAt] ?? ""), plainCommand, "", words, false, settle, settle);
+          enqueue(this.#lanes, plainCommand, [words[countedKeyAt] ?? ""], words, false, settle, settle);
         } catch (error) {
           if (!(error instanceof QuipuError)) throw error;
           settle(error);
@@ -72,12 +72,12 @@ export class Bulk {
    * it, so running it twice must be harmless.
    */
   runIdempotent(words: readonly (string | Uint8Array)[]): Promise<Reply> {
-    return sendAlone(this.#dispatcherOf(""), plainCommand, words);
+    return sendAlone(this.#lanes, plainCommand, words.slice(1), words);
   }
 
   /** Opens a session for {@link runBatch}. `lifetimeMs` is at most seven days. */
   openSession(lifetimeMs: number): Promise<StoredSession> {
-    return sendAlone(this.#dispatcherOf(""), sessionCommand, ["Q.SESSION", String(lifetimeMs)]);
+    return sendAlone(this.#lanes, sessionCommand, [], ["Q.SESSION", String(lifetimeMs)]);
   }
 
   /**
@@ -91,13 +91,14 @@ export class Bulk {
       const replies = itemsOf(namedResult("batch", itemsOf(reply)).replies);
       return replies.length === commands.length ? { replies, isRepeated } : invalidReply;
     });
-    const words = commands.flatMap(countedWords);
-    return await sendAlone(this.#dispatcherOf(""), { ...batchCommand, waitsForKeys: true }, [
+    const counted = commands.map(countedWords);
+    const keys = counted.map((words) => words[countedKeyAt] ?? "");
+    return await sendAlone(this.#lanes, { ...batchCommand, waitsForKeys: true }, keys, [
       "Q.BATCH",
       session,
       String(number),
       String(lowestOpen),
-      ...words,
+      ...counted.flat(),
     ]);
   }
 }

@@ -1,17 +1,16 @@
-/** The client, as used by applications. Connects the pool and the dispatchers. */
+/** The client, as used by applications. Connects the pool and the lanes. */
 import process from "node:process";
 import { nodeVersionProblem, QuipuError } from "@quipu/core";
-import { encodeUtf8, prefixPattern, type ReplyValue } from "@quipu/protocol";
-import { keySlot } from "@quipu/routing";
+import { prefixPattern, type ReplyValue } from "@quipu/protocol";
 import { checkKey, checkRecord, checkText, isRecord } from "./arguments.ts";
 import type { Resolve } from "./batch.ts";
 import { Bulk } from "./bulk.ts";
-import { type ChangeOptions, type CommandWords, digitsOf, runCommand, sendAlone } from "./commands.ts";
+import { type ChangeOptions, type CommandWords, digitsOf, runCommand, sendAlone, withFence } from "./commands.ts";
 import { Counter } from "./counter.ts";
-import { Dispatcher, OpenOperations } from "./dispatcher.ts";
 import { type Address, endpointName, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
 import { type Amounts, Hold, type HoldOptions, openHold } from "./hold.ts";
+import { Lanes } from "./lanes.ts";
 import { lead, type LeadOptions, type Lock, type LockOptions, takeLock } from "./lock.ts";
 import { type Reply, transaction } from "./operations.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
@@ -73,15 +72,14 @@ export async function connect(address: string | readonly string[], options: Clie
  */
 export class Client {
   /** The calls for programs that load a lot of data. */
-  readonly bulk: Bulk = new Bulk((key) => this.#dispatcherOf(key));
+  readonly bulk: Bulk;
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
   readonly #slow: SlowRequests;
   readonly #lockWaits: SlowRequests;
   readonly #watches: SlowRequests;
   readonly #locks = new Set<Lock>();
-  /** One dispatcher per session. */
-  readonly #dispatchers: readonly Dispatcher[];
+  readonly #lanes: Lanes;
   /** Makes connect() fail at once. Called if further attempts cannot help. */
   #giveUp: (error: QuipuError) => void = () => undefined;
   #lastLoss: QuipuError | undefined = undefined;
@@ -93,11 +91,12 @@ export class Client {
     this.#options = options;
     this.#pool = new Pool(address, options, {
       ready: () => {
-        for (const dispatcher of this.#dispatchers) dispatcher.linkReady();
+        for (const lane of this.#lanes.all) lane.wake();
       },
+      learned: (nodes) => this.#lanes.follow(nodes),
       lost: (_, cause) => {
         this.#lastLoss = cause;
-        for (const dispatcher of this.#dispatchers) dispatcher.linkLost(cause);
+        for (const lane of this.#lanes.all) lane.linkLost(cause);
         this.#giveUpIfFinal();
         this.#heardLoss();
       },
@@ -105,8 +104,8 @@ export class Client {
     this.#slow = new SlowRequests(address, options, this.#pool, searchesMax);
     this.#lockWaits = new SlowRequests(address, options, this.#pool, lockWaitsMax);
     this.#watches = new SlowRequests(address, options, this.#pool, watchesMax);
-    const open = new OpenOperations(options.operationsOpenMax);
-    this.#dispatchers = Array.from({ length: options.sessions }, () => new Dispatcher(options, this.#pool, open));
+    this.#lanes = new Lanes(options, this.#pool);
+    this.bulk = new Bulk(this.#lanes);
     this.#pool.start();
   }
 
@@ -115,7 +114,7 @@ export class Client {
    * @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT (the key has a lone surrogate, which UTF-8 cannot represent)
    */
   counter(key: string): Counter {
-    return new Counter(key, this.#dispatcherOf(key), this.#slow);
+    return new Counter(key, this.#lanes, this.#slow);
   }
 
   /**
@@ -124,7 +123,7 @@ export class Client {
    * @throws as {@link Client.counter}
    */
   hash(key: string): Hash {
-    return new Hash(key, this.#dispatcherOf(key));
+    return new Hash(key, this.#lanes);
   }
 
   /**
@@ -153,11 +152,11 @@ export class Client {
    * string value as its bytes. A command with several keys needs the same hash tag in all, or an `idempotencyKey`.
    */
   async run(words: CommandWords, options: ChangeOptions = {}): Promise<Reply> {
-    return await runCommand((key) => this.#dispatcherOf(key), words, options);
+    return await runCommand(this.#lanes, words, options);
   }
 
   #send(
-    { key, words, body }: TransactionWords,
+    { keys, words, body }: TransactionWords,
     { commitProtocol, idempotencyKey, fence }: TransactionOptions,
   ): Promise<readonly ReplyValue[]> {
     return new Promise((resolve, reject) => {
@@ -168,7 +167,7 @@ export class Client {
       const isAlone = once.length > 0;
       const count = words + before.length + (isAlone ? once.length : 1);
       const take = resolve as Resolve;
-      const out = this.#dispatcherOf(key).begin(transaction, key, count, take, reject, body.length, isAlone);
+      const out = this.#lanes.begin(transaction, withFence(keys, fence), count, take, reject, body.length, isAlone);
       if (!isAlone) out?.raw(transaction.word);
       for (const word of [...once, ...before]) out?.bulkText(word);
       out?.raw(body);
@@ -182,7 +181,7 @@ export class Client {
    * before)
    */
   hold(amounts: Amounts, options: HoldOptions): Promise<Hold> {
-    return openHold((key) => this.#dispatcherOf(key), amounts, options);
+    return openHold(this.#lanes, amounts, options);
   }
 
   /**
@@ -192,7 +191,7 @@ export class Client {
    */
   lock(name: string, options: LockOptions = {}): Promise<Lock | null> {
     const { clock } = this.#options.ports;
-    const ports = { dispatcher: this.#dispatcherOf(name), requests: this.#lockWaits, clock, held: this.#locks };
+    const ports = { lanes: this.#lanes, requests: this.#lockWaits, clock, held: this.#locks };
     return takeLock(ports, name, options);
   }
 
@@ -224,7 +223,7 @@ export class Client {
   /** Returns a handle for the hold with this id, which another call or process has made. Sends no request. */
   heldAs(id: string): Hold {
     checkText(id, "the id of a hold");
-    return new Hold(id, new Map(), this.#dispatcherOf(id));
+    return new Hold(id, new Map(), this.#lanes);
   }
 
   /**
@@ -233,26 +232,25 @@ export class Client {
    * @throws QuipuError BOUND_EXCLUDES_VALUE: counters break the rule; the message names some
    */
   async setRule(prefix: string, rule: RuleProperties | string, options: RuleOptions = {}): Promise<void> {
-    await setRule(this.#dispatcherOf(""), prefix, rule, options);
+    await setRule(this.#lanes, prefix, rule, options);
   }
 
   /** Deletes the rule of a prefix. Resolves to false if there was none. */
   async deleteRule(prefix: string, options: RuleOptions = {}): Promise<boolean> {
-    return await deleteRule(this.#dispatcherOf(""), prefix, options);
+    return await deleteRule(this.#lanes, prefix, options);
   }
 
   /** Lists the rules whose prefix begins with `prefix`. */
   async rules(prefix: string = ""): Promise<readonly ListedRule[]> {
-    return await listRules(this.#dispatcherOf(""), prefix);
+    return await listRules(this.#lanes, prefix);
   }
 
   /** Reads the values of up to 16,384 counters at one moment; 0n for those that do not exist. */
   async getMany(keys: readonly string[]): Promise<readonly bigint[]> {
     if (typeof keys === "string") throw new QuipuError("INVALID_ARGUMENT", "give the keys as an array");
-    const [first] = keys;
-    if (first === undefined) return [];
+    if (keys.length === 0) return [];
     for (const key of keys) checkKey(key);
-    return await sendAlone(this.#dispatcherOf(first), readMany, ["MGET", ...keys]);
+    return await sendAlone(this.#lanes, readMany, keys, ["MGET", ...keys]);
   }
 
   /**
@@ -262,16 +260,15 @@ export class Client {
   async *list(options: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
     checkRecord(options);
     const { prefix = "" } = options;
-    const dispatcher = this.#dispatcherOf("");
     checkText(prefix, "a prefix");
     const match = prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];
     let cursor = "0";
     let count = searchedKeysMin;
     do {
       const words = ["SCAN", cursor, ...match, "COUNT", String(count)];
-      const found = await sendAlone<FoundKeys>(dispatcher, scan, words);
+      const found = await sendAlone<FoundKeys>(this.#lanes, scan, [], words);
       const infos = found.keys.map((key) =>
-        sendAlone<CounterInfo | null>(this.#dispatcherOf(key), foundInfoOf(key), ["Q.INFO", key]),
+        sendAlone<CounterInfo | null>(this.#lanes, foundInfoOf(key), key, ["Q.INFO", key]),
       );
       for (const info of await Promise.all(infos)) if (info !== null) yield info;
       // If few keys have the prefix, scan more at a time.
@@ -295,7 +292,7 @@ export class Client {
    */
   close(): Promise<void> {
     for (const lock of this.#locks) lock.abandon();
-    for (const dispatcher of this.#dispatchers) dispatcher.close();
+    for (const lane of this.#lanes.all) lane.close();
     this.#slow.close();
     this.#lockWaits.close();
     this.#watches.close();
@@ -323,7 +320,7 @@ export class Client {
         end();
         reject(error);
       };
-      Promise.all(this.#dispatchers.map((dispatcher) => dispatcher.whenUsable())).then(
+      Promise.all(this.#lanes.all.map((lane) => lane.whenUsable())).then(
         () => {
           end();
           resolve();
@@ -358,13 +355,6 @@ export class Client {
 
   #names(): string {
     return this.#pool.links.map((link) => endpointName(link.endpoint)).join(", ");
-  }
-
-  /** Chooses the dispatcher by hash slot, so that operations on keys with the same hash tag stay in order. */
-  #dispatcherOf(key: string | Uint8Array): Dispatcher {
-    const { length } = this.#dispatchers;
-    const slot = length === 1 ? 0 : keySlot(key instanceof Uint8Array ? key : encodeUtf8(String(key)));
-    return this.#dispatchers[slot % length] as Dispatcher;
   }
 }
 

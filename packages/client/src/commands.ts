@@ -8,7 +8,7 @@ import crypto from "node:crypto";
 import { QuipuError } from "@quipu/core";
 import { checkRecord, checkSize, checkText, isLonger, isRecord, notInt64, toInt64, wordText } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
-import type { Dispatcher } from "./dispatcher.ts";
+import type { Key, Keys, Lanes } from "./lanes.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
 import { keyBytesMax } from "./options.ts";
 
@@ -79,15 +79,25 @@ export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryOptions): readon
   return expiresAtMs === undefined ? [] : ["PXAT", digitsOf(expiresAtMs)];
 }
 
-/** Sends a change of the counter `words[1]`, in a batch unless the options need a separate request. */
+/** Adds the name of the lock to the keys of a change, so that a later release does not overtake it. */
+export function withFence(keys: readonly Key[], fence: Fence | undefined): readonly Key[] {
+  return fence === undefined ? keys : [...keys, fence.name];
+}
+
+/**
+ * Sends a change of the counter `words[1]`, in a batch unless the options need a separate request. Only then may
+ * `otherKeys` be in other slots.
+ */
 export async function sendChange<Result>(
-  dispatcher: Dispatcher,
+  lanes: Lanes,
   operation: Operation,
   words: readonly [name: string, key: string, ...rest: readonly string[]],
   options: ChangeOptions,
+  otherKeys: readonly string[] = [],
 ): Promise<Result> {
-  if (needsOwnRequest(options)) return await sendAlone(dispatcher, operation, [...outerWords(options), ...words]);
-  return await send(dispatcher, operation, words[1], [`*${words.length}`, ...words], false);
+  if (!needsOwnRequest(options)) return await send(lanes, operation, words[1], [`*${words.length}`, ...words], false);
+  const all = [...outerWords(options), ...words];
+  return await sendAlone(lanes, operation, withFence([words[1], ...otherKeys], options.fence), all);
 }
 
 /**
@@ -95,11 +105,12 @@ export async function sendChange<Result>(
  * have an idempotency key.
  */
 export function sendAlone<Result>(
-  dispatcher: Dispatcher,
+  lanes: Lanes,
   operation: Operation,
+  keys: Keys,
   words: readonly (string | Uint8Array)[],
 ): Promise<Result> {
-  return send(dispatcher, operation, "", words, true);
+  return send(lanes, operation, keys, words, true);
 }
 
 /** An argument of a command: text, a number, or arbitrary bytes. */
@@ -131,21 +142,18 @@ export function countedWords(given: CommandWords): readonly (string | Uint8Array
 export const countedKeyAt = 2;
 
 /** See {@link Client.run}. */
-export function runCommand(
-  dispatcherOf: (key: string | Uint8Array) => Dispatcher,
-  given: CommandWords,
-  options: ChangeOptions,
-): Promise<Reply> {
+export function runCommand(lanes: Lanes, given: CommandWords, options: ChangeOptions): Promise<Reply> {
   const words = countedWords(given);
-  const isRequest = needsOwnRequest(options);
-  const all = isRequest ? [...outerWords(options), ...words.slice(1)] : words;
-  return send(dispatcherOf(words[countedKeyAt] ?? ""), plainCommand, "", all, isRequest);
+  if (!needsOwnRequest(options)) return send(lanes, plainCommand, [words[countedKeyAt] ?? ""], words, false);
+  const all = [...outerWords(options), ...words.slice(1)];
+  // Only the server knows which arguments are keys.
+  return sendAlone(lanes, plainCommand, withFence(words.slice(countedKeyAt), options.fence), all);
 }
 
 function send<Result>(
-  dispatcher: Dispatcher,
+  lanes: Lanes,
   operation: Operation,
-  key: string,
+  keys: Keys,
   words: readonly (string | Uint8Array)[],
   isAlone: boolean,
 ): Promise<Result> {
@@ -155,15 +163,15 @@ function send<Result>(
       if (word instanceof Uint8Array) checkSize(word, "an argument");
       else checkText(word, "an argument");
     }
-    enqueue(dispatcher, operation, key, words, isAlone, resolve as Resolve, reject);
+    enqueue(lanes, operation, keys, words, isAlone, resolve as Resolve, reject);
   });
 }
 
-/** Gives a command whose words have been checked to its dispatcher. Calls `resolve` or `reject` once. */
+/** Gives a command whose words have been checked to its lane. Calls `resolve` or `reject` once. */
 export function enqueue(
-  dispatcher: Dispatcher,
+  lanes: Lanes,
   operation: Operation,
-  key: string,
+  keys: Keys,
   words: readonly (string | Uint8Array)[],
   isAlone: boolean,
   resolve: Resolve,
@@ -171,7 +179,7 @@ export function enqueue(
 ): void {
   let length = 0;
   for (const word of words) length += word.length;
-  const out = dispatcher.begin(operation, key, words.length, resolve, reject, length, isAlone);
+  const out = lanes.begin(operation, keys, words.length, resolve, reject, length, isAlone);
   for (const word of words) {
     if (typeof word === "string") out?.bulkText(word);
     else out?.bulk(word);

@@ -11,7 +11,7 @@ import {
   sendAlone,
   sendChange,
 } from "./commands.ts";
-import type { Dispatcher } from "./dispatcher.ts";
+import type { Lanes } from "./lanes.ts";
 import { type HistoryOptions, readHistory } from "./history.ts";
 import {
   add,
@@ -100,14 +100,14 @@ const expireConditions = { none: "NX", some: "XX", later: "GT", earlier: "LT" } 
  */
 export class Counter {
   readonly key: string;
-  readonly #dispatcher: Dispatcher;
+  readonly #lanes: Lanes;
   readonly #slow: SlowRequests;
 
   /** Use {@link Client.counter}. */
-  constructor(key: string, dispatcher: Dispatcher, slow: SlowRequests) {
+  constructor(key: string, lanes: Lanes, slow: SlowRequests) {
     checkKey(key);
     this.key = key;
-    this.#dispatcher = dispatcher;
+    this.#lanes = lanes;
     this.#slow = slow;
   }
 
@@ -163,7 +163,7 @@ export class Counter {
 
   /** Reads the value, version, bounds and expiry; null if the counter does not exist. */
   info(): Promise<CounterInfo | null> {
-    return sendAlone(this.#dispatcher, infoOf(this.key), ["Q.INFO", this.key]);
+    return sendAlone(this.#lanes, infoOf(this.key), this.key, ["Q.INFO", this.key]);
   }
 
   /**
@@ -253,10 +253,9 @@ export class Counter {
     checkRecord(options);
     // The two keys may be on different shards, so a session cannot detect a retry.
     const idempotencyKey = options.idempotencyKey ?? crypto.randomUUID();
-    return await this.#change(whether, { ...options, idempotencyKey }, () => {
-      checkKey(key);
-      return [options.onlyIfAbsent === true ? "RENAMENX" : "RENAME", key];
-    });
+    checkKey(key);
+    const words = [options.onlyIfAbsent === true ? "RENAMENX" : "RENAME", this.key, key] as const;
+    return await sendChange(this.#lanes, whether, words, { ...options, idempotencyKey }, [key]);
   }
 
   /**
@@ -265,7 +264,7 @@ export class Counter {
    */
   async #change<Result>(operation: Operation, options: ChangeOptions, words: () => Words): Promise<Result> {
     const [name, ...rest] = words();
-    return await sendChange(this.#dispatcher, operation, [name, this.key, ...rest], options);
+    return await sendChange(this.#lanes, operation, [name, this.key, ...rest], options);
   }
 
   /**
@@ -279,7 +278,14 @@ export class Counter {
         return;
       }
       // The batch resolves each kind of operation with the type that its method returns.
-      const words = this.#dispatcher.begin(operation, this.key, 2 + count, resolve as Resolve, reject as Reject);
+      const words = this.#lanes.begin(
+        operation,
+        this.key,
+        2 + count,
+        resolve as Resolve,
+        reject as Reject,
+        this.key.length,
+      );
       if (words === undefined) return;
       words.raw(operation.word);
       words.bulkText(this.key);

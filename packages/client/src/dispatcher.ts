@@ -12,7 +12,7 @@
 import { Buffer } from "node:buffer";
 import { type ErrorCode, invariant, QuipuError } from "@quipu/core";
 import { appendCommand, type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
-import { Attempt, type AttemptOwner, Batch, BatchQueue, type Reject, type Resolve } from "./batch.ts";
+import { Attempt, type AttemptOwner, Batch, BatchQueue, type Lane, type Reject } from "./batch.ts";
 import type { Connection } from "./connection.ts";
 import { Backoff, type Link } from "./link.ts";
 import { type Operation, transaction } from "./operations.ts";
@@ -38,11 +38,11 @@ const deadlineSpread = 1 / 16;
 /** Node.js timers have a resolution of one millisecond. */
 const timerStepMs = 1;
 
-export class Dispatcher implements AttemptOwner {
+export class Dispatcher implements AttemptOwner, Lane {
+  readonly route: Route;
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
   readonly #open: OpenOperations;
-  readonly #route: Route;
   readonly #queue = new BatchQueue();
   readonly #sessions: SessionSource;
   readonly #backoff: Backoff;
@@ -76,24 +76,28 @@ export class Dispatcher implements AttemptOwner {
     this.#options = options;
     this.#pool = pool;
     this.#open = open;
-    this.#route = new Route(pool);
+    this.route = new Route(pool);
     this.#backoff = new Backoff(options.backoffFirstMs, options.backoffMaxMs, options.ports.random);
     this.#sessions = new SessionSource(options.sessionTtlMs, options.ports.clock);
   }
 
+  /** The writer for the words of the batch that {@link batchFor} has returned last. */
+  get words(): RespWriter {
+    return this.#queue.words;
+  }
+
   /**
-   * Accepts an operation; the caller appends its words (bulk strings) to the returned writer. Returns undefined if the
-   * operation was rejected. `isCommand` is true if the words are a complete command, which is sent outside the session.
+   * Returns the batch to which the caller must add its operation, which stays behind those in `earlier`. Calls `reject`
+   * and returns undefined if the operation is refused.
    */
-  begin(
+  batchFor(
     operation: Operation,
-    key: string,
     words: number,
-    resolve: Resolve,
+    bodyBytes: number,
+    isCommand: boolean,
+    earlier: readonly Batch[],
     reject: Reject,
-    bodyBytes: number = key.length,
-    isCommand = false,
-  ): RespWriter | undefined {
+  ): Batch | undefined {
     if (this.#closed) {
       reject(new QuipuError("CONNECTION_LOST", "the client is closed", { outcome: "definite" }));
       return undefined;
@@ -110,23 +114,19 @@ export class Dispatcher implements AttemptOwner {
       reject(new QuipuError("OVERLOADED", refusal));
       return undefined;
     }
-    if (!this.#flushScheduled) this.#scheduleFlush();
+    if (!this.#flushScheduled) this.wake();
+    for (const each of earlier) this.#queue.sealOlderThan(each);
     const batch = this.#queue.openFor(words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
     batch.isCommand = isCommand;
-    batch.push(operation, key, words, resolve, reject);
+    for (const each of earlier) batch.follow(each);
     batch.bytes += bytes;
-    return this.#queue.words;
-  }
-
-  /** Called when a link is ready. Unanswered batches are sent first, in order. */
-  linkReady(): void {
-    this.#scheduleFlush();
+    return batch;
   }
 
   /** Called when a link was lost and its attempts have been notified. Another link may be available. */
   linkLost(cause: QuipuError): void {
     this.#lastLoss = cause;
-    this.#scheduleFlush();
+    this.wake();
   }
 
   /** Fails all open operations and refuses new ones. */
@@ -148,12 +148,12 @@ export class Dispatcher implements AttemptOwner {
     this.#ended(attempt, "succeeded");
     this.#inFlight.delete(batch);
     this.#backoff.reset();
-    this.#route.succeeded();
+    this.route.succeeded();
     if (!batch.settled) {
       this.#forget(batch);
       batch.settle(replies);
     }
-    if (this.#queue.length > 0) this.#scheduleFlush();
+    if (this.#queue.length > 0) this.wake();
   }
 
   refused(attempt: Attempt, error: ReplyError): void {
@@ -164,17 +164,17 @@ export class Dispatcher implements AttemptOwner {
     const isUndecided = batch.inDoubt || batch.pending > 1;
     const isPassing = isTemporary(code) || (code === "CONFLICT" && (isUndecided || batch.waitsForKeys));
     this.#ended(attempt, isPassing ? "refused" : "succeeded");
-    if (this.#queue.length > 0) this.#scheduleFlush();
+    if (this.#queue.length > 0) this.wake();
     if (batch.settled) return;
     batch.lastRefusal = replyQuipuError(error);
     if (code === "INDOUBT") batch.inDoubt = true;
     if (this.#isInProgress(batch)) return;
     if (isPassing) {
       this.#queue.putBack(batch);
-      if (!this.#route.refused(attempt.link, this.#options.ports.clock.monotonicMs())) this.#pause();
+      if (!this.route.refused(attempt.link, this.#options.ports.clock.monotonicMs())) this.#pause();
       else {
         this.#moveDue = true;
-        this.#scheduleFlush();
+        this.wake();
       }
       return;
     }
@@ -186,7 +186,7 @@ export class Dispatcher implements AttemptOwner {
         // Every attempt was refused, so the batch was never applied and may be sent in another session.
         this.#closeNumber(batch);
         this.#queue.putBack(batch);
-        this.#scheduleFlush();
+        this.wake();
         return;
       }
     }
@@ -214,17 +214,17 @@ export class Dispatcher implements AttemptOwner {
     return batch.queued || this.#inFlight.has(batch);
   }
 
-  readonly #newBatch = (sequence: number): Batch => {
+  readonly #newBatch = (): Batch => {
     const { requestTimeoutMs, ports } = this.#options;
     const deadlineMs = requestTimeoutMs === 0 ? Infinity : ports.clock.monotonicMs() + requestTimeoutMs;
-    const batch = new Batch(sequence, deadlineMs);
+    const batch = this.#open.newBatch(this, deadlineMs);
     this.#unsettled.add(batch);
     if (this.#cancelDeadline === undefined && requestTimeoutMs > 0) this.#watchDeadline(requestTimeoutMs);
     return batch;
   };
 
   /** Writes once at the end of the turn, with all operations that arrived until then. */
-  #scheduleFlush(): void {
+  wake(): void {
     if (this.#flushScheduled || this.#closed) return;
     this.#flushScheduled = true;
     this.#options.ports.clock.endOfTurn(() => {
@@ -235,9 +235,9 @@ export class Dispatcher implements AttemptOwner {
 
   #flush(): void {
     if (this.#closed) return;
-    if (this.#moveDue || this.#route.isCut) this.#moveOn();
+    if (this.#moveDue || this.route.isCut) this.#moveOn();
     const nowMs = this.#pool.balanced ? this.#options.ports.clock.monotonicMs() : 0;
-    const link = this.#cancelPause === undefined ? this.#route.choose(this.#inFlight.size > 0, nowMs) : undefined;
+    const link = this.#cancelPause === undefined ? this.route.choose(this.#inFlight.size > 0, nowMs) : undefined;
     const connection = link?.connection;
     if (link === undefined || connection === undefined) {
       const { requestTimeoutMs, ports } = this.#options;
@@ -246,7 +246,7 @@ export class Dispatcher implements AttemptOwner {
       return;
     }
     if (this.#sessions.wanted()) this.#requestSession(connection);
-    for (let batch = this.#queue.first(); batch !== undefined; batch = this.#queue.first()) {
+    for (let batch = this.#queue.first(); batch !== undefined; batch = this.#queue.next()) {
       if (!this.#hasRoomFor(batch)) break;
       if (!this.#mayWrite(batch)) break;
       if (!this.#countSending(batch, nowMs)) {
@@ -330,16 +330,16 @@ export class Dispatcher implements AttemptOwner {
     const dueMs = sinceMs + delayMs;
     // At least one timer step: a remainder lost to rounding would restart the timer forever.
     if (nowMs < dueMs) this.#watchOverdue(Math.max(timerStepMs, dueMs - nowMs));
-    else if (this.#route.overdue(this.#inFlight.size, nowMs)) {
+    else if (this.route.overdue(this.#inFlight.size, nowMs)) {
       this.#moveOn();
-      this.#scheduleFlush();
+      this.wake();
     } else this.#watchOverdue(delayMs);
   }
 
   #requestSession(connection: Connection): void {
     const { bytes, expectation } = this.#sessions.request((error) => {
       if (error !== undefined) this.#pause();
-      this.#scheduleFlush();
+      this.wake();
     });
     connection.expect(expectation);
     this.#out.raw(bytes);
@@ -350,7 +350,7 @@ export class Dispatcher implements AttemptOwner {
     this.#cancelPause = this.#options.ports.clock.setTimer(this.#backoff.nextMs(), () => {
       this.#cancelPause = undefined;
       this.#rested = true;
-      this.#scheduleFlush();
+      this.wake();
     });
   }
 
@@ -387,7 +387,7 @@ export class Dispatcher implements AttemptOwner {
 
   #forget(batch: Batch): void {
     this.#unsettled.delete(batch);
-    this.#open.release(batch.operations, batch.bytes);
+    this.#open.release(batch);
     this.#closeNumber(batch);
   }
 
@@ -470,6 +470,9 @@ function writeReads(out: RespWriter, keys: readonly string[]): void {
 
 /** Counts the unanswered operations of all sessions of a client, and enforces their limits. */
 export class OpenOperations {
+  /** The unsettled batches, by sequence. */
+  readonly batches: Map<number, Batch> = new Map();
+  #lastSequence = 0;
   readonly #operationsMax: number;
   #operations = 0;
   /** The size of the open operations: their keys, plus an allowance for each. */
@@ -490,7 +493,14 @@ export class OpenOperations {
     return undefined;
   }
 
-  release(operations: number, bytes: number): void {
+  newBatch(lane: Lane, deadlineMs: number): Batch {
+    const batch = new Batch(lane, ++this.#lastSequence, deadlineMs);
+    this.batches.set(batch.sequence, batch);
+    return batch;
+  }
+
+  release({ sequence, operations, bytes }: Batch): void {
+    this.batches.delete(sequence);
     this.#operations -= operations;
     this.#bytes -= bytes;
   }

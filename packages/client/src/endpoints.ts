@@ -1,5 +1,5 @@
 /** Parses the addresses of one or several endpoints. */
-import { QuipuError } from "@quipu/core";
+import { clusterNodesMax, QuipuError } from "@quipu/core";
 
 export interface Endpoint {
   readonly host: string;
@@ -30,8 +30,11 @@ const quipuPort = 7379;
 /** The name that Redis uses if only a password is given. */
 export const defaultUser = "default";
 
-/** The maximum number of endpoints. A client keeps a connection to each; no cluster has that many nodes. */
-export const endpointsMax = 64;
+/** The maximum number of endpoints in an address. A few are enough to find the others. */
+const endpointsMax = 64;
+
+/** The maximum number of endpoints to which a client keeps a connection: those given, and those of all nodes. */
+export const linksMax: number = endpointsMax + clusterNodesMax;
 
 /** `host:port`, the name of an endpoint in options. */
 export function endpointName({ host, port }: Endpoint): string {

@@ -4,7 +4,7 @@
  */
 import { checkKey } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, sendAlone, sendChange } from "./commands.ts";
-import type { Dispatcher } from "./dispatcher.ts";
+import type { Lanes } from "./lanes.ts";
 import {
   add,
   deleteCounter,
@@ -45,13 +45,13 @@ const getAllFields: Operation = {
  */
 export class Hash {
   readonly key: string;
-  readonly #dispatcher: Dispatcher;
+  readonly #lanes: Lanes;
 
   /** Use {@link Client.hash}. */
-  constructor(key: string, dispatcher: Dispatcher) {
+  constructor(key: string, lanes: Lanes) {
     checkKey(key);
     this.key = key;
-    this.#dispatcher = dispatcher;
+    this.#lanes = lanes;
   }
 
   /**
@@ -71,7 +71,7 @@ export class Hash {
   /** Reads all fields with their values at one moment. */
   getAll(): Promise<ReadonlyMap<string, bigint>> {
     // In a batch, this call would share the request's budget of steps with other calls, and could fail because of them.
-    return sendAlone(this.#dispatcher, getAllFields, ["HGETALL", this.key]);
+    return sendAlone(this.#lanes, getAllFields, this.key, ["HGETALL", this.key]);
   }
 
   /** Sets the value of a field, and creates the field and the hash if they do not exist. */
@@ -94,6 +94,6 @@ export class Hash {
     words: readonly [name: string, key: string, ...rest: readonly string[]],
     options: ChangeOptions = {},
   ): Promise<Result> {
-    return sendChange(this.#dispatcher, asked, words, options);
+    return sendChange(this.#lanes, asked, words, options);
   }
 }

@@ -9,11 +9,18 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import crypto from "node:crypto";
 import { namedResult, QuipuError } from "@quipu/core";
-import { encodeUtf8, utf8Length } from "@quipu/protocol";
-import { keySlot } from "@quipu/routing";
+import { utf8Length } from "@quipu/protocol";
 import { checkKey, checkRecord, checkText } from "./arguments.ts";
-import { type ChangeOptions, digitsOf, needsOwnRequest, outerWords, sendAlone, sendChange } from "./commands.ts";
-import type { Dispatcher } from "./dispatcher.ts";
+import {
+  type ChangeOptions,
+  digitsOf,
+  needsOwnRequest,
+  outerWords,
+  sendAlone,
+  sendChange,
+  withFence,
+} from "./commands.ts";
+import { type Lanes, slotOf } from "./lanes.ts";
 import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger } from "./operations.ts";
 import { SettleResult } from "./results.ts";
 
@@ -68,14 +75,14 @@ export class Hold implements AsyncDisposable {
   readonly id: string;
   /** The amount held of each counter, by key. Empty if another call has made the hold ({@link Client.heldAs}). */
   readonly amounts: ReadonlyMap<string, bigint>;
-  readonly #dispatcher: Dispatcher;
+  readonly #lanes: Lanes;
   #isOver = false;
 
   /** Use {@link Client.hold} or {@link Client.heldAs}. */
-  constructor(id: string, amounts: ReadonlyMap<string, bigint>, dispatcher: Dispatcher) {
+  constructor(id: string, amounts: ReadonlyMap<string, bigint>, lanes: Lanes) {
     this.id = id;
     this.amounts = amounts;
-    this.#dispatcher = dispatcher;
+    this.#lanes = lanes;
   }
 
   /**
@@ -107,7 +114,7 @@ export class Hold implements AsyncDisposable {
   async extend(forMs: number, options: ChangeOptions = {}): Promise<number> {
     const words = [...givenWords(options), "Q.EXTEND", this.id, digitsOf(forMs)];
     // Sending it twice is harmless.
-    return Number(await sendAlone<bigint>(this.#dispatcher, extendCommand, words));
+    return Number(await sendAlone<bigint>(this.#lanes, extendCommand, withFence([this.id], options.fence), words));
   }
 
   /** Releases the hold unless it has been settled. Never fails: a hold that cannot be released now expires later. */
@@ -128,17 +135,18 @@ export class Hold implements AsyncDisposable {
     more: Amounts = {},
   ): Promise<Result> {
     checkRecord(options);
-    const isTogether = this.amounts.size > 0 && areTogether([this.id, ...this.amounts.keys(), ...Object.keys(more)]);
+    const keys = [...this.amounts.keys(), ...Object.keys(more)];
+    const isTogether = this.amounts.size > 0 && areTogether([this.id, ...keys]);
     // A session detects a retry only within one shard.
     const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : crypto.randomUUID());
     const terms = idempotencyKey === undefined ? options : { ...options, idempotencyKey };
-    return sendChange(this.#dispatcher, command, [command.name, this.id, ...words], terms);
+    return sendChange(this.#lanes, command, [command.name, this.id, ...words], terms, keys);
   }
 }
 
 /** True if the keys have the same hash slot, and so are certainly on the same shard. */
 function areTogether(keys: readonly string[]): boolean {
-  return new Set(keys.map((key) => keySlot(encodeUtf8(key)))).size === 1;
+  return new Set(keys.map(slotOf)).size === 1;
 }
 
 /**
@@ -158,7 +166,7 @@ function amountWords(amounts: Amounts): readonly string[] {
 }
 
 export async function openHold(
-  dispatcherOf: (key: string) => Dispatcher,
+  lanes: Lanes,
   amounts: Amounts,
   { forMs, id: given, owner, upTo = false, ...terms }: HoldOptions,
 ): Promise<Hold> {
@@ -174,8 +182,8 @@ export async function openHold(
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
   const words = [...givenWords(terms), "Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)];
   // While the hold is open, a retry gets the same reply.
-  const held = await sendAlone<readonly bigint[]>(dispatcherOf(id), holdCommand, words);
-  return new Hold(id, new Map(keys.map((key, index) => [key, held[index] as bigint])), dispatcherOf(id));
+  const held = await sendAlone<readonly bigint[]>(lanes, holdCommand, withFence([id, ...keys], terms.fence), words);
+  return new Hold(id, new Map(keys.map((key, index) => [key, held[index] as bigint])), lanes);
 }
 
 /** The maximum length of the start of a generated id. An id has at most 255 bytes, and the random suffix takes 37. */

@@ -16,6 +16,8 @@ export class Link {
   readonly index: number;
   /** True if a reply is overdue on the current connection. Other links are preferred until something arrives. */
   suspect = false;
+  /** The name of the node behind the current connection, as it says itself; empty while unknown. */
+  node = "";
   /** The reason why there is no connection at the moment. */
   lastLoss: QuipuError | undefined = undefined;
   readonly #address: Address;
@@ -50,6 +52,7 @@ export class Link {
       ready: () => {
         this.#ready = connection;
         this.suspect = false;
+        this.node = "";
         this.lastLoss = undefined;
         this.#events.ready(this);
       },

@@ -13,7 +13,7 @@ import { type Clock, QuipuError } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
 import { checkRecord, checkText } from "./arguments.ts";
 import { digitsOf, type Fence, sendAlone, sendChange } from "./commands.ts";
-import type { Dispatcher } from "./dispatcher.ts";
+import type { Lanes } from "./lanes.ts";
 import { invalidReply, type Operation, operation, readInteger, readResult } from "./operations.ts";
 import { isTemporary } from "./reply-errors.ts";
 import type { SlowRequests } from "./slow-requests.ts";
@@ -72,7 +72,7 @@ const unlockCommand: Operation = integerCommand("Q.UNLOCK");
 const awaitCommand: Operation = operation("Q.AWAIT", (reply) => readInteger(reply ?? 0) ?? invalidReply);
 
 export interface LockPorts {
-  readonly dispatcher: Dispatcher;
+  readonly lanes: Lanes;
   readonly requests: SlowRequests;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   /** The client's locks that are being renewed. */
@@ -195,12 +195,12 @@ export class Lock implements AsyncDisposable, Fence {
 }
 
 /** Renews the lease. Sending the request twice is harmless. */
-async function renew({ dispatcher }: LockPorts, { name, token }: Fence, forMs: number): Promise<void> {
-  await sendAlone(dispatcher, renewCommand, ["Q.RENEW", name, token.toString(), digitsOf(forMs)]);
+async function renew({ lanes }: LockPorts, { name, token }: Fence, forMs: number): Promise<void> {
+  await sendAlone(lanes, renewCommand, name, ["Q.RENEW", name, token.toString(), digitsOf(forMs)]);
 }
 
-function unlock({ dispatcher }: LockPorts, { name, token }: Fence): Promise<bigint> {
-  return sendChange(dispatcher, unlockCommand, ["Q.UNLOCK", name, token.toString()], {});
+function unlock({ lanes }: LockPorts, { name, token }: Fence): Promise<bigint> {
+  return sendChange(lanes, unlockCommand, ["Q.UNLOCK", name, token.toString()], {});
 }
 
 /** Acquires a lock. Resolves to null if others hold it and it does not become free in time. */
@@ -208,12 +208,12 @@ export async function takeLock(ports: LockPorts, name: string, options: LockOpti
   checkRecord(options);
   const { signal } = options;
   const [forMs, waitMs] = [Number(digitsOf(options.forMs ?? forMsDefault)), Number(options.waitMs ?? 0)];
-  const { clock, dispatcher } = ports;
+  const { clock, lanes } = ports;
   checkText(name, "the name of a lock");
   signal?.throwIfAborted();
   const sentAtMs = clock.monotonicMs();
   const words = ["Q.LOCK", name, digitsOf(forMs), ...optionWords(options)] as const;
-  const { taken } = await sendChange<{ readonly taken: Taken }>(dispatcher, lockCommand, words, {});
+  const { taken } = await sendChange<{ readonly taken: Taken }>(lanes, lockCommand, words, {});
   if (taken === null) return null;
   const fence = { name, token: taken.token };
   if (taken.isHeld) return new Lock(fence, ports, forMs, sentAtMs);

@@ -56,12 +56,16 @@ export const sessionsMax = 64;
 
 /** The options of {@link connect}. All times are in milliseconds. */
 export interface ClientOptions {
-  /** The policy for choosing between several endpoints. Default `power-of-two-choices`. */
+  /**
+   * With several endpoints: sends each call to the leader of its key's shard, so only calls that share a key (or a hash
+   * tag) keep their order. Default true. With false and one session, all calls keep their order.
+   */
+  readonly followLeaders?: boolean;
+  /** The policy for choosing an endpoint where no leader is followed. Default `power-of-two-choices`. */
   readonly balancer?: PolicyName;
   /**
-   * Number of sessions over which the keys are spread, by hash slot. Each session chooses its own endpoint, so with
-   * several a busy process uses several endpoints at a time; operations are then in order only per key (per hash tag).
-   * Default 1: all operations are in order.
+   * Where no leaders are followed: the number of sessions over which the keys are spread, by hash slot. Each chooses its
+   * own endpoint, so with several a busy process uses several endpoints at a time. Default 1.
    */
   readonly sessions?: number;
   /** Weights by `host:port`, integers > 0, for `weighted`. Default 1 each. */
@@ -131,6 +135,7 @@ export function resolveOptions(options: ClientOptions, { endpoints, isTls }: Add
   const resolved = {
     ...numberDefaults,
     balancer: options.balancer ?? "power-of-two-choices",
+    followLeaders: options.followLeaders ?? true,
     weights: options.weights ?? {},
     zone: options.zone,
     zones: options.zones ?? {},

@@ -3,9 +3,9 @@
  * links to avoid, the usual latency, and the retry budget.
  */
 import type { Clock, QuipuError } from "@quipu/core";
-import { encodeCommand, replyText, type ReplyValue } from "@quipu/protocol";
 import { type Balancer, createBalancer, LatencyQuantile, RetryBudget, retryBudgetDefaults } from "@quipu/routing";
-import { type Address, type Endpoint, endpointName, endpointsMax } from "./endpoints.ts";
+import { askForNodes, type ClusterNode } from "./discovery.ts";
+import { type Address, type Endpoint, endpointName, linksMax } from "./endpoints.ts";
 import { Link } from "./link.ts";
 import type { ResolvedOptions } from "./options.ts";
 
@@ -19,11 +19,16 @@ const slowestPerMille = 10;
  */
 const hedgeMaxMs = 2000;
 
+/** A client that is in use asks for the nodes this often. They learn of each other's shards at the same pace. */
+const refreshMs = 1000;
+
 /** The end of an attempt. `refused` means a temporary refusal. */
 export type AttemptResult = "succeeded" | "refused" | "lost";
 
 export interface PoolEvents {
   ready(): void;
+  /** Called with the cluster as a serving node sees it. */
+  learned(nodes: readonly ClusterNode[]): void;
   lost(link: Link, cause: QuipuError): void;
 }
 
@@ -39,6 +44,9 @@ export class Pool {
   readonly #latencies = new LatencyQuantile();
   /** The links, in the order of the balancer's indexes. */
   readonly #links: Link[] = [];
+  /** The links that owe an answer about the nodes. */
+  readonly #asked = new Set<Link>();
+  #refreshAtMs = 0;
 
   constructor(address: Address, options: ResolvedOptions, events: PoolEvents) {
     this.#address = address;
@@ -69,9 +77,18 @@ export class Pool {
     return index === undefined ? undefined : this.#links[index];
   }
 
+  /** Returns a healthy link to the named node that is not in `avoid`, if there is one. */
+  linkTo(node: string, avoid: ReadonlySet<Link>, nowMs: number): Link | undefined {
+    return this.#links.find((link) => link.node === node && this.#isHealthy(link, avoid, nowMs));
+  }
+
+  #isHealthy(link: Link, avoid: ReadonlySet<Link>, nowMs: number): boolean {
+    return isGood(link, avoid) && !this.#balancer.isEjected(link.index, nowMs);
+  }
+
   /** True if a link that is not in `avoid` is healthy. */
   hasHealthy(avoid: ReadonlySet<Link>, nowMs: number): boolean {
-    return this.#links.some((link) => isGood(link, avoid) && !this.#balancer.isEjected(link.index, nowMs));
+    return this.#links.some((link) => this.#isHealthy(link, avoid, nowMs));
   }
 
   /** True if a link that is not in `avoid` answers at all, even with refusals. */
@@ -95,6 +112,7 @@ export class Pool {
     if (result !== "lost") link.suspect = false;
     if (result === "succeeded" && awaited) this.#latencies.record(latencyMs);
     this.#balancer.finished(link.index, result === "succeeded" ? "succeeded" : "failed", latencyMs, nowMs);
+    if (result === "succeeded" && nowMs >= this.#refreshAtMs) this.#refresh(link);
   }
 
   /** After this time without a reply, a batch is also sent through another endpoint. */
@@ -114,14 +132,14 @@ export class Pool {
     }
   }
 
-  #add(endpoint: Endpoint): void {
+  #add(endpoint: Endpoint, replaced?: Link): void {
     const name = endpointName(endpoint);
     const { weights, zones } = this.#options;
-    const index = this.#balancer.add({ weight: weights[name] ?? 1, zone: zones[name] });
+    const index = this.#balancer.add({ weight: weights[name] ?? 1, zone: zones[name] }, replaced?.index);
     const link = new Link(endpoint, index, this.#address, this.#options, {
       ready: () => {
         this.#balancer.setUp(index, true, this.#clock.monotonicMs());
-        if (this.#options.discover === true) askForNodes(link, (nodes) => this.#learn(nodes));
+        this.#ask(link);
         this.#events.ready();
       },
       lost: (_, cause) => {
@@ -129,47 +147,51 @@ export class Pool {
         this.#events.lost(link, cause);
       },
     });
-    this.#links.push(link);
+    replaced?.close(() => undefined);
+    this.#links[index] = link;
     link.start();
   }
 
-  #learn(nodes: readonly Endpoint[]): void {
-    for (const node of nodes) {
-      const known = this.#links.some((link) => endpointName(link.endpoint) === endpointName(node));
-      if (!known && this.#links.length < endpointsMax) this.#add(node);
+  /**
+   * Asks `working`, whose node has just served a request, and so is not cut off. Also asks the links that would
+   * otherwise never be chosen as those of a leader.
+   */
+  #refresh(working: Link): void {
+    for (const link of this.#links) if (link === working || link.suspect || link.node === "") this.#ask(link);
+  }
+
+  #ask(link: Link): void {
+    const { discover, followLeaders } = this.#options;
+    this.#refreshAtMs = this.#clock.monotonicMs() + refreshMs;
+    if (!this.balanced || !(discover || followLeaders) || link.connection === undefined || this.#asked.has(link))
+      return;
+    this.#asked.add(link);
+    askForNodes(link.connection, (nodes) => {
+      this.#asked.delete(link);
+      // By name, because a proxy or a DNS name hides the address that a node advertises.
+      link.node = nodes.find(({ isSelf }) => isSelf)?.name ?? "";
+      // A server without a name knows only the address to which it is bound.
+      if (discover) this.#connectTo(nodes.filter(({ name }) => name !== ""));
+      if (link.node === "") return;
+      link.suspect = false;
+      this.#events.learned(nodes);
+    });
+  }
+
+  #connectTo(nodes: readonly ClusterNode[]): void {
+    const listed = new Set([...this.#address.endpoints, ...nodes.map(({ endpoint }) => endpoint)].map(endpointName));
+    const known = new Set(this.#links.map(({ endpoint }) => endpointName(endpoint)));
+    const isGone = (link: Link): boolean => link.lastLoss !== undefined && !listed.has(endpointName(link.endpoint));
+    for (const { endpoint } of nodes) {
+      if (known.has(endpointName(endpoint))) continue;
+      known.add(endpointName(endpoint));
+      // A new node takes the place of one that has left, so that a client outlives any number of them.
+      const gone = this.#links.find(isGone);
+      if (gone !== undefined || this.#links.length < linksMax) this.#add(endpoint, gone);
     }
   }
 }
 
 function isGood(link: Link, avoid: ReadonlySet<Link>): boolean {
   return link.connection !== undefined && !link.suspect && !avoid.has(link);
-}
-
-// Learns the other client addresses of a cluster from one node: `Q.CLUSTER` returns rows of name, host, port.
-
-const portMax = 65_535;
-
-/** Passes the endpoints of the reply to `learn`. Ignores servers that do not know the command or send another reply. */
-function askForNodes(link: Link, learn: (nodes: readonly Endpoint[]) => void): void {
-  const { connection } = link;
-  if (connection === undefined) return;
-  connection.expect({
-    receive: (reply) => {
-      const rows = Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
-      const nodes = rows.map(readNode).filter((node) => node !== undefined);
-      if (nodes.length > 0) learn(nodes);
-      return true;
-    },
-    lost: () => undefined,
-  });
-  connection.send(encodeCommand(["Q.CLUSTER"]));
-}
-
-function readNode(row: ReplyValue): Endpoint | undefined {
-  if (!Array.isArray(row)) return undefined;
-  const [, hostValue, portValue] = row as readonly ReplyValue[];
-  const host = hostValue === undefined ? undefined : replyText(hostValue);
-  const port = typeof portValue === "number" ? portValue : Number(portValue === undefined ? "" : replyText(portValue));
-  if (host === undefined || host === "" || !Number.isInteger(port) || port < 1 || port > portMax) return undefined;
-  return { host, port };
 }

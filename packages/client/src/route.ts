@@ -1,6 +1,7 @@
 /**
  * Chooses the link for a session's batches. It uses one link at a time, so that they arrive in order. It changes links
  * when nothing is in flight, when the current link refuses or is overdue, and regularly during continuous use.
+ * It takes the link to its leader whenever that is healthy, and any other if not.
  */
 import type { Link } from "./link.ts";
 import type { Pool } from "./pool.ts";
@@ -12,6 +13,8 @@ import type { Pool } from "./pool.ts";
 export const stayMs = 1000;
 
 export class Route {
+  /** The name of the node that leads the shards of this session's keys, if it is known. */
+  leader: string | undefined = undefined;
   readonly #pool: Pool;
   #link: Link | undefined = undefined;
   #chosenAtMs = 0;
@@ -32,11 +35,13 @@ export class Route {
    */
   choose(inProgress: boolean, nowMs: number): Link | undefined {
     const link = this.#link;
+    const toLeader = this.leader === undefined ? undefined : this.#pool.linkTo(this.leader, this.#avoid, nowMs);
+    if (toLeader !== undefined && toLeader === link) return link;
     if (inProgress && link?.connection !== undefined) {
       if (!this.#pool.balanced || link.suspect || nowMs - this.#chosenAtMs < stayMs) return link;
       if (this.#pool.hasHealthy(new Set([...this.#avoid, link]), nowMs)) return undefined;
     }
-    this.#link = this.#pool.pick(this.#avoid, nowMs, link);
+    this.#link = toLeader ?? this.#pool.pick(this.#avoid, nowMs, link);
     this.#chosenAtMs = nowMs;
     return this.#link;
   }

@@ -2,7 +2,7 @@
 import type { ReplyValue } from "@quipu/protocol";
 import { checkText } from "./arguments.ts";
 import { digitsOf, sendAlone } from "./commands.ts";
-import type { Dispatcher } from "./dispatcher.ts";
+import { everyKey, type Lanes } from "./lanes.ts";
 import { invalidReply, type Operation, operation } from "./operations.ts";
 
 /**
@@ -64,7 +64,7 @@ const listCommand: Operation = {
 
 /** Sets a rule. `rule` is its properties, or their text as in {@link ListedRule}. */
 export function setRule(
-  dispatcher: Dispatcher,
+  lanes: Lanes,
   prefix: string,
   rule: RuleProperties | string,
   { force = false }: RuleOptions,
@@ -72,7 +72,7 @@ export function setRule(
   checkText(prefix, "a prefix");
   const words = typeof rule === "string" ? rule.split(" ") : wordsOf(rule);
   // Setting a rule twice is harmless.
-  return sendAlone(dispatcher, setCommand, ["Q.RULE", "SET", prefix, ...words, ...(force ? ["FORCE"] : [])]);
+  return sendAlone(lanes, setCommand, everyKey, ["Q.RULE", "SET", prefix, ...words, ...(force ? ["FORCE"] : [])]);
 }
 
 function wordsOf(rule: RuleProperties): readonly string[] {
@@ -97,13 +97,13 @@ function wordsOf(rule: RuleProperties): readonly string[] {
   ];
 }
 
-export function deleteRule(dispatcher: Dispatcher, prefix: string, { force = false }: RuleOptions): Promise<boolean> {
+export function deleteRule(lanes: Lanes, prefix: string, { force = false }: RuleOptions): Promise<boolean> {
   checkText(prefix, "a prefix");
-  return sendAlone(dispatcher, deleteCommand, ["Q.RULE", "DEL", prefix, ...(force ? ["FORCE"] : [])]);
+  return sendAlone(lanes, deleteCommand, everyKey, ["Q.RULE", "DEL", prefix, ...(force ? ["FORCE"] : [])]);
 }
 
-export async function listRules(dispatcher: Dispatcher, prefix: string): Promise<readonly ListedRule[]> {
-  const rules = await sendAlone<readonly ReplyValue[]>(dispatcher, listCommand, ["Q.RULE", "LIST", prefix]);
+export async function listRules(lanes: Lanes, prefix: string): Promise<readonly ListedRule[]> {
+  const rules = await sendAlone<readonly ReplyValue[]>(lanes, listCommand, everyKey, ["Q.RULE", "LIST", prefix]);
   const decoder = new TextDecoder();
   return rules.map((rule) => {
     const [name, properties] = (rule as readonly Uint8Array[]).map((text) => decoder.decode(text));

@@ -63,7 +63,7 @@ export class TransactionBuilder {
   readonly #asked: Operation[] = [];
   #words = 0;
   #items = 0;
-  #firstKey: string | undefined;
+  readonly #keys: string[] = [];
 
   /**
    * Adds a condition. If it is not met, the transaction fails with PRECONDITION_FAILED and changes nothing.
@@ -103,16 +103,20 @@ export class TransactionBuilder {
    * "EX", 60)`. Resolves to its reply.
    */
   run(name: string, key: string, ...rest: readonly (string | bigint | number)[]): Step<CommandReply> {
-    return this.#command(command, [wordText(name), key, ...rest.map(wordText)]);
+    const words = rest.map(wordText);
+    const step = this.#command<CommandReply>(command, [wordText(name), key, ...words]);
+    // Only the server knows which arguments are keys.
+    for (const word of words) this.#keys.push(word);
+    return step;
   }
 
   /** Returns the encoded transaction, or undefined if it is empty. */
   take(): TransactionWords | undefined {
-    if (this.#firstKey === undefined) return undefined;
+    if (this.#keys.length === 0) return undefined;
     const head = this.#requirements.take();
     const tail = this.#operations.take();
     const body = Buffer.concat([head, tail]);
-    return { key: this.#firstKey, words: this.#words, body, asked: this.#asked };
+    return { keys: this.#keys, words: this.#words, body, asked: this.#asked };
   }
 
   #command<Result>(
@@ -145,13 +149,13 @@ export class TransactionBuilder {
     if (this.#requirements.length + this.#operations.length > transactionBytesMax) {
       throw new QuipuError("INVALID_ARGUMENT", `a transaction has at most ${transactionBytesMax} bytes`);
     }
-    this.#firstKey ??= key;
+    this.#keys.push(key);
   }
 }
 
 /** A transaction ready to be sent. */
 export interface TransactionWords {
-  readonly key: string;
+  readonly keys: readonly string[];
   readonly words: number;
   readonly body: Uint8Array;
   readonly asked: readonly Operation[];

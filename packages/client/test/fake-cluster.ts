@@ -6,6 +6,7 @@
 import type { Random } from "@quipu/core";
 import type { ClientSocket, Endpoint, SocketEvents } from "quipudb-client";
 import { RespRequestParser, RespWriter } from "@quipu/protocol";
+import { slotCount } from "@quipu/routing";
 import { writeBatchReply } from "./fake-server.ts";
 import { ModelStore } from "./model-store.ts";
 import type { VirtualClock } from "./virtual-clock.ts";
@@ -17,8 +18,14 @@ export class FakeCluster {
   readonly servers: readonly FakeServer[];
   /** The reply to Q.CLUSTER. If undefined, the servers do not know the command. */
   rows: readonly (readonly [string, string, number])[] | undefined = undefined;
+  /** The index of the server that leads each of as many equal ranges of slots. */
+  leaders: readonly number[] = [];
+  /** Stands behind the host `hidden`, and refuses all connections. */
+  readonly #hidden: FakeServer;
 
   constructor(clock: VirtualClock, random: Random, count: number = 3) {
+    this.#hidden = new FakeServer(this, clock, random);
+    this.#hidden.crash();
     this.store.lateAllowed = true;
     this.servers = Array.from({ length: count }, () => new FakeServer(this, clock, random));
   }
@@ -29,7 +36,7 @@ export class FakeCluster {
   }
 
   readonly connectSocket = (endpoint: Endpoint, events: SocketEvents): ClientSocket => {
-    const server = this.servers[endpoint.port - firstPort];
+    const server = endpoint.host === "hidden" ? this.#hidden : this.servers[endpoint.port - firstPort];
     if (server === undefined) throw new Error(`no server ${endpoint.port}`);
     return server.connect(events);
   };
@@ -175,7 +182,7 @@ export class FakeServer {
   }
 
   #answer(args: readonly string[], writer: RespWriter): void {
-    const { store, rows } = this.#cluster;
+    const { store, rows, leaders, servers } = this.#cluster;
     switch (args[0]) {
       case "HELLO":
         if (this.refuseGreeting === undefined) writer.simpleString("OK");
@@ -199,9 +206,17 @@ export class FakeServer {
       case "Q.CLUSTER":
         if (rows === undefined) break;
         writer.arrayHeader(rows.length);
-        for (const row of rows) {
-          writer.arrayHeader(row.length);
+        for (const [index, row] of rows.entries()) {
+          writer.arrayHeader(row.length + 2);
           for (const column of row) writer.bulkText(String(column));
+          writer.integer(Number(servers[index] === this));
+          const led = [...leaders.keys()].filter((range) => leaders[range] === index);
+          writer.arrayHeader(led.length);
+          for (const range of led) {
+            writer.arrayHeader(2);
+            writer.integer((range * slotCount) / leaders.length);
+            writer.integer(((range + 1) * slotCount) / leaders.length - 1);
+          }
         }
         return;
       default:

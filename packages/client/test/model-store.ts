@@ -62,7 +62,7 @@ export class ModelStore {
       this.replayed++;
       return { replayed: true, position: `${this.applied}-0`, replies: known.replies };
     }
-    const replies = this.#apply(words);
+    const replies = words[0] === "TXN" ? [this.#apply(words.slice(1)) as readonly bigint[]] : this.#apply(words);
     entry.answered.set(number, { words: text, replies });
     return { replayed: false, position: `${this.applied}-0`, replies };
   }

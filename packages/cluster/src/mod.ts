@@ -67,7 +67,7 @@ export { SystemEntry } from "./metadata/system-entry.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";
 export { NodeShards, watchedShards } from "./shards/node-shards.ts";
-export { clusterStatus, leaderlessText, leadershipOf } from "./status/cluster-status.ts";
+export { clusterStatus, leaderlessText, leadershipOf, slotsByLeader } from "./status/cluster-status.ts";
 export type {
   ArchiveStatus,
   ClusterPeerStatus,

@@ -29,8 +29,8 @@ export interface EndpointTraits {
  * from one monotonic clock.
  */
 export interface Balancer {
-  /** Adds an endpoint and returns its index. */
-  add(traits?: EndpointTraits): number;
+  /** Adds an endpoint and returns its index. With `index`, it replaces an endpoint that has no open requests. */
+  add(traits?: EndpointTraits, index?: number): number;
   /** Sets whether requests can be sent to the endpoint at all. An endpoint that comes back gets a slow start. */
   setUp(index: number, up: boolean, nowMs: number): void;
   /**
@@ -72,11 +72,10 @@ class PolicyBalancer implements Balancer {
     this.#choose = policy(options.policy, options.random, options.zone);
   }
 
-  add(traits: EndpointTraits = {}): number {
+  add(traits: EndpointTraits = {}, index: number = this.#endpoints.length): number {
     const { weight = 1, zone } = traits;
     invariant(Number.isSafeInteger(weight) && weight > 0, `a weight must be an integer > 0: ${weight}`);
-    const index = this.#endpoints.length;
-    this.#endpoints.push(new EndpointLoad(index, weight, zone));
+    this.#endpoints[index] = new EndpointLoad(index, weight, zone);
     return index;
   }
 

@@ -61,6 +61,7 @@ export type Effect =
   | "shortage met a split"
   | "ended session refused"
   | "SDK call acknowledged"
+  | "SDK calls in order on two nodes"
   | "SDK call in doubt applied";
 
 export class Effects {

@@ -4,7 +4,7 @@
  */
 import { type Configuration, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { clusterText, formatAddress, type PeerAddress } from "@quipu/core";
-import type { ShardMap } from "@quipu/routing";
+import type { ShardMap, SlotRange } from "@quipu/routing";
 import { moveText } from "../admin/shard-moves.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ReachedPeer } from "../peers/control-channel.ts";
@@ -244,6 +244,23 @@ export function leadershipOf(
       newest = { leader: member as MemberId, term: led[1] as typeof known.term };
   }
   return newest;
+}
+
+/** Returns the slots that each node leads, by its number, as far as `node` knows. */
+export function slotsByLeader(
+  node: ClusterNode,
+  reports: readonly NodeReport[],
+): ReadonlyMap<number, readonly SlotRange[]> {
+  const led = new Map<number, readonly SlotRange[]>();
+  const map = node.openShards?.map;
+  if (map === undefined || node.metadataGroup === undefined) return led;
+  for (const shard of map.shards) {
+    // Every node writes to a service by itself.
+    if (node.logOf(shard).segmentMembers === "service") continue;
+    const { leader } = leadershipOf(node, shard, reports);
+    if (leader !== undefined) led.set(nodeOf(leader), [...(led.get(nodeOf(leader)) ?? []), ...map.rangesOf(shard)]);
+  }
+  return led;
 }
 
 function moveOf(

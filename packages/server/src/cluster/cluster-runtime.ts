@@ -22,13 +22,16 @@ import {
   type MachinePort,
   type NodeEndpoints,
   type NodeOptions,
+  type NodeReport,
   presentEngine,
   type ProcessUsage,
   type ServiceMember,
   shardStatus,
+  slotsByLeader,
   stoppedReplicas,
   watchedShards,
 } from "@quipu/cluster";
+import { type MemberId, nodeOf } from "@quipu/consensus";
 import {
   type Clock,
   clusterText,
@@ -236,14 +239,18 @@ class ClusterRuntime implements NodeRuntime {
     if (this.#clusterPeers === undefined) return undefined;
     const { peers, reports } = this.#clusterPeers;
     const own = this.isServing ? this.#control.report : undefined;
+    const led = this.#node === undefined ? undefined : slotsByLeader(this.#node, [...reports.values()]);
+    const addressOf = (name: string, { resp, member }: NodeReport): NodeAddress => {
+      return { name, ...resp, isSelf: name === this.#name, leads: led?.get(nodeOf(member as MemberId)) ?? [] };
+    };
     const others = peers.flatMap((peer) => {
       const report = reports.get(peer.name);
       if (report?.ready !== true || !peer.reachable) return [];
       // Omit the loopback address of another machine: a client would connect to its own machine instead.
       const isElsewhere = isLoopback(report.resp.host) && !isLoopback(peer.address.host);
-      return isElsewhere ? [] : [{ name: peer.name, ...report.resp }];
+      return isElsewhere ? [] : [addressOf(peer.name, report)];
     });
-    return own === undefined ? others : [{ name: this.#name, ...own.resp }, ...others];
+    return own === undefined ? others : [addressOf(this.#name, own), ...others];
   }
 
   redisCluster(): RedisClusterView | undefined {

@@ -205,7 +205,11 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   }
 
   nodeAddresses(): readonly NodeAddress[] {
-    return this.#setup.options.nodeAddresses?.() ?? [{ name: "", host: this.bind, port: this.#port }];
+    return (
+      this.#setup.options.nodeAddresses?.() ?? [
+        { name: "", host: this.bind, port: this.#port, isSelf: true, leads: [] },
+      ]
+    );
   }
 
   logInternalError(error: unknown, { address, lastCommand }: Connection["client"]): void {

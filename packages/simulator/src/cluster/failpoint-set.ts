@@ -3,10 +3,12 @@ import type { ClusterFailpoints, RecoverClusterOptions } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
 import type { ArchiveFailpoint, BackupFailpoint } from "@quipu/shard";
 import type { StoreFailpoint } from "@quipu/store";
+import type { ClientPorts } from "quipudb-client";
 
 export interface ClusterFailpointSet extends ClusterFailpoints {
   /** A failpoint in the driver of logs on an external service, or in the service. */
   readonly external?: ExternalFailpoint;
+  readonly sdk?: SdkFailpoint;
   readonly store?: StoreFailpoint;
   readonly backup?: BackupFailpoint;
   readonly archive?: ArchiveFailpoint;
@@ -16,6 +18,8 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";
 }
+
+export type SdkFailpoint = NonNullable<ClientPorts["failpoint"]>;
 
 export type RecoveryFailpoint = NonNullable<RecoverClusterOptions["failpoint"]>;
 

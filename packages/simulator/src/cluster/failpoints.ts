@@ -27,7 +27,7 @@ import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
 import { externalLogSwarm } from "./external-log-swarm.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
-import type { ClusterFailpointSet, LinkFailpoint, RecoveryFailpoint } from "./failpoint-set.ts";
+import type { ClusterFailpointSet, LinkFailpoint, RecoveryFailpoint, SdkFailpoint } from "./failpoint-set.ts";
 import {
   calm,
   changes,
@@ -588,6 +588,10 @@ const sdk: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
   "once-entry-not-stored": ["applied-too-often", { ...splits, workloads: ["sdk"], splits: 0 }],
 };
 
+const lanes: Readonly<Record<SdkFailpoint, Trap>> = {
+  "lanes-ignore-order": ["reply-order", { ...splits, workloads: ["sdk"], shards: 3, goes: 100 }],
+};
+
 const badBlocks: Favours = {
   ...turns,
   workloads: ["tallies", "repeats"],
@@ -644,6 +648,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
   ...casesOf(users, (name) => ({ counters: name }), "users: "),
   ...casesOf(sdk, (name) => ({ counters: name }), "sdk: "),
+  ...casesOf(lanes, (name) => ({ sdk: name }), "sdk: "),
   ...casesOf(events, (name) => ({ events: name }), "events: "),
   ...loneFailpoints.map(([failpoints, check, favours]) => ({
     name: `alone: ${Object.values(failpoints).join()}`,

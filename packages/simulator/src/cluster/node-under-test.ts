@@ -4,7 +4,7 @@ import type { ClusterAnswer, ClusterMember, ClusterOptions, ClusterRequest, Mach
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import type { SlotSet } from "@quipu/routing";
+import type { SlotRange, SlotSet } from "@quipu/routing";
 import type { KeyEvents, ReplicaHandler, RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
@@ -47,6 +47,8 @@ export interface NodeUnderTest {
   /** The number of cross-shard transactions that this node coordinates at the moment. */
   readonly transactionsInFlight: number;
   readonly isServing: boolean;
+  /** The slots that each node leads, as this one tells its clients. */
+  readonly slotsByLeader: ReadonlyMap<number, readonly SlotRange[]>;
   /** True if the first shard has got its state from a snapshot since this start. */
   readonly hasInstalledSnapshot: boolean;
   /** The source from which backups read this node. Undefined before the logs are open. */

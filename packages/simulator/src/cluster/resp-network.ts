@@ -62,7 +62,15 @@ export class RespNetwork {
       users: new Users([]),
       clock: new SimulatedClock(scheduler, wall, incarnation, random),
       log: { ...silentLog, error },
-      ...{ random, bind: "simulated", port: node, options: {} },
+      ...{ random, bind: "simulated", port: node },
+      options: {
+        nodeAddresses: () => {
+          const led = process.slotsByLeader;
+          return this.#options.hosts.map(({ node: port }) => {
+            return { name: `n${port}`, host: "simulated", port, isSelf: port === node, leads: led.get(port) ?? [] };
+          });
+        },
+      },
     });
     process.clientPort = server;
     this.#servers.set(incarnation, server);

@@ -16,6 +16,7 @@ import {
   defaultPlannerSettings,
   openExternalLogDirectory,
   type ServiceMember,
+  slotsByLeader,
   watchedShards,
 } from "@quipu/cluster";
 import { invariant, QuipuError } from "@quipu/core";
@@ -183,6 +184,11 @@ export class WholeNode implements NodeUnderTest {
 
   get clientHandler(): RequestHandler | undefined {
     return this.#opened?.handler;
+  }
+
+  get slotsByLeader(): NodeUnderTest["slotsByLeader"] {
+    const reports = [...(this.#control.peers?.reports.values() ?? [])];
+    return this.#node === undefined ? new Map() : slotsByLeader(this.#node, reports);
   }
 
   get isServing(): boolean {

@@ -1,10 +1,10 @@
 /**
  * Counts through the real SDK and the real RESP server, over faulty sockets. Each addition raises its own octal digit of
  * a counter, so every value shows how often each addition was applied: once if it was acknowledged, never after a
- * definite error, and at most once if its outcome is unknown.
+ * definite error, and at most once if its outcome is unknown. It also shows in which order they were applied.
  */
 import { type Outcome, QuipuError } from "@quipu/core";
-import { type Client, type ClientOptions, connect, isFailureOf } from "quipudb-client";
+import { type Client, type ClientOptions, connect, type ConnectSocket, isFailureOf } from "quipudb-client";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import { RespNetwork } from "../cluster/resp-network.ts";
@@ -33,6 +33,9 @@ const impatient: ClientOptions = { requestTimeoutMs: 120, silenceTimeoutMs: 1_00
 
 /** One call of the SDK that adds to one counter or, in a transaction, to two. */
 interface Call {
+  readonly client: Client;
+  /** The node of each time that it was sent, by counter. */
+  readonly sentTo: Map<Digits, number[]>;
   readonly isTransaction: boolean;
   outcome: Outcome | "acknowledged" | "open";
   /** True once a value has shown one of its additions. */
@@ -57,6 +60,18 @@ class Digits {
     return 8n ** BigInt(this.calls.push(call) - 1);
   }
 
+  /** Checks that `value`, the reply to `call`, has no later addition of the same client. */
+  checkOrder(value: bigint, call: Call): void {
+    // A call that was repeated may have been refused at first, and others may then overtake it.
+    if (call.sentTo.get(this)?.length !== 1) return;
+    const own = this.calls.indexOf(call);
+    for (const [digit, later] of this.calls.entries()) {
+      if (digit <= own || !areOrdered(call, later)) continue;
+      const text = (): string => `${this.key} is 0o${value.toString(8)}: addition ${digit} has overtaken ${own}`;
+      check(((value >> BigInt(3 * digit)) & 7n) === 0n, "reply-order", text);
+    }
+  }
+
   /** Checks that the value has no addition too often. If it lacks one of `expected`, the check `name` fails. */
   check(value: bigint, expected: readonly Call[], name: CheckName): void {
     const shown = `${this.key} is 0o${value.toString(8)}`;
@@ -69,6 +84,11 @@ class Digits {
       check(times > 0 || !expected.includes(call), name, text);
     }
   }
+}
+
+/** Transactions that only add do not wait for each other. */
+function areOrdered(earlier: Call, later: Call): boolean {
+  return earlier.client === later.client && !(earlier.isTransaction && later.isTransaction);
 }
 
 export class SdkWorkload implements MixedWorkload {
@@ -95,14 +115,14 @@ export class SdkWorkload implements MixedWorkload {
     const { random, isOver } = this.#options;
     const { scheduler } = this.#load;
     const clock = new SimulatedClock(scheduler, new WallClock(scheduler), { alive: true }, random);
-    const { address, connectSocket } = this.#network;
+    const { address } = this.#network;
     while (!this.#clients.has(settings) && !isOver()) {
       try {
         const options = {
           ...settings,
           connectTimeoutMs: 2_000,
           backoffMaxMs: 300,
-          ports: { connectSocket, clock, random },
+          ports: { connectSocket: this.#connectSocket, clock, random, failpoint: this.#load.failpoints.sdk },
         };
         this.#clients.set(settings, await connect(address, options));
       } catch (error) {
@@ -110,6 +130,21 @@ export class SdkWorkload implements MixedWorkload {
       }
     }
   }
+
+  /** Connects, and notes to which node each addition is sent. */
+  readonly #connectSocket: ConnectSocket = (endpoint, events) => {
+    const socket = this.#network.connectSocket(endpoint, events);
+    const write = (bytes: Uint8Array): void => {
+      for (const [, number, amount = ""] of new TextDecoder()
+        .decode(bytes)
+        .matchAll(/digits (\d+)\r\n\$\d+\r\n(\d+)/g)) {
+        const counter = this.#counters[Number(number)];
+        counter?.calls[BigInt(amount).toString(8).length - 1]?.sentTo.get(counter)?.push(endpoint.port);
+      }
+      socket.write(bytes);
+    };
+    return { write, destroy: () => socket.destroy() };
+  };
 
   #track(action: Promise<unknown>): Promise<void> {
     const tracked = action.then(() => undefined, this.#load.fail);
@@ -146,9 +181,16 @@ export class SdkWorkload implements MixedWorkload {
   async #add(client: Client, counters: readonly [Digits, ...Digits[]]): Promise<boolean> {
     const { random, effects } = this.#options;
     const [first] = counters;
-    const call: Call = { isTransaction: counters.length > 1, outcome: "open", isSeen: false };
+    const call: Call = {
+      client,
+      sentTo: new Map(counters.map((each) => [each, []])),
+      isTransaction: counters.length > 1,
+      outcome: "open",
+      isSeen: false,
+    };
     // A transaction is acknowledged before all shards have finished it, and only reads wait for that.
     const before = counters.flatMap(({ acknowledged }) => acknowledged.filter(({ isTransaction }) => !isTransaction));
+    const open = first.calls.findLast((each) => each.outcome === "open" && areOrdered(each, call));
     const options = random.chance(1, 4) ? { idempotencyKey: `${first.key}/${first.calls.length}` } : {};
     try {
       const values = call.isTransaction
@@ -156,6 +198,10 @@ export class SdkWorkload implements MixedWorkload {
         : [await client.counter(first.key).add(first.take(call), options)];
       call.outcome = "acknowledged";
       counters.forEach((each, at) => each.check(values[at] ?? 0n, [...before, call], "reply-differs"));
+      counters.forEach((each, at) => each.checkOrder(values[at] ?? 0n, call));
+      const nodes = [open, call].flatMap((each) => each?.sentTo.get(first) ?? []);
+      if (open?.outcome === "acknowledged" && nodes.length === 2 && nodes[0] !== nodes[1])
+        effects.count("SDK calls in order on two nodes");
       effects.count("SDK call acknowledged");
     } catch (error) {
       if (!isFailureOf(call.isTransaction ? "transaction" : "add", error)) throw error;

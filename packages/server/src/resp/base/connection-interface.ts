@@ -12,7 +12,7 @@ import type { Turns } from "../../common/turns.ts";
 import type { HistoryReader } from "../../history/history-reader.ts";
 import type { User } from "../../users/rights.ts";
 import type { Users } from "../../users/users.ts";
-import type { ClusterPort } from "./cluster-view.ts";
+import type { ClusterPort, SlotInterval } from "./cluster-view.ts";
 import type { CommandRow, LatencyEvents, ServerStatistics, SlowLog } from "./statistics.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";
 import type { PlanCommand, ReplyContext } from "./plan.ts";
@@ -160,6 +160,9 @@ export interface NodeAddress {
   readonly name: string;
   readonly host: string;
   readonly port: number;
+  readonly isSelf: boolean;
+  /** The slots of the shards that the node leads, as far as this node knows. */
+  readonly leads: readonly SlotInterval[];
 }
 
 export interface FoundCommand {

@@ -56,9 +56,17 @@ function openSession({ server, client }: RespConnection, args: CommandArguments,
   writeTree(reply, [makeSessionId(server.random, issuedAtMs, expiresAtMs), expiresAtMs]);
 }
 
-/** `Q.CLUSTER`: name, host and port of each node that accepts commands. */
+/** `Q.CLUSTER`: the address of each node that accepts commands, and the slots that it leads. */
 function listNodes({ server }: RespConnection, _args: CommandArguments, reply: RespWriter): void {
-  const nodes = server.nodeAddresses().map(({ name, host, port }) => [name, host, port]);
+  const nodes = server
+    .nodeAddresses()
+    .map(({ name, host, port, isSelf, leads }) => [
+      name,
+      host,
+      port,
+      Number(isSelf),
+      leads.map(({ first, last }) => [first, last]),
+    ]);
   writeTree(reply, nodes);
 }
 

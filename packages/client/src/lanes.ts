@@ -1,0 +1,142 @@
+/**
+ * Divides the calls of a client among lanes, one for each node that leads shards. A lane is a {@link Dispatcher}, with
+ * its own session, so a shard that does not answer holds up no other leader's keys.
+ *
+ * A call stays in the batch that it was put into, whatever happens to the map: every node accepts every batch, so an
+ * old map only costs time.
+ *
+ * Order: a lane keeps the order of its own calls on a slot. If the last call on a slot is still open in another lane,
+ * the batch of the next one is held until that is settled. A batch only waits for older ones, so never for itself.
+ */
+import { encodeUtf8, type RespWriter } from "@quipu/protocol";
+import { keySlot, slotCount } from "@quipu/routing";
+import type { Batch, Reject, Resolve } from "./batch.ts";
+import type { ClusterNode } from "./discovery.ts";
+import { Dispatcher, OpenOperations } from "./dispatcher.ts";
+import type { Operation } from "./operations.ts";
+import type { ResolvedOptions } from "./options.ts";
+import type { Pool } from "./pool.ts";
+
+export type Key = string | Uint8Array;
+
+/** Stands for the keys of a call that keeps its order with all others. */
+export const everyKey: unique symbol = Symbol("every key");
+
+/** The keys on which a call keeps its order. It goes to the leader of the first. One too many only costs time. */
+export type Keys = string | readonly Key[] | typeof everyKey;
+
+const noBatches: readonly Batch[] = [];
+
+export class Lanes {
+  readonly #options: ResolvedOptions;
+  readonly #pool: Pool;
+  readonly #open: OpenOperations;
+  /** At most `sessions`, or as many as there have been leaders at one time. */
+  readonly #lanes: Dispatcher[] = [];
+  /** False if there can never be a second lane. The two tables are then empty. */
+  readonly #isDivided: boolean;
+  /** The index of each slot's lane. */
+  readonly #laneOfSlot: Uint16Array;
+  /** The sequence of the batch with the last call on each slot. */
+  readonly #lastOfSlot: Float64Array;
+
+  constructor(options: ResolvedOptions, pool: Pool) {
+    this.#options = options;
+    this.#pool = pool;
+    this.#open = new OpenOperations(options.operationsOpenMax);
+    while (this.#lanes.length < options.sessions) this.#addLane();
+    this.#isDivided = options.sessions > 1 || (pool.balanced && options.followLeaders);
+    const slots = this.#isDivided ? slotCount : 0;
+    this.#laneOfSlot = new Uint16Array(slots).map((_, slot) => slot % options.sessions);
+    this.#lastOfSlot = new Float64Array(slots);
+  }
+
+  get all(): readonly Dispatcher[] {
+    return this.#lanes;
+  }
+
+  /**
+   * Accepts an operation; the caller appends its words (bulk strings) to the returned writer. Returns undefined if the
+   * operation was rejected. `isCommand` is true if the words are a complete command, which is sent outside the session.
+   */
+  begin(
+    operation: Operation,
+    keys: Keys,
+    words: number,
+    resolve: Resolve,
+    reject: Reject,
+    bodyBytes: number,
+    isCommand = false,
+  ): RespWriter | undefined {
+    const slots = this.#isDivided ? slotsOf(keys) : undefined;
+    const earlier = slots === undefined ? noBatches : this.#openOn(slots);
+    const lane = this.#choose(slots ?? 0, earlier);
+    const awaited = this.#options.ports.failpoint === "lanes-ignore-order" ? noBatches : earlier;
+    const batch = lane.batchFor(operation, words, bodyBytes, isCommand, awaited, reject);
+    if (batch === undefined) return undefined;
+    batch.push(operation, typeof keys === "string" ? keys : "", words, resolve, reject);
+    if (typeof slots === "number") this.#lastOfSlot[slots] = batch.sequence;
+    else if (slots !== undefined) for (const slot of slots) this.#lastOfSlot[slot] = batch.sequence;
+    return lane.words;
+  }
+
+  /** Gives each leader a lane. Slots without a leader stay where they are. */
+  follow(nodes: readonly ClusterNode[]): void {
+    const leaders = nodes.filter(({ leads }) => leads.length > 0);
+    if (!this.#options.followLeaders) return;
+    const spare = this.#lanes.filter(({ route }) => !leaders.some(({ name }) => name === route.leader));
+    for (const { name, leads } of leaders) {
+      // A successor inherits a lane, so that one shard never needs two sessions.
+      const lane = this.#lanes.find(({ route }) => route.leader === name) ?? spare.shift() ?? this.#addLane();
+      if (lane.route.leader !== name) lane.wake();
+      lane.route.leader = name;
+      for (const { first, last } of leads) this.#laneOfSlot.fill(this.#lanes.indexOf(lane), first, last + 1);
+    }
+    for (const { route } of spare) route.leader = undefined;
+  }
+
+  #addLane(): Dispatcher {
+    const lane = new Dispatcher(this.#options, this.#pool, this.#open);
+    this.#lanes.push(lane);
+    return lane;
+  }
+
+  /** Returns the unsettled batches with the last calls on these slots. */
+  #openOn(slots: number | readonly number[]): readonly Batch[] {
+    if (typeof slots !== "number") return [...new Set(slots.flatMap((slot) => this.#openOn(slot)))];
+    const batch = this.#open.batches.get(this.#lastOfSlot[slots] as number);
+    return batch === undefined ? noBatches : [batch];
+  }
+
+  #choose(slots: number | readonly number[], earlier: readonly Batch[]): Dispatcher {
+    if (typeof slots === "number") return this.#lanes[this.#laneOfSlot[slots] ?? 0] as Dispatcher;
+    // A call on several slots follows those before it, and so need not wait for their replies. Transactions on a few
+    // busy counters gather in one lane, whose node runs them in parallel where it can.
+    const followed = this.#lanes.find(
+      (lane) => earlier.some((each) => each.lane === lane) && lane.route.leader !== undefined,
+    );
+    return followed ?? this.#choose(slots[0] ?? 0, earlier);
+  }
+}
+
+/** Returns the slots of the keys, or their slot if all have the same. */
+function slotsOf(keys: Keys): number | readonly number[] {
+  if (typeof keys === "string") return slotOf(keys);
+  if (keys === everyKey) return Array.from({ length: slotCount }, (_, slot) => slot);
+  const slots = keys.map(slotOf);
+  return slots.every((slot) => slot === slots[0]) ? (slots[0] ?? slots) : slots;
+}
+
+/** Room for a usual key, so that finding its slot allocates nothing. */
+const scratch = new Uint8Array(256);
+const asciiMax = 0x7f;
+
+export function slotOf(key: Key): number {
+  if (typeof key !== "string") return keySlot(key);
+  for (let at = 0; at < key.length; at++) {
+    const unit = key.charCodeAt(at);
+    if (unit > asciiMax || at === scratch.length) return keySlot(encodeUtf8(key));
+    scratch[at] = unit;
+  }
+  return keySlot(scratch, 0, key.length);
+}

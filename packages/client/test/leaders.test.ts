@@ -1,0 +1,154 @@
+/** Each key goes to its leader, or to any node, and calls that share a key keep their order. */
+import { SeededRandom } from "@quipu/core";
+import { sample } from "@quipu/processes/testing";
+import { encodeUtf8 } from "@quipu/protocol";
+import { keySlot } from "@quipu/routing";
+import { type Client, type ClientOptions, connect } from "quipudb-client";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { linksMax } from "../src/endpoints.ts";
+import { slotOf } from "../src/lanes.ts";
+import { FakeCluster, firstPort } from "./fake-cluster.ts";
+import { VirtualClock } from "./virtual-clock.ts";
+
+/** One key in each quarter of the slots. */
+const keys = ["b", "c", "d", "a"] as const;
+
+let clock: VirtualClock;
+let cluster: FakeCluster;
+let client: Client;
+
+beforeEach(() => {
+  clock = new VirtualClock();
+  cluster = new FakeCluster(clock, new SeededRandom(1));
+  cluster.rows = [0, 1, 2].map((index) => [`n${index}`, "server", firstPort + index] as const);
+  cluster.leaders = [0, 1, 2, 0];
+});
+
+afterEach(() => expect(cluster.store.breaches).toEqual([]));
+
+async function open(options: ClientOptions = {}, url = cluster.url): Promise<void> {
+  const ports = { clock, random: new SeededRandom(2), connectSocket: cluster.connectSocket };
+  client = await clock.until(connect(url, { requestTimeoutMs: 0, ...options, ports }));
+  await clock.pass(20);
+}
+
+/** Adds to each key, and returns the servers that got them. */
+async function receivers(): Promise<readonly number[]> {
+  const found: number[] = [];
+  for (const key of keys) {
+    const before = cluster.servers.map(({ batches }) => batches);
+    await clock.until(client.counter(key).add());
+    found.push(cluster.servers.findIndex(({ batches }, index) => batches !== before[index]));
+  }
+  return found;
+}
+
+/** Lets the client's map grow old, and makes the call after which it asks for a new one. */
+async function refresh(): Promise<void> {
+  await clock.pass(1_000);
+  await clock.until(client.counter("a").get());
+  await clock.pass(20);
+}
+
+test("the client finds the same slots as the server", () => {
+  for (const key of ["", "a", "x{a}y", "größe", "k".repeat(256), "k".repeat(257)])
+    expect(slotOf(key)).toBe(keySlot(encodeUtf8(key)));
+});
+
+test("keys follow an election, a split and a merge, with one session for each leader at a time", async () => {
+  cluster.leaders = [1];
+  await open();
+  expect(await receivers()).toEqual([1, 1, 1, 1]);
+  for (const leaders of [
+    [2, 2, 2, 2],
+    [2, 2, 0, 0],
+    [1, 1, 1, 1],
+  ]) {
+    cluster.leaders = leaders;
+    await refresh();
+    expect(await receivers()).toEqual(leaders);
+  }
+  expect(cluster.store.sessionsMade).toBe(2);
+});
+
+test("a new node is used, however many have come and gone", async () => {
+  const all = cluster.rows ?? [];
+  cluster.rows = all.slice(0, 2);
+  await open({ discover: true, backoffFirstMs: 1e6, backoffMaxMs: 1e6 }, `quipu://server:${firstPort}`);
+  cluster.rows = [
+    ...all.slice(0, 2),
+    ...Array.from({ length: linksMax }, (_, n) => [`gone${n}`, "hidden", n + 1] as const),
+  ];
+  await refresh();
+  cluster.rows = all;
+  await refresh();
+  expect(await receivers()).toEqual([0, 1, 2, 0]);
+});
+
+test("behind proxies, leaders are known by name, and the keys of one that is out of reach go to others", async () => {
+  cluster.rows = cluster.rows?.map(([name, , port]) => [name, "hidden", port]);
+  await open({}, `quipu://server:${firstPort},server:${firstPort + 1}`);
+  expect(await receivers()).toEqual([0, 1, expect.toBeOneOf([0, 1]), 0]);
+});
+
+test("a leader that hangs holds up only its own keys, and gets them back afterwards", async () => {
+  await open();
+  cluster.servers[1]?.hang();
+  const late = client.counter("c").add();
+  await clock.until(client.counter("b").add());
+  expect(cluster.store.values.has("c")).toBe(false);
+  expect(await clock.until(late)).toBe(1n);
+  cluster.heal();
+  await refresh();
+  expect(await receivers()).toEqual([0, 1, 2, 0]);
+  expect(cluster.store.values.get("c")).toBe(2n);
+});
+
+test("a transaction waits for the earlier calls on its keys, and only later calls on them wait for it", async () => {
+  await open();
+  cluster.servers[1]?.hang();
+  const add = (key: string): Promise<bigint> => client.counter(key).add();
+  const before = [add("b"), add("c")];
+  const transaction = client.transaction((steps) => [steps.add("b"), steps.add("c"), steps.add("d")]);
+  await clock.until(add("a"));
+  const after = [add("b"), add("c"), add("d")];
+  expect(cluster.store.values.has("c")).toBe(false);
+  expect(await clock.until(Promise.all([...before, ...after]))).toEqual([1n, 1n, 3n, 3n, 2n]);
+  expect([...(await transaction)]).toEqual([2n, 2n, 1n]);
+});
+
+test("without followLeaders, all keys share a batch", async () => {
+  await open({ followLeaders: false });
+  await clock.until(Promise.all(keys.map((key) => client.counter(key).add())));
+  expect(cluster.servers.reduce((sum, { batches }) => sum + batches, 0)).toBe(1);
+});
+
+test.each(sample([1, 2, 3, 4, 5, 6]))(
+  "seed %i: each key keeps its order while leaders change and fail",
+  async (seed) => {
+    const random = new SeededRandom(seed);
+    await open();
+    const counts = new Map<string, bigint>();
+    const calls: Promise<readonly bigint[]>[] = [];
+    const expected: bigint[] = [];
+    for (let turn = 0; turn < 150; turn++) {
+      cluster.leaders = keys.map(() => random.below(3));
+      for (const server of cluster.servers) server.latencyMs = 1 + random.below(30);
+      const trouble = (["crash", "hang", "cutAll", "heal", "heal", "heal"] as const)[random.below(15)];
+      if (trouble !== undefined) cluster.servers[random.below(3)]?.[trouble]();
+      for (let call = 0; call < 3; call++) {
+        const used = Array.from(
+          { length: random.chance(1, 8) ? 2 : 1 },
+          () => keys[random.below(keys.length)] as string,
+        );
+        for (const key of used) expected.push(counts.set(key, (counts.get(key) ?? 0n) + 1n).get(key) as bigint);
+        if (used.length > 1) calls.push(client.transaction((steps) => used.map((key) => steps.add(key))));
+        else calls.push(Promise.all(used.map((key) => client.counter(key).add())));
+      }
+      await clock.pass(random.below(80));
+    }
+    cluster.heal();
+    expect((await clock.until(Promise.all(calls))).flat()).toEqual(expected);
+    expect(cluster.store.values).toEqual(counts);
+  },
+);
