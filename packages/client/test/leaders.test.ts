@@ -19,8 +19,8 @@ let client: Client;
 
 beforeEach(() => {
   clock = new VirtualClock();
-  cluster = new FakeCluster(clock, new SeededRandom(1));
-  cluster.rows = [0, 1, 2].map((index) => [`n${index}`, "server", firstPort + index] as const);
+  cluster = new FakeCluster(clock, new SeededRandom(1), 4);
+  cluster.rows = [0, 1, 2, 3].map((index) => [`n${index}`, "server", firstPort + index] as const);
   cluster.leaders = [0, 1, 2, 0];
 });
 
@@ -117,6 +117,14 @@ test("a transaction waits for the earlier calls on its keys, and only later call
   expect([...(await transaction)]).toEqual([2n, 2n, 1n]);
 });
 
+test("on three nodes, the calls of a turn share a batch, which goes to the leader of the first", async () => {
+  cluster.rows = cluster.rows?.slice(0, 3);
+  await open();
+  await clock.until(Promise.all(["c", ...keys].map((key) => client.counter(key).add())));
+  expect(cluster.servers.map(({ batches }) => batches)).toEqual([0, 1, 0, 0]);
+  expect(await receivers()).toEqual([0, 1, 2, 0]);
+});
+
 test("without followLeaders, all keys share a batch", async () => {
   await open({ followLeaders: false });
   await clock.until(Promise.all(keys.map((key) => client.counter(key).add())));
@@ -128,10 +136,12 @@ test.each(sample([1, 2, 3, 4, 5, 6]))(
   async (seed) => {
     const random = new SeededRandom(seed);
     await open();
+    const { rows } = cluster;
     const counts = new Map<string, bigint>();
     const calls: Promise<readonly bigint[]>[] = [];
     const expected: bigint[] = [];
     for (let turn = 0; turn < 150; turn++) {
+      cluster.rows = rows?.slice(0, random.chance(1, 4) ? 3 : 4);
       cluster.leaders = keys.map(() => random.below(3));
       for (const server of cluster.servers) server.latencyMs = 1 + random.below(30);
       const trouble = (["crash", "hang", "cutAll", "heal", "heal", "heal"] as const)[random.below(15)];

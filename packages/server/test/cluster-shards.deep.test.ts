@@ -1,9 +1,11 @@
 /** A real cluster with several shards: what operators see, and that it survives kills. */
+import { createConnection } from "node:net";
 import type { ClusterShardStatus } from "@quipu/cluster";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
+import { connect, type ConnectSocket } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
 
 /** Long enough for a busy machine. */
@@ -76,6 +78,61 @@ test(
     const status = await cluster.status([third]);
     expect(status?.shards).toHaveLength(6);
     expect(status?.shards.reduce((sum, each) => sum + each.keys, 0)).toBe(keys.length);
+  },
+);
+
+test(
+  "the SDK of a user with one prefix finds the leaders, and counts on when one is killed",
+  { timeout: 200_000 },
+  async () => {
+    const secret = "the secret of the admin, long enough";
+    const cluster = await LocalCluster.prepare({
+      ...{ directory: temporaryDirectory(), nodes: 4, startTimeoutMs },
+      extraArguments: ["--shards", "4"],
+      environment: { QUIPU_ADMIN_SECRET: secret },
+    });
+    clusters.push(cluster);
+    await cluster.startAll();
+    const [first, second] = cluster.nodes as readonly [LocalNode, LocalNode];
+    const asAdmin = async (...words: readonly string[]): Promise<unknown> => {
+      const { stdout } = await runCli([...words, "--endpoint", first.server.httpUrl, "--output", "json"], {
+        QUIPU_TOKEN: secret,
+      });
+      return JSON.parse(stdout);
+    };
+    const { token } = (await asAdmin("user", "add", "shop", "--write", "stock:")) as { readonly token: string };
+    // One key in each shard.
+    const keys = ["b", "c", "d", "a"].map((tag) => `stock:{${tag}}`);
+    const receivers: (string | undefined)[] = [];
+    const connectSocket: ConnectSocket = (endpoint, events) => {
+      const socket = createConnection(endpoint, () => events.opened());
+      socket
+        .on("data", (bytes: Buffer) => events.received(bytes))
+        .on("error", () => {})
+        .on("close", () => events.closed(undefined));
+      const node = cluster.nodes.find(({ server }) => server.respPort === endpoint.port);
+      const write = (bytes: Uint8Array): void => {
+        for (const [shard, key] of keys.entries()) if (Buffer.from(bytes).includes(key)) receivers[shard] = node?.name;
+        socket.write(bytes);
+      };
+      return { write, destroy: () => void socket.destroy() };
+    };
+    const client = await connect(`quipu://shop:${token}@127.0.0.1:${first.server.respPort}`, {
+      discover: true,
+      ports: { connectSocket },
+    });
+    let rounds = 0n;
+    const reachesLeaders = async (): Promise<boolean> => {
+      rounds++;
+      for (const key of keys) await client.counter(key).add();
+      const shards = (await asAdmin("shards")) as readonly ClusterShardStatus[];
+      return new Set(receivers).size > 1 && shards.every(({ shard, leader }) => leader === receivers[shard]);
+    };
+    await expect.poll(reachesLeaders, { timeout: startTimeoutMs }).toBe(true);
+    await second.server.stop("SIGKILL");
+    await expect.poll(reachesLeaders, { timeout: startTimeoutMs }).toBe(true);
+    expect([...(await client.getMany(keys))]).toEqual(keys.map(() => rounds));
+    await client.close();
   },
 );
 

@@ -14,8 +14,8 @@ import { type BenchOptions, print, withRange } from "../report.ts";
 const callersPerNode = 64;
 const keyCount = 100_000;
 const secondsPerRun = 2;
-/** All nodes compile their code on the same few cores. */
-const warmUpSecondsPerNode = 3;
+/** Each node compiles its code for about ten seconds of processor time. Until then, an addition costs several times more. */
+const warmUpSecondsPerNode = 8;
 /** The planner measures for ten seconds after a split. A layout that lasts longer under load is its last. */
 const steadySeconds = 12;
 const planningSecondsMax = 240;
@@ -35,7 +35,7 @@ export async function benchmarkGrowth(options: BenchOptions): Promise<void> {
   });
 }
 
-/** Calls `use` with a warm cluster whose shards stay as they are. */
+/** Calls `use` with a cluster whose shards stay as they are. */
 async function withCluster(
   nodes: number,
   shards: number | "planned",
@@ -45,7 +45,6 @@ async function withCluster(
   try {
     if (shards === "planned") await loadUntilSteady(cluster);
     await cluster.settle(3);
-    await microsecondsEach("SDK", cluster, nodes * warmUpSecondsPerNode);
     await use(cluster);
   } finally {
     await cluster.stop();
@@ -72,6 +71,8 @@ async function compare(
   target: number,
   { pairs, scale }: BenchOptions,
 ): Promise<void> {
+  for (const each of [large, small])
+    await microsecondsEach(kind, each, each.names.length * warmUpSecondsPerNode * scale);
   const runOn = (cluster: QuipuCluster) => () => microsecondsEach(kind, cluster, secondsPerRun * scale);
   const { ours, theirs, ratio } = await interleaved(pairs, runOn(large), runOn(small));
   const figures = [await describe(large), withRange(ours, 1), await describe(small), withRange(theirs, 1)];

@@ -589,7 +589,10 @@ const sdk: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
 };
 
 const lanes: Readonly<Record<SdkFailpoint, Trap>> = {
-  "lanes-ignore-order": ["reply-order", { ...splits, workloads: ["sdk"], shards: 3, goes: 100 }],
+  "lanes-ignore-order": [
+    "reply-order",
+    { ...splits, workloads: ["sdk"], nodes: 5, initialMembers: 5, shards: 4, splits: 0, kills: 0, goes: 100 },
+  ],
 };
 
 const badBlocks: Favours = {
