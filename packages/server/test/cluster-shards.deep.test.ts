@@ -85,7 +85,7 @@ test(
   "the SDK of a user with one prefix finds the leaders, and counts on when one is killed",
   { timeout: 200_000 },
   async () => {
-    const secret = "the secret of the admin, long enough";
+    const secret = "the-secret-of-the-admin-0123456789abcdef";
     const cluster = await LocalCluster.prepare({
       ...{ directory: temporaryDirectory(), nodes: 4, startTimeoutMs },
       extraArguments: ["--shards", "4"],

@@ -106,6 +106,10 @@ async function microsecondsEach(kind: Kind, cluster: QuipuCluster, seconds: numb
       for (; performance.now() < endMs; additions++) await client.increment(`c:${random.below(keyCount)}`);
     }),
   );
-  await Promise.all(callers).finally(() => Promise.all(clients.map((client) => client.close())));
+  try {
+    await Promise.all(callers);
+  } finally {
+    for (const client of clients) await client.close();
+  }
   return (((await cpuSecondsOf(cluster.pids())) - cpuSecondsBefore) * 1e6) / additions;
 }
