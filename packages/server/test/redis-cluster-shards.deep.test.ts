@@ -4,7 +4,8 @@
  */
 import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { Cluster } from "ioredis";
+import { Cluster, Redis } from "ioredis";
+import { askCluster } from "quipudb-client/admin";
 import { createCluster } from "redis";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
@@ -48,7 +49,7 @@ test("several masters together report each key once", { timeout: 4 * timeoutMs }
   await untilSpread(redisCluster);
   expect(await Promise.all(keys.map((key) => redisCluster.incr(key)))).toEqual(keys.map(() => 1));
   const masters = redisCluster.nodes("master");
-  // While leadership moves, both nodes may leave a shard's keys to the other.
+  // While leadership moves, both nodes may report a shard's keys.
   const sum = async (): Promise<number> =>
     (await Promise.all(masters.map((master) => master.dbsize()))).reduce((total, size) => total + size, 0);
   await expect.poll(sum, { timeout: timeoutMs, interval: 200 }).toBe(keys.length);
@@ -83,3 +84,57 @@ test("several masters together report each key once", { timeout: 4 * timeoutMs }
   await untilSpread(redisCluster);
   redisCluster.disconnect();
 });
+
+test(
+  "a scan of each master misses no key while shards are split and go to one that is done",
+  { timeout: 4 * timeoutMs },
+  async () => {
+    const { server } = cluster.node("n1");
+    const redisCluster = new Cluster([{ host: "127.0.0.1", port: server.clusterPort }], {
+      slotsRefreshTimeout: 10_000,
+    });
+    await untilSpread(redisCluster);
+    await Promise.all(keys.map((key) => redisCluster.set(key, 1)));
+    const [first, second, third] = cluster.nodes.map((node) => new Redis(node.server.clusterPort)) as [
+      Redis,
+      Redis,
+      Redis,
+    ];
+    const found = new Set<string>();
+    const page = async (master: Redis, cursor: string): Promise<string> => {
+      const [next, names] = await master.scan(cursor, "COUNT", 5);
+      for (const name of names) found.add(name);
+      return next;
+    };
+    const finish = async (master: Redis, cursor: string): Promise<void> => {
+      const next = await page(master, cursor);
+      if (next !== "0") await finish(master, next);
+    };
+    await askCluster(server.httpUrl, { type: "planner", isPaused: true }, {});
+    await finish(first, "0");
+    const cursor = await page(second, "0");
+    const shards = async () => (await cluster.status())?.cluster?.shards ?? [];
+    for (const name of ["n2", "n3"]) {
+      const shard = (await shards()).findLast(({ leader }) => leader === name)?.shard ?? 0;
+      await askCluster(server.httpUrl, { type: "splitShard", shard, slots: null }, {});
+      // The shard can move a moment after its split.
+      await expect
+        .poll(() => askCluster(server.httpUrl, { type: "moveShard", shard, to: ["n1"] }, {}), { timeout: timeoutMs })
+        .toBeDefined();
+    }
+    await finish(second, cursor);
+    await finish(third, "0");
+    expect([...found].toSorted()).toEqual(keys.toSorted());
+    // Lists of other things are not divided, because clients ask only one node for them.
+    const names = keys.slice(0, 20);
+    for (const name of names) await first.call("Q.LOCK", name, 60_000);
+    expect(await second.call("Q.LOCKS")).toHaveLength(names.length);
+    // A subscriber hears of every key, also on a node that lacks some shards.
+    const heard: string[] = [];
+    third.on("message", (_: string, key: string) => heard.push(key));
+    await third.subscribe("__keyevent@0__:incrby");
+    await Promise.all(keys.map((key) => first.incr(key)));
+    await expect.poll(() => heard.toSorted(), { timeout: timeoutMs }).toEqual(keys.toSorted());
+    for (const client of [first, second, third, redisCluster]) client.disconnect();
+  },
+);

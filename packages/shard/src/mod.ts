@@ -75,6 +75,7 @@ export { type RecordTimes, type WriteStage, WriteTimes } from "./requests/write-
 export { ParkedCommands } from "./router/parked-commands.ts";
 export { commandOf } from "./router/reach.ts";
 export { Router } from "./router/router.ts";
+export type { Coverage, KeyListing } from "./router/whole-operations.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
 export { changeRules, finishRules, missingRules, readRules, type RulesPort, searchHere } from "./rules/change-rules.ts";
 export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";

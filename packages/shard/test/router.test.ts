@@ -344,7 +344,11 @@ describe("whole databases", () => {
     const caller = new RecordingCaller();
     for (let number = 0; number < 200; number++) add(caller, 0, `key:${number}`);
     await shards.clock.settle();
-    const handlers = [[0, 3], [1], [4, 2]].map((asked) => router.askingOnly(() => new Set(asked)));
+    const handlers = [[0, 3], [1], [4, 2]].map((asked) =>
+      router.askingOnly(() => ({
+        slots: asked.map((shard) => shards.map.slotsOf(shard)).reduce((all, own) => all.with(own)),
+      })),
+    );
     const ask = async (handler: Router, operation: ReadOperation): Promise<string> => {
       const asking = new RecordingCaller();
       handler.submit(asking, 0, { type: "read", operation });
@@ -371,7 +375,7 @@ describe("whole databases", () => {
     }
     expect([told.length, new Set(told).size]).toEqual([200, 200]);
     // A node that leads no shard reports all keys, like a replica.
-    const ofNone = router.askingOnly(() => new Set());
+    const ofNone = router.askingOnly(() => ({ slots: undefined }));
     expect(await ask(ofNone, { type: "databaseSize", database: 0 })).toBe("0:200");
     handlers[1]?.submit(caller, 1, { type: "write", command: { type: "flush", database: 0 } });
     await shards.clock.settle();

@@ -47,6 +47,8 @@ export interface NodeReport {
   readonly differing?: readonly string[] | undefined;
   /** The names of the controllers that have been failing for a minute or more. Absent if there are none. */
   readonly failing?: readonly string[] | undefined;
+  /** The time for which Redis Cluster clients have been scanning the node's keys. Absent if none is. */
+  readonly scanAgeMs?: number | undefined;
   /** The node's load. Absent until the node serves. */
   readonly work?: WorkReport | undefined;
   /** The address of the node's RESP server. `http` is that of its HTTP server. */
@@ -150,6 +152,7 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
   chainVersionsReached: count.optional(),
   links: z.array(z.string()).max(clusterNodesMax).optional(),
   differing: z.array(z.string().max(64)).max(64).optional(),
+  scanAgeMs: amount.optional(),
   failing: z.array(z.string().max(64)).max(64).optional(),
   work: workReportSchema.optional(),
   resp: address,

@@ -30,6 +30,8 @@ export interface ControlPlaneOptions
   readonly gate?: WriteGate | undefined;
   /** True while the node's data directory is missing. */
   readonly hasLostFiles: () => boolean;
+  /** See {@link NodeReport.scanAgeMs}. */
+  readonly scanAgeMs?: () => number | undefined;
 }
 
 /** The addresses at which a node serves clients. */
@@ -187,6 +189,7 @@ export class ControlPlane {
       differing: differing.length === 0 ? undefined : differing,
       failing: failing.length === 0 ? undefined : failing,
       labels: cluster?.labels ?? [],
+      scanAgeMs: this.#options.scanAgeMs?.(),
       work: this.peers?.work,
       resp: reachableAt(endpoints.resp),
       http: reachableAt(endpoints.http),

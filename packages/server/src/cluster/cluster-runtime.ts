@@ -47,7 +47,7 @@ import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch"
 import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
-import type { RequestHandler, WatchedShards } from "@quipu/shard";
+import { Controller, type RequestHandler, Router, type WatchedShards } from "@quipu/shard";
 import { type ExternalLogBackend, externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
@@ -63,7 +63,11 @@ import {
 } from "../runtime/runtime-start.ts";
 import { version } from "../version.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
-import { redisClusterHandler, redisClusterOf } from "./redis-cluster.ts";
+import { ownSlotsOf, redisClusterOf } from "./redis-cluster.ts";
+import { ScanCoverage } from "./scan-coverage.ts";
+
+/** The interval at which a node notes of which slots it is the master. */
+const masterCheckMs = 250;
 
 export async function openClusterRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
   const runtime = new ClusterRuntime(options);
@@ -82,6 +86,7 @@ class ClusterRuntime implements NodeRuntime {
   #node: ClusterNode | undefined;
   #services: ServiceEngines | undefined;
   #opened: ClusterHandler | undefined;
+  #scans: { readonly coverage: ScanCoverage; readonly checks: Controller } | undefined;
   readonly leads = (shard: number): boolean => isLedBy(this.#node, this.#membership?.cluster, shard);
   /** The start-up step in progress. It reads the data directory, which must stay open until the step ends. */
   #preparing: Promise<unknown> = Promise.resolve();
@@ -102,6 +107,7 @@ class ClusterRuntime implements NodeRuntime {
       isExternalLog: this.#externalLog !== undefined,
       node: () => this.#node,
       hasLostFiles: () => options.watch.lost !== undefined,
+      scanAgeMs: () => this.#scans?.coverage.scanAgeMs,
       onWaiting: (text) => this.#wait(text),
       waitingFor: () => this.#obstacle,
     });
@@ -280,9 +286,21 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   redisClusterHandler(): RequestHandler {
-    const node = this.#node;
-    if (node === undefined || this.#clusterPeers === undefined) return this.handler;
-    return redisClusterHandler(this.#start, node, () => this.redisCluster() as RedisClusterView);
+    const peers = this.#clusterPeers;
+    if (peers === undefined || this.#isClosed) return this.handler;
+    const { clock } = this.#options.ports;
+    const coverage = new ScanCoverage({
+      clock,
+      ownSlots: () => ownSlotsOf(this.redisCluster() as RedisClusterView),
+      reports: () => peers.peers.flatMap(({ name, reachable }) => (reachable ? (peers.reports.get(name) ?? []) : [])),
+      tellOthers: () => peers.sendReport(true),
+    });
+    const task = { name: "scan coverage", intervalMs: masterCheckMs, reconcile: () => coverage.check() };
+    this.#scans = { coverage, checks: new Controller({ clock, monitor: this.#options.monitor }, task) };
+    // With one shard there is no router, and only one master.
+    return this.#start.derived((handler) =>
+      handler instanceof Router ? handler.askingOnly((operation) => coverage.coverageOf(operation)) : handler,
+    );
   }
 
   get backup(): NodeRuntime["backup"] {
@@ -444,6 +462,7 @@ class ClusterRuntime implements NodeRuntime {
   async #close(): Promise<void> {
     this.#isClosed = true;
     this.#control.close();
+    void this.#scans?.checks.close();
     this.#start.fail(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#preparing.catch(() => undefined);
     this.#opened?.transactions?.close();

@@ -2,17 +2,16 @@
  * Builds the view of the cluster for Redis Cluster clients: the leader of each shard, and the address of each node's
  * Redis Cluster port.
  */
-import type { ClusterNode, NodeReport } from "@quipu/cluster";
+import type { NodeReport } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { clusterText, isLoopback, type PeerStatus } from "@quipu/core";
-import { type RequestHandler, Router, StableHandler } from "@quipu/shard";
+import { SlotSet } from "@quipu/routing";
 import {
   type RedisClusterNode,
   RedisClusterRoles,
   type RedisClusterView,
   type SlotInterval,
 } from "../resp/base/cluster-view.ts";
-import type { RuntimeStart } from "../runtime/runtime-start.ts";
 
 /** The slots and the leader of a shard, as far as this node knows. */
 export interface ShardLeadership {
@@ -91,26 +90,7 @@ function clusterNode(cluster: number, { name, report }: KnownNode, isOnline: boo
   return [{ name, id, ...report.cluster, isOnline, position: report.appliedPosition }];
 }
 
-/**
- * Returns a handler that limits DBSIZE, KEYS and SCAN to the slots of which this node is announced as master. Redis
- * Cluster clients send these commands to every master and combine the answers. With one shard there is only one master.
- */
-export function redisClusterHandler(
-  start: RuntimeStart,
-  node: ClusterNode,
-  view: () => RedisClusterView,
-): RequestHandler {
-  const asked = (): ReadonlySet<number> => {
-    const roles = new RedisClusterRoles(view());
-    return new Set(roles.rangesOf(roles.view.self).map(({ first }) => node.shards.map.shardOf(first)));
-  };
-  const handlerOf = (handler: RequestHandler): RequestHandler =>
-    handler instanceof Router ? handler.askingOnly(asked) : handler;
-  const opened = new StableHandler<RequestHandler>(
-    () => node.machine,
-    () => node.machine.appliedLsn,
-    () => start.refusal(),
-  );
-  start.onHandler((handler) => (opened.target = handlerOf(handler)));
-  return opened;
+/** Returns the slots of which this node is announced as master. */
+export function ownSlotsOf(view: RedisClusterView): SlotSet {
+  return SlotSet.of(new RedisClusterRoles(view).rangesOf(view.self).map(({ first, last }) => [first, last]));
 }

@@ -96,12 +96,7 @@ export class RuntimeStart {
 
   constructor(waitingFor: string) {
     this.waitingFor = waitingFor;
-    const empty = new CounterMachine({});
-    this.handler = new StableHandler<RequestHandler>(
-      () => empty,
-      () => lsn(0),
-      () => this.refusal(),
-    );
+    this.handler = this.#newHandler();
     this.serving = new Promise((resolve, reject) => {
       this.#served = resolve;
       this.#failed = reject;
@@ -127,10 +122,21 @@ export class RuntimeStart {
     this.#served();
   }
 
-  /** Calls `onHandler` with the current handler, and again whenever it changes. */
-  onHandler(onHandler: (handler: RequestHandler) => void): void {
-    this.#onHandler = onHandler;
-    if (this.handler.target !== undefined) onHandler(this.handler.target);
+  /** Returns a second stable handler, whose target `derive` makes of each target of the first. Call it only once. */
+  derived(derive: (handler: RequestHandler) => RequestHandler): RequestHandler {
+    const derived = this.#newHandler();
+    this.#onHandler = (handler) => (derived.target = derive(handler));
+    if (this.handler.target !== undefined) this.#onHandler(this.handler.target);
+    return derived;
+  }
+
+  #newHandler(): StableHandler<RequestHandler> {
+    const empty = new CounterMachine({});
+    return new StableHandler<RequestHandler>(
+      () => empty,
+      () => lsn(0),
+      () => this.refusal(),
+    );
   }
 
   /** Fails the start. It has no effect once the node has served: the node then reports failures as fatal itself. */

@@ -213,6 +213,10 @@ class StandbyRuntime implements NodeRuntime {
     return this.#promoted?.redisCluster?.();
   }
 
+  redisClusterHandler(): RequestHandler {
+    return this.#start.derived((handler) => this.#promoted?.redisClusterHandler?.() ?? handler);
+  }
+
   get transactions(): NodeRuntime["transactions"] {
     return this.#promoted?.transactions;
   }

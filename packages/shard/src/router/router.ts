@@ -73,7 +73,7 @@ import {
 import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
-import { type Spread, spread } from "./whole-operations.ts";
+import { type Coverage, type KeyListing, type Spread, spreadCovered } from "./whole-operations.ts";
 
 /**
  * Submits an operation to a shard, after the caller's earlier commands. `SubmitRead` does so for a read without an
@@ -87,11 +87,8 @@ interface RouterOptions {
   readonly shards: ShardSet;
   readonly transactions: TransactionRunner;
   readonly clock: Pick<Clock, "endOfTurn">;
-  /**
-   * Returns the shards whose keys DBSIZE, KEYS, SCAN and RANDOMKEY cover. If it is absent or returns none, they cover
-   * all shards.
-   */
-  readonly asked?: () => ReadonlySet<number>;
+  /** Says which keys DBSIZE, KEYS, SCAN and RANDOMKEY cover. If it is absent, they cover all. */
+  readonly coverageOf?: (operation: KeyListing) => Coverage;
 }
 
 const severalKeysInBatch =
@@ -120,11 +117,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   /**
-   * Returns a router to the same shards whose reads of a whole database cover only the shards in `asked`. Redis Cluster
+   * Returns a router to the same shards whose listings of keys cover only some of them. Redis Cluster
    * clients ask all masters and combine the replies.
    */
-  askingOnly(asked: () => ReadonlySet<number>): Router {
-    return new Router({ ...this.#options, asked });
+  askingOnly(coverageOf: (operation: KeyListing) => Coverage): Router {
+    return new Router({ ...this.#options, coverageOf });
   }
 
   #replyQueueOf(caller: Caller): ReplyQueue {
@@ -602,14 +599,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   #spreadOf(operation: DatabaseOperation): Spread {
     const sizeOf = (shard: number): number => this.#sizeOf(shard, operation.database ?? 0);
-    return spread(this.#presentMap(), this.#asked(operation), operation, sizeOf);
-  }
-
-  /** Returns the shards that an operation on a whole database goes to. Changes go to every shard. */
-  #asked(operation: DatabaseOperation): readonly number[] {
-    const { shards } = this.#presentMap();
-    const asked = isRead(operation) ? this.#options.asked?.() : undefined;
-    return asked === undefined || asked.size === 0 ? shards : shards.filter((shard) => asked.has(shard));
+    return spreadCovered(this.#presentMap(), this.#options.coverageOf, operation, sizeOf);
   }
 
   /** Returns the number of keys as this node knows it: good enough to guess how many shards a SCAN needs. */

@@ -2,7 +2,7 @@
  * Commands on whole databases: DBSIZE, KEYS, SCAN, RANDOMKEY, Q.HOLDS, Q.LOCKS, FLUSHDB, FLUSHALL. They go to every
  * shard, and the answers are combined to what one machine would reply. They are not atomic.
  */
-import { keySlot, type ShardMap, slotCount, type SlotRange } from "@quipu/routing";
+import { keySlot, type ShardMap, slotCount, type SlotRange, type SlotSet } from "@quipu/routing";
 import { type DatabaseOperation, type Operation, type OutcomeValue, scanCursor, slotOfCursor } from "@quipu/state";
 import { itemsOf, numberOf } from "../transactions/outcome-parts.ts";
 
@@ -12,6 +12,16 @@ export interface Spread<Request = Operation> {
   readonly combine: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
 }
 
+/** The reads that a Redis Cluster client sends to each master. */
+export type KeyListing = DatabaseOperation & { readonly type: "scan" | "keys" | "databaseSize" | "randomKey" };
+
+export interface Coverage {
+  /** The read goes to the shards with any of these slots. Undefined stands for all. */
+  readonly slots: SlotSet | undefined;
+  /** Gets the cursor in the reply to a SCAN. */
+  readonly onPage?: (next: number) => void;
+}
+
 type Scan = Extract<DatabaseOperation, { readonly type: "scan" }>;
 
 /**
@@ -19,6 +29,33 @@ type Scan = Extract<DatabaseOperation, { readonly type: "scan" }>;
  * continue.
  */
 const scanRangesMax = 16;
+
+/** Like {@link spread} over all shards, but a listing of keys goes only where `coverageOf` says. */
+export function spreadCovered(
+  map: ShardMap,
+  coverageOf: ((operation: KeyListing) => Coverage) | undefined,
+  operation: DatabaseOperation,
+  sizeOf: (shard: number) => number,
+): Spread {
+  if (coverageOf === undefined || !isKeyListing(operation)) return spread(map, map.shards, operation, sizeOf);
+  const { slots, onPage } = coverageOf(operation);
+  const asked = map.shards.filter(
+    (shard) => slots === undefined || slots.without(map.slotsOf(shard)).size < slots.size,
+  );
+  const { requests, combine } = spread(map, asked, operation, sizeOf);
+  return {
+    requests,
+    combine(outcomes) {
+      const outcome = combine(outcomes);
+      if (operation.type === "scan") onPage?.(numberOf(itemsOf(outcome)[0]));
+      return outcome;
+    },
+  };
+}
+
+function isKeyListing(operation: DatabaseOperation): operation is KeyListing {
+  return ["scan", "keys", "databaseSize", "randomKey"].includes(operation.type);
+}
 
 /**
  * Plans the requests for an operation. `asked` are the shards whose keys are wanted. `sizeOf` estimates the number of
