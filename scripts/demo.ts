@@ -253,7 +253,12 @@ async function showGrow(): Promise<boolean> {
   console.log(`a cluster grows from one process to five, and shrinks to three (seed ${seed})`);
   const result = await runGrow({ seed, shards: growShards, output: process.stdout }, resources);
   reportGrow(result);
-  return result.differences.length === 0 && result.failures.length === 0;
+  console.log(`a script over two keys was called ${formatCount(result.scriptCalls)} times meanwhile`);
+  const { changes, faults } = result.watched;
+  if (faults.length === 0)
+    console.log(`a watcher of the prefix got ${formatCount(changes)} changes: in order, up to each last value`);
+  for (const fault of faults.slice(0, differencesShownMax)) console.log(`WATCHER: ${fault}`);
+  return faults.length === 0 && result.differences.length === 0 && result.failures.length === 0;
 }
 
 async function showDisaster(): Promise<boolean> {

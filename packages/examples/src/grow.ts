@@ -13,6 +13,7 @@ import { askCluster } from "quipudb-client/admin";
 import type { DemoResources } from "./demo.ts";
 import { type GrowthDifference, GrowthLoad } from "./growth-load.ts";
 import { GrowthPicture } from "./growth-picture.ts";
+import { GrowthWatcher } from "./growth-watcher.ts";
 import { WriteProbe } from "./write-probe.ts";
 
 export interface GrowOptions {
@@ -30,12 +31,15 @@ export interface GrowEvent {
 
 export interface GrowResult {
   readonly additions: number;
+  readonly scriptCalls: number;
   readonly counters: number;
   readonly seconds: number;
   readonly events: readonly GrowEvent[];
   /** Errors that callers got. */
   readonly failures: readonly string[];
   readonly differences: readonly GrowthDifference[];
+  /** The number of changes that a watcher of all counters was told, and what was wrong with them. */
+  readonly watched: { readonly changes: number; readonly faults: readonly string[] };
 }
 
 const callersMax = 96;
@@ -59,16 +63,19 @@ export async function runGrow(options: GrowOptions, resources: DemoResources): P
   await cluster.startAll();
   const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
+  const watcher = new GrowthWatcher(client, "grow:");
+  await watcher.begun;
   const startMs = performance.now();
   const load = new GrowthLoad(client, options.seed, callersMax);
   const growth = new Growth(cluster, load, new GrowthPicture(cluster, load, options.output), new WriteProbe(client));
   await growth.run();
   const seconds = (performance.now() - startMs) / 1000;
   const differences = await load.differences();
+  const watched = { faults: await watcher.finish(load.ledger), changes: watcher.changes };
   await client.close();
   await cluster.stop();
-  const { added: additions, counters, failures } = load;
-  return { additions, counters, seconds, events: growth.events, failures, differences };
+  const { added: additions, scriptCalls, counters, failures } = load;
+  return { additions, scriptCalls, counters, seconds, events: growth.events, failures, differences, watched };
 }
 
 class Growth {

@@ -333,7 +333,11 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
     { type: "shardRequest", shard: 7, rpc: { kind: "call", ticket: 5, sequence: 300, body: Uint8Array.of(1, 2) } },
     "51504601 8daa9575 2b000000 ffeeddccbbaa 01000000 03040000 48 0700000001050000000000ac02020102",
   ],
-  ["events", { type: "events", shard: 0, body: Uint8Array.of(2, 9) }, "51504601 50ed0402 22000000 ffeeddccbbaa 01000000 03040000 50 00000000020209"],
+  [
+    "events",
+    { type: "events", shard: 0, body: Uint8Array.of(2, 9) },
+    "51504601 50ed0402 22000000 ffeeddccbbaa 01000000 03040000 50 00000000020209",
+  ],
   [
     "shardReply, opened",
     { type: "shardReply", shard: 7, rpc: { kind: "opened", nonce: 9, ticket: 5 } },

@@ -58,7 +58,7 @@ export class KeyEvents implements ReaderHost {
   readonly #readers = new Set<EventReader>();
   readonly #owned = new OwnerUsage();
   #cancelCheck: (() => void) | undefined;
-  #cancelConnect: (() => void) | undefined;
+  #isCheckDue = false;
   #supply: Supply | undefined;
 
   constructor(options: KeyEventsOptions) {
@@ -143,9 +143,11 @@ export class KeyEvents implements ReaderHost {
   }
 
   followsMore(): void {
+    if (this.#isCheckDue) return;
+    this.#isCheckDue = true;
     // Later, because a replica may be in the middle of a split.
-    this.#cancelConnect ??= this.#options.clock.setTimer(0, () => {
-      this.#cancelConnect = undefined;
+    this.#options.clock.setTimer(0, () => {
+      this.#isCheckDue = false;
       this.#check();
     });
   }
