@@ -52,6 +52,8 @@ async function withCluster(
 }
 
 async function loadUntilSteady(cluster: QuipuCluster): Promise<void> {
+  // A cold cluster does too little for the planner to split anything.
+  await microsecondsEach("SDK", cluster, cluster.names.length * warmUpSecondsPerNode);
   let before = "";
   for (let seconds = 0; seconds < planningSecondsMax; seconds += steadySeconds) {
     await microsecondsEach("SDK", cluster, steadySeconds);

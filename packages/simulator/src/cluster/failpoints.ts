@@ -591,7 +591,7 @@ const sdk: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
 const lanes: Readonly<Record<SdkFailpoint, Trap>> = {
   "lanes-ignore-order": [
     "reply-order",
-    { ...splits, workloads: ["sdk"], nodes: 5, initialMembers: 5, shards: 4, splits: 0, kills: 0, goes: 100 },
+    { ...splits, workloads: ["sdk"], nodes: 5, initialMembers: 5, shards: 4, splits: 0, thinkUs: 100_000, goes: 60 },
   ],
 };
 
