@@ -23,6 +23,8 @@ export interface Lane {
 
 export class Batch {
   readonly lane: Lane;
+  /** Takes the function that tells the callers. Undefined if they are told at once. */
+  answerLater: ((answer: () => void) => void) | undefined = undefined;
   /** The position of the batch among those of all lanes, by its first operation. Never changes. */
   readonly sequence: number;
   readonly deadlineMs: number;
@@ -140,6 +142,14 @@ export class Batch {
   settle(replies: readonly ReplyValue[]): void {
     if (this.settled) return;
     this.#end();
+    if (this.answerLater === undefined) this.#answer(replies);
+    else {
+      this.inDoubt = this.#isUnknown;
+      this.answerLater(() => this.#answer(replies));
+    }
+  }
+
+  #answer(replies: readonly ReplyValue[]): void {
     for (let index = 0; index < this.#asked.length; index++) {
       const result = readResult(this.#asked[index] as Operation, replies[index], this.#isUnknown);
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
@@ -163,6 +173,7 @@ export class Batch {
   fail(code: ErrorCode, message: string, cause?: unknown): void {
     if (this.settled) return;
     this.#end();
+    this.answerLater?.(() => undefined);
     const isRead = this.#readKeys !== undefined || (this.isCommand && this.#asked[0]?.isRead === true);
     const outcome: Outcome = this.#isUnknown && !isRead ? "unknown" : "definite";
     for (const reject of this.#rejects) reject(new QuipuError(code, message, { outcome, cause }));

@@ -1,6 +1,6 @@
 /**
  * Divides the calls of a client among lanes, one for each node that leads shards. A lane is a {@link Dispatcher}, with
- * its own session, so a shard that does not answer holds up no other leader's keys.
+ * its own session, so a shard that does not answer holds up no other leader's batches.
  *
  * A call stays in the batch that it was put into, whatever happens to the map: every node accepts every batch, so an
  * old map only costs time.
@@ -16,6 +16,7 @@ import { Dispatcher, OpenOperations } from "./dispatcher.ts";
 import type { Operation } from "./operations.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
+import { Turns } from "./turns.ts";
 
 export type Key = string | Uint8Array;
 
@@ -25,17 +26,12 @@ export const everyKey: unique symbol = Symbol("every key");
 /** The keys on which a call keeps its order. It goes to the leader of the first. One too many only costs time. */
 export type Keys = string | readonly Key[] | typeof everyKey;
 
-/**
- * Up to this size, every node has every shard, and a client uses one lane at a time. Lanes are answered at different
- * moments, so their batches get smaller, which here costs a busy client a third more than it saves.
- */
-const smallClusterNodesMax = 3;
-
 const noBatches: readonly Batch[] = [];
 
 export class Lanes {
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
+  readonly #turns: Turns;
   readonly #open: OpenOperations;
   /** At most `sessions`, or as many as there have been leaders at one time. */
   readonly #lanes: Dispatcher[] = [];
@@ -45,13 +41,11 @@ export class Lanes {
   readonly #laneOfSlot: Uint16Array;
   /** The sequence of the batch with the last call on each slot. */
   readonly #lastOfSlot: Float64Array;
-  #isClusterSmall = false;
-  /** In a small cluster: the batch of the last call. Later calls join its lane until it is settled. */
-  #latest: Batch | undefined = undefined;
 
   constructor(options: ResolvedOptions, pool: Pool) {
     this.#options = options;
     this.#pool = pool;
+    this.#turns = new Turns(options.ports.clock);
     this.#open = new OpenOperations(options.operationsOpenMax);
     while (this.#lanes.length < options.sessions) this.#addLane();
     this.#isDivided = options.sessions > 1 || (pool.balanced && options.followLeaders);
@@ -79,13 +73,15 @@ export class Lanes {
   ): RespWriter | undefined {
     const slots = this.#isDivided ? slotsOf(keys) : undefined;
     const earlier = slots === undefined ? noBatches : this.#openOn(slots);
-    const lane =
-      this.#latest?.settled === false ? (this.#latest.lane as Dispatcher) : this.#choose(slots ?? 0, earlier);
+    const lane = this.#choose(slots ?? 0, earlier);
     const awaited = this.#options.ports.failpoint === "lanes-ignore-order" ? noBatches : earlier;
     const batch = lane.batchFor(operation, words, bodyBytes, isCommand, awaited, reject);
     if (batch === undefined) return undefined;
-    if (this.#isClusterSmall) this.#latest = batch;
     batch.push(operation, typeof keys === "string" ? keys : "", words, resolve, reject);
+    if (batch.operations === 1 && this.#lanes.length > this.#options.sessions) {
+      const turn = this.#turns.join(lane, batch.isAlone);
+      batch.answerLater = (answer) => this.#turns.ended(turn, answer);
+    }
     if (typeof slots === "number") this.#lastOfSlot[slots] = batch.sequence;
     else if (slots !== undefined) for (const slot of slots) this.#lastOfSlot[slot] = batch.sequence;
     return lane.words;
@@ -95,9 +91,6 @@ export class Lanes {
   follow(nodes: readonly ClusterNode[]): void {
     const leaders = nodes.filter(({ leads }) => leads.length > 0);
     if (!this.#options.followLeaders) return;
-    this.#isClusterSmall = leaders.length > 0 && nodes.length <= smallClusterNodesMax;
-    // A client that is never idle chooses again, too.
-    this.#latest = undefined;
     const spare = this.#lanes.filter(({ route }) => !leaders.some(({ name }) => name === route.leader));
     for (const { name, leads } of leaders) {
       // A successor inherits a lane, so that one shard never needs two sessions.

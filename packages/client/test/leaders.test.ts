@@ -117,12 +117,14 @@ test("a transaction waits for the earlier calls on its keys, and only later call
   expect([...(await transaction)]).toEqual([2n, 2n, 1n]);
 });
 
-test("on three nodes, the calls of a turn share a batch, which goes to the leader of the first", async () => {
-  cluster.rows = cluster.rows?.slice(0, 3);
+test("callers that call together stay together, however fast each leader is", async () => {
   await open();
-  await clock.until(Promise.all(["c", ...keys].map((key) => client.counter(key).add())));
-  expect(cluster.servers.map(({ batches }) => batches)).toEqual([0, 1, 0, 0]);
-  expect(await receivers()).toEqual([0, 1, 2, 0]);
+  for (const [index, server] of cluster.servers.entries()) server.latencyMs = 1 + 3 * index;
+  const callers = Array.from({ length: 12 }, async (_, caller) => {
+    for (let round = 0; round < 10; round++) await client.counter(keys[(caller + round) % 3] as string).add();
+  });
+  await clock.until(Promise.all(callers));
+  expect(cluster.servers.map(({ batches }) => batches)).toEqual([10, 10, 10, 0]);
 });
 
 test("without followLeaders, all keys share a batch", async () => {
