@@ -110,10 +110,17 @@ test(
       const next = await page(master, cursor);
       if (next !== "0") await finish(master, next);
     };
+    const shards = async () => (await cluster.status())?.cluster?.shards ?? [];
+    // Each node must stay a master when it loses a shard: a replica would cover all keys.
+    const leaders = async (): Promise<string> =>
+      (await shards())
+        .map(({ leader }) => leader ?? "")
+        .toSorted()
+        .join();
+    await expect.poll(leaders, { timeout: timeoutMs }).toBe("n1,n1,n2,n2,n3,n3");
     await askCluster(server.httpUrl, { type: "planner", isPaused: true }, {});
     await finish(first, "0");
     const cursor = await page(second, "0");
-    const shards = async () => (await cluster.status())?.cluster?.shards ?? [];
     for (const name of ["n2", "n3"]) {
       const shard = (await shards()).findLast(({ leader }) => leader === name)?.shard ?? 0;
       await askCluster(server.httpUrl, { type: "splitShard", shard, slots: null }, {});
