@@ -53,7 +53,15 @@ export {
 export { NumberMap } from "./number-map.ts";
 export { NumberQueue } from "./number-queue.ts";
 export type { PeerLinks, PeerLinksOptions, PeerSelf, PeerStatus, Traffic } from "./peer-links.ts";
-export { type Clock, type Disk, DiskError, type DiskFile, type Logger, type Network } from "./ports.ts";
+export {
+  bulkWriteBytesMin,
+  type Clock,
+  type Disk,
+  DiskError,
+  type DiskFile,
+  type Logger,
+  type Network,
+} from "./ports.ts";
 export { type Random, SeededRandom } from "./random.ts";
 export { redisErrorText } from "./redis-texts.ts";
 export {

@@ -98,3 +98,9 @@ export interface Network {
 export type Logger = Readonly<
   Record<"info" | "warn" | "error", (fields: Readonly<Record<string, unknown>>, message: string) => void>
 >;
+
+/**
+ * From this size on, a `writeAndSync` never blocks the event loop, and does not count as a commit. A new segment of the log
+ * is a series of such writes.
+ */
+export const bulkWriteBytesMin: number = 256 * 1024;

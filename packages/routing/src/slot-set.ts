@@ -17,8 +17,11 @@ export class SlotSet {
     let size = 0;
     for (const [first, last] of ranges) {
       size += last - first + 1;
-      for (let slot = first; slot <= last; slot++)
-        this.#bits[slot >>> 3] = (this.#bits[slot >>> 3] as number) | bit(slot);
+      this.#bits.fill(255, (first + 7) >>> 3, last >>> 3);
+      for (let step = 0; step < 8 && first + step <= last; step++) {
+        for (const slot of [first + step, last - step])
+          this.#bits[slot >>> 3] = (this.#bits[slot >>> 3] as number) | bit(slot);
+      }
     }
     this.size = size;
   }

@@ -3,7 +3,7 @@
  * renames it, and syncs the directory. So a commit never allocates disk space, a full disk is detected before anything
  * is written, and a file with a segment's name always has its full size.
  */
-import { type Clock, type Disk, type DiskFile, invariant } from "@quipu/core";
+import { bulkWriteBytesMin, type Clock, type Disk, type DiskFile, invariant } from "@quipu/core";
 import type { LogFailpoint } from "./failpoint.ts";
 import type { WriteAheadLogLimits, WriteAheadLogOptions } from "./options.ts";
 import type { UnusedSegment } from "./recovery.ts";
@@ -15,7 +15,7 @@ import { isDiskFull, segmentPath, writeAllAndSync } from "./segment.ts";
  */
 const fillChunkBytes = 1024 * 1024;
 /** The size while no commit waits for the segment. Commits go on then, and each may have to wait for one piece. */
-const calmChunkBytes = 256 * 1024;
+const calmChunkBytes = bulkWriteBytesMin;
 
 /** The pause before a retry after the disk was full. An attempt may use up the little space that is left. */
 const retryAfterMs = 1000;

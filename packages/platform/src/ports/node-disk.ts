@@ -4,7 +4,7 @@
  * Uses callbacks instead of node:fs/promises: a write with fdatasync takes 0.15 ms with callbacks and 0.23 ms with
  * promises (measured on a virtual disk), and every reply waits for one.
  */
-import { type Disk, DiskError, type DiskFile } from "@quipu/core";
+import { bulkWriteBytesMin, type Disk, DiskError, type DiskFile } from "@quipu/core";
 import { KnownFiles } from "./known-files.ts";
 import { SpareFile } from "./spare-file.ts";
 
@@ -121,7 +121,7 @@ class NodeDiskFile implements DiskFile {
     // write.
     const written = this.#now("write", () => fs.writeSync(this.#open("write"), bytes, 0, bytes.length, position));
     if (written < bytes.length) return written;
-    if (written >= pooledBytesMin) return await this.sync().then(() => written);
+    if (written >= bulkWriteBytesMin) return await this.sync().then(() => written);
     if (this.#syncPolicy.inline) this.#now("sync", () => fs.fdatasyncSync(this.#open("sync")));
     else await this.#syncInPool();
     const elapsedMs = this.#nowMs() - startMs;
@@ -299,11 +299,6 @@ async function freeInSteps(file: FileHandle, onEnough: () => void): Promise<void
  * pool, 14k on the event loop.
  */
 const inlineAverageMsMax = 2;
-/**
- * A write of this size is always synced in the pool, and says nothing about the speed of commits. A new segment of the
- * log is a series of such writes, between which the event loop would otherwise get no turn.
- */
-const pooledBytesMin = 1024 * 1024;
 /** After one sync this slow on the event loop, the next ones go to the pool at once. */
 const inlineOutlierMs = 10;
 /**

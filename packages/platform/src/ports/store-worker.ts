@@ -1,9 +1,19 @@
 /** The thread that runs the jobs of a state store: see threaded-store.ts. */
+import { getPriority, setPriority } from "node:os";
 import { MessageChannel, type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { DiskError, QuipuError } from "@quipu/core";
 import { runJob } from "@quipu/store/jobs";
 import { NodeDisk } from "./node-disk.ts";
 import type { JobFailure, JobReply, JobRequest } from "./threaded-store.ts";
+
+/** On a core that it shares with the event loop, this thread then gets a quarter of the time: enough for checkpoints. */
+const niceness = 5;
+try {
+  // Only Linux has a priority for each thread.
+  if (process.platform === "linux") setPriority(Math.min(19, getPriority() + niceness));
+} catch {
+  // A sandbox may forbid it.
+}
 
 const port = parentPort as MessagePort;
 const running = new Map<number, AbortController>();

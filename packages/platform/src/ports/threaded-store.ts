@@ -31,8 +31,8 @@ export type JobReply = { readonly id: number } & ({ readonly file: StateFile } |
 
 /** A smaller job takes less than a millisecond, and runs on the calling thread. */
 const threadBytesMin = 32 * 1024;
-/** Longer than the pause between two checkpoints. */
-const idleMs = 7_000;
+/** A new thread compiles its code again, which delays replies on a small machine. So it outlasts short breaks of the load. */
+const idleMs = 60_000;
 /** A worker thread cannot load the TypeScript sources, on which some tests run. */
 const hasThread = import.meta.url.endsWith(".js");
 

@@ -37,7 +37,7 @@ export class Day {
     return this.#events;
   }
 
-  sample(status: NodeStatus): void {
+  sample(status: NodeStatus, run: (steps: Generator<void>) => void = (steps) => void [...steps]): void {
     const atMs = this.#options.clock.wallMs();
     if (this.#status?.ready === true) {
       const news = eventsBetween(this.#status, status).map((text) => ({ atMs, text }));
@@ -46,7 +46,7 @@ export class Day {
     this.#status = status;
     const commands = (status.cluster?.shards ?? []).reduce((sum, { commandsPerSecond }) => sum + commandsPerSecond, 0);
     this.load.add(atMs, [[commands, 1], ...this.#stageMs()]);
-    this.counters.sample(atMs);
+    run(this.counters.sample(atMs));
   }
 
   /** Returns the total duration and count of each stage since the last call. */

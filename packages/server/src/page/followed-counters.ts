@@ -56,11 +56,15 @@ export class FollowedCounters {
     this.#scarce = new ScarceCounters(options);
   }
 
-  sample(atMs: number): void {
-    this.#scarce.advance();
+  /** Yields between small steps. */
+  *sample(atMs: number): Generator<void> {
+    yield* this.#scarce.advance();
     const busiest = this.#options.watched()?.busiestKeys?.(busiestMax) ?? [];
     for (const wanted of [...this.#scarce.found, ...busiest]) this.#counter(wanted);
-    for (const counter of this.#counters.values()) this.#follow(counter, atMs);
+    for (const counter of [...this.#counters.values()]) {
+      yield;
+      this.#follow(counter, atMs);
+    }
   }
 
   /** Returns the curve of a counter, and starts sampling it if necessary. */
@@ -216,7 +220,8 @@ export class ScarceCounters {
     return [...empty, ...scarce];
   }
 
-  advance(): void {
+  /** Searches for `sliceMsMax`, and yields after each slice of the search. */
+  *advance(): Generator<void> {
     const { clock, handler } = this.#options;
     const nowMs = clock.monotonicMs();
     if (this.#searching === undefined) {
@@ -226,7 +231,11 @@ export class ScarceCounters {
       this.#nextAtMs = nowMs + everyMs;
     }
     const before = this.#round.found;
-    this.#round.advance(nowMs + sliceMsMax);
+    for (let spentMs = 0; spentMs < sliceMsMax && this.#round.found === before; yield) {
+      const startMs = clock.monotonicMs();
+      this.#round.advance(startMs);
+      spentMs += clock.monotonicMs() - startMs;
+    }
     if (this.#round.found === before) return;
     this.#searched = this.#searching;
     this.#searching = undefined;

@@ -39,6 +39,8 @@ import { SearchRound } from "./search-round.ts";
 const everyMs = 1_000;
 /** The interval while no page is open, which is enough to record the last day. */
 const restMs = 5_000;
+/** The length of one slice of the sampling of counters. */
+const samplingMsMax = 0.25;
 /** The number of events that are sent, for a chart and a short list. */
 const eventsMax = 30;
 /** The maximum number of open pages on one node. Each has a connection. */
@@ -66,6 +68,7 @@ export class Overviews {
   /** The sections of the last tick, by user name and rights. */
   readonly #texts = new Map<string, Texts>();
   #status: NodeStatus | undefined;
+  #sampling: Generator<void> | undefined;
   #tickedAtMs = Number.NEGATIVE_INFINITY;
   #cancel: () => void;
   closedBecause: QuipuError | undefined;
@@ -145,9 +148,18 @@ export class Overviews {
     this.#tickedAtMs = clock.monotonicMs();
     this.#status = status();
     this.#texts.clear();
-    this.day.sample(this.#status);
+    this.day.sample(this.#status, (steps) => this.#runSliced((this.#sampling = steps)));
     this.#survey.advance();
     for (const reader of this.#readers.keys()) reader.onNews();
+  }
+
+  /** Samples the counters between the requests of clients. At once, that would stop them for 10 ms. */
+  #runSliced(steps: Generator<void>): void {
+    const { clock } = this.#options;
+    const endMs = clock.monotonicMs() + samplingMsMax;
+    while (this.closedBecause === undefined && steps === this.#sampling && steps.next().done !== true) {
+      if (clock.monotonicMs() >= endMs) return void clock.setTimer(1, () => this.#runSliced(steps));
+    }
   }
 
   #overviewFor(user: User): Overview {

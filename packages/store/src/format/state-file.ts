@@ -87,6 +87,9 @@ export async function openStateFile(disk: Disk, file: StateFile, path: string = 
 /** Unsynced data of this size is synced. A sync of the log may have to wait for all of it, about 2 ms. */
 export const unsyncedBytesMax: number = 1024 * 1024;
 
+/** Checkpoints and their merges write files up to this size all the time, so these are synced in smaller pieces. */
+const smallFileBytesMax = 16 * 1024 * 1024;
+
 /** A new file that is written from its start to its end. */
 export class NewFile {
   readonly #file: DiskFile;
@@ -107,10 +110,11 @@ export class NewFile {
 
   async append(bytes: Uint8Array): Promise<void> {
     for (let at = 0; at < bytes.length;) {
-      const written = await this.#file.write(bytes.subarray(at, at + unsyncedBytesMax), this.#size);
+      const pieceBytes = this.#size < smallFileBytesMax ? unsyncedBytesMax / 4 : unsyncedBytesMax;
+      const written = await this.#file.write(bytes.subarray(at, at + pieceBytes), this.#size);
       at += written;
       this.#size += written;
-      if (this.#size - this.#syncedSize >= unsyncedBytesMax) await this.sync();
+      if (this.#size - this.#syncedSize >= pieceBytes) await this.sync();
     }
   }
 
