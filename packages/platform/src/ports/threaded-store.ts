@@ -33,6 +33,9 @@ export type JobReply = { readonly id: number } & ({ readonly file: StateFile } |
 const threadBytesMin = 32 * 1024;
 /** A new thread compiles its code again, which delays replies on a small machine. So it outlasts short breaks of the load. */
 const idleMs = 60_000;
+/** After a job of this size, the thread has tens of megabytes to give back. It then outlasts only the pause between checkpoints. */
+const largeJobBytes = 32 * 1024 * 1024;
+const idleAfterLargeJobMs = 7_000;
 /** A worker thread cannot load the TypeScript sources, on which some tests run. */
 const hasThread = import.meta.url.endsWith(".js");
 
@@ -102,6 +105,7 @@ class JobThread {
   #worker: Worker | undefined;
   readonly #waiting = new Map<number, (reply: JobReply) => void>();
   #lastId = 0;
+  #idleMs = idleMs;
   #idleTimer: NodeJS.Timeout | undefined;
 
   constructor(root: string) {
@@ -115,6 +119,7 @@ class JobThread {
     const abort = (): void => worker.postMessage({ id } satisfies JobRequest, []);
     signal?.addEventListener("abort", abort);
     worker.ref();
+    if (bytesOfJob(job) >= largeJobBytes) this.#idleMs = idleAfterLargeJobMs;
     const moved = job.type === "write" && job.from instanceof Uint8Array ? [job.from.buffer] : [];
     worker.postMessage({ id, job } satisfies JobRequest, moved);
     const reply = await new Promise<JobReply>((resolve) => void this.#waiting.set(id, resolve));
@@ -122,7 +127,7 @@ class JobThread {
     signal?.removeEventListener("abort", abort);
     if (this.#waiting.size === 0) {
       worker.unref();
-      this.#idleTimer = setTimeout(() => void this.end(), idleMs).unref();
+      this.#idleTimer = setTimeout(() => void this.end(), this.#idleMs).unref();
     }
     if ("failure" in reply) throw errorOf(reply.failure);
     return reply.file;
@@ -133,6 +138,7 @@ class JobThread {
   ): Promise<void> {
     const worker = this.#worker;
     this.#worker = undefined;
+    this.#idleMs = idleMs;
     for (const [id, resolve] of this.#waiting) resolve({ id, failure });
     await worker?.terminate();
   }
