@@ -13,7 +13,8 @@ export interface Poll {
   /** Counts the polls of the feed. */
   readonly sequence: number;
   readonly shard: number;
-  readonly query: EventQuery;
+  /** Only in the first poll, because its key may be long. */
+  readonly query: EventQuery | undefined;
   /** Undefined to begin now. */
   readonly after: number | undefined;
   /** See {@link EventReader.isLive}. */
@@ -103,7 +104,10 @@ const page = codec.struct<EventPage>({
 const pollId = { feed: varint, sequence: varint };
 
 const messageCodec = codec.union<EventMessage>("type", {
-  poll: [0, { ...pollId, shard: varint, query, after: optional(varint), isLive: flag, atLeast: varint }],
+  poll: [
+    0,
+    { ...pollId, shard: varint, query: optional(query), after: optional(varint), isLive: flag, atLeast: varint },
+  ],
   reply: [1, { ...pollId, page: wordOr(["refused", "searching"], page) }],
   close: [2, { feed: varint }],
   watched: [3, { queries: list(query, itemsMax) }],

@@ -1,6 +1,6 @@
 /**
  * Serves the events of this node's replicas to other nodes (docs/design/interfaces.md#events). Each of their feeds has a
- * reader here, whose queue is the reply to the next poll. A poll says all that is needed to open that reader again.
+ * reader here, whose queue is the reply to the next poll. If that reader is gone, the node has to begin a new feed.
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
@@ -99,7 +99,7 @@ export class EventService {
 
   #open(node: MemberId, poll: Poll): void {
     const { shard, query, after, isLive, atLeast } = poll;
-    if (this.#feeds.size >= feedsMax) return this.#refuse(node, poll);
+    if (query === undefined || this.#feeds.size >= feedsMax) return this.#refuse(node, poll);
     const reader = new EventReader(this.#host, query, undefined);
     const feed = { node, reader, poll, heardMs: this.#clock.monotonicMs(), sentUpTo: undefined };
     this.#feeds.set(nameOf(node, poll), feed);

@@ -9,7 +9,7 @@
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap } from "@quipu/routing";
-import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/state";
+import { type CounterMachine, defaultLimits, isWithinShare, OwnerUsage } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/samplers.ts";
 import type { ShardPositions } from "../requests/caller.ts";
@@ -68,10 +68,13 @@ export class KeyEvents implements ReaderHost {
 
   /**
    * Opens a reader. `after` is the position of an earlier reader of the same keys. If it is from another cluster, the
-   * reader starts over: with the present value of its key, or with a gap for a prefix. Throws OVERLOADED or NOT_READY.
-   * The reader may need other nodes before it has begun: see {@link EventReader.begun}.
+   * reader starts over: with the present value of its key, or with a gap for a prefix. Throws INVALID_ARGUMENT,
+   * OVERLOADED or NOT_READY. The reader may need other nodes before it has begun: see {@link EventReader.begun}.
    */
   open(query: EventQuery, after?: EventPosition): EventReader {
+    if (query.key.length > defaultLimits.keyBytesMax) {
+      throw new QuipuError("INVALID_ARGUMENT", `a key or prefix has at most ${defaultLimits.keyBytesMax} bytes`);
+    }
     const shards = this.#options.shards();
     if (shards === undefined)
       throw new QuipuError("NOT_READY", "this node does not serve yet; retry, or ask another node");

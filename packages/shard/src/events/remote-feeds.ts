@@ -146,7 +146,8 @@ export class RemoteFeeds {
   #poll(feed: Feed): void {
     if (this.#peers === undefined) return;
     const { link, random } = this.#peers;
-    const { shard, query, after, isLive, atLeast, asked } = feed;
+    const { shard, after, isLive, atLeast, asked } = feed;
+    const query = asked === undefined ? feed.query : undefined;
     const node = asked?.node ?? this.#choose(this.#peers, shard);
     if (node === undefined) return;
     // Random, so that a late reply to an earlier process of this node fits no feed.
