@@ -146,12 +146,15 @@ test("a split is not noticed by readers, nor by one that was away meanwhile", as
   void requestSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]])).then(() => (isSplit = true));
   await cluster.until(() => isSplit && cluster.hosts.every(({ node }) => node?.shards.map.shards.length === 2));
   await cluster.run(500);
+  const late = new Watching(cluster, "key ");
+  late.open(3);
   await countAll();
   await countAll();
   await cluster.run(500);
   away.open(2);
   await cluster.run(500);
-  for (const client of [present, away]) client.read();
+  for (const client of [present, away, late]) client.read();
+  expect([...late.values.values()]).toEqual(upTo(8).map(() => [2, 3]));
   expect(Object.fromEntries(present.values)).toEqual(
     Object.fromEntries(upTo(8).map((key) => [`key ${key - 1}`, upTo(3)])),
   );

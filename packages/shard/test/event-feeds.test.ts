@@ -1,7 +1,7 @@
 /** A node without replicas reads the events of another node. */
 import type { MemberId } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
-import { ShardMap } from "@quipu/routing";
+import { ShardMap, SlotSet } from "@quipu/routing";
 import { CounterMachine } from "@quipu/state";
 import { expect, test } from "vitest";
 import { EventLink, type EventQuery, EventService, EventSources, KeyEvents } from "../src/mod.ts";
@@ -55,4 +55,15 @@ test("a prefix is no longer than a key, and is sent only once", () => {
   expect([reader.hasBegun, reader.endedBecause]).toEqual([true, undefined]);
   expect(nodes.sentBytes).toBeLessThan(70_000);
   expect(() => nodes.events.open(prefix("k".repeat(65_536)))).toThrow("at most 65535 bytes");
+});
+
+test("a new reader does not follow a child while the replica of the parent is before the split", () => {
+  const { events, clock } = new TwoNodes(
+    ShardMap.even(1)
+      .announce(0, SlotSet.of([[0, 99]]))
+      .divide(1),
+  );
+  const reader = events.open(prefix("k"));
+  clock.advance(100);
+  expect([reader.hasBegun, ...reader.shards]).toEqual([true, 0]);
 });

@@ -236,7 +236,8 @@ function firstShards(
   { key, isPrefix }: EventQuery,
   after: ShardPositions | undefined,
 ): readonly number[] {
-  if (isPrefix) return after === undefined ? map.shards : rootsOf(map);
+  // Also without a position: the replica of a parent may still have changes from before its split to report.
+  if (isPrefix) return rootsOf(map);
   const present = map.shardOf(keySlot(key));
   let shard: number | undefined = present;
   while (shard !== undefined && after?.has(shard) !== true) shard = map.originOf(shard)?.shard;
