@@ -3,7 +3,7 @@ import type { MemberId } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
 import { ShardMap, SlotSet } from "@quipu/routing";
 import { CounterMachine } from "@quipu/state";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { EventLink, type EventQuery, EventService, EventSources, KeyEvents } from "../src/mod.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
@@ -13,6 +13,7 @@ class TwoNodes {
   readonly #handlers: ((from: MemberId, message: never) => void)[] = [];
   readonly clock = new ManualClock();
   readonly link = this.#newLink(0);
+  readonly servingLink = this.#newLink(1);
   readonly sources: EventSources;
   readonly service: EventService;
   readonly events: KeyEvents;
@@ -26,7 +27,7 @@ class TwoNodes {
       return new EventSources({ clock, map: () => map, machines: () => machines, isServing: () => true });
     };
     this.sources = sourcesOf(map.shards);
-    this.service = new EventService(this.sources, this.#newLink(1), clock);
+    this.service = new EventService(this.sources, this.servingLink, clock);
     const peers = { link, random: new SeededRandom(1), replicasOf: () => [peer], seenOf: () => 0 };
     const shards = { map, machineOf: () => undefined, events: { sources: sourcesOf([]), peers } };
     this.events = new KeyEvents({ shards: () => shards, clock });
@@ -66,4 +67,31 @@ test("a new reader does not follow a child while the replica of the parent is be
   const reader = events.open(prefix("k"));
   clock.advance(100);
   expect([reader.hasBegun, ...reader.shards]).toEqual([true, 0]);
+});
+
+test.each(["poll", "watched"] as const)("a user's %s messages get only its share, which is freed again", (type) => {
+  const { servingLink, sources, clock } = new TwoNodes();
+  vi.spyOn(servingLink, "send").mockReturnValue(0);
+  const added = vi.spyOn(sources, "add");
+  const poll = { sequence: 1, shard: 0, after: undefined, isLive: false, atLeast: 0 };
+  let feed = 0;
+  const admitted = (owner: string, count: number): number => {
+    added.mockClear();
+    for (const end = feed + count; feed < end; feed++) {
+      const query = { ...prefix(`${feed}`), isPrefix: false, user: { owner, limits: {} } };
+      servingLink.onRequest(peer, type === "poll" ? { ...poll, type, feed, query } : { type, queries: [query] });
+    }
+    return added.mock.calls.length;
+  };
+  expect([admitted("greedy", 6_001), admitted("modest", 1)]).toEqual([6_000, 1]);
+  clock.advance(7_000);
+  expect(admitted("greedy", 6_001)).toBe(6_000);
+});
+
+test("a feed names its owner", () => {
+  const { events, sources, clock } = new TwoNodes();
+  const added = vi.spyOn(sources, "add");
+  events.open({ ...prefix("k"), user: { owner: "shop", limits: {} } });
+  clock.advance(100);
+  expect(added.mock.lastCall?.[0].query.user?.owner).toBe("shop");
 });

@@ -47,12 +47,22 @@ const { copiedBytes, flag, int64, list, oneOf, optional, u8, varint } = codec;
 /** More than the queue of a reader holds. */
 const itemsMax = 100_000;
 
-const query = codec.struct<Omit<EventQuery, "user" | "skipsPresentValue">>({
+const [encoder, decoder] = [new TextEncoder(), new TextDecoder()];
+
+/** Only the owner: the limits of a user are checked on the node of its client. */
+const user = codec.mapped(
+  optional(codec.bytes),
+  (value: EventQuery["user"]) => (value?.owner === undefined ? undefined : encoder.encode(value.owner)),
+  (bytes): EventQuery["user"] => bytes && { owner: decoder.decode(bytes), limits: {} },
+);
+
+const query = codec.struct<Omit<EventQuery, "skipsPresentValue">>({
   database: u8,
   key: copiedBytes,
   isPrefix: flag,
   only: oneOf([undefined, "warnings"]),
   includesOperations: optional(flag),
+  user,
 });
 
 /** One of a few words, or a value. */
@@ -74,8 +84,6 @@ function wordOr<const Word extends string | null, Value>(
     },
   };
 }
-
-const [encoder, decoder] = [new TextEncoder(), new TextDecoder()];
 
 /** As text, so that a node of an older version takes a new kind of operation like any that it has no word for. */
 const changedBy = codec.mapped(

@@ -4,6 +4,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
+import { isWithinShare, OwnerUsage } from "@quipu/state";
 import type { EventQuery } from "./event.ts";
 import { type EventLink, type Poll, pollMsMax } from "./event-messages.ts";
 import { EventReader, type ReaderHost, waitingMaxOf } from "./event-reader.ts";
@@ -41,6 +42,8 @@ export class EventService {
   readonly #host: ReaderHost;
   readonly #feeds = new Map<string, ServedFeed>();
   readonly #leases = new Map<string, Lease>();
+  readonly #ownedFeeds = new OwnerUsage();
+  readonly #ownedLeases = new OwnerUsage();
   /** The feeds whose polls are answered next. */
   readonly #due = new Set<ServedFeed>();
   #cancelCheck: (() => void) | undefined;
@@ -79,9 +82,10 @@ export class EventService {
     const known = this.#leases.get(name);
     const heardMs = this.#clock.monotonicMs();
     if (known !== undefined) known.heardMs = heardMs;
-    else if (this.#leases.size < leasesMax) {
+    else if (isWithinShare(this.#ownedLeases.countOf(query.user?.owner), this.#leases.size, leasesMax)) {
       const lease = { query, heardMs };
       this.#leases.set(name, lease);
+      this.#ownedLeases.add(query.user?.owner, 1, 0);
       this.#sources.add(lease);
     }
   }
@@ -99,10 +103,12 @@ export class EventService {
 
   #open(node: MemberId, poll: Poll): void {
     const { shard, query, after, isLive, atLeast } = poll;
-    if (query === undefined || this.#feeds.size >= feedsMax) return this.#refuse(node, poll);
+    const hasRoom = isWithinShare(this.#ownedFeeds.countOf(query?.user?.owner), this.#feeds.size, feedsMax);
+    if (query === undefined || !hasRoom) return this.#refuse(node, poll);
     const reader = new EventReader(this.#host, query, undefined);
     const feed = { node, reader, poll, heardMs: this.#clock.monotonicMs(), sentUpTo: undefined };
     this.#feeds.set(nameOf(node, poll), feed);
+    this.#ownedFeeds.add(query.user?.owner, 1, 0);
     this.#sources.add(reader);
     reader.follow(shard, after, isLive);
     reader.onEvents = () => this.#wake(feed);
@@ -123,6 +129,7 @@ export class EventService {
     const feed = this.#feeds.get(name);
     if (feed === undefined) return;
     this.#feeds.delete(name);
+    this.#ownedFeeds.add(feed.reader.query.user?.owner, -1, 0);
     this.#due.delete(feed);
     feed.reader.close();
   }
@@ -166,6 +173,7 @@ export class EventService {
     for (const [name, lease] of this.#leases) {
       if (nowMs - lease.heardMs < leaseMs) continue;
       this.#leases.delete(name);
+      this.#ownedLeases.add(lease.query.user?.owner, -1, 0);
       this.#sources.delete(lease);
     }
     for (const feed of this.#feeds.values()) {

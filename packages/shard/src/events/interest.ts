@@ -106,5 +106,6 @@ function nameOf({ database, key, isPrefix }: EventQuery): string {
 
 /** Returns a text that is equal for queries with the same events. */
 export function queryName(query: EventQuery): string {
-  return `${query.only} ${query.includesOperations} ${nameOf(query)}`;
+  // Owners share no feed, because it counts towards the share of one.
+  return `${query.user?.owner ?? ""} ${query.only} ${query.includesOperations} ${nameOf(query)}`;
 }

@@ -14,7 +14,7 @@ import { queryName } from "./interest.ts";
 const replyMsMax = pollMsMax + 500;
 /** Readers are ended if no replica has served them for this long: longer than an election or a restart. */
 const unservedMsMax = 6_000;
-/** Queries with longer keys are not announced, so that a message has less than 300 KB. */
+/** Queries with longer keys are not announced, so that a message has less than 400 KB. */
 const announcedKeyBytesMax = 256;
 
 /** The other nodes of a cluster. */
