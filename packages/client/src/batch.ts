@@ -100,7 +100,7 @@ export class Batch {
 
   /** Keeps this batch behind `earlier`, which has a call on one of its slots. */
   follow(earlier: Batch): void {
-    if (earlier === this || !this.#mustAwait(earlier)) return;
+    if (earlier === this || !earlier.holdsUp(this.lane)) return;
     (this.#awaited ??= new Set()).add(earlier);
     (earlier.#waitingLanes ??= new Set()).add(this.lane);
   }
@@ -109,16 +109,16 @@ export class Batch {
   release(): boolean {
     if (this.#awaited === undefined) return true;
     for (const earlier of this.#awaited) {
-      if (this.#mustAwait(earlier)) return false;
+      if (earlier.holdsUp(this.lane)) return false;
       this.#awaited.delete(earlier);
     }
     this.#awaited = undefined;
     return true;
   }
 
-  /** Within a lane, the queue keeps the order of all batches that are not held. */
-  #mustAwait(earlier: Batch): boolean {
-    return !earlier.settled && (earlier.lane !== this.lane || earlier.#awaited !== undefined);
+  /** True if later calls on its slots must be held in `lane`. A queue keeps the order of its batches that are not held. */
+  holdsUp(lane: Lane): boolean {
+    return !this.settled && (this.lane !== lane || this.#awaited !== undefined);
   }
 
   #end(): void {
@@ -247,16 +247,29 @@ const utf8BytesPerUnitMax = 3;
 /** The most held batches that others overtake. It limits the work of a turn, however long the queue is. */
 const passedMax = 256;
 
+/** The place for a batch that accepts more operations, and for its words. */
+class OpenBatch {
+  batch: Batch | undefined = undefined;
+  readonly words = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes));
+
+  seal(): void {
+    if (this.batch === undefined) return;
+    this.batch.body = this.words.take();
+    this.batch = undefined;
+  }
+}
+
 /**
- * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. The last one accepts more
- * operations until it is full or sent.
+ * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. Two accept more
+ * operations until they are full or sent: one for the calls that are held, and one for the others.
  */
 export class BatchQueue {
   /** The queued batches, in ascending order of sequence. */
   readonly #waiting: Batch[] = [];
-  /** The last batch of #waiting, while it accepts more operations; its words are in #words. */
-  #open: Batch | undefined = undefined;
-  readonly #words = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes));
+  readonly #free = new OpenBatch();
+  readonly #held = new OpenBatch();
+  /** The one that {@link select} has chosen. */
+  #open = this.#free;
   /** The number of held batches at the head of #waiting that {@link next} has passed. */
   #passed = 0;
 
@@ -266,7 +279,7 @@ export class BatchQueue {
 
   /** The writer for the words of the open batch. */
   get words(): RespWriter {
-    return this.#words;
+    return this.#open.words;
   }
 
   /**
@@ -274,26 +287,28 @@ export class BatchQueue {
    * a new batch is needed. `isAlone` is true if the operation needs its own batch.
    */
   openFor(words: number, characters: number, isAlone: boolean, begin: () => Batch): Batch {
-    const open = this.#open;
+    const open = this.#open.batch;
     if (!isAlone && open !== undefined && !open.settled && open.takesMore) {
-      const bytes = this.#words.length + characters * utf8BytesPerUnitMax;
+      const bytes = this.words.length + characters * utf8BytesPerUnitMax;
       if (bytes < batchBodyBytesMax && open.words + words <= batchWordsMax) return open;
     }
-    this.#seal();
+    this.#open.seal();
     const batch = begin();
-    this.#open = batch;
+    this.#open.batch = batch;
     this.#waiting.push(batch);
     return batch;
   }
 
-  /** Closes the open batch for further operations if its deadline is before `timeMs`. */
+  /** Closes the open batches for further operations if their deadline is before `timeMs`. */
   sealDueBefore(timeMs: number): void {
-    if (this.#open !== undefined && this.#open.deadlineMs < timeMs) this.#seal();
+    for (const open of [this.#free, this.#held]) if ((open.batch?.deadlineMs ?? Infinity) < timeMs) open.seal();
   }
 
-  /** Closes the open batch for further operations if it is older than `batch`. */
-  sealOlderThan(batch: Batch): void {
-    if (this.#open !== undefined && this.#open.sequence < batch.sequence) this.#seal();
+  /** Chooses the open batch for an operation of `lane` that stays behind `earlier`. It must not be older than they. */
+  select(lane: Lane, earlier: readonly Batch[]): void {
+    this.#open = this.#free;
+    for (const each of earlier) if (each.holdsUp(lane)) this.#open = this.#held;
+    for (const each of earlier) if ((this.#open.batch?.sequence ?? Infinity) < each.sequence) this.#open.seal();
   }
 
   /**
@@ -309,7 +324,8 @@ export class BatchQueue {
   next(): Batch | undefined {
     while (this.#passed < Math.min(passedMax, this.#waiting.length)) {
       const batch = this.#waiting[this.#passed] as Batch;
-      if (batch === this.#open) this.#seal();
+      if (batch === this.#free.batch) this.#free.seal();
+      if (batch === this.#held.batch) this.#held.seal();
       if (batch.settled) this.shift();
       else if (batch.release()) return batch;
       else this.#passed++;
@@ -328,11 +344,5 @@ export class BatchQueue {
     while (index < this.#waiting.length && (this.#waiting[index] as Batch).sequence < batch.sequence) index++;
     this.#waiting.splice(index, 0, batch);
     batch.queued = true;
-  }
-
-  #seal(): void {
-    if (this.#open === undefined) return;
-    this.#open.body = this.#words.take();
-    this.#open = undefined;
   }
 }

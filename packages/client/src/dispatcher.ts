@@ -115,7 +115,7 @@ export class Dispatcher implements AttemptOwner, Lane {
       return undefined;
     }
     if (!this.#flushScheduled) this.wake();
-    for (const each of earlier) this.#queue.sealOlderThan(each);
+    this.#queue.select(this, earlier);
     const batch = this.#queue.openFor(words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
     batch.isCommand = isCommand;
     for (const each of earlier) batch.follow(each);

@@ -103,7 +103,8 @@ export function deleteRule(lanes: Lanes, prefix: string, { force = false }: Rule
 }
 
 export async function listRules(lanes: Lanes, prefix: string): Promise<readonly ListedRule[]> {
-  const rules = await sendAlone<readonly ReplyValue[]>(lanes, listCommand, everyKey, ["Q.RULE", "LIST", prefix]);
+  // Changes of rules keep their order with every key, so any one key keeps the list in order with them.
+  const rules = await sendAlone<readonly ReplyValue[]>(lanes, listCommand, [prefix], ["Q.RULE", "LIST", prefix]);
   const decoder = new TextDecoder();
   return rules.map((rule) => {
     const [name, properties] = (rule as readonly Uint8Array[]).map((text) => decoder.decode(text));

@@ -117,6 +117,27 @@ test("a transaction waits for the earlier calls on its keys, and only later call
   expect([...(await transaction)]).toEqual([2n, 2n, 1n]);
 });
 
+test("calls that wait for another lane share a batch with each other, and not with free ones", async () => {
+  await open();
+  cluster.servers[1]?.hang();
+  const add = (key: string): Promise<bigint> => client.counter(key).add();
+  const transaction = client.transaction((steps) => [steps.add("c"), steps.add("b")]);
+  const calls = ["a", "b", "a", "b"].map(add);
+  await clock.pass(10);
+  expect([...cluster.store.values]).toEqual([["a", 2n]]);
+  expect(cluster.servers[0]?.batches).toBe(1);
+  expect(await clock.until(Promise.all(calls))).toEqual([1n, 2n, 2n, 3n]);
+  await transaction;
+});
+
+test("listing the rules does not make later calls wait for a leader that hangs", async () => {
+  await open();
+  cluster.servers[1]?.hang();
+  void Promise.allSettled([client.counter("c").add(), client.rules(), client.counter("d").add()]);
+  await clock.pass(10);
+  expect([...cluster.store.values]).toEqual([["d", 1n]]);
+});
+
 test("callers that call together stay together, however fast each leader is", async () => {
   await open();
   for (const [index, server] of cluster.servers.entries()) server.latencyMs = 1 + 3 * index;
