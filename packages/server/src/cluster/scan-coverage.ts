@@ -15,7 +15,7 @@ const pagePauseMsMax = 60_000;
 const masterPauseMsMax = 5_000;
 /** The time that the news of a scan or of a new leader takes to reach another node. */
 const newsMs = 250;
-/** The maximum number of unfinished scans, and of losses. Beyond it, keys appear twice sooner. */
+/** The maximum number of unfinished scans, and of losses. Beyond it, keys that move can appear twice or be missed. */
 const rememberedMax = 1_024;
 
 export interface ScanCoverageOptions {
