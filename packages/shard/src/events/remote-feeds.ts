@@ -14,7 +14,7 @@ import { queryName } from "./interest.ts";
 const replyMsMax = pollMsMax + 500;
 /** Readers are ended if no replica has served them for this long: longer than an election or a restart. */
 const unservedMsMax = 6_000;
-/** Queries with longer keys are not announced, so that a message has less than 300 KB. */
+/** Queries with longer keys are not announced, so that a message has less than 400 KB. */
 const announcedKeyBytesMax = 256;
 
 /** The other nodes of a cluster. */
@@ -146,7 +146,8 @@ export class RemoteFeeds {
   #poll(feed: Feed): void {
     if (this.#peers === undefined) return;
     const { link, random } = this.#peers;
-    const { shard, query, after, isLive, atLeast, asked } = feed;
+    const { shard, after, isLive, atLeast, asked } = feed;
+    const query = asked === undefined ? feed.query : undefined;
     const node = asked?.node ?? this.#choose(this.#peers, shard);
     if (node === undefined) return;
     // Random, so that a late reply to an earlier process of this node fits no feed.
