@@ -123,6 +123,27 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
       ],
       "$-1 -CROSSSLOT :900 $-1 -CROSSSLOT :1000",
     ],
+    [
+      "a hold protects its counter every time, and no other",
+      [
+        "SET a 4",
+        "Q.HOLD h 600000 ADD a 5",
+        ...["a", "a", "b", "a"].map((key) => onBoth(`call('INCR', 'b') return call('DEL', '${key}')`)),
+      ],
+      "+OK *1 :5 -HELD -HELD :1 -HELD",
+    ],
+    [
+      "no key expires within a MULTI",
+      [
+        "MULTI",
+        "SET a 5 PX 1",
+        onBoth("for i = 1, 90000 do end call('SET', 'b', 1, 'PX', 1) return call('INCR', 'a')"),
+        "INCR b",
+        onBoth("return call('PTTL', 'a')"),
+        "EXEC",
+      ],
+      "+OK *4 +OK :6 :2 :1",
+    ],
     ["an endless script frees its keys", [onBoth("call('INCR', 'a') while true do end"), "INCR a"], "-ERR :1"],
   ])("%s", async (_, lines, expected) => {
     const client = await (await open())();

@@ -72,7 +72,7 @@ export class State implements EndContext, Meta {
    * trusted yet. So if that clock is right, nothing ends too early.
    */
   clockMs = 0;
-  /** While a branch is amended: the time that scripts and reads see in place of log time. */
+  /** While a branch is amended: the time of its transaction. No key expires meanwhile. */
   pinnedMs: number | undefined = undefined;
   /**
    * The ms by which the clock of the record's writer is behind log time; 0 if it is not, or the record does not say.
@@ -156,6 +156,11 @@ export class State implements EndContext, Meta {
       ...endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters)),
       this.holds.dueParts,
     ];
+  }
+
+  /** The time that scripts see, and with which new expiries are compared. */
+  get commandTimeMs(): number {
+    return this.pinnedMs ?? this.logTimeMs;
   }
 
   hasIntent(key: number): boolean {

@@ -143,12 +143,12 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "A script or `RENAME` over shards keeps its keys to itself for four log writes, so one connection gets about a hundred a second on the same key. Scripts of different connections share these writes, unless they are in a `MULTI` or under `Q.ONCE`. It gets `TRYAGAIN` if it has waited for 10 seconds, and so may a `MULTI` in which hundreds of them alternate with other changes of their keys. Nothing is changed then. Give the keys the same hash tag.",
+    text: "A script or `RENAME` over shards keeps its keys to itself for four log writes, so one connection gets about a hundred a second on the same key. Scripts of different connections share these writes, unless they are in a `MULTI` or under `Q.ONCE`. If one of them has to wait for a key, the others wait too. It gets `TRYAGAIN` if it has waited for 10 seconds, and so may a `MULTI` in which hundreds of them alternate with other changes of their keys. Nothing is changed then. Give the keys the same hash tag.",
   },
   {
     from: "shards",
     subject: "Other replies",
-    text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several. Commands on large holds take somewhat more steps there. If the steps or the size of the reply run out in the middle of a command whose keys are on several shards, the whole `MULTI` is refused.",
+    text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several. Commands on large holds take somewhat more steps there. Each script over shards copies its hashes, so those of one `MULTI` may have about 20,000 fields together. If the steps or the size of the reply run out in the middle of a command whose keys are on several shards, the whole `MULTI` is refused.",
     changesState: true,
     matches: ({ request, reply, expected, around }, { isLarge }) =>
       isLarge

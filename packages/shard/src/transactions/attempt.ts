@@ -145,7 +145,7 @@ export class Attempt {
     this.#outcomes = Array.from({ length: operationCount });
     this.#voteBytes = 0;
     this.isReadOnly &&= branches.every((branch) => branch.isReadOnly);
-    return await this.#votesOf(branches, undefined, (this.#amendsAtMs ??= this.logTimeMs));
+    return await this.#votesOf(branches, undefined, this.logTimeMs);
   }
 
   #votesOf(
@@ -197,9 +197,9 @@ export class Attempt {
     return failureOf(result.type === "refused" && place !== undefined ? { ...result, place } : result);
   }
 
-  /** A log time that is not before any vote so far. */
+  /** The time at which scripts and amendments run. It is fixed at the first call, which must follow the first votes. */
   get logTimeMs(): number {
-    return this.options.steps.logTimeMs(this.participants);
+    return (this.#amendsAtMs ??= this.options.steps.logTimeMs(this.participants));
   }
 
   take(outcomes: readonly PlacedOutcome[]): void {

@@ -256,6 +256,8 @@ export class Request {
       once === null || isRefusedOperation(this.#command as Operation, reply);
     if (run?.keys.every(({ entries }) => entries.length === 0) === true && needsNoCommit(run.stored))
       return { type: "unchanged", reply: run.reply };
+    // If the time runs out after several amendments, no shard is to blame.
+    this.#hadConflict ||= this.#amendmentsLeft < 2 * assumptions.length;
     if (this.#amendmentsLeft-- === 0) return attemptFailure;
     const flat = this.#flattenAgain(true);
     const branches = branchesOf({ ...flat, atomicity: "each" }, steps.map);

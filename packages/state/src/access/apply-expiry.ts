@@ -17,7 +17,7 @@ export function resolveExpiry(state: State, change: ExpiryChange): number | unde
   if (change.type === "keep") return keepExpiry;
   if (change.type === "clear") return clearExpiry;
   // A duration that is not positive counts from log time, whatever the writer's clock shows.
-  const fromMs = change.type === "at" ? 0 : change.ms > 0 ? state.clockMs : state.logTimeMs;
+  const fromMs = change.type === "at" ? 0 : change.ms > 0 ? state.clockMs : state.commandTimeMs;
   const timeMs = fromMs + change.ms;
   if (!Number.isSafeInteger(timeMs)) return undefined;
   return Math.max(0, timeMs); // Log time is never negative, so a time before the Unix epoch has passed, like time 0.
@@ -28,7 +28,7 @@ export function resolveExpiry(state: State, change: ExpiryChange): number | unde
  */
 export function refusalOfExpiry(state: State, id: number, resolved: number): OutcomeValue | undefined {
   if (id >= 0 && isInWindow(state, id)) return undefined;
-  return resolved >= 0 && resolved <= state.logTimeMs ? refusalOfRemoval(state.counters, id) : undefined;
+  return resolved >= 0 && resolved <= state.commandTimeMs ? refusalOfRemoval(state.counters, id) : undefined;
 }
 
 /**
@@ -37,6 +37,6 @@ export function refusalOfExpiry(state: State, id: number, resolved: number): Out
  */
 export function changeExpiry(state: State, id: number, resolved: number): void {
   if (resolved === keepExpiry || isInWindow(state, id)) return;
-  if (resolved !== clearExpiry && resolved <= state.logTimeMs) state.counters.remove(id, state.lsn, state.index);
+  if (resolved !== clearExpiry && resolved <= state.commandTimeMs) state.counters.remove(id, state.lsn, state.index);
   else state.counters.setExpiry(id, resolved);
 }

@@ -129,14 +129,11 @@ export function writeBack(state: State, changes: readonly EntryChange[]): void {
 }
 
 /** Completes the content for entry `id`, or for a new one (-1), with what an image leaves out. */
-function contentHere({ counters, logTimeMs }: State, id: number, content: CounterContent): CounterContent {
+function contentHere({ counters }: State, id: number, content: CounterContent): CounterContent {
   if (id < 0) return { ...content, heldMark: null };
-  const { expiresAtMs, versionIndex, heldMark } = content;
-  // The script ran a moment ago. A held counter must not expire before the transaction has finished.
-  const mustStay = expiresAtMs >= 0 && counters.held.holdsByMark(id) > 0;
+  const { versionIndex, heldMark } = content;
   return {
     ...content,
-    expiresAtMs: mustStay ? Math.max(expiresAtMs, logTimeMs + 1) : expiresAtMs,
     versionLsn: versionIndex === 0 ? counters.versionLsn(id) : -1,
     versionIndex: counters.versionIndex(id),
     heldMark: heldMark && counters.heldMark(id),

@@ -359,7 +359,7 @@ export const putEntry: WriteKind<PutEntry> = {
     const held = refusalOfRemoval(counters, counters.lookup(database, key, 0, key.length));
     if (held !== undefined) return held;
     const isInWindows = counters.rules.find(database, key).window !== null;
-    if (expiresAtMs >= 0 && expiresAtMs <= state.logTimeMs && !isInWindows) {
+    if (expiresAtMs >= 0 && expiresAtMs <= state.commandTimeMs && !isInWindows) {
       if (present >= 0) counters.remove(present, state.lsn, state.index);
       return ok;
     }

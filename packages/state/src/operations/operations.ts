@@ -212,7 +212,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
       state.counters.rules.hasOnlyUp && kind.growsOnly?.(operation) !== true && mayOnlyGrow(state, operation);
     return isRefused ? failure("ONLY_UP") : applyWrite(state, operation, kind);
   }
-  const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.pinnedMs ?? state.logTimeMs);
+  const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.commandTimeMs);
   if (
     outcome.type === "error" &&
     (outcome.detail !== undefined || outcome.code === "TOO_MANY_STEPS" || outcome.code === "NO_SCRIPT")

@@ -18,6 +18,7 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 import { hashBytes, type ScriptCall, type ScriptRunner } from "@quipu/tables/scripts/script-store";
 import type { State } from "@quipu/tables/state";
 import { changeCodec, type EntryChange, type ReservedRoom, roomCodec } from "@quipu/tables/transactions/branch";
+import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { encodeImage, entrySteps, imageOf, writeBack } from "../access/key-image.ts";
 import { allKeys, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
@@ -153,6 +154,10 @@ export const swapImage: WriteKind<SwapImage> = {
     const outcome = mismatch ?? array([swap.outcome]);
     if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
     if (mismatch !== undefined) return mismatch;
+    // The sandbox has checked this too. But a mistake of one coordinator must not stop every replica.
+    const isRemoved = swap.entries.some(({ database, wasRemoved }) => wasRemoved && database === swap.database);
+    const held = isRemoved ? refusalOfRemoval(state.counters, state.counters.find(swap.database, swap.key)) : undefined;
+    if (held !== undefined) return held;
     if (!state.shardHasRoom(swap.room.keys, swap.room.bytes)) return failure("OVERLOADED");
     state.budget.spend(swap.entries.length * entrySteps);
     writeBack(state, swap.entries);

@@ -86,13 +86,15 @@ export class ScriptSandbox {
     state.clockMs = Math.max(state.logTimeMs, clockMs);
     state.lsn = lsn(state.lsn + 1);
     state.index = 0;
-    this.#hold(loaded, 1);
     state.journal.begin();
     for (const { entries } of images) redoEntries(state, entries);
+    // Under the journal, a missing key keeps its id even if it holds an amount of 0.
+    this.#hold(loaded, 1);
     state.noteOverdue();
     const run = this.#runLoaded(call, loaded);
-    state.journal.rollBack();
     this.#hold(loaded, -1);
+    state.journal.rollBack();
+    invariant(state.takenKeys === 0, `a script has left ${state.takenKeys} keys in the sandbox`);
     return run;
   }
 

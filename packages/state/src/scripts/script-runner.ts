@@ -130,7 +130,7 @@ export class StateScriptRunner implements ScriptRunner {
   }
 
   get #timeMs(): number {
-    return this.#present.nowMs ?? this.#state.pinnedMs ?? this.#state.logTimeMs;
+    return this.#present.nowMs ?? this.#state.commandTimeMs;
   }
 
   check(hash: Uint8Array, source: Uint8Array): OutcomeValue | undefined {

@@ -4,8 +4,9 @@ import type { State } from "@quipu/tables/state";
 import type { Need } from "@quipu/tables/storage/intents";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { Branch } from "@quipu/tables/transactions/branch";
+import { removeOverdueOfAll } from "../apply/apply-transaction.ts";
 import type { AmendCommand } from "../record/step-commands.ts";
-import { fence, settle } from "./finish.ts";
+import { expireIfDue, fence, settle } from "./finish.ts";
 import { needsOfWork } from "./needs.ts";
 import { vote } from "./prepare.ts";
 import { stallOf } from "./stall.ts";
@@ -20,6 +21,9 @@ export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
   if (needs === undefined) return { type: "failed", code: "INVALID_ARGUMENT" };
   const keys = notReserved(branch, needs);
   if (keys.length > 0 && stallOf(state, { keys, everything: false }) !== undefined) return { type: "die" };
+  if (state.hasOverdue) removeOverdueOfAll(state, step.work);
+  const reservations = branch.slots.flatMap((slot) => slot.reservations);
+  state.pinnedMs = step.atMs;
   state.branches.beforeChange(branch);
   branch.state = "aborted";
   settle(state, branch, false);
@@ -27,10 +31,10 @@ export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
   const { clockMs } = state;
   // The writer's clock is rarely ahead. In whole seconds, its lead is the same for the next amendment.
   state.clockMs = step.atMs + 1_000 * Math.ceil((clockMs - state.logTimeMs) / 1_000);
-  state.pinnedMs = step.atMs;
   const answer = vote(state, { ...step, type: "prepare" }, needs);
   state.clockMs = clockMs;
   state.pinnedMs = undefined;
+  for (const each of reservations) if (!state.nameHasIntent(each.database, each.key)) expireIfDue(state, each);
   if (answer.type !== "prepared") fence(state, step.transaction, step.deadlineMs, "aborted");
   return answer;
 }

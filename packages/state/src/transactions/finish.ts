@@ -65,7 +65,7 @@ export function settle(state: State, branch: Branch, commit: boolean): void {
     const intent = state.branches.release(branch, reservation);
     // Other transactions with an intent on the key rely on it until they are complete; no new one joins them
     // (`isOverdue`).
-    if (!intent.isOwned) expireIfDue(state, reservation);
+    if (!intent.isOwned && state.pinnedMs === undefined) expireIfDue(state, reservation);
     state.waitQueue.changed(intent);
   }
   for (const slot of branch.slots) slot.reservations = [];
@@ -115,7 +115,7 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
 }
 
 /** Removes the key if it has expired. It only stayed because it was reserved. */
-function expireIfDue(state: State, { database, key }: Reservation): void {
+export function expireIfDue(state: State, { database, key }: Reservation): void {
   const id = state.counters.find(database, key);
   if (id < 0) return;
   const expiresAtMs = state.counters.expiresAt(id);
