@@ -144,6 +144,16 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
       ],
       "+OK *4 +OK :6 :2 :1",
     ],
+    [
+      "WATCH sees a key that came and went",
+      ["WATCH a", onBoth("call('INCR', 'a') call('DEL', 'a')"), "MULTI", "GET b", "EXEC"],
+      "+OK $-1 +OK *-1",
+    ],
+    [
+      "holds over shards can depend on it",
+      ["MULTI", onBoth("call('HSET', 'a', 'x', 1)"), "Q.HOLD h 600000 ADD a -2", "Q.HOLD h 600000 ADD b 5", "EXEC"],
+      "+OK *3 $-1 -WRONGTYPE *1 :5",
+    ],
     ["an endless script frees its keys", [onBoth("call('INCR', 'a') while true do end"), "INCR a"], "-ERR :1"],
   ])("%s", async (_, lines, expected) => {
     const client = await (await open())();

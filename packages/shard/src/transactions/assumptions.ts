@@ -43,6 +43,7 @@ export interface Revision {
 export function revise(flat: FlatTransaction, outcomes: Votes, isAtLimit: boolean, scripts?: ScriptPass): Revision {
   let attemptFailure: AttemptFailure | undefined;
   let place = 0;
+  let hasNewRun = false;
   const assumptions = flat.commands.map(({ operation, assumption }, index) => {
     const plan = flat.replies[index] as ReplyPlan;
     const voted = {
@@ -54,10 +55,13 @@ export function revise(flat: FlatTransaction, outcomes: Votes, isAtLimit: boolea
     };
     const isScript = scripts !== undefined && isSharedScript(operation);
     if (!isScript) scripts?.skip(operation);
+    // Its votes lack the changes of that script. They could undo what an earlier attempt has learned, again and again.
+    if (!isScript && hasNewRun) return assumption;
     const [revised, failure] = isScript
       ? reviseScript(operation, voted, scripts)
       : reviseShares(operation, voted, isAtLimit);
     attemptFailure ??= failure;
+    hasNewRun ||= isScript && failure !== undefined;
     return revised;
   });
   return { assumptions, attemptFailure };

@@ -5,6 +5,7 @@
 import { ByteReader, ByteWriter, codec, type Int64, int64Saturate, lsn } from "@quipu/core";
 import { listOf } from "@quipu/tables/common/codec-fields";
 import { type CounterContent, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName, Position } from "@quipu/tables/common/keys";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
@@ -120,6 +121,8 @@ export function writeBack(state: State, changes: readonly EntryChange[]): void {
   const { counters } = state;
   const own = changes.map(({ database, key, wasRemoved, content }): EntryChange => {
     const id = counters.find(database, key);
+    // The script has created and deleted the key. The undo journal must see that, for clients that watch it.
+    if (id < 0 && content === null && database < firstFieldDatabase) counters.ensure(database, key);
     // A field of a hash that was deleted earlier is in no image.
     const isReplaced = wasRemoved || (id >= 0 && counters.fields.isLeft(id));
     const kept = isReplaced ? -1 : id;
