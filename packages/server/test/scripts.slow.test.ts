@@ -103,9 +103,9 @@ describe("a script", () => {
       "local t = {} for i = 1, 5000 do t[i] = KEYS[1] end for i = 1, 9999 do redis.call('EXISTS', unpack(t)) end",
       "for n = 1, 99 do local t = {} for i = 1, 6000 do t[i] = n * 10000 + i end redis.call('HSET', KEYS[2], unpack(t)) end",
     ]) {
-      expect(await client.ask(`EVAL "${script}" 2 long hash`), script).toContain("more than 1000000 steps");
+      expect(await client.ask(`EVAL "${script}" 2 long {long}hash`), script).toContain("more than 1000000 steps");
     }
-    expect(await client.ask("EXISTS long hash")).toBe(":1\r\n");
+    expect(await client.ask("EXISTS long {long}hash")).toBe(":1\r\n");
   });
 
   test("that came by EVAL leaves room for SCRIPT LOAD, and its connection remembers the last ones", async () => {

@@ -28,6 +28,7 @@ test("every two features meet in some seed, except that a service loses batches 
     "archive complete / lost batches refused",
     "whole archive restored / lost batches refused",
     "earlier moment restored / lost batches refused",
+    "lost batches refused / event read from another node",
   ]);
 });
 
