@@ -48,6 +48,7 @@ function shard(number: number, change: Partial<ClusterShardStatus> = {}): Cluste
     disputed: false,
     move: null,
     split: null,
+    mergesInto: null,
   };
   return { shard: number, ...rest, followers, ...change };
 }

@@ -7,6 +7,7 @@ export type { ClusterAnswer } from "./admin/answer.ts";
 export { withOrder } from "./admin/planning.ts";
 export { notReady } from "./admin/refusal.ts";
 export { requestSplit } from "./admin/split-shard.ts";
+export { requestMerge } from "./admin/merge-shards.ts";
 export { keyTextOf } from "./admin/void-command.ts";
 export { type AutoscaleLimits, type NodeLoad, type Recommendation, recommend } from "./autoscaler/autoscaler.ts";
 export { type ClusterBootstrap, clusterMetadataDirectory, type ServiceOf } from "./backends/node-log.ts";

@@ -152,8 +152,10 @@ export interface LogReplication {
 
 /** One segment of a virtual log's chain. Its records are at `base .. end - 1`. */
 export interface ChainSegment extends LogletName {
-  /** First LSN of this segment; never changes. Position p of the loglet is LSN `base + p - 1`. */
+  /** First LSN of this segment; never changes. Position p of the loglet is LSN `(jumpsTo ?? base) + p - 1`. */
   readonly base: Lsn;
+  /** If set, the positions from `base` up to this one have no records. */
+  readonly jumpsTo?: Lsn;
   /** First LSN after this segment, once it is sealed: the base of its successor. */
   readonly end?: Lsn;
 }
@@ -174,7 +176,7 @@ export interface Chain {
    * Present during a switch: the prepared loglet that follows the last segment once that is sealed. Any node that sees
    * it may complete the switch: seal, read the final tail, extend the chain. All nodes arrive at the same chain.
    */
-  readonly next?: LogletName;
+  readonly next?: LogletName & Pick<ChainSegment, "jumpsTo">;
 }
 
 /** A chain of loglets that behaves like one log which is never sealed. */
@@ -200,8 +202,10 @@ export interface VirtualLog {
    * to the engine's {@link LogletEngine.prepare}. With `instead`, does nothing unless that is the current segment.
    * Returns the resulting chain, which may come from another node that switched first. If this node has no replica of
    * the current segment, it only announces the new one (`next`), and a node with a replica completes the switch.
+   *
+   * With `jumpsTo`, the records of the new segment have this position or higher ones.
    */
-  reconfigure(engine: string, request?: string, instead?: LogletName): Promise<Chain>;
+  reconfigure(engine: string, request?: string, instead?: LogletName, jumpsTo?: Lsn): Promise<Chain>;
   /**
    * Completes a chain whose last segment is sealed without a successor, or whose switch was interrupted (its node
    * failed); otherwise does nothing.

@@ -258,18 +258,21 @@ function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): 
       <table>
         <Headings columns={["Shard", "Leader", "In progress", { number: "Commands/s" }]} />
         <tbody>
-          {busiestFirst.slice(0, shardsShown).map(({ shard, leader, move, split, disputed, commandsPerSecond }) => (
-            <tr key={shard}>
-              <th scope="row">{shard}</th>
-              <td class={leader === null ? "empty" : undefined}>{leader ?? "election"}</td>
-              <td>
-                {move !== null && `moves to ${move.to.join(", ")}`}
-                {split !== null && ` splits off shard ${split.shard}`}
-                {disputed && <span class="empty"> replicas differ</span>}
-              </td>
-              <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>
-            </tr>
-          ))}
+          {busiestFirst
+            .slice(0, shardsShown)
+            .map(({ shard, leader, move, split, mergesInto, disputed, commandsPerSecond }) => (
+              <tr key={shard}>
+                <th scope="row">{shard}</th>
+                <td class={leader === null ? "empty" : undefined}>{leader ?? "election"}</td>
+                <td>
+                  {move !== null && `moves to ${move.to.join(", ")}`}
+                  {split !== null && ` splits off shard ${split.shard}`}
+                  {mergesInto !== null && ` merges into shard ${mergesInto}`}
+                  {disputed && <span class="empty"> replicas differ</span>}
+                </td>
+                <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>
+              </tr>
+            ))}
         </tbody>
       </table>
     </Section>

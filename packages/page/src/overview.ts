@@ -68,6 +68,7 @@ export interface ShardRow {
   readonly replicas: readonly string[];
   readonly commandsPerSecond: number;
   readonly move: { readonly to: readonly string[]; readonly from: readonly string[]; readonly state: string } | null;
+  readonly mergesInto: number | null;
   readonly split: { readonly shard: number } | null;
   readonly disputed: boolean;
 }

@@ -13,7 +13,16 @@ export {
 } from "./outlier-ejection.ts";
 export { type PolicyName, policyNames } from "./policies.ts";
 export { RetryBudget, retryBudgetDefaults, type RetryBudgetOptions } from "./retry-budget.ts";
-export { firstEpoch, type ShardHistory, ShardMap, type ShardSplit, shardsMax, type SlotRange } from "./shard-map.ts";
+export {
+  type AnnouncedMerge,
+  firstEpoch,
+  type ShardHistory,
+  ShardMap,
+  type ShardMerge,
+  type ShardSplit,
+  shardsMax,
+  type SlotRange,
+} from "./shard-map.ts";
 export { isRange, type Slots, SlotSet } from "./slot-set.ts";
 export { tagOfSlot } from "./slot-tag.ts";
 export { crc16, keySlot, type Slot, slot, slotCount } from "./slot.ts";

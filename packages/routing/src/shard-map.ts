@@ -5,7 +5,7 @@
  * A shard is split in two steps (docs/design/sharding.md#splits). First the split is announced, which fixes the new
  * shard's number and slots. When the shard has applied the split, the map is updated ({@link ShardMap.divide}). Each
  * node updates its own map when its own clients switch over, so a node may know of splits that its map does not show
- * yet.
+ * yet. Merges are announced and then shown ({@link ShardMap.join}) in the same way.
  */
 import { invariant } from "@quipu/core";
 import { slotCount } from "./slot.ts";
@@ -27,7 +27,28 @@ export interface ShardSplit {
   readonly leaving: SlotSet;
 }
 
-/** The parts of a map besides its ranges: epochs and splits. */
+/** A merge, which gives all slots of `source` to `target`, and ends the source. The slots are those before it. */
+export interface ShardMerge {
+  /** Counts the announced merges of the cluster, from 1. */
+  readonly id: number;
+  readonly source: number;
+  /** The epoch that the source has once it is frozen. */
+  readonly sourceEpoch: number;
+  readonly sourceSlots: SlotSet;
+  readonly target: number;
+  /** The epoch that the target has after the merge. */
+  readonly targetEpoch: number;
+  readonly targetSlots: SlotSet;
+  /** The log of the target first jumps to this position, which is above all that either log reaches otherwise. */
+  readonly base: number;
+}
+
+/** A merge in progress. While it is "copying", it may be cancelled. Once it is "certain", it is always completed. */
+export interface AnnouncedMerge extends ShardMerge {
+  readonly phase: "copying" | "certain" | "cancelled";
+}
+
+/** The parts of a map besides its ranges: epochs, splits and merges. */
 export interface ShardHistory {
   /** By shard, the epoch since which it has had its slots. A shard without an entry has had them since bootstrap. */
   readonly epochs: ReadonlyMap<number, number>;
@@ -37,6 +58,12 @@ export interface ShardHistory {
   readonly splits: readonly ShardSplit[];
   /** The splits that the ranges already show. */
   readonly past: readonly ShardSplit[];
+  /** The announced merges that the ranges do not show yet, in order. */
+  readonly merges: readonly AnnouncedMerge[];
+  /** The merges that the ranges already show. */
+  readonly merged: readonly ShardMerge[];
+  /** The id of the latest announced merge; 0 if there never was one. */
+  readonly lastMergeId: number;
 }
 
 /** The maximum number of shards. Each costs a log, and a table entry on every node; a node can hold a few hundred. */
@@ -56,6 +83,9 @@ export class ShardMap implements ShardHistory {
   readonly nextShard: number;
   readonly splits: readonly ShardSplit[];
   readonly past: readonly ShardSplit[];
+  readonly merges: readonly AnnouncedMerge[];
+  readonly merged: readonly ShardMerge[];
+  readonly lastMergeId: number;
   readonly #shardOfSlot = new Uint16Array(slotCount);
 
   /** Throws unless the ranges cover every slot exactly once, in order. */
@@ -79,6 +109,9 @@ export class ShardMap implements ShardHistory {
     this.nextShard = history.nextShard ?? highest + 1;
     this.splits = history.splits ?? [];
     this.past = history.past ?? [];
+    this.merges = history.merges ?? [];
+    this.merged = history.merged ?? [];
+    this.lastMergeId = history.lastMergeId ?? 0;
     const numbers = [highest, ...this.splits.map(({ child }) => child)];
     invariant(this.nextShard > Math.max(...numbers), `shard ${this.nextShard} is not the next after ${numbers.join()}`);
   }
@@ -119,7 +152,21 @@ export class ShardMap implements ShardHistory {
 
   /** The next announced split of the shard, if there is one. */
   splitOf(shard: number): ShardSplit | undefined {
-    return this.splits.find((split) => split.shard === shard);
+    return this.splits.find((split) => split.shard === shard && split.epoch === this.epochOf(shard) + 1);
+  }
+
+  /** The announced merge that is the next change of the shard, as its source or its target. */
+  mergeOf(shard: number): AnnouncedMerge | undefined {
+    const next = this.epochOf(shard) + 1;
+    return this.merges.find(
+      ({ source, sourceEpoch, target, targetEpoch }) =>
+        (source === shard && sourceEpoch === next) || (target === shard && targetEpoch === next),
+    );
+  }
+
+  /** The merge that has ended the shard, if the ranges show one. */
+  endOf(shard: number): ShardMerge | undefined {
+    return this.merged.find(({ source }) => source === shard);
   }
 
   /**
@@ -132,9 +179,10 @@ export class ShardMap implements ShardHistory {
 
   /** Returns the reason why these slots cannot be split off the shard now, or undefined if they can. */
   refusalOfSplit(shard: number, leaving: SlotSet): string | undefined {
-    if (!this.shards.includes(shard)) return `there is no shard ${shard}`;
-    if (this.splitOf(shard) !== undefined) return `shard ${shard} is being split already`;
-    if (this.nextShard >= shardsMax) return `a cluster has at most ${shardsMax} shards`;
+    const refusal = this.#refusalOfChange(shard);
+    if (refusal !== undefined) return refusal;
+    if (this.nextShard >= shardsMax)
+      return `a cluster has at most ${shardsMax} shards, including those that were merged`;
     const slots = this.slotsOf(shard);
     const [missing] = leaving.without(slots).ranges;
     if (missing !== undefined) {
@@ -143,6 +191,55 @@ export class ShardMap implements ShardHistory {
     if (slots.size === 1) return `shard ${shard} has only one slot, so it cannot be split`;
     if (leaving.size === 0 || leaving.size === slots.size) return `shard ${shard} would have no slots, or lose none`;
     return undefined;
+  }
+
+  #refusalOfChange(shard: number): string | undefined {
+    const end = this.endOf(shard);
+    if (end !== undefined) return `shard ${shard} was merged into shard ${end.target}`;
+    if (!this.shards.includes(shard)) return `there is no shard ${shard}`;
+    if (this.splitOf(shard) !== undefined) return `shard ${shard} is being split already`;
+    return this.mergeOf(shard) === undefined ? undefined : `shard ${shard} is being merged already`;
+  }
+
+  /** Returns the reason why `source` cannot be merged into `target` now, or undefined if it can. */
+  refusalOfMerge(source: number, target: number): string | undefined {
+    if (source === target) return `shard ${source} cannot be merged into itself`;
+    if (source === 0) return `shard 0 has the system database and never ends: merge shard ${target} into it`;
+    return this.#refusalOfChange(source) ?? this.#refusalOfChange(target);
+  }
+
+  /** Returns the map with a newly announced merge. {@link ShardMap.refusalOfMerge} must allow it. */
+  announceMerge(source: number, target: number, base: number): ShardMap {
+    const refusal = this.refusalOfMerge(source, target);
+    invariant(refusal === undefined, `a merge that is not possible was announced: ${refusal}`);
+    const merge: AnnouncedMerge = {
+      id: this.lastMergeId + 1,
+      source,
+      sourceEpoch: this.epochOf(source) + 1,
+      sourceSlots: this.slotsOf(source),
+      target,
+      targetEpoch: this.epochOf(target) + 1,
+      targetSlots: this.slotsOf(target),
+      base,
+      phase: "copying",
+    };
+    return this.with({ merges: [...this.merges, merge], lastMergeId: merge.id });
+  }
+
+  /** Returns the map in which a merge that is copying has become certain or cancelled; otherwise this map. */
+  decideMerge(id: number, phase: "certain" | "cancelled"): ShardMap {
+    if (!this.merges.some((merge) => merge.id === id && merge.phase === "copying")) return this;
+    return this.with({ merges: this.merges.map((merge) => (merge.id === id ? { ...merge, phase } : merge)) });
+  }
+
+  /** Returns a map with the same ranges and another history. */
+  with(changes: Partial<ShardHistory>): ShardMap {
+    return this.#changed(this.epoch, this.ranges, changes);
+  }
+
+  #changed(epoch: number, ranges: readonly SlotRange[], changes: Partial<ShardHistory>): ShardMap {
+    const { epochs, nextShard, splits, past, merges, merged, lastMergeId } = this;
+    return new ShardMap(epoch, ranges, { epochs, nextShard, splits, past, merges, merged, lastMergeId, ...changes });
   }
 
   /** Returns the map with a newly announced split. {@link ShardMap.refusalOfSplit} must allow the split. */
@@ -161,10 +258,37 @@ export class ShardMap implements ShardHistory {
     return news.length === 0 ? this : this.#knowing(news);
   }
 
+  /** Returns a map that has these merges, which are certain, as announced ones unless it knows them already. */
+  learnMerges(certain: readonly ShardMerge[]): ShardMap {
+    const known = new Set([...this.merged, ...this.merges].map(({ id }) => id));
+    const news = certain.filter(({ id }) => !known.has(id)).map((merge) => ({ ...merge, phase: "certain" as const }));
+    if (news.length === 0) return this;
+    const lastMergeId = Math.max(this.lastMergeId, ...news.map(({ id }) => id));
+    return this.with({ merges: [...this.merges, ...news], lastMergeId });
+  }
+
+  /** Returns the map after an announced merge. Returns this map if no merge with this id is pending. */
+  join(id: number): ShardMap {
+    const announced = this.merges.find((merge) => merge.id === id);
+    if (announced === undefined) return this;
+    const { phase, ...merge } = announced;
+    const { source, target } = merge;
+    invariant(phase === "certain", `merge ${id} is completed, although it is ${phase}`);
+    const joined = this.slotsOf(source).with(this.slotsOf(target));
+    const ranges = [
+      ...this.ranges.filter(({ shard }) => shard !== source && shard !== target),
+      ...joined.ranges.map(([first, last]) => ({ shard: target, first, last })),
+    ].sort((left, right) => left.first - right.first);
+    return this.#changed(this.epoch + 1, ranges, {
+      epochs: new Map(this.epochs).set(source, merge.sourceEpoch).set(target, merge.targetEpoch),
+      merges: this.merges.filter((each) => each !== announced),
+      merged: [...this.merged, merge],
+    });
+  }
+
   #knowing(news: readonly ShardSplit[]): ShardMap {
-    const { epoch, ranges, epochs, past } = this;
     const nextShard = Math.max(this.nextShard, ...news.map(({ child }) => child + 1));
-    return new ShardMap(epoch, ranges, { epochs, nextShard, splits: [...this.splits, ...news], past });
+    return this.with({ nextShard, splits: [...this.splits, ...news] });
   }
 
   /** Returns the map after the announced split that creates `child`. Returns this map if no such split is pending. */
@@ -183,11 +307,6 @@ export class ShardMap implements ShardHistory {
       return [...parts(stays, shard), ...parts(own.without(stays), child)];
     });
     const ranges = owners.sort((left, right) => left.first - right.first);
-    return new ShardMap(this.epoch + 1, ranges, {
-      epochs,
-      nextShard: this.nextShard,
-      splits,
-      past: [...this.past, split],
-    });
+    return this.#changed(this.epoch + 1, ranges, { epochs, splits, past: [...this.past, split] });
   }
 }

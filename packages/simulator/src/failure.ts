@@ -30,6 +30,8 @@ export type CheckName =
   | "promise-not-durable"
   | "durable-lost"
   | "slot-owner"
+  /** The target of a merge has other keys than its source had. */
+  | "merge"
   | "disk-rollback"
   | "went-back"
   | "log-order"

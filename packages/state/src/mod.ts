@@ -17,6 +17,8 @@ export {
   costOf,
   costOfKeys,
   type OnceCommand,
+  isSlotChange,
+  type SlotChange,
   operationsOf,
   type SessionCommand,
   type TransactionCommand,
@@ -49,6 +51,7 @@ export type {
   LockFailpoint,
   ScriptFailpoint,
   SplitFailpoint,
+  MergeFailpoint,
   TransactionFailpoint,
   UserFailpoint,
 } from "@quipu/tables/common/failpoint";
@@ -149,3 +152,5 @@ export { withShortages } from "@quipu/tables/common/record-header";
 export { shortageBits, shortageMs } from "@quipu/tables/common/shortage";
 export { noChanges, type ScriptOperation, spansSlots } from "./operations/scripts.ts";
 export { type ImagedKey, type ScriptRun, ScriptSandbox } from "./scripts/sandbox.ts";
+export type { MergeCommand, MergeStep } from "@quipu/tables/common/merge-command";
+export type { MergeExport } from "./merge/merge-export.ts";

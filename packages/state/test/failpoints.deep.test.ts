@@ -12,6 +12,7 @@ import type {
   HoldFailpoint,
   LockFailpoint,
   ScriptFailpoint,
+  MergeFailpoint,
   SplitFailpoint,
   TransactionFailpoint,
   UserFailpoint,
@@ -92,7 +93,13 @@ const failpoints: Readonly<
   Record<
     Exclude<
       CounterFailpoint,
-      HoldFailpoint | LockFailpoint | ScriptFailpoint | SplitFailpoint | TransactionFailpoint | UserFailpoint
+      | HoldFailpoint
+      | LockFailpoint
+      | ScriptFailpoint
+      | SplitFailpoint
+      | MergeFailpoint
+      | TransactionFailpoint
+      | UserFailpoint
     >,
     typeof commands
   >

@@ -10,7 +10,6 @@ import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
-import { eachKey } from "../src/operations/operations.ts";
 import { type Command, operationsOf } from "../src/record/command.ts";
 import { RecordBuilder } from "../src/record/record.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameOperation, tameRetries } from "./support/arbitraries.ts";
@@ -18,7 +17,7 @@ import { buildRecord, Feed, refusalRetentionMs, runs, schedule, type Step } from
 import { hold } from "./support/hold-commands.ts";
 import { holdOperation } from "./support/hold-operations.ts";
 import { MemoryStore, restoreFrom } from "./support/memory-store.ts";
-import { compare, compareReads, shown, stamped, view } from "./support/views.ts";
+import { compare, compareReads, isOn, shown, stamped, view } from "./support/views.ts";
 
 const names = [...keyNames, "h1", "h2", "h4", "z", ""];
 const usedSlots = [...new Set(names.map((name): number => keySlot(bytesOf(name))))];
@@ -57,21 +56,6 @@ function divide(machine: CounterMachine, slice: number): Feed {
   const feed = new Feed(stateSplit.child);
   feed.position = feed.machine.appliedLsn;
   return feed;
-}
-
-/** True if all keys are in these slots. Commands without keys are on no half: a router combines their replies. */
-function isOn(command: Command, slots: SlotSet): boolean {
-  let count = 0;
-  let areAll = true;
-  const take = (_: number, key: Uint8Array): void => {
-    count++;
-    areAll &&= slots.has(keySlot(key));
-  };
-  for (const operation of operationsOf(command)) areAll = eachKey(operation, take) && areAll;
-  if (command.type === "transaction") for (const { database, key } of command.watches) take(database, key);
-  if (command.type === "transaction") for (const { database, key } of command.conditions) take(database, key);
-  if (command.type === "once") return areAll && count > 0 && isOn(command.command, slots);
-  return areAll && count > 0;
 }
 
 /** Applies the same commands to the machine and the model. */

@@ -84,6 +84,21 @@ export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   return position;
 }
 
+/** Takes the fields that outlive a shard from the stored meta entry of a merge's source. Throws DecodeError. */
+export function importMeta(meta: Meta, reader: ByteReader): void {
+  const { retained, shortageEnds, flushes } = meta;
+  const other = {
+    ...meta,
+    retained: { meta: { ...retained.meta } },
+    shortageEnds: { ...shortageEnds },
+    flushes: [...flushes],
+  };
+  loadMeta(other, reader);
+  meta.keyLagMs = Math.min(meta.keyLagMs, other.keyLagMs);
+  meta.featureLevel = Math.max(meta.featureLevel, other.featureLevel);
+  meta.expiredKeys += other.expiredKeys;
+}
+
 /** Leaves out the zeros at the end, which are usually all. */
 function flushesOf(flushes: readonly number[]): readonly number[] {
   return flushes.slice(0, flushes.findLastIndex((count) => count > 0) + 1);

@@ -1,7 +1,7 @@
 /** The state of the machine: its tables, log time, and the position in the log. */
 import { Budget, ByteWriter, type ErrorCode, type Int64, invariant, type Lsn } from "@quipu/core";
-import { firstEpoch, type SlotSet } from "@quipu/routing";
-import { databaseCount } from "./common/codec-fields.ts";
+import { firstEpoch, type ShardMerge, type SlotSet } from "@quipu/routing";
+import { databaseCount, systemDatabase } from "./common/codec-fields.ts";
 import type { CounterFailpoint } from "./common/failpoint.ts";
 import { firstFeatureLevel } from "./common/feature-level.ts";
 import { firstFieldDatabase } from "./common/field-name.ts";
@@ -16,6 +16,7 @@ import { CounterStore } from "./counters/counter-store.ts";
 import { HoldStore } from "./holds/hold-store.ts";
 import { FencingTokens } from "./locks/fencing-tokens.ts";
 import { LockStore } from "./locks/lock-store.ts";
+import { MergeTable } from "./merge/merge-table.ts";
 import type { Meta } from "./meta-entry.ts";
 import { isRetainedPrefix } from "./retained/retained-entry.ts";
 import { RetainedTable } from "./retained/retained-table.ts";
@@ -62,6 +63,7 @@ export class State implements EndContext, Meta {
   readonly decisions: DecisionStore;
   readonly pendingReplies: PendingReplies;
   readonly waitQueue: WaitQueue;
+  readonly merge: MergeTable;
   /** All tables in memory. With the meta entry and the retained entries, they are everything that is stored. */
   readonly tables: readonly StateTable[];
   readonly endings: readonly Ending[];
@@ -94,6 +96,8 @@ export class State implements EndContext, Meta {
   slots: SlotSet | undefined;
   /** The split that was applied, while the state is not divided yet: see {@link StateSplit}. */
   split: SplitCommand | undefined;
+  /** The merge for which the last record has frozen this shard, or has given it the slots of another one. */
+  appliedMerge: ShardMerge | undefined = undefined;
   /** The record that is being applied, or was applied last. */
   lsn: Lsn = 0 as Lsn;
   /** Index in the record of the operation being applied; 0 before the first. */
@@ -151,6 +155,7 @@ export class State implements EndContext, Meta {
     this.branches = store(new BranchStore(this.intents, this.counters, this.pendingReplies, writer, this.sum));
     this.decisions = store(new DecisionStore(this.pendingReplies, writer, this.sum));
     this.waitQueue = store(new WaitQueue(this.intents, writer, this.sum));
+    this.merge = store(new MergeTable(writer, this.sum));
     this.tables = tables;
     this.endings = [
       ...endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters)),
@@ -161,6 +166,44 @@ export class State implements EndContext, Meta {
   /** The time that scripts see, and with which new expiries are compared. */
   get commandTimeMs(): number {
     return this.pinnedMs ?? this.logTimeMs;
+  }
+
+  /** True if the entries of this slot are copies for a merge, which no client may see yet. */
+  isImporting(slot: number): boolean {
+    return this.merge.progress.importing?.sourceSlots.has(slot) === true;
+  }
+
+  /** True for an entry of the counters that a merge has imported. The system database is in no slot. */
+  isImported(id: number): boolean {
+    const { counters } = this;
+    return this.isImporting(counters.slot(id)) && counters.database(id) !== systemDatabase;
+  }
+
+  /** True for a live entry of the counters that belongs to this shard. */
+  owns(id: number): boolean {
+    return this.counters.isPresent(id) && !this.isImported(id);
+  }
+
+  /** Returns the number of keys in a slot, without imported ones. */
+  keysInSlot(database: number, slot: number): number {
+    const isHidden = this.isImporting(slot) && database !== systemDatabase;
+    return isHidden ? 0 : (this.counters.slotLists(database)?.sizeOf(slot) ?? 0);
+  }
+
+  /** Returns the number of keys in a database, without imported ones. */
+  keysIn(database: number): number {
+    const lists = this.counters.slotLists(database);
+    let size = this.counters.databaseSize(database);
+    if (lists === undefined || database === systemDatabase) return size;
+    for (const [first, last] of this.merge.progress.importing?.sourceSlots.ranges ?? [])
+      for (let slot = first; slot <= last; slot++) size -= lists.sizeOf(slot);
+    return size;
+  }
+
+  /** The slots whose entries the shard stores: its own, and those that it imports. Undefined as for `slots`. */
+  get storedSlots(): SlotSet | undefined {
+    const { importing } = this.merge.progress;
+    return importing === undefined ? this.slots : importing.targetSlots.with(importing.sourceSlots);
   }
 
   hasIntent(key: number): boolean {

@@ -1,6 +1,6 @@
 /**
  * `quipu shards` shows the slots, leader, replicas and load of each shard. Its subcommands move a shard to other nodes
- * (`move`), split it (`split`), or let it skip a command that has stopped it (`void`).
+ * (`move`), split it (`split`), merge it into another (`merge`), or let it skip a command that has stopped it (`void`).
  */
 import type { ClusterShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } from "@quipu/cluster";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
@@ -20,20 +20,21 @@ import {
 
 export function shardsCommand(): Command {
   const command = new Command("shards")
-    .description("show the shards of a cluster: slots, leaders, replicas, load; or move or split one")
+    .description("show the shards of a cluster: slots, leaders, replicas, load; or move, split or merge them")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
 Each shard has a part of the 16384 hash slots of Redis Cluster, a log and a leader. A cluster of more than three nodes splits shards that are
-large or busy, and moves them, by itself (quipu cluster planner off: it does not).
+large or busy, moves them, and merges those that it no longer needs, by itself (quipu cluster planner off: it does not).
 
 Examples:
   quipu shards
   quipu shards --output json
   quipu shards split 0                 # half of its slots get a shard of their own, while clients read and write
   quipu shards split 0 --key stock:7   # the slot of this key gets one
+  quipu shards merge 3 --into 0        # shard 0 gets its slots and keys, while clients read and write
   quipu shards move 3 --to n4,n5,n6    # while clients read and write`,
     )
     .action(async ({ endpoint, output }: NodeOptions) => {
@@ -43,7 +44,11 @@ Examples:
         [describe(shards), ...describePlanning(endpoint, status.cluster?.planning)].join("\n"),
       );
     });
-  return command.addCommand(moveCommand()).addCommand(splitCommand()).addCommand(voidCommand());
+  return command
+    .addCommand(moveCommand())
+    .addCommand(splitCommand())
+    .addCommand(mergeCommand())
+    .addCommand(voidCommand());
 }
 
 function voidCommand(): Command {
@@ -83,6 +88,18 @@ function splitCommand(): Command {
     const ofKey = key === undefined ? null : [oneSlot(keySlot(new TextEncoder().encode(key)))];
     return { type: "splitShard", shard, slots: slots ?? ofKey };
   });
+}
+
+function mergeCommand(): Command {
+  const command = new Command("merge")
+    .description("give all slots and keys of a shard to another one, which may be on other nodes")
+    .argument("<SHARD>", "number of the shard that ends; not 0", parseShard)
+    .requiredOption("--into <SHARD>", "number of the shard that stays", parseShard);
+  return withRequest<[number], { into: number }>(command, ([shard], { into }) => ({
+    type: "mergeShards",
+    shard,
+    into,
+  }));
 }
 
 function parseSlots(text: string): readonly SlotRange[] {
@@ -130,6 +147,7 @@ function shardsOf({ cluster, shards }: NodeStatus): readonly ClusterShardStatus[
     replicas: [],
     move: null,
     split: null,
+    mergesInto: null,
     commandsPerSecond: 0,
     followers: [],
     divergences: 0,
@@ -153,7 +171,10 @@ function describe(shards: readonly ClusterShardStatus[]): string {
     return "no shards are known yet, because the node is waiting for its cluster; see quipu status";
   const moves = shards.flatMap(({ shard, move }) => (move === null ? [] : [`shard ${shard} ${describeMove(move)}`]));
   const splits = shards.flatMap(({ shard, split }) => (split === null ? [] : [describeSplit(shard, split)]));
-  const lines = [...moves, ...splits];
+  const merges = shards.flatMap(({ shard, mergesInto }) =>
+    mergesInto === null ? [] : [`shard ${shard} is being merged into shard ${mergesInto}`],
+  );
+  const lines = [...moves, ...splits, ...merges];
   return [describeShards(shards), ...(lines.length === 0 ? [] : ["", ...lines])].join("\n");
 }
 

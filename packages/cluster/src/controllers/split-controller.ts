@@ -15,8 +15,7 @@
 import { QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
-import { Controller } from "@quipu/shard";
-import type { OutcomeValue, SplitCommand } from "@quipu/state";
+import { Controller, submit } from "@quipu/shard";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
 import { everywhere, isMoving, type Placement } from "../topology/placement.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
@@ -86,14 +85,16 @@ export class SplitController {
   }
 
   #open(shard: number): void {
-    const { open, onLog, shards, chainOf, clock } = this.#options;
-    if (this.#opening.has(shard) || this.#loop?.isClosed === true) return;
+    const { open, onLog, shards, chainOf, clock, topology } = this.#options;
+    const hasEnded = (): boolean => topology.map?.endOf(shard) !== undefined;
+    if (this.#opening.has(shard) || this.#loop?.isClosed === true || hasEnded()) return;
     const opened = open(shard);
     if (opened === undefined) return;
     this.#opening.add(shard);
     opened
       .then(
         (log) => {
+          if (hasEnded()) return;
           onLog(shard, log);
           this.#openedMs.set(shard, clock.monotonicMs());
           const chain = chainOf(shard);
@@ -160,26 +161,19 @@ export class SplitController {
     if (openedMsAgo < openedMs || !this.#prepare(split)) return;
     const { leaving } = split;
     const staying = register.slotsOf(shard).without(leaving);
-    const outcome = await this.#append(shard, { type: "split", child, epoch, base: base - 1, leaving, staying });
+    const { outcome } = await submit(replica.handler, {
+      type: "split",
+      child,
+      epoch,
+      base: base - 1,
+      leaving,
+      staying,
+    });
     // CONFLICT means that a transaction is changing a hold that the split would divide. It ends soon, and the next pass
     // retries.
     if (outcome.type === "error" && outcome.code !== "CONFLICT") {
       throw new Error(`shard ${shard} cannot be split: ${outcome.code}`);
     }
-  }
-
-  /** Submits the split command to the shard. Rejects if it failed or its outcome is unknown. */
-  #append(shard: number, command: SplitCommand): Promise<OutcomeValue> {
-    return new Promise((resolve, reject) => {
-      const caller = {
-        deliver: (_tag: number, outcome: OutcomeValue) => resolve(outcome),
-        deliverInteger: () => reject(new Error("a split was answered with a number")),
-        fail: (_tag: number, error: QuipuError) => reject(error),
-        localReply: () => undefined,
-        flush: () => undefined,
-      };
-      this.#options.shards.of(shard).handler.submit(caller, 0, { type: "write", command });
-    });
   }
 
   /** Pins the shard for a split, and resolves to its placement. Rejects with OVERLOADED if a move has begun first. */

@@ -128,6 +128,8 @@ export interface OpeningChain {
   createLog(shard: number, engine: string, base: number): Promise<Chain>;
   /** Opens the log of a shard that was created after the start. Returns undefined if the shard has no log yet. */
   openShard(shard: number): Promise<VirtualLog> | undefined;
+  /** See {@link ShardChain.drop}. The log need not be open. */
+  dropLog(shard: number): Promise<void>;
   /** True if this node has a local copy of every chain, and can open the logs without other nodes. */
   readonly isKnown: boolean;
   /** True if the error came from an external service, and so does not indicate damage on this node. */
@@ -183,6 +185,7 @@ export async function openClusterChain(
       opened: chain.open(),
       createLog: (shard, engine, base) => chain.createLog(shard, engine, base),
       openShard: (shard) => chain.openShard(shard),
+      dropLog: (shard) => chain.dropLog(shard),
       isServiceError: (error) => chain.isServiceError(error),
       close: () => chain.close(),
     };
@@ -413,6 +416,10 @@ class ClusterChain {
     if (metadata.known(chainKey(shard)) === undefined) return undefined;
     const chain = this.#chainOf(shard);
     return this.#untilAnswered(() => chain.open([]));
+  }
+
+  dropLog(shard: number): Promise<void> {
+    return this.#chainOf(shard).drop();
   }
 
   /** Returns the chain of a shard whose log is open. */

@@ -4,7 +4,7 @@
  */
 import { isJoint, type MemberId, membersOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import type { ConsensusGroup, GroupEngines, VirtualLog } from "@quipu/log";
+import { type ConsensusGroup, type GroupEngines, positionInLog, type VirtualLog } from "@quipu/log";
 import { groupOf, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 
 type Segment = ReturnType<VirtualLog["chain"]>["segments"][number];
@@ -89,7 +89,7 @@ export class LogView {
   get committedPosition(): number | undefined {
     const { segment, group } = this;
     if (segment === undefined || group === undefined) return undefined;
-    return segment.base - 1 + group.inspect().committed;
+    return positionInLog(segment, group.inspect().committed);
   }
 }
 

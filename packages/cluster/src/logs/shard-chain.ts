@@ -29,6 +29,7 @@ import {
   initialMembersIn,
   initialMembersOf,
   isClusterEngine,
+  lastGroupOf,
   metadataGroup,
   shardOfGroup,
 } from "../metadata/group-numbers.ts";
@@ -292,6 +293,16 @@ export class ShardChain {
     if (newest === 0) return;
     await renounced.raise(newest);
     await floors.raise(newest);
+  }
+
+  /** Closes the log of a merged shard for good, and deletes its groups from the disk. */
+  async drop(): Promise<void> {
+    const { shard, floors, identity, onlyVoter } = this.#options;
+    this.#hasReplica = false;
+    if (floors.of(shard) < lastGroupOf(shard)) await this.renounce(lastGroupOf(shard));
+    await this.close();
+    for (const group of this.groupsMade) onlyVoter.onConfiguration(identity.present, emptyConfiguration, group);
+    await this.discardRenounced();
   }
 
   /** Deletes the renounced groups from the disk. */

@@ -35,6 +35,11 @@ export function shardOfGroup(group: number): number {
   return Math.floor(group / groupsPerShard);
 }
 
+/** Returns the highest number that a group of the shard can have. */
+export function lastGroupOf(shard: number): number {
+  return (shard + 1) * groupsPerShard - 1;
+}
+
 function firstGroupOf(shard: number): number {
   invariant(shard >= 0 && shard < shardsMax, `not a shard: ${shard}`);
   return shard * groupsPerShard + firstLogGroup;

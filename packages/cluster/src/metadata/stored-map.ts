@@ -2,9 +2,9 @@
  * The stored form of the shard map, used in the cluster's metadata and in the identity of a recovered cluster's initial
  * member.
  */
-import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
+import { type AnnouncedMerge, ShardMap, type ShardMerge, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 
-/** A shard map as JSON. The optional fields are absent in a cluster that has had no split. */
+/** A shard map as JSON. The optional fields are absent in a cluster that has had no split or merge. */
 export interface StoredMap {
   readonly epoch: number;
   readonly ranges: readonly (readonly [shard: number, first: number, last: number])[];
@@ -12,7 +12,13 @@ export interface StoredMap {
   readonly nextShard?: number;
   readonly splits?: readonly StoredSplit[];
   readonly past?: readonly StoredSplit[];
+  readonly merges?: readonly StoredMerge<AnnouncedMerge>[];
+  readonly merged?: readonly StoredMerge<ShardMerge>[];
+  readonly lastMergeId?: number;
 }
+
+type StoredMerge<Merge> = Omit<Merge, "sourceSlots" | "targetSlots"> &
+  Readonly<Record<"sourceSlots" | "targetSlots", readonly Slots[]>>;
 
 interface StoredSplit {
   readonly shard: number;
@@ -21,14 +27,33 @@ interface StoredSplit {
   readonly leaving: readonly Slots[];
 }
 
-export function toStoredMap({ epoch, ranges, epochs, nextShard, splits, past }: ShardMap): StoredMap {
+export function toStoredMap(map: ShardMap): StoredMap {
+  const { epoch, ranges, epochs, nextShard, splits, past, merges, merged, lastMergeId } = map;
   const stored = { epoch, ranges: ranges.map(({ shard, first, last }) => [shard, first, last] as const) };
-  if (epochs.size === 0 && splits.length === 0) return stored;
-  return { ...stored, epochs: [...epochs], nextShard, splits: splits.map(toStored), past: past.map(toStored) };
+  if (epochs.size === 0 && splits.length === 0 && lastMergeId === 0) return stored;
+  return {
+    ...stored,
+    epochs: [...epochs],
+    nextShard,
+    splits: splits.map(toStored),
+    past: past.map(toStored),
+    ...(lastMergeId > 0 && { merges: merges.map(toStoredMerge), merged: merged.map(toStoredMerge), lastMergeId }),
+  };
 }
 
 /** Converts a stored map to a {@link ShardMap}. Throws if it is invalid. */
-export function fromStoredMap({ epoch, ranges, epochs, nextShard, splits = [], past = [] }: StoredMap): ShardMap {
+export function fromStoredMap(stored: StoredMap): ShardMap {
+  const {
+    epoch,
+    ranges,
+    epochs,
+    nextShard,
+    splits = [],
+    past = [],
+    merges = [],
+    merged = [],
+    lastMergeId = 0,
+  } = stored;
   return new ShardMap(
     epoch,
     ranges.map(([shard, first, last]) => ({ shard, first, last })),
@@ -37,6 +62,9 @@ export function fromStoredMap({ epoch, ranges, epochs, nextShard, splits = [], p
       ...(nextShard === undefined ? {} : { nextShard }),
       splits: splits.map(fromStored),
       past: past.map(fromStored),
+      merges: merges.map((merge) => ({ ...fromStoredMerge(merge), phase: merge.phase })),
+      merged: merged.map(fromStoredMerge),
+      lastMergeId,
     },
   );
 }
@@ -47,6 +75,14 @@ function toStored(split: ShardSplit): StoredSplit {
 
 function fromStored(split: StoredSplit): ShardSplit {
   return { ...split, leaving: SlotSet.of(split.leaving) };
+}
+
+function toStoredMerge<Merge extends ShardMerge>(merge: Merge): StoredMerge<Merge> {
+  return { ...merge, sourceSlots: merge.sourceSlots.ranges, targetSlots: merge.targetSlots.ranges };
+}
+
+function fromStoredMerge(merge: StoredMerge<ShardMerge>): ShardMerge {
+  return { ...merge, sourceSlots: SlotSet.of(merge.sourceSlots), targetSlots: SlotSet.of(merge.targetSlots) };
 }
 
 /** True if untrusted input is a valid stored map. */

@@ -39,7 +39,9 @@ export class ClusterHandler {
     this.#options = options;
     const { node } = options;
     this.#handler = node.handler;
-    if (node.shards.map.shards.length > 1) this.#route();
+    const { shards, lastMergeId } = node.shards.map;
+    // A merged shard has holds in parts and stored outcomes of transactions, which only a coordinator understands.
+    if (shards.length > 1 || lastMergeId > 0) this.#route();
     else if (node.openShards !== undefined) {
       node.openShards.sendAgain = (takenBack, slots): void => {
         const router = this.#route();

@@ -37,6 +37,7 @@ import type { ApplyFailure, CounterFailpoint, MachineOptions } from "@quipu/stat
 import type { StateStore } from "@quipu/store";
 import type { ClusterBootstrap, ServiceOf } from "../backends/node-log.ts";
 import { type ServiceBackendOptions, serviceReplicaLimits } from "../backends/service-backend.ts";
+import type { MergeSettings } from "../controllers/merge-controller.ts";
 
 /** Tests only: the failpoints of every layer. */
 export interface ClusterFailpoints {
@@ -68,6 +69,7 @@ export interface ClusterNodeSettings {
   readonly snapshots?: Partial<SnapshotSettings>;
   /** The settings for publishing snapshots to an external service. */
   readonly publisher?: Partial<PublisherSettings>;
+  readonly merges?: MergeSettings;
 }
 
 /**

@@ -26,6 +26,7 @@ import type { StopReports } from "../backends/stop-reports.ts";
 import { ChainController } from "../controllers/chain-controller.ts";
 import type { ClusterControllerContext } from "../controllers/controller-context.ts";
 import { LeaderSpread } from "../controllers/leader-spread.ts";
+import { MergeController } from "../controllers/merge-controller.ts";
 import { PlacementController } from "../controllers/placement-controller.ts";
 import { ReplicaController } from "../controllers/replica-controller.ts";
 import { ServiceSnapshots } from "../controllers/service-snapshots.ts";
@@ -193,7 +194,12 @@ export class ClusterNode {
       logs: new Map([...logs].filter(([shard]) => clusterLog?.opening.chainOf(shard).hasReplica !== false)),
       store,
       remoteShards,
-      takesPart: (shard) => hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
+      logStartOf: (shard) => {
+        const segment = this.#logs.get(shard)?.segment;
+        return this.topology?.map?.mergeOf(shard)?.target === shard ? 0 : (segment?.jumpsTo ?? segment?.base ?? 0);
+      },
+      takesPart: (shard) =>
+        this.topology?.map?.endOf(shard) === undefined && hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
       isElsewhere: (shard) => !servesFromStart(this.placementOf(shard), nodeOf(backend.member)),
       isArchived: this.#options.isArchived,
       linkOf: (shard) => backend.linkOf(shard),
@@ -269,7 +275,19 @@ export class ClusterNode {
       new PlacementController({ ...context, replicatedEngine }),
       new ReplicaController(context),
       this.#followSplits(opening, context),
+      this.#followMerges(opening, context),
     );
+  }
+
+  #followMerges(opening: OpeningChain, context: ClusterControllerContext): MergeController {
+    const { random, store, settings } = this.#options;
+    const dropLog = async (shard: number): Promise<void> => {
+      this.#logs.delete(shard);
+      await this.#snapshots.get(shard)?.close();
+      this.#snapshots.delete(shard);
+      await opening.dropLog(shard);
+    };
+    return new MergeController({ ...context, random, store, settings: settings?.merges, dropLog });
   }
 
   #followSplits(opening: OpeningChain, context: ClusterControllerContext): SplitController {

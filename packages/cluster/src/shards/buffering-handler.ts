@@ -1,16 +1,17 @@
 /**
- * The request handler of a shard that a split has just created on this node. It buffers requests in order until the new
- * shard's replica serves, and refuses those that wait beyond the request deadline.
+ * The request handler of a shard that a split has just created on this node, or that a merge is about to change. It
+ * buffers requests in order, and refuses those that wait beyond the request deadline.
  */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
   type Caller,
   commandOf,
   defaultReplicaLimits,
-  type HandlerRequest,
   emptyTotals,
-  type ShardHandler,
+  type HandlerRequest,
   ParkedCommands,
+  refuseAll,
+  type ShardHandler,
   type ShardSummary,
   type TakenBack,
 } from "@quipu/shard";
@@ -19,7 +20,7 @@ import { type Command, isRead, type Operation } from "@quipu/state";
 interface HeldRequest {
   readonly caller: Caller;
   readonly tag: number;
-  readonly take: () => HandlerRequest<Lsn>;
+  readonly take: () => TakenBack["request"];
   readonly sinceMs: number;
 }
 
@@ -35,7 +36,7 @@ export class BufferingHandler implements ShardHandler {
   #target: ShardHandler | undefined;
   #cancelWatch: (() => void) | undefined;
 
-  /** `stampNowMs` returns the current timestamp of the parent shard. */
+  /** `stampNowMs` returns the current timestamp of the shard, or of its parent. */
   constructor(clock: Pick<Clock, "setTimer" | "monotonicMs">, stampNowMs: () => number) {
     this.#clock = clock;
     this.#stampNowMs = stampNowMs;
@@ -49,7 +50,7 @@ export class BufferingHandler implements ShardHandler {
       this.#held.push({ caller, tag, take: this.#copyOf(request), sinceMs: this.#clock.monotonicMs() });
       this.#watchDeadlines();
     } else {
-      caller.fail(tag, new QuipuError("OVERLOADED", "the shard was just split; nothing was changed, retry"));
+      caller.fail(tag, new QuipuError("OVERLOADED", "the shard is being split or merged; nothing was changed, retry"));
       caller.flush();
     }
   }
@@ -70,11 +71,22 @@ export class BufferingHandler implements ShardHandler {
   release(target: ShardHandler): void {
     this.#target = target;
     this.#cancelWatch?.();
-    for (const { caller, tag, take } of this.#held.splice(0)) target.submit(caller, tag, take());
+    for (const { caller, tag, take } of this.#held.splice(0)) {
+      const request = take();
+      if (request.type === "refused") refuseAll([{ caller, tag, request }]);
+      else target.submit(caller, tag, request);
+    }
+  }
+
+  /** Buffers requests that were in flight to the shard. */
+  keep(takenBack: readonly TakenBack[]): void {
+    const sinceMs = this.#clock.monotonicMs();
+    for (const { caller, tag, request } of takenBack) this.#held.push({ caller, tag, take: () => request, sinceMs });
+    this.#watchDeadlines();
   }
 
   /**
-   * Removes and returns the buffered requests. Used when the shard is split again, since some may then belong to
+   * Removes and returns the buffered requests. Used when the slots of the shard change, since some may then belong to
    * another shard.
    */
   takeBack(): readonly TakenBack[] {
@@ -102,7 +114,7 @@ export class BufferingHandler implements ShardHandler {
       this.#cancelWatch = undefined;
       const lateMs = this.#clock.monotonicMs() - requestDeadlineMs;
       const inTime = this.#held.findIndex(({ sinceMs }) => sinceMs > lateMs);
-      const text = `the shard was just split, and the new one does not serve after ${requestDeadlineMs} ms`;
+      const text = `the split or merge of the shard is not complete after ${requestDeadlineMs} ms`;
       const error = new QuipuError("OVERLOADED", `${text}; nothing was changed, retry`);
       this.#refuse(inTime < 0 ? this.#held.length : inTime, error);
       if (this.#held.length > 0) this.#watchDeadlines();

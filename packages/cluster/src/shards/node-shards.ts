@@ -26,7 +26,8 @@ import {
   type WatchedShards,
 } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
-import { NodeSplits, type SendAgain } from "./node-splits.ts";
+import { firstPositionAbove } from "../logs/log-beginning.ts";
+import { NodeMap, type SendAgain } from "./node-map.ts";
 import type { RemoteShards } from "./remote-shards.ts";
 
 export interface NodeShardsOptions {
@@ -37,6 +38,8 @@ export interface NodeShardsOptions {
   readonly linkOf: (shard: number) => SnapshotLink;
   /** The options that all shards share. */
   readonly common: Omit<ShardOptions, "shard" | "log" | "store" | "link" | "groupCommit" | "trimLimit">;
+  /** Returns the first position of the present segment of a log; 0 while the shard is the target of a merge. */
+  readonly logStartOf: (shard: number) => number;
   /** See {@link ShardOptions.trimLimit}. */
   readonly trimLimitOf: (shard: number) => number;
   /** True if the shard's replica is still empty or about to be removed. The node does not wait for it at the start. */
@@ -65,7 +68,7 @@ export class NodeShards implements ShardSet {
   readonly #groupCommit: GroupCommit;
   readonly #sampler: SlotSampler;
   readonly #keySampler: KeySampler;
-  readonly #splits: NodeSplits;
+  readonly #nodeMap: NodeMap;
   readonly #shards: Map<number, Shard> = new Map();
   /** The shards whose local replica serves no clients, because it is still empty or about to be removed. */
   readonly #elsewhere: Set<number> = new Set();
@@ -84,7 +87,7 @@ export class NodeShards implements ShardSet {
   constructor(options: NodeShardsOptions) {
     this.#options = options;
     const { map, logs, store, common } = options;
-    this.#splits = new NodeSplits({
+    this.#nodeMap = new NodeMap({
       map,
       clock: common.clock,
       remoteShards: options.remoteShards,
@@ -93,6 +96,10 @@ export class NodeShards implements ShardSet {
       elsewhere: this.#elsewhere,
       takesPart: options.takesPart,
       serveHere: (shard) => this.serveHere(shard),
+      ended: (shard) => {
+        this.#elsewhere.add(shard);
+        this.#awaited.get(shard)?.();
+      },
       failpoint: options.failpoint,
     });
     this.#groupCommit = new GroupCommit(common.clock);
@@ -111,7 +118,7 @@ export class NodeShards implements ShardSet {
    * changed.
    */
   get map(): ShardMap {
-    return this.#splits.map;
+    return this.#nodeMap.map;
   }
 
   /**
@@ -133,7 +140,7 @@ export class NodeShards implements ShardSet {
 
   async stop(): Promise<void> {
     this.#isStopped = true;
-    this.#splits.stop();
+    this.#nodeMap.stop();
     this.#eventService.close();
     await Promise.all(this.all().map((shard) => shard.stop()));
   }
@@ -171,7 +178,7 @@ export class NodeShards implements ShardSet {
     const remoteShard = this.#options.remoteShards.of(shard);
     void remoteShard.handOver((batches) => {
       const { replica } = this.#shards.get(shard)?.parts ?? {};
-      if (!this.#arriving.delete(shard) || replica === undefined || !this.#splits.isUpToDate(shard)) return false;
+      if (!this.#arriving.delete(shard) || replica === undefined || !this.#nodeMap.isUpToDate(shard)) return false;
       replica.adopt(batches, () => remoteShard.seen);
       this.#elsewhere.delete(shard);
       this.handlersChanged();
@@ -203,9 +210,18 @@ export class NodeShards implements ShardSet {
     this.#elsewhere.delete(shard);
     this.#arriving.delete(shard);
     this.handlersChanged();
-    this.#splits.closed(shard);
+    this.#nodeMap.closed(shard);
     this.events.sources.refresh();
     await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} has moved to other nodes`));
+  }
+
+  /** Stops the replica and the remote shard of a merged shard. Requests that they still have are in doubt. */
+  async end(shard: number): Promise<void> {
+    this.#awaited.get(shard)?.();
+    const { remoteShards } = this.#options;
+    const remoteShard = this.map.endOf(shard) === undefined ? remoteShards.of(shard) : remoteShards.find(shard);
+    remoteShard?.close(new QuipuError("OVERLOADED", `shard ${shard} was merged into another one; retry`));
+    await this.close(shard);
   }
 
   /** Deletes the state of a shard that has no replica here. */
@@ -223,7 +239,7 @@ export class NodeShards implements ShardSet {
 
   /** Takes note of the shard map in the cluster's metadata. Called regularly, also if the map has not changed. */
   learn(register: ShardMap): void {
-    this.#splits.learn(register);
+    this.#nodeMap.learn(register);
   }
 
   /**
@@ -234,10 +250,10 @@ export class NodeShards implements ShardSet {
     if (this.#isStopped || this.#shards.has(shard)) return;
     const opened = this.#newShard(shard, log);
     this.#shards.set(shard, opened);
-    if (!this.#splits.isAwaited(shard)) this.#elsewhere.add(shard);
+    if (!this.#nodeMap.isAwaited(shard)) this.#elsewhere.add(shard);
     opened.start().then(
       () => {
-        if (this.#shards.get(shard) === opened) this.#splits.serves(shard, opened);
+        if (this.#shards.get(shard) === opened) this.#nodeMap.serves(shard, opened);
       },
       () => undefined,
     );
@@ -248,12 +264,12 @@ export class NodeShards implements ShardSet {
    * once there is one.
    */
   set sendAgain(sendAgain: SendAgain) {
-    this.#splits.sendAgain = sendAgain;
+    this.#nodeMap.sendAgain = sendAgain;
   }
 
   /** Takes back requests that a forwarding service has refused, because the shard was split since `epoch`. */
   returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void {
-    this.#splits.returned(shard, epoch, takenBack);
+    this.#nodeMap.returned(shard, epoch, takenBack);
   }
 
   // The shards
@@ -300,14 +316,18 @@ export class NodeShards implements ShardSet {
 
   /** Returns the request handler that this node's clients use for the shard: the local replica or the remote shard. */
   handler(shard: number): ShardHandler {
-    const held = this.#splits.handlerOf(shard);
+    const held = this.#nodeMap.handlerOf(shard);
     if (held !== undefined) return held;
     const replica = this.#elsewhere.has(shard) ? undefined : this.#shards.get(shard);
     return replica?.handler ?? this.#options.remoteShards.of(shard);
   }
 
   hasReplica(shard: number): boolean {
-    return this.#shards.has(shard) && !this.#elsewhere.has(shard) && !this.#splits.isAwaited(shard);
+    return this.#shards.has(shard) && !this.#elsewhere.has(shard) && !this.#nodeMap.isAwaited(shard);
+  }
+
+  isBeyondLog(shard: number, position: number): boolean {
+    return position >= firstPositionAbove(this.#options.logStartOf(shard));
   }
 
   isLeaderless(shard: number): boolean {
@@ -339,7 +359,7 @@ export class NodeShards implements ShardSet {
 
   /** Makes the router look up the request handlers again. */
   handlersChanged(): void {
-    this.#splits.handlersChanged();
+    this.#nodeMap.handlersChanged();
   }
 
   /** True if no other node has a replica of any shard. */
@@ -367,7 +387,7 @@ export class NodeShards implements ShardSet {
     if (this.#archiver !== undefined) return this.#archiver.requestLeave(shard);
     if (!this.#awaitsArchiver) return true;
     // The archiver comes when the node has started. The start must not wait for a split that this replica may never get.
-    this.#splits.releaseChildren(shard);
+    this.#nodeMap.releaseChildren(shard);
     return false;
   }
 
@@ -430,7 +450,7 @@ export class NodeShards implements ShardSet {
       store: this.#options.store,
       link: linkOf(shard),
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard))),
-      splits: this.#splits.ofShard(shard),
+      splits: this.#nodeMap.ofShard(shard),
       onApplyFailure: (_, failure) => {
         this.#awaited.get(shard)?.();
         common.onApplyFailure?.(shard, failure);

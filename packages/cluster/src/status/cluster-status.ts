@@ -215,6 +215,7 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
       replicas: replicas.sort((left, right) => left.localeCompare(right)),
       move: isMoving(placement) ? moveOf(placement, nameOfNode, running) : null,
       split: splitOf(shards.map, shard),
+      mergesInto: node.topology?.map?.merges.find(({ source }) => source === shard)?.target ?? null,
       commandsPerSecond: loads.get(shard) ?? 0,
       followers: followersOf(node, shard).map(({ member, lag }) => ({ name: nameOf(member), lag })),
       divergences: agreement?.divergences ?? 0,

@@ -85,6 +85,8 @@ export interface ClusterShardStatus {
   readonly replicas: readonly string[];
   /** The move of the shard's replicas that is in progress, or null. */
   readonly move: ShardMoveStatus | null;
+  /** The shard into which this one is being merged, or null. */
+  readonly mergesInto: number | null;
   /** The split that is in progress, with the new shard and its slots, or null. */
   readonly split: {
     readonly shard: number;

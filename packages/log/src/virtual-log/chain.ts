@@ -5,11 +5,12 @@ import type { Chain, LogletName } from "../loglet.ts";
 /** The stored form; the version is that of the register. */
 interface StoredChain {
   readonly segments: readonly StoredSegment[];
-  readonly next?: LogletName;
+  readonly next?: NonNullable<Chain["next"]>;
 }
 
 interface StoredSegment extends LogletName {
   readonly base: number;
+  readonly jumpsTo?: number;
   readonly end?: number;
 }
 
@@ -30,8 +31,9 @@ export function decodeChain(key: string, version: number, bytes: Uint8Array): Ch
   if (fault !== undefined) throw new QuipuError("LOG_CORRUPT", `the chain ${key}: ${fault}`);
   return {
     version,
-    segments: stored.segments.map(({ base, engine, parameters, end }) => ({
+    segments: stored.segments.map(({ base, engine, parameters, jumpsTo, end }) => ({
       base: lsn(base),
+      ...(jumpsTo === undefined ? {} : { jumpsTo: lsn(jumpsTo) }),
       engine,
       parameters,
       ...(end === undefined ? {} : { end: lsn(end) }),
@@ -47,9 +49,10 @@ function checkChain(chain: Chain): void {
 }
 
 function chainFault(segments: readonly StoredSegment[]): string | undefined {
-  for (const [i, { base, end }] of segments.entries()) {
+  for (const [i, { base, jumpsTo = base, end }] of segments.entries()) {
     const next = segments[i + 1];
     if (!(Number.isSafeInteger(base) && base >= 1)) return `segment ${i} begins at ${base}`;
+    if (!(Number.isSafeInteger(jumpsTo) && jumpsTo >= base)) return `segment ${i} jumps to ${jumpsTo}`;
     if (end !== next?.base) return `segment ${i} ends at ${end}, the next one begins at ${next?.base}`;
     if (end !== undefined && end < base) return `segment ${i} ends before it begins`;
   }
@@ -72,7 +75,9 @@ export function extended(chain: Chain, end: Lsn): Chain {
   const { next } = chain;
   invariant(next !== undefined, "no successor is prepared");
   const closed = chain.segments.map((segment, i) => (i === chain.segments.length - 1 ? { ...segment, end } : segment));
-  const after: Chain = { version: chain.version + 1, segments: [...closed, { base: end, ...next }] };
+  const { jumpsTo = end, ...name } = next;
+  const open = { base: end, ...name, ...(jumpsTo > end && { jumpsTo }) };
+  const after: Chain = { version: chain.version + 1, segments: [...closed, open] };
   checkChain(after);
   return after;
 }
@@ -82,6 +87,18 @@ export function without(chain: Chain, count: number): Chain {
   const segments = chain.segments.slice(count);
   invariant(segments.length > 0, "the open segment cannot be removed");
   return { ...chain, version: chain.version + 1, segments };
+}
+
+type Beginning = { readonly base: number; readonly jumpsTo?: number | undefined };
+
+/** Returns the position in the log for a position in the segment's loglet. 0 gives the last one before the segment. */
+export function positionInLog({ base, jumpsTo = base }: Beginning, position: number): Lsn {
+  return lsn(position === 0 ? base - 1 : jumpsTo - 1 + position);
+}
+
+/** The reverse of {@link positionInLog}. Positions before the first record give 0. */
+export function positionInLoglet({ base, jumpsTo = base }: Beginning, position: number): Lsn {
+  return lsn(Math.max(0, position - jumpsTo + 1));
 }
 
 /** A key that is equal for two names of the same loglet. */

@@ -10,17 +10,18 @@ import type {
   Subscription,
   Tail,
 } from "../loglet.ts";
-import { nameOf } from "./chain.ts";
+import { nameOf, positionInLog, positionInLoglet } from "./chain.ts";
 import type { ChainMembers } from "./chain-members.ts";
 
 export class OpenSegment {
   readonly name: LogletName;
   readonly base: Lsn;
+  readonly jumpsTo: Lsn;
   /** The first position after this segment. Set once, when the chain has it. */
   end: Lsn | undefined;
   /** Undefined if this node has no replica of the segment. */
   readonly #loglet: Loglet | undefined;
-  /** Position p of the loglet is `p + offset` in the log. */
+  /** 0 if the loglet and the log have the same positions. */
   readonly #offset: number;
   /** This node has requested trimming up to here, in positions of the log. */
   #trimmedUpTo: number;
@@ -28,13 +29,14 @@ export class OpenSegment {
   #appending = 0;
   #onIdle: (() => void)[] = [];
 
-  constructor(segment: Pick<ChainSegment, "base" | "end">, name: LogletName, loglet: Loglet | undefined) {
+  constructor(segment: Pick<ChainSegment, "base" | "jumpsTo" | "end">, name: LogletName, loglet: Loglet | undefined) {
     this.name = name;
     this.base = segment.base;
     this.end = segment.end;
     this.#loglet = loglet;
-    this.#offset = segment.base - 1;
-    this.#trimmedUpTo = this.#offset;
+    this.jumpsTo = segment.jumpsTo ?? segment.base;
+    this.#offset = this.jumpsTo - 1;
+    this.#trimmedUpTo = segment.base - 1;
   }
 
   get isHere(): boolean {
@@ -93,7 +95,7 @@ export class OpenSegment {
   /** Reads in positions of the log. This node must have a replica of the segment. */
   read(from: Lsn, onDelivery: (delivery: LogDelivery) => void): Subscription {
     invariant(this.#loglet !== undefined, `this node has no replica of the segment at ${this.base}`);
-    return this.#loglet.read(lsn(from - this.#offset), (delivery) => {
+    return this.#loglet.read(lsn(positionInLoglet(this, from - 1) + 1), (delivery) => {
       if (this.#offset === 0) onDelivery(delivery);
       else if (delivery.type === "records") onDelivery({ ...delivery, first: this.toLog(delivery.first) });
       else onDelivery({ ...delivery, trimmedUpTo: this.toLog(delivery.trimmedUpTo) });
@@ -103,8 +105,8 @@ export class OpenSegment {
   /** Trims up to `upTo`, which may lie beyond this segment. */
   async trim(upTo: Lsn): Promise<void> {
     const last = Math.min(upTo, (this.end ?? Infinity) - 1);
-    if (last < this.base) return;
-    await this.#loglet?.trim(lsn(last - this.#offset));
+    if (last < this.jumpsTo) return;
+    await this.#loglet?.trim(positionInLoglet(this, last));
     this.#trimmedUpTo = Math.max(this.#trimmedUpTo, last);
   }
 
@@ -141,12 +143,12 @@ export class OpenSegment {
     // Positions below the base belong to the previous segment; a state from there does not reach the start of this one.
     if (position < this.base - 1 || this.#loglet === undefined) return undefined;
     const { replication } = this.#loglet;
-    if (replication !== undefined) return replication.startAt(lsn(position - this.#offset));
+    if (replication !== undefined) return replication.startAt(positionInLoglet(this, position));
     return position < this.#trimmedUpTo ? undefined : new Uint8Array();
   }
 
   toLog(position: number): Lsn {
-    return lsn(position + this.#offset);
+    return positionInLog(this, position);
   }
 
   async close(): Promise<void> {
@@ -158,6 +160,6 @@ export class OpenSegment {
   }
 
   #tailToLog(tail: Tail): Tail {
-    return this.#offset === 0 ? tail : { tail: this.toLog(tail.tail), sealed: tail.sealed };
+    return this.#offset === 0 ? tail : { tail: lsn(this.toLog(tail.tail - 1) + 1), sealed: tail.sealed };
   }
 }

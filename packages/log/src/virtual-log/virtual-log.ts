@@ -238,13 +238,13 @@ class ChainedLog implements VirtualLog {
     return this.#engineSwitches;
   }
 
-  async reconfigure(engine: string, request?: string, instead?: LogletName): Promise<Chain> {
+  async reconfigure(engine: string, request?: string, instead?: LogletName, jumpsTo?: Lsn): Promise<Chain> {
     const target = this.#engine(engine);
     await this.#exclusively(() => this.#completeNewest());
     const last = this.#last();
     if (instead !== undefined && !last.is(instead)) return this.#chain;
     // Prepare before the seal, so that appends do not wait for it.
-    const next = { engine, parameters: await target.prepare(request) };
+    const next = { engine, parameters: await target.prepare(request), ...(jumpsTo !== undefined && { jumpsTo }) };
     await this.#exclusively(async () => {
       await this.#refresh();
       // A loglet prepared before another node's switch is never used after it: engines number their loglets in order.

@@ -131,6 +131,7 @@ const clusterSchema = z
           .object({ shard: count, slots: z.array(z.object({ first: count, last: count })) })
           .nullable()
           .describe("These slots are leaving for a new shard; null: none are"),
+        mergesInto: count.nullable().describe("The shard into which it is being merged; null: it is not"),
         commandsPerSecond: count.describe("Over the last few seconds, at all nodes that can be reached"),
         followers: z
           .array(z.object({ name: z.string(), lag: count }))

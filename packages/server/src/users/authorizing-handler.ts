@@ -16,6 +16,7 @@ import {
   eachKey,
   firstFieldDatabase,
   isRead,
+  isSlotChange,
   isStep,
   type OnceCommand,
   type Operation,
@@ -47,7 +48,7 @@ function withOperations(request: WriteRequest, change: (operation: Operation) =>
       return { ...command, command: changed(command.command) as OnceCommand["command"] };
     }
     if ("operations" in command) return { ...command, operations: command.operations.map(change) };
-    return isStep(command) || command.type === "split" ? command : change(command);
+    return isStep(command) || isSlotChange(command) ? command : change(command);
   };
   return { ...request, command: changed(request.command) };
 }

@@ -25,7 +25,14 @@ const nestings = [
 ];
 
 const events = [
-  ...["splits", "replays", "loaded checkpoints", "repeated requests", "steps compared between one shard and several"],
+  ...[
+    "splits",
+    "merges",
+    "replays",
+    "loaded checkpoints",
+    "repeated requests",
+    "steps compared between one shard and several",
+  ],
   ...["transactions over shards", "holds over shards", "scripts in transactions over shards", "aborted EXECs"],
   ...["failed scripts", "writes of a user", "requests that a user may not send", "accepted words of 64 KiB"],
   "requests past the limit of a user",

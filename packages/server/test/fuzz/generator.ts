@@ -306,6 +306,7 @@ class Generator {
   #steps(): readonly Step[] {
     const dice = this.#random.below(100);
     if (dice < 2) return [{ type: "split", key: this.#pick(this.#values.keys) }];
+    if (dice === 6) return [{ type: "merge", key: this.#pick(this.#values.keys) }];
     if (dice < 3) return [{ type: "restart", hasCheckpoint: this.#random.chance(1, 2) }];
     if (dice < 6 && !this.#isForRedis) return [{ type: "sleep", ms: this.#pick([1, 600, 4_000, 70_000, 4_000_000]) }];
     if (dice < 14 && this.#repeatable.length > 0) return [this.#pick(this.#repeatable)];
@@ -361,7 +362,8 @@ class Generator {
     for (let round = 0; round < 10; round++) {
       const step = this.#send([this.#repetition()]);
       steps.push(step);
-      if (this.#random.chance(1, 10)) steps.push({ type: "split", key: this.#pick(this.#values.keys) });
+      if (this.#random.chance(1, 10))
+        steps.push({ type: round % 2 === 0 ? "split" : "merge", key: this.#pick(this.#values.keys) });
       if (this.#random.chance(1, 4)) steps.push(step);
       if (this.#random.chance(1, 3)) steps.push(this.#send([this.#pick(filling)]));
     }

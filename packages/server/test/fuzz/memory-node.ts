@@ -3,7 +3,14 @@
  * told to.
  */
 import { Duplex } from "node:stream";
-import { ClusterHandler, ClusterNode, type ClusterNodeSettings, requestSplit, watchedShards } from "@quipu/cluster";
+import {
+  ClusterHandler,
+  ClusterNode,
+  type ClusterNodeSettings,
+  requestMerge,
+  requestSplit,
+  watchedShards,
+} from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
@@ -256,6 +263,19 @@ export class MemoryNode {
     if (!(await this.#until(isDone, 20_000, 0))) throw new Failure("answered", "a split does not end");
     // The metadata of the cluster learn of the new shard a moment later.
     await this.sleepUntil(this.nowMs + 300);
+    return true;
+  }
+
+  /** Merges the key's shard with another one. False: there is only one. */
+  async merge(key: string): Promise<boolean> {
+    const { node } = this.#up;
+    const own = this.shardOf(key);
+    const other = node.shards.map.shards.findLast((shard) => shard !== own);
+    if (other === undefined) return false;
+    const [source, target] = own === 0 ? [other, own] : [own, other];
+    await this.#finish(requestMerge(node, source, target), "a merge");
+    const isDone = (): boolean => node.topology?.map?.endOf(source) !== undefined;
+    if (!(await this.#until(isDone, 20_000, 0))) throw new Failure("answered", "a merge does not end");
     return true;
   }
 

@@ -57,6 +57,8 @@ export type Step =
   | { readonly type: "sleep"; readonly ms: number }
   /** Splits the shard of the key, at the key's slot. The node with one shard only waits. */
   | { readonly type: "split"; readonly key: string }
+  /** Merges the shard of the key with another one. */
+  | { readonly type: "merge"; readonly key: string }
   /** Kills the nodes. Without a checkpoint they replay their logs. */
   | { readonly type: "restart"; readonly hasCheckpoint: boolean };
 

@@ -356,6 +356,9 @@ class Run {
     else if (step.type === "split") {
       this.transcript.push(`# the shard of ${printed([step.key])} is split at the slot of this key`);
       if (await this.#sharded.node.split(step.key)) coverage?.count("splits");
+    } else if (step.type === "merge") {
+      this.transcript.push(`# the shard of ${printed([step.key])} is merged with another one`);
+      if (await this.#sharded.node.merge(step.key)) coverage?.count("merges");
     } else {
       this.transcript.push(`# the node is killed${step.hasCheckpoint ? " after a checkpoint" : ""}, and started again`);
       for (const each of this.#both) await each.restart(step.hasCheckpoint);

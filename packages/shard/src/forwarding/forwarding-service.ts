@@ -124,6 +124,8 @@ export class ForwardingService implements RememberedListener {
       case "reads":
         // Some of the slots may have left the shard.
         if (asked.epoch < this.#handler.machine.epoch) return this.#answer(asker, { type: "split", lastNumber: 0 });
+        // This replica may not have the slots of a merge yet.
+        if (asked.epoch > this.#handler.machine.epoch) return this.#refuse(asker, notServing(), true);
         return this.#read(asker, asked);
       case "waiting":
         return this.#await(asker, asked.places.map(commandPlaceText), remembered);

@@ -16,7 +16,7 @@ import type { ReplicaLimits } from "../common/limits.ts";
 import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { GroupCommit } from "../replica/group-commit.ts";
 import type { LatestLogTime, VotersClocks } from "../replica/log-clock.ts";
-import type { WriterIdentity } from "../replica/replica-options.ts";
+import type { ReplicaOptions, WriterIdentity } from "../replica/replica-options.ts";
 import type { SplitApplied } from "../replica/taken-back.ts";
 import type { VoidedCommands } from "../replica/voided-commands.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
@@ -32,9 +32,10 @@ export interface ShardSplits {
   readonly initialState: () => Promise<CounterMachine | undefined>;
   /** Called when the replica has applied a split. */
   readonly applied: (applied: SplitApplied) => void;
+  readonly merged?: ReplicaOptions["onMerge"];
   /**
    * Called when a replica is about to replay the log, or to serve, with a state of this epoch. Resolves when the node
-   * knows the splits up to that epoch.
+   * knows the splits and merges up to that epoch.
    */
   readonly reached: (epoch: number, isServing: boolean) => Promise<void>;
   /** Returns true while the split child is in no store yet. The parent's state must not be stored until then. */

@@ -446,6 +446,7 @@ export class Shard {
         failpoint,
       },
       onSplit: splits?.applied,
+      onMerge: splits?.merged,
       seed: random.uint32(),
       isShared: this.#isShared,
       awaitsFeatureLevel: this.#isShared,

@@ -5,7 +5,7 @@
  * Both a replica and a remote shard use it. They differ in where the records go, and where the outcomes come from.
  */
 import { type Clock, InternalError, invariant, QuipuError } from "@quipu/core";
-import { type Command, type CounterMachine, featureLevelOf } from "@quipu/state";
+import { type Command, type CounterMachine, featureLevelOf, isSlotChange } from "@quipu/state";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { unknownToMembers } from "../common/log-errors.ts";
@@ -145,7 +145,7 @@ export class Batcher implements Admitted {
         batch.pushOnceAdd(caller, tag, request);
         return;
       case "write":
-        if (request.command.type === "split") return this.#takeAlone(caller, tag, request);
+        if (isSlotChange(request.command)) return this.#takeAlone(caller, tag, request);
         if (!this.#options.knownLevel.knows(request.command)) batch.pushFailure(caller, tag, unknownToMembers());
         else if (batch.isEmpty) batch.pushCommand(caller, tag, request.command, this.#limits.commandBytesMax);
         else if (

@@ -9,7 +9,8 @@ import type { WriteTimes } from "../requests/write-times.ts";
 import type { ForwardingLimits } from "./forwarding-limits.ts";
 import type { GroupCommit } from "./group-commit.ts";
 import type { ClockDoubt, LatestLogTime, VotersClocks } from "./log-clock.ts";
-import type { SplitApplied } from "./taken-back.ts";
+import type { SplitApplied, TakenBack } from "./taken-back.ts";
+import { type ShardMerge } from "@quipu/routing";
 
 export interface WriterIdentity {
   /** This node, unique in the cluster for ever. */
@@ -72,6 +73,8 @@ export interface ReplicaOptions {
    * absent, callers get an error that tells them to retry.
    */
   readonly onSplit?: ((applied: SplitApplied) => void) | undefined;
+  /** Called when a merge has frozen the shard or given it more slots, with the requests that were in flight. */
+  readonly onMerge?: ((merge: ShardMerge, takenBack: readonly TakenBack[]) => void) | undefined;
   /** Called after each record, whether or not it changed anything. */
   readonly onApplied?: (position: Lsn) => void;
   /** Called with each record that was applied. */

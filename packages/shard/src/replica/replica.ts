@@ -7,7 +7,7 @@
  */
 import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
-import type { ShardSplit } from "@quipu/routing";
+import type { ShardMerge, ShardSplit } from "@quipu/routing";
 import { ApplyFailure, type CounterMachine, readRecordId, withShortages } from "@quipu/state";
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "../common/limits.ts";
 import {
@@ -69,6 +69,9 @@ export class Replica implements ReplicaHandler {
   /** False while the log is replayed: the first record must be the one that announces this incarnation. */
   #isStarted = false;
   readonly #onSplit: ReplicaOptions["onSplit"];
+  readonly #onMerge: ReplicaOptions["onMerge"];
+  /** True once a merge has ended the shard, and its node has got back all requests. */
+  #isFrozen: boolean;
   /** True while the state is being split. Nothing is applied meanwhile. */
   #isSplitting = false;
   /** True while applying is paused until a later turn, because records have taken many steps. */
@@ -97,6 +100,8 @@ export class Replica implements ReplicaHandler {
         ? (_, record) => withShortages(record, this.#gate?.shortages ?? 0)
         : options.markVoided;
     this.#onSplit = options.onSplit;
+    this.#onMerge = options.onMerge;
+    this.#isFrozen = options.machine.isFrozen;
     this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.#stoppedBecause !== undefined);
     this.#onGap = options.onGap;
     this.#onApplied = options.onApplied;
@@ -205,6 +210,7 @@ export class Replica implements ReplicaHandler {
   // ReplicaHandler
 
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
+    if (this.#isFrozen) return refuseAll([{ caller, tag, request }]);
     switch (request.type) {
       case "read":
         this.#reads.add(caller, tag, request);
@@ -223,7 +229,7 @@ export class Replica implements ReplicaHandler {
   }
 
   readableNow(): CounterMachine | undefined {
-    if (this.#isOver || this.machine.keysWithIntents > 0) return undefined;
+    if (this.#isOver || this.machine.keysWithIntents > 0 || this.machine.isFrozen) return undefined;
     const tail = this.#log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
   }
@@ -420,6 +426,15 @@ export class Replica implements ReplicaHandler {
     this.#onApplied?.(position);
     this.#onRecord?.(record);
     if (this.machine.stateSplit !== undefined) this.#divide();
+    else if (this.machine.appliedMerge !== undefined) this.#merged(this.machine.appliedMerge);
+  }
+
+  /** Returns the requests of the old epoch, after a record that has frozen the shard or given it more slots. */
+  #merged(merge: ShardMerge): void {
+    const takenBack = [...this.#batcher.takeBack(this.machine.epoch), ...this.#reads.takeBack()];
+    this.#isFrozen = this.machine.isFrozen;
+    if (this.#onMerge !== undefined) this.#onMerge(merge, takenBack);
+    else refuseAll(takenBack);
   }
 
   /** Carries out the split that the last record has ordered. */

@@ -3,7 +3,7 @@
  * there, or ever will be. The replica returns them in order, and the router resends them according to the new map.
  */
 import type { Clock, Lsn, QuipuError } from "@quipu/core";
-import { commandsOf, type CounterMachine, isRead, isStep, type SplitCommand } from "@quipu/state";
+import { commandsOf, type CounterMachine, isRead, isSlotChange, isStep, type SplitCommand } from "@quipu/state";
 import { type Caller, type HandlerRequest, SentBack } from "../requests/caller.ts";
 import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
 
@@ -57,7 +57,7 @@ export function requestsOf(batch: Batch, record: Uint8Array): readonly TakenBack
  * itself.
  */
 export function isOfNode(request: TakenBack["request"]): boolean {
-  return request.type === "write" && (isStep(request.command) || request.command.type === "split");
+  return request.type === "write" && (isStep(request.command) || isSlotChange(request.command));
 }
 
 /**

@@ -11,6 +11,8 @@ export interface ShardSet {
    * Returns false if the shard's replicas are all on other nodes. If absent, this node has a replica of every shard.
    */
   hasReplica?(shard: number): boolean;
+  /** True if the position is so far ahead that the shard's log has jumped for a merge of which this node knows nothing. */
+  isBeyondLog?(shard: number, position: number): boolean;
   /** True if the shard's log has no leader, so that the shard does not answer. */
   isLeaderless?(shard: number): boolean;
 }

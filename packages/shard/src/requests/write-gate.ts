@@ -4,7 +4,7 @@
  * have begun still pass, and so do changes of the cluster's own data.
  */
 import type { QuipuError } from "@quipu/core";
-import { type Command, type CounterMachine, isRead, isStep, systemDatabase } from "@quipu/state";
+import { type Command, type CounterMachine, isRead, isSlotChange, isStep, systemDatabase } from "@quipu/state";
 import type { HandlerRequest } from "./caller.ts";
 
 /** A part of the node that works on requests which have passed the gate. */
@@ -53,7 +53,7 @@ export class WriteGate {
 }
 
 function isOfCluster(command: Command): boolean {
-  if (isStep(command) || command.type === "split") return true;
+  if (isStep(command) || isSlotChange(command)) return true;
   if (command.type === "transaction") return command.operations.every(({ database }) => database === systemDatabase);
   return "database" in command && (command.database === systemDatabase || isRead(command));
 }

@@ -9,7 +9,7 @@ import {
   type OnceCommand,
   type Operation,
   operationsOf,
-  type SplitCommand,
+  type SlotChange,
   systemDatabase,
   type TransactionCommand,
   type TransactionStep,
@@ -20,8 +20,8 @@ import { slotMany } from "./cross-shard-order.ts";
 /** The shard that holds the cluster's own data, such as its users, whatever the slots of the keys are. */
 export const systemShard = 0;
 
-/** The commands that clients can send. Transaction steps and splits go directly to a shard. */
-export type Request = Exclude<Command, SplitCommand | TransactionStep>;
+/** The commands that clients can send. Transaction steps, splits and merges go directly to a shard. */
+export type Request = Exclude<Command, SlotChange | TransactionStep>;
 
 export interface Reach {
   /** The distinct slots of the keys that the command names. */
@@ -98,7 +98,7 @@ export type TransactionalCommand = Operation | TransactionCommand | OnceCommand;
 
 /** Returns the command of a request. For the requests of the hot path, it is built with views of the same bytes. */
 export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type: "localReply" }>): Request {
-  if (request.type === "write") return request.command as Exclude<Command, { readonly type: "split" }> as Request;
+  if (request.type === "write") return request.command as Request;
   if (request.type === "add") {
     const { database, bytes, start, end, delta } = request;
     return { type: "add", database, key: bytes.subarray(start, end), delta };
@@ -113,11 +113,12 @@ export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type:
 }
 
 /**
- * True for a request with an idempotency key and a lock. It may repeat one that had a lock on another shard, because
- * locks are not part of the fingerprint. A coordinator has stored the outcomes then, and only a coordinator can make
- * the reply.
+ * True for a request with an idempotency key that may repeat one over several shards, although it needs only one. A
+ * coordinator has stored the outcomes then, and only a coordinator can make the reply. The shards may have been merged
+ * since, or the first request had a lock on another shard: locks are not part of the fingerprint.
  */
-export function isFencedOnce(command: Command): command is OnceCommand {
-  if (command.type !== "once" || command.command.type !== "transaction") return false;
-  return command.command.conditions.some(({ type }) => type === "locked");
+export function mayRepeatTransaction(map: ShardMap, command: Command): command is OnceCommand {
+  if (command.type !== "once") return false;
+  if (map.lastMergeId > 0) return !isOnOneKey(command.command);
+  return command.command.type === "transaction" && command.command.conditions.some(({ type }) => type === "locked");
 }

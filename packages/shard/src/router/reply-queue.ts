@@ -6,7 +6,7 @@
  *   shard   a b a c b a       answers so far: 1 2 4  →  when 0 comes, the caller gets 0 1 2
  */
 import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
-import type { SlotSet } from "@quipu/routing";
+import type { ShardMap, SlotSet } from "@quipu/routing";
 import {
   clientDatabaseOf,
   eachKey,
@@ -20,9 +20,10 @@ import type { Caller, HandlerRequest, ShardHandler } from "../requests/caller.ts
 import { Copier } from "../transactions/flat-transaction.ts";
 import { hasStoredOutcomes } from "../transactions/reply-plan.ts";
 import { CrossShardOrder, slotMany, slotNone } from "./cross-shard-order.ts";
-import { isFencedOnce } from "./reach.ts";
+import { mayRepeatTransaction } from "./reach.ts";
 
 export interface ReplyQueueOwner {
+  readonly map: ShardMap;
   /** The slot of the request whose reply is being delivered. */
   deliveringSlot: number;
   /**
@@ -64,8 +65,8 @@ export class ReplyQueue implements Caller {
   #crossShard: CrossShardOrder | undefined;
   /** Created at the first `readInOrder`. */
   #openReads: OpenReads | undefined;
-  /** Copies of the requests that a shard may answer with stored outcomes ({@link isFencedOnce}), by place. */
-  #fenced: Map<number, OnceCommand> | undefined;
+  /** Copies of the requests that a shard may answer with stored outcomes ({@link mayRepeatTransaction}), by place. */
+  #repeating: Map<number, OnceCommand> | undefined;
   /** The commands that wait behind one that is sent alone, in order. */
   #waiting: { readonly place: number; readonly send: () => void }[] = [];
   /** The commands that are sent alone, by place. The value is undefined once the command has been sent. */
@@ -141,8 +142,8 @@ export class ReplyQueue implements Caller {
       if (request.ifReserved === undefined)
         (this.#openReads ??= new OpenReads()).add(place, this.user, handler, slot, request.operation);
     } else if (request.type !== "read" && request.type !== "readAfter") this.beforeWrite(slot);
-    if (request.type === "write" && isFencedOnce(request.command)) {
-      (this.#fenced ??= new Map()).set(place, new Copier().copy(request.command));
+    if (request.type === "write" && mayRepeatTransaction(this.#owner.map, request.command)) {
+      (this.#repeating ??= new Map()).set(place, new Copier().copy(request.command));
     }
     handler.submit(this, place, request);
   }
@@ -252,19 +253,19 @@ export class ReplyQueue implements Caller {
   }
 
   deliver(place: number, outcome: OutcomeValue): void {
-    const fenced = this.#fenced?.get(place);
-    this.#fenced?.delete(place);
+    const repeating = this.#repeating?.get(place);
+    this.#repeating?.delete(place);
     // A shard also answers OVERLOADED while a transaction with this idempotency key is incomplete. The coordinator
     // completes it. It must not execute the request, because later ones of this caller may have been executed by now.
     const mayBePending = outcome.type === "error" && outcome.code === "OVERLOADED" && outcome.detail === undefined;
-    if (fenced !== undefined && (mayBePending || hasStoredOutcomes(outcome)))
-      return this.#owner.coordinate(this, place, { ...fenced, isLookup: true });
+    if (repeating !== undefined && (mayBePending || hasStoredOutcomes(outcome)))
+      return this.#owner.coordinate(this, place, { ...repeating, isLookup: true });
     this.#answer(place, this.#openReads?.end(place) ?? outcome);
   }
 
   fail(place: number, error: QuipuError): void {
     this.#openReads?.end(place);
-    this.#fenced?.delete(place);
+    this.#repeating?.delete(place);
     this.#answer(place, error);
   }
 

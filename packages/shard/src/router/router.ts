@@ -17,6 +17,7 @@ import {
   type CounterMachine,
   type DatabaseOperation,
   isRead,
+  isSlotChange,
   isStep,
   type KeyName,
   type OnceCommand,
@@ -179,11 +180,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       return this.#writeTo(shard, replyQueue, replyQueue.take(tag, slot), slot, command);
     }
     if (isWhole(command)) {
-      this.#spreadInOrder(replyQueue, replyQueue.take(tag, slotMany), command);
+      this.#spreadInOrder(replyQueue, tag, command);
       return;
     }
     invariant(
-      !isStep(command) && command.type !== "split",
+      !isStep(command) && !isSlotChange(command),
       `the router was given a command for a shard: ${command.type}`,
     );
     const reach = reachOf(this.#presentMap(), command);
@@ -245,7 +246,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const cross = replyQueue.crossLater();
     const finish = (answers: readonly ShardAnswer[]): void => {
       const holds = answers.flatMap(({ shard, outcome }) =>
-        outcome instanceof QuipuError ? [] : (lastingHold(outcome, this.#presentHandler(shard).stampNowMs()) ?? []),
+        outcome instanceof QuipuError ? [] : (lastingHold(outcome, this.#shards.handler(shard).stampNowMs()) ?? []),
       );
       if (holds.length === names.length) {
         const slots = slotsWithHolds(reach.slots, holds);
@@ -279,7 +280,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   #readInOrder(caller: Caller, tag: number, request: ReadRequest): void {
     const { operation, ifReserved } = request;
     const replyQueue = this.#replyQueueOf(caller);
-    if (isWhole(operation)) return this.#spreadInOrder(replyQueue, replyQueue.take(tag, slotMany), operation);
+    if (isWhole(operation)) return this.#spreadInOrder(replyQueue, tag, operation);
     const reach = reachOf(this.#presentMap(), operation);
     const only = onlyShard(reach);
     if (only === undefined) return this.#cross(replyQueue, replyQueue.take(tag, slotNone), operation, reach.slots);
@@ -302,8 +303,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
    * for all keys.
    */
   #readAfter(caller: Caller, tag: number, position: Lsn | ShardPositions, operation: ReadOperation): void {
-    // The caller has seen a shard that this node does not know yet. Read linearizably: at the log's tail, the node
-    // knows the split.
+    // The caller may have seen a split or a merge that this node does not know yet. Read linearizably: at the log's
+    // tail, the node knows it.
     if (typeof position !== "number" && !this.#knowsAll(position)) {
       return this.#readAmongReads(caller, tag, operation, this.#read);
     }
@@ -326,8 +327,13 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   #knowsAll(positions: ShardPositions): boolean {
-    this.#presentMap();
-    return [...positions.keys()].every((shard) => this.#handlers[shard] !== undefined);
+    const { merges } = this.#presentMap();
+    return [...positions].every(
+      ([shard, position]) =>
+        this.#handlers[shard] !== undefined &&
+        !merges.some(({ target }) => target === shard) &&
+        this.#shards.isBeyondLog?.(shard, position) !== true,
+    );
   }
 
   /** Always undefined: only a single log can have a tail that is known without asking. */
@@ -381,6 +387,10 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   // ReplyQueueOwner
+
+  get map(): ShardMap {
+    return this.#shards.map;
+  }
 
   flushLater(replyQueue: ReplyQueue): void {
     if (this.#unflushed.push(replyQueue) > 1) return;
@@ -581,7 +591,13 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     else handler.submit(caller, 0, { type: "write", command: operation });
   };
 
-  #spreadInOrder(replyQueue: ReplyQueue, place: number, operation: DatabaseOperation): void {
+  #spreadInOrder(replyQueue: ReplyQueue, tag: number, operation: DatabaseOperation): void {
+    // A merge makes a shard run the command again, which must not come after the caller's next one.
+    if (operation.type === "flush" || this.map.merges.length > 0) {
+      const [take, alone] = [this.#parked.keep(operation), replyQueue.take(tag, slotNone)];
+      return replyQueue.sendAlone(alone, () => this.#spread(replyQueue, alone, take(), this.#inOrder));
+    }
+    const place = replyQueue.take(tag, slotMany);
     if (replyQueue.admits(slotMany)) this.#spread(replyQueue, place, operation, this.#inOrder);
     else {
       this.#parked.park(replyQueue, slotMany, operation, (copy) =>

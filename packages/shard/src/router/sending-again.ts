@@ -28,8 +28,8 @@ import {
 } from "./gathering.ts";
 import {
   commandOf,
-  isFencedOnce,
   isWhole,
+  mayRepeatTransaction,
   onlyShard,
   reachOf,
   type Request,
@@ -136,14 +136,17 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
       if (onDatabases.some(({ type }) => type === "scan")) return false;
       const present = map();
       // The shard may have been split again in the meantime.
-      const owners = present.shards.filter((shard) => present.rangesOf(shard).some(({ first }) => slots.has(first)));
+      const owners = present.shards.filter((shard) => !slots.without(present.slotsOf(shard)).equals(slots));
+      // After a merge, the answer would also cover the keys of another part.
+      const hasMore = owners.some((shard) => present.slotsOf(shard).without(slots).size > 0);
+      if (hasMore && onDatabases.some(isRead)) return false;
       const spreadOf = (operation: DatabaseOperation): Spread => spread(present, owners, operation, () => 0);
       const { requests, combine } = isWhole(command) ? spreadOf(command) : spreadTogether(onDatabases, spreadOf);
       ask<Request>(requests, (answers) => joinAnswers(answers, !onDatabases.every(isRead), combine), answered);
       return true;
     }
     const only = onlyShard(reachOf(map(), command));
-    if (only !== undefined && !isFencedOnce(command)) {
+    if (only !== undefined && !mayRepeatTransaction(map(), command)) {
       ask([{ shard: only, request: command }], ([answer]) => outcomeOf(answer), answered);
     } else if (command.type === "session") {
       const shares = sessionShares(map(), command);

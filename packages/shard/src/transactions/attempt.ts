@@ -82,6 +82,8 @@ const voteBytesMax = defaultLimits.outcomeBytesMax + 1024 * 1024;
 
 export class Attempt {
   readonly options: AttemptOptions;
+  /** The shard map by which the branches were made. */
+  readonly map: Steps["map"];
   /**
    * All slots in which something may be left to finish, those of the primary shard first. After a split, they may be on
    * more shards.
@@ -103,6 +105,7 @@ export class Attempt {
 
   constructor(options: AttemptOptions) {
     this.options = options;
+    this.map = options.steps.map;
     // With two phases, the primary shard does its work when it decides, so there is nothing to finish in its other
     // slots.
     const [primary, ...others] = options.branches;
@@ -182,7 +185,7 @@ export class Attempt {
       once: isPrimary ? once : null,
     };
     const step = amendsAtMs === undefined ? prepare : ({ ...prepare, type: "amend", atMs: amendsAtMs } as const);
-    const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user));
+    const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user, this.map));
     if (result.type === "prepared") {
       for (const { outcome } of result.outcomes) this.#voteBytes += outcomeBytes(outcome);
       if (this.#voteBytes > voteBytesMax) return { type: "refused", place: -1, code: "VALUE_TOO_LARGE" };

@@ -36,7 +36,12 @@ async function decide(attempt: Attempt, { slot, slots, work }: Branch): Promise<
   const { steps, transaction, startedAtMs, deadlineMs, once, untilMs, user } = attempt.options;
   const { participants } = attempt;
   const times = { startedAtMs, deadlineMs, preparedAtMs: steps.logTimeMs(participants.slice(1)) };
-  const first = await steps.sendWork(slots, { type: "decide", transaction, ...times, work, participants, once }, user);
+  const first = await steps.sendWork(
+    slots,
+    { type: "decide", transaction, ...times, work, participants, once },
+    user,
+    attempt.map,
+  );
   if (first.type !== "lost" || first.error.outcome === "definite") return first;
   // The decide may be in the log, or still arrive. The resolve makes the primary shard abort the transaction if it has
   // not decided.

@@ -148,7 +148,8 @@ export class Recovery {
     const untilMs = clock.monotonicMs() + timeoutMs;
     const options: AbandonedOptions = { steps, clock, random, untilMs, isPreparedHere: entry.state === "prepared" };
     const { transaction, protocol, slot: here } = entry;
-    const isPrimary = steps.shardOf(transaction.primarySlot) === shard;
+    // After a merge, a participant of two phases may be on the shard of the primary slot.
+    const isPrimary = protocol === "two" ? entry.role === "primary" : steps.shardOf(transaction.primarySlot) === shard;
     if (isPrimary && entry.state !== "prepared") await completeAbandoned(entry, options);
     else if (entry.state === "finished") await forgetIfComplete(entry, here, options);
     else if (protocol === "three") await completeAbandoned(entry, options);

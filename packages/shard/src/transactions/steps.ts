@@ -142,12 +142,20 @@ export class Steps {
 
   /**
    * Sends a step with the work of a branch. If its slots are on several shards by now, no single shard can do the work,
-   * and the result is `lost` with SentBack, as after a split.
+   * and the result is `lost` with SentBack, as after a split. So it is if shards were merged since the map `planned`,
+   * because two branches might then meet on one shard.
    */
-  sendWork(slots: readonly number[], step: TransactionStep, user: string | undefined): Promise<StepResult> {
+  sendWork(
+    slots: readonly number[],
+    step: TransactionStep,
+    user: string | undefined,
+    planned: ShardMap,
+  ): Promise<StepResult> {
     const [slot] = slots;
     const isWhole = slot !== undefined && slots.every((other) => this.shardOf(other) === this.shardOf(slot));
-    return isWhole ? this.send(slot, step, user) : Promise.resolve({ type: "lost", error: new SentBack() });
+    return isWhole && planned.merged.length === this.map.merged.length
+      ? this.send(slot, step, user)
+      : Promise.resolve({ type: "lost", error: new SentBack() });
   }
 
   /**

@@ -40,8 +40,10 @@ export class Tidying {
   add(finished: Finished): void {
     this.#finished.push(finished);
     this.#outcomes += finished.reply === null ? 1 : weightOf(finished.reply);
+    // A shard freezes for a merge only when all its transactions are complete.
+    const delayMs = this.#steps.map.merges.length > 0 ? 1 : this.#limits.tidyMs;
     if (this.#outcomes >= this.#limits.tidyMax) this.flush();
-    else this.#cancelTimer ??= this.#clock.setTimer(this.#limits.tidyMs, () => this.flush());
+    else this.#cancelTimer ??= this.#clock.setTimer(delayMs, () => this.flush());
   }
 
   /** Sends the collected steps now. */

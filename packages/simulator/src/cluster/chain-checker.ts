@@ -14,10 +14,13 @@ export interface TrackedSegment {
   /** The group that stores the segment. Undefined if no group of this cluster does. */
   readonly group: number | undefined;
   readonly base: number;
+  /** The position of the first record, if it is not `base`. */
+  readonly jumpsTo?: number;
   end: number | undefined;
 }
 
 interface StoredName {
+  readonly jumpsTo?: number;
   readonly engine: string;
   readonly parameters: string;
 }
@@ -124,12 +127,12 @@ export class ChainChecker {
    */
   toGroup(group: number, position: number): number {
     const segment = this.#segments.find((each) => each.group === group);
-    return segment === undefined ? 0 : position - segment.base + 1;
+    return segment === undefined ? 0 : indexIn(segment, position);
   }
 
   toLog(group: number, index: number): number {
     const segment = this.#segments.find((each) => each.group === group);
-    return segment === undefined ? 0 : segment.base + index - 1;
+    return segment === undefined ? 0 : (index === 0 ? segment.base : (segment.jumpsTo ?? segment.base)) + index - 1;
   }
 
   segmentAt(position: number): TrackedSegment | undefined {
@@ -145,7 +148,7 @@ export class ChainChecker {
     if (segment.group === undefined) return true;
     const registry = this.#options.checkerOf(segment.group)?.registry;
     if (registry === undefined) return false;
-    const index = position - segment.base + 1;
+    const index = indexIn(segment, position);
     return index <= registry.committedUpTo && (registry.sealedAt === undefined || index < registry.sealedAt);
   }
 
@@ -157,7 +160,7 @@ export class ChainChecker {
     if (!this.isCommitted(position)) return undefined;
     const segment = this.segmentAt(position);
     if (segment?.group === undefined) return "unknown";
-    const entry = this.#options.checkerOf(segment.group)?.registry.committedEntry(position - segment.base + 1);
+    const entry = this.#options.checkerOf(segment.group)?.registry.committedEntry(indexIn(segment, position));
     return entry?.kind === "record" ? entry.data : undefined;
   }
 
@@ -230,7 +233,7 @@ export class ChainChecker {
     );
     const sealed = this.#segments.at(-1);
     check(sealed !== undefined && end >= sealed.base, "chain", () => `a segment ends at ${end}, before it begins`);
-    if (sealed.group !== undefined) this.#checkEnd(sealed.group, sealed.base, end);
+    if (sealed.group !== undefined) this.#checkEnd(sealed.group, indexIn(sealed, end - 1) + 1);
     sealed.end = end;
     this.#segments.push({ ...open, group: groupOf(open), end: undefined });
   }
@@ -238,7 +241,7 @@ export class ChainChecker {
   /**
    * Checks that the group was sealed, and that its segment ends right after the last record committed before the seal.
    */
-  #checkEnd(group: number, base: number, end: number): void {
+  #checkEnd(group: number, tail: number): void {
     const registry = this.#options.checkerOf(group)?.registry;
     const sealedAt = registry?.sealedAt;
     check(
@@ -246,7 +249,6 @@ export class ChainChecker {
       "chain",
       () => `the segment of group ${group} ends, and nobody has sealed it`,
     );
-    const tail = end - base + 1;
     let last = sealedAt - 1;
     while (last > 0 && registry.committedEntry(last)?.kind !== "record") last--;
     check(
@@ -281,6 +283,10 @@ export class ChainChecker {
   }
 }
 
+function indexIn({ base, jumpsTo = base }: TrackedSegment, position: number): number {
+  return position < base ? position - base + 1 : Math.max(0, position - jumpsTo + 1);
+}
+
 /** Engines whose parameters name a group of the cluster. */
 const groupEngines: readonly string[] = ["raft", "multi-paxos"];
 
@@ -300,7 +306,13 @@ function logOf({ parameters }: StoredName): string {
 /** Returns a canonical text of a chain, independent of the order of its fields. */
 function textOf({ segments, next }: StoredChain): string {
   return JSON.stringify({
-    segments: segments.map(({ base, engine, parameters, end }) => ({ base, engine, parameters, end })),
+    segments: segments.map(({ base, jumpsTo, engine, parameters, end }) => ({
+      base,
+      jumpsTo,
+      engine,
+      parameters,
+      end,
+    })),
     next: next === undefined ? undefined : { engine: next.engine, parameters: next.parameters },
   });
 }

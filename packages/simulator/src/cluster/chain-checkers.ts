@@ -6,6 +6,7 @@ import { AppendChecker } from "./append-checker.ts";
 import { ChainChecker, type ChainCheckerOptions } from "./chain-checker.ts";
 import { MetadataChecker, metadataGroup } from "./metadata-checker.ts";
 import { PlacementChecker } from "./placement-checker.ts";
+import { type StoredMap } from "@quipu/cluster";
 
 export interface ChainCheckersOptions extends Pick<ChainCheckerOptions, "checkerOf"> {
   readonly shards: number;
@@ -22,6 +23,7 @@ export interface ChainCheckersOptions extends Pick<ChainCheckerOptions, "checker
 
 const chainKeys = "chain/";
 const placementKeys = "replicas/";
+const mapKey = "shards";
 const drainingKey = "draining";
 /** The size of each shard's range of group numbers. Within a range, later groups have higher numbers. */
 const groupsPerShard = 2 ** 21;
@@ -33,6 +35,8 @@ export class ChainCheckers {
   readonly placements: PlacementChecker;
   /** The nodes that are being drained. */
   draining: readonly number[] = [];
+  /** True while a merge is announced. */
+  isMerging = false;
   readonly #options: ChainCheckersOptions;
   readonly #chains: ChainChecker[];
 
@@ -55,11 +59,22 @@ export class ChainCheckers {
   stored(key: string, version: number, value: Uint8Array): void {
     if (key.startsWith(placementKeys)) this.placements.stored(Number(key.slice(placementKeys.length)), value);
     if (key === drainingKey) this.draining = JSON.parse(new TextDecoder().decode(value)) as number[];
+    if (key === mapKey) this.#mapStored(JSON.parse(new TextDecoder().decode(value)) as StoredMap);
     if (!key.startsWith(chainKeys)) return;
     const chain = this.of(Number(key.slice(chainKeys.length)));
     const segments = chain.segments.length;
     chain.stored(version, value);
     if (segments > 0 && chain.segments.length > segments) this.#options.effects.count("log switched");
+  }
+
+  #mapStored({ merges = [], merged = [] }: StoredMap): void {
+    this.isMerging = merges.length > 0;
+    for (const { source } of merged) this.placements.end(source);
+  }
+
+  /** The chains of the shards that no merge has ended. */
+  get #present(): readonly ChainChecker[] {
+    return this.#chains.filter((_, shard) => !this.placements.hasEnded(shard));
   }
 
   /**
@@ -89,26 +104,26 @@ export class ChainCheckers {
 
   /** True if every shard has a log. */
   get areBootstrapped(): boolean {
-    return this.#chains.every(({ version }) => version > 0);
+    return this.#present.every(({ version }) => version > 0);
   }
 
   get isSwitching(): boolean {
-    return this.#chains.some(({ isSwitching }) => isSwitching);
+    return this.#present.some(({ isSwitching }) => isSwitching);
   }
 
   /** The metadata group, and the groups that accept appends or will after a switch. */
   get openGroups(): readonly number[] {
-    return [metadataGroup, ...this.#chains.flatMap(({ openGroups }) => openGroups)];
+    return [metadataGroup, ...this.#present.flatMap(({ openGroups }) => openGroups)];
   }
 
   /** The groups that store the last segment of a log. */
   get lastGroups(): readonly number[] {
-    return this.#chains.map(({ segments }) => segments.at(-1)?.group).filter((group) => group !== undefined);
+    return this.#present.map(({ segments }) => segments.at(-1)?.group).filter((group) => group !== undefined);
   }
 
   /** The groups of the ended segments that are still in a chain. */
   get sealedGroups(): readonly number[] {
-    return this.#chains.flatMap(({ sealedGroups }) => sealedGroups);
+    return this.#present.flatMap(({ sealedGroups }) => sealedGroups);
   }
 
   /** Returns the shard whose log `group` stores. Not for the metadata group. */
@@ -132,22 +147,22 @@ export class ChainCheckers {
 
   /** True if `text` mentions a log on an external service that is in a chain. */
   names(text: string): boolean {
-    return this.#chains.some((chain) => chain.names(text));
+    return this.#present.some((chain) => chain.names(text));
   }
 
   /** Names of the logs on a service to which shards append. */
   get logsOnService(): readonly string[] {
-    return this.#chains.flatMap(({ logOnService }) => logOnService ?? []);
+    return this.#present.flatMap(({ logOnService }) => logOnService ?? []);
   }
 
   /** True if a segment of some log is, or is about to be, on one disk only. */
   get isKeptAlone(): boolean {
-    return this.#chains.some(({ isKeptAlone }) => isKeptAlone);
+    return this.#present.some(({ isKeptAlone }) => isKeptAlone);
   }
 
   /** True if the open segment of some log is on one disk only. */
   get goesOnAlone(): boolean {
-    return this.#chains.some(({ goesOnAlone }) => goesOnAlone);
+    return this.#present.some(({ goesOnAlone }) => goesOnAlone);
   }
 
   /**
@@ -160,6 +175,6 @@ export class ChainCheckers {
   }
 
   get text(): string {
-    return this.#chains.map(({ text }) => text).join("; ");
+    return this.#present.map(({ text }) => text).join("; ");
   }
 }

@@ -65,6 +65,8 @@ const shortagesAfter = 0.25;
  * each split.
  */
 const splitsAfter = [0.1, 0.35, 0.6] as const;
+/** The share of a run's requests between two merges. A merge takes long enough for the first to begin at once. */
+const mergesAfter = 0.15;
 /**
  * The longest rest after a fault at a bad moment. Every step of an election or a switch is a bad moment. Without the
  * rest, nodes would be killed faster than they start, and the run would test only starts.
@@ -83,7 +85,8 @@ type Action =
   | "memberChange"
   | "switch"
   | "place"
-  | "split";
+  | "split"
+  | "merge";
 
 interface Leader {
   readonly host: ClusterHost;
@@ -143,6 +146,7 @@ export class Chaos {
       ["switch", swarm.switches],
       ["place", swarm.placements],
       ["split", swarm.splits],
+      ["merge", swarm.merges],
     ];
     return rates.filter(([, rate]) => rate > 0).map(([action]) => action);
   }
@@ -162,6 +166,7 @@ export class Chaos {
     if (happens(swarm.switches)) this.#do("switch", this.#target());
     if (happens(swarm.placements)) this.#do("place", this.#target());
     if (happens(swarm.splits)) this.#do("split", this.#target());
+    if (happens(swarm.merges)) this.#do("merge", this.#target());
     if (happens(swarm.setBacks)) this.#do("setBack", this.#target());
     if (happens(swarm.badBlocks)) this.#damageBlock(this.#anyHost());
     if (happens(swarm.adminRequests)) this.#request(this.#anyHost());
@@ -210,6 +215,8 @@ export class Chaos {
         return this.#place(host);
       case "split":
         return this.#split(host);
+      case "merge":
+        return this.#merge(host);
     }
   }
 
@@ -440,6 +447,17 @@ export class Chaos {
       .map(([first, last]) => ({ first: Math.max(first, lowest), last: Math.min(last, highest) }))
       .filter(({ first, last }) => first <= last);
     host.operate("split of a shard", { type: "splitShard", shard, slots });
+  }
+
+  #merge(host: ClusterHost): void {
+    const { random, shards, progress } = this.#options;
+    const present = Array.from({ length: shards() }, (_, shard) => shard).filter(
+      (shard) => (host.process?.slotsOf(shard)?.size ?? 0) > 0,
+    );
+    const [one, other] = shuffled(present, random);
+    if (one === undefined || other === undefined || progress() < mergesAfter * (shards() - present.length)) return;
+    const [shard, into] = one === 0 ? [other, one] : [one, other];
+    host.operate("merge of shards", { type: "mergeShards", shard, into });
   }
 
   /** Asks the cluster to switch the engine of all its logs, or to change its leader. */

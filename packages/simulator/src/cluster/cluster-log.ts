@@ -129,7 +129,11 @@ export class ClusterLog implements VirtualLog {
     const { history, chain, appends } = this.#options;
     if (delivery.type === "gap") return Math.max(next, delivery.trimmedUpTo + 1);
     const { first, records } = delivery;
-    for (let position = next; position < first; position++) {
+    for (
+      let position = next;
+      position < first;
+      position = Math.max(position + 1, chain.segmentAt(position)?.jumpsTo ?? 0)
+    ) {
       const left = chain.recordAt(position);
       check(
         left === undefined || left === "unknown",

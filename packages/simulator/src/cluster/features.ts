@@ -36,6 +36,7 @@ export function drawFeatures(
   | "badBlocks"
   | "standbyLoadMs"
   | "portsRefuse"
+  | "merges"
   | "disturbsBootstrap"
   | "adminRequests"
   | "shortages"
@@ -45,7 +46,7 @@ export function drawFeatures(
   const isAlone = fixed.nodes === 1;
   const needsMix =
     (fixed.shards ?? 1) > 1 ||
-    (fixed.splits ?? 0) + (fixed.placements ?? 0) > 0 ||
+    (fixed.splits ?? 0) + (fixed.merges ?? 0) + (fixed.placements ?? 0) > 0 ||
     [fixed.grows, fixed.backsUp, fixed.archives, fixed.isFollowed].includes(true);
   const isMixed = fixed.workloads === undefined ? needsMix || percent(isAlone ? 35 : 70) : fixed.workloads.length > 0;
   const mayMove = isMixed && !isAlone && fixed.shards !== 1 && fixed.losesBatches !== true;
@@ -90,6 +91,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
   "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
   "shard split": ({ splits }) => splits > 0,
+  "shards merged": ({ merges, shards }) => merges > 0 && shards > 1,
   "shard moved": ({ placements }) => placements > 0,
   "planner changed a placement": ({ plans }) => plans,
   "node left the cluster": ({ grows }) => grows,
@@ -134,6 +136,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "key renamed over shards": (swarm) => runs("renames")(swarm) && hasShards(swarm),
   "request repeated": runs("repeats"),
   "request repeated after a split": (swarm) => runs("repeats")(swarm) && swarm.splits > 0,
+  "request repeated after a merge": (swarm) => runs("repeats")(swarm) && swarm.merges > 0 && swarm.shards > 1,
   "idempotency key of two users": runs("users"),
   "user refused at its limit": runs("users"),
   "refused for lack of memory": hasShortages,

@@ -209,7 +209,7 @@ export class Healing {
       return isPlacedRight && load.isQuiet(machines.filter((machine) => machine !== undefined));
     };
     const isFull = swarm.isExternalLog || standing.isFull(this.#living);
-    const isSettled = growth.isOver && chains.placements.areSettled && isFull;
+    const isSettled = growth.isOver && chains.placements.areSettled && !chains.isMerging && isFull;
     if (!isSettled || !this.#areNodesThere()) return false;
     return this.#living.every(isUpToDate) && this.#areChainsWhole();
   }

@@ -28,6 +28,8 @@ export class PlacementChecker {
   readonly #placements = new Map<number, TrackedPlacement>();
   /** For each shard, the nodes on which it was last settled. */
   readonly #settledNodes = new Map<number, string>();
+  /** The last placements of merged shards. */
+  readonly #ended = new Map<number, TrackedPlacement | undefined>();
 
   constructor(
     effects: Effects,
@@ -41,12 +43,22 @@ export class PlacementChecker {
 
   /** Returns the placement of a shard, or undefined if every node has a replica. */
   of(shard: number): TrackedPlacement | undefined {
-    return this.#placements.get(shard);
+    return this.#placements.get(shard) ?? this.#ended.get(shard);
+  }
+
+  /** Notes that a merge has ended the shard, so that no node should have it. */
+  end(shard: number): void {
+    this.#ended.set(shard, this.of(shard));
+    this.#placements.delete(shard);
+  }
+
+  hasEnded(shard: number): boolean {
+    return this.#ended.has(shard);
   }
 
   /** True if the node should have a replica of the shard once all moves are done. */
   isOn(shard: number, node: number): boolean {
-    return this.of(shard)?.nodes.includes(node) !== false;
+    return !this.hasEnded(shard) && this.of(shard)?.nodes.includes(node) !== false;
   }
 
   /** True if some shard should have a replica on the node once all moves are done. */
@@ -77,6 +89,7 @@ export class PlacementChecker {
   /** Records and checks a placement that the cluster has committed. */
   stored(shard: number, value: Uint8Array): void {
     const placement = JSON.parse(new TextDecoder().decode(value)) as TrackedPlacement;
+    if (this.hasEnded(shard)) return void this.#ended.set(shard, placement);
     const before = this.of(shard);
     if (placement.isEverywhere === true) {
       return check(before === undefined, "placement", () => `shard ${shard} is on all nodes again, without a move`);

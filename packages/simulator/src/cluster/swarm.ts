@@ -51,6 +51,8 @@ export interface ChaosRates {
   readonly placements: number;
   /** The rate of shard splits. */
   readonly splits: number;
+  /** The rate of merges of two shards. */
+  readonly merges: number;
   /** The rate of switches of a log to one of the swarm's engines. */
   readonly switches: number;
   /** The rate of outages of the external log service. */
@@ -220,6 +222,7 @@ export type Features = Pick<
   | "workloads"
   | "placements"
   | "splits"
+  | "merges"
   | "backsUp"
   | "archives"
   | "isFollowed"
@@ -246,6 +249,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   workloads: [],
   placements: 0,
   splits: 0,
+  merges: 0,
   backsUp: false,
   archives: false,
   isFollowed: false,
@@ -405,7 +409,7 @@ function drawDisk(pick: Pick1, sometimes: Sometimes) {
 function drawChaos(
   pick: Pick1,
   sometimes: Sometimes,
-): Omit<ChaosRates, "switches" | "outages" | "setBacks" | "placements" | "splits"> {
+): Omit<ChaosRates, "switches" | "outages" | "setBacks" | "placements" | "splits" | "merges"> {
   return {
     chaosEveryUs: pick(20_000, 100_000, 400_000),
     partitions: sometimes(60, 200, 1_000),

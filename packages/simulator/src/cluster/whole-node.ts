@@ -226,7 +226,8 @@ export class WholeNode implements NodeUnderTest {
   get machines(): readonly (CounterMachine | undefined)[] {
     const shards = this.#node?.openShards;
     const machines: (CounterMachine | undefined)[] = [];
-    for (const shard of shards?.map.shards ?? []) machines[shard] = shards?.find(shard)?.machine;
+    const ended = shards?.map.merged.map(({ source }) => source) ?? [];
+    for (const shard of [...(shards?.map.shards ?? []), ...ended]) machines[shard] = shards?.find(shard)?.machine;
     return machines;
   }
 
@@ -297,6 +298,8 @@ function pacesOf({ plans, placements, nodes, initialMembers }: ClusterSwarm): Co
 function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
   const { segmentBytes, frameBytesMax, recordsInFlightMax, recordBytesTarget, queuedItemsMax, tickMs } = swarm;
   return {
+    // Small steps, so that entries are cut, and faults come between the steps.
+    merges: { stepBytes: swarm.keysPerTurn > 2 ? 2_048 : 128, keepMs: 1_000 },
     wal: { segmentBytes, frameBytesMax, groupsMax: 32, hardStateBytesMax: swarm.hardStateBytesMax },
     raft: {
       tickMs,

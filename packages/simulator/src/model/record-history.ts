@@ -3,12 +3,13 @@
  * position has the same record for every reader, and that the state after it is the same on every node.
  */
 import { invariant, lsn as toLsn } from "@quipu/core";
-import { keySlot } from "@quipu/routing";
+import { keySlot, SlotSet } from "@quipu/routing";
 import { commandsOf, CounterMachine, eachKey, type MachineOptions, operationsOf, systemDatabase } from "@quipu/state";
 import { check } from "../failure.ts";
 import { isSameBytes } from "../text.ts";
 import type { CommitTimes } from "./commit-times.ts";
 import type { NaiveHeader } from "./naive-model.ts";
+import { checkMergedEntries } from "./merged-entries.ts";
 
 interface KnownRecord {
   readonly bytes: Uint8Array;
@@ -24,6 +25,8 @@ export interface RecordHistoryOptions {
   readonly commitTimes?: CommitTimes;
   /** Called when a record has split the shard, with the initial state of the split child. */
   readonly onSplit?: (child: number, state: CounterMachine) => void;
+  /** Called when a record has given the shard the slots of another one. Returns the history of that one. */
+  readonly onMerge?: (source: number) => RecordHistory;
 }
 
 export class RecordHistory {
@@ -32,6 +35,7 @@ export class RecordHistory {
   readonly #records = new Map<number, KnownRecord>();
   readonly #latestStampMs: () => number;
   readonly #onSplit: RecordHistoryOptions["onSplit"];
+  readonly #onMerge: RecordHistoryOptions["onMerge"];
   readonly #commitTimes: CommitTimes | undefined;
   readonly #emptyHash: string;
   /** The hash of the state before the first record. */
@@ -41,10 +45,11 @@ export class RecordHistory {
   /** Shards that were split off, with the position of the record that did it. */
   readonly #children: { readonly child: number; readonly at: number }[] = [];
 
-  constructor({ latestStampMs, machine = {}, commitTimes, onSplit }: RecordHistoryOptions) {
+  constructor({ latestStampMs, machine = {}, commitTimes, onSplit, onMerge }: RecordHistoryOptions) {
     this.#latestStampMs = latestStampMs;
     this.#commitTimes = commitTimes;
     this.#onSplit = onSplit;
+    this.#onMerge = onMerge;
     this.reference = new CounterMachine(machine);
     this.#emptyHash = this.#firstHash = this.reference.stateHash();
   }
@@ -130,7 +135,9 @@ export class RecordHistory {
       () => `record ${lsn} is stamped ${header.stampMs}, later than any clock: ${this.#latestStampMs()}`,
     );
     this.replay(lsn, bytes, header);
-    const { stateSplit } = this.reference;
+    const { stateSplit, appliedMerge, isFrozen } = this.reference;
+    if (appliedMerge !== undefined && !isFrozen && this.#onMerge !== undefined)
+      checkMergedEntries(appliedMerge, this.#onMerge(appliedMerge.source).reference, this.reference);
     if (stateSplit !== undefined) {
       while (stateSplit.next(Infinity));
       this.#children.push({ child: stateSplit.split.child, at: lsn });
@@ -140,7 +147,7 @@ export class RecordHistory {
   }
 
   protected replay(lsn: number, bytes: Uint8Array, _header: NaiveHeader): void {
-    const { slots } = this.reference;
+    const slots = this.reference.isFrozen ? SlotSet.of([]) : this.reference.slots;
     if (this.reference.apply(toLsn(lsn), bytes) !== "apply") return;
     this.#commitTimes?.applied(bytes);
     if (slots === undefined) return;

@@ -426,6 +426,10 @@ export class ClusterSimulation {
       ...this.#stamps,
       machine: { idempotencyRefusalRetentionMs: this.#swarm.refusalRetentionMs },
       commitTimes: this.#commitTimes,
+      onMerge: (source) => {
+        this.#effects.count("shards merged");
+        return this.#histories[source] as RecordHistory;
+      },
       onSplit: (child, state) => {
         this.#effects.count("shard split");
         this.#histories[child]?.begin(state);

@@ -38,8 +38,9 @@ export interface AnsweredRequest {
   readonly user?: AskingUser | undefined;
   readonly command: OnceCommand["command"];
   readonly outcome: OutcomeValue;
-  /** The number of splits that had happened when the reply came. */
+  /** The numbers of splits and merges that had happened when the reply came. */
   readonly splits: number;
+  readonly merges: number;
 }
 
 export interface AskerOptions {
@@ -115,7 +116,14 @@ export class Asker {
     const { effects } = this.#options;
     const isOverShards = this.isOverShards(command);
     const outcome = await this.repeat({ name, command, user });
-    this.answered.push({ name, command, user, outcome, splits: effects.get("shard split") });
+    this.answered.push({
+      name,
+      command,
+      user,
+      outcome,
+      splits: effects.get("shard split"),
+      merges: effects.get("shards merged"),
+    });
     if (isOverShards && outcome.type === "array") effects.count("transaction over shards");
     return outcome;
   }

@@ -34,10 +34,12 @@ export class RepeatWorkload implements MixedWorkload {
     const { asker, random, effects } = this.#options;
     const first = asker.answered[random.below(Math.max(1, asker.answered.length))];
     if (first === undefined) return;
+    const isAfterMerge = effects.get("shards merged") > first.merges;
     const isAfterSplit = effects.get("shard split") > first.splits;
     const [before, again] = [outcomeText(first.outcome), outcomeText(await asker.repeat(first))];
     check(again === before, "retry-differs", () => `${first.name} answered ${before} at first, and now ${again}`);
     effects.count("request repeated");
+    if (isAfterMerge) effects.count("request repeated after a merge");
     if (isAfterSplit) effects.count("request repeated after a split");
   }
 

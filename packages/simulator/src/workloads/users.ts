@@ -57,7 +57,7 @@ export class UserWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #tallies = Array.from({ length: talliesCount }, (_, number) => new Tally(`{orders ${number}}`));
   /** The requests of the shops whose replies are stored. */
-  readonly #stored: Omit<AnsweredRequest, "splits">[] = [];
+  readonly #stored: Omit<AnsweredRequest, "splits" | "merges">[] = [];
   /** Keys that a user at its limit has tried to create, or that were refused for a shortage. */
   readonly #refusedKeys: string[] = [];
   /** The users with a session. The last one is in use. */

@@ -3,7 +3,7 @@ import { type Lsn, QuipuError } from "@quipu/core";
 import { shownKey } from "@quipu/tables/common/field-name";
 import type { CommandPlace } from "@quipu/tables/common/resumed";
 import { eachKey } from "../operations/operations.ts";
-import { type Command, operationsOf } from "../record/command.ts";
+import { type Command, isSlotChange, operationsOf } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";
 
 /** The most operation types that the description of one command lists. */
@@ -40,7 +40,7 @@ export class ApplyFailure extends Error {
     this.position = position;
     this.what = what;
     this.damage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT" ? cause.message : undefined;
-    const isVoidable = typeof work !== "string" && !isStep(work.command) && work.command.type !== "split";
+    const isVoidable = typeof work !== "string" && !isStep(work.command) && !isSlotChange(work.command);
     this.place = isVoidable ? work.place : undefined;
     this.key = typeof work === "string" ? undefined : firstKeyOf(work.command);
   }

@@ -1,7 +1,6 @@
 /** Q.BATCH: one numbered batch of a session, applied at most once (RIFL). */
 import { ByteReader, ByteWriter, type ErrorCode } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { itemsMax } from "@quipu/tables/common/codec-fields";
 import { viewOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
 import { positionText } from "@quipu/tables/common/keys";
 import { array, bytes, failure, one, type OutcomeValue, textOutcome, zero } from "@quipu/tables/common/outcome";
@@ -37,7 +36,10 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   }
   if (command.number < sessions.lowestOpen(found)) return failure("SESSION_NUMBER_USED");
   const reply = sessions.reply(found, command.number);
-  if (reply !== undefined) return repeatReply(reply, command.operations);
+  if (reply !== undefined) {
+    const { hasImported } = state.merge.progress;
+    return hasImported ? repeatBySlot(state, command, found, reply) : repeatReply(reply, command.operations);
+  }
   // Acknowledge even if the batch is then refused, because only acknowledging replies makes room.
   sessions.acknowledge(found, command.lowestOpen);
   if (!sessions.hasRoom(found, limits.sessionRepliesMax, limits.sessionReplyBytesMax)) return failure("OVERLOADED");
@@ -146,7 +148,49 @@ export function cutReply(reply: Uint8Array, has: (slot: number | undefined) => b
   const { position, outcomes } = read(reply);
   const own = outcomes.filter(({ slot }) => has(slot === noSlot ? undefined : slot));
   if (own.length === outcomes.length && (own.length > 0 || has(undefined))) return reply;
-  if (own.length === 0) return undefined;
+  return own.length === 0 ? undefined : write({ position, outcomes: own });
+}
+
+/** Adds the outcomes of `other` to a reply, except those of slots for which it has some. */
+export function joinReplies(reply: Uint8Array, other: Uint8Array): Uint8Array {
+  const { position, outcomes } = read(reply);
+  const slots = new Set(outcomes.map(({ slot }) => slot));
+  return write({ position, outcomes: [...outcomes, ...read(other).outcomes.filter(({ slot }) => !slots.has(slot))] });
+}
+
+/**
+ * Like {@link repeatReply}, after a merge. The batch may have had a share for each of the two shards, of which only one was
+ * applied, or which come one after the other. So the operations of a slot are applied if it has no outcomes.
+ */
+function repeatBySlot(state: State, command: SessionCommand, session: number, reply: Uint8Array): OutcomeValue {
+  const bySlot = new Map<number, Read["outcomes"][number][]>();
+  for (const each of read(reply).outcomes.toReversed()) {
+    if (bySlot.get(each.slot)?.push(each) === undefined) bySlot.set(each.slot, [each]);
+  }
+  const { operations } = command;
+  const stored = operations.map((operation) => bySlot.get(slotOf(operation))?.pop());
+  const fits = operations.every((operation, at) => {
+    const left = bySlot.get(slotOf(operation));
+    return left === undefined || (left.length === 0 && stored[at]?.opcode === opcodeOf(operation));
+  });
+  state.budget.worked(stepsToStore(reply.length));
+  if (!fits) return failure("IDEMPOTENCY_MISMATCH");
+  const missing = operations.filter((_, at) => stored[at] === undefined);
+  // Only a client that uses one number for ever more slots gets this far.
+  if (missing.length > 0 && reply.length > state.limits.sessionReplyBytesMax) return failure("INDOUBT");
+  // The stored position may be of the other log. This one is later than both.
+  const position = textOutcome(positionText(state.lsn, state.index + 1));
+  const outcomes = operations.map((operation, at) => stored[at]?.outcome ?? applyOperation(state, inBatch(operation)));
+  const added = encodeReply(
+    position.value,
+    missing,
+    outcomes.filter((_, at) => stored[at] === undefined),
+  );
+  if (missing.length > 0) state.sessions.addReply(session, command.number, joinReplies(reply, added));
+  return array([position, missing.length < operations.length ? one : zero, array(outcomes)]);
+}
+
+function write({ position, outcomes: own }: Read): Uint8Array {
   writer.reset();
   writer.bytesWithLength(position);
   writer.varint(own.length);
@@ -166,7 +210,7 @@ interface Read {
 function read(reply: Uint8Array): Read {
   reader.reset(reply);
   const position = reader.bytes().slice();
-  const count = reader.itemCount(itemsMax, 4);
+  const count = reader.itemCount(reply.length, 4);
   const outcomes = Array.from({ length: count }, () => ({
     slot: reader.u16(),
     opcode: reader.u8(),

@@ -19,7 +19,7 @@ import { idOf } from "../holds/known-hold.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
 import { eachKey, isOnDatabase, isRead, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
-import { type Command, operationsOf, type SessionCommand } from "../record/command.ts";
+import { type Command, isSlotChange, operationsOf, type SessionCommand } from "../record/command.ts";
 import { isStep, opcodes } from "../record/opcodes.ts";
 import { nameOfSender, readUsers } from "../record/record-users.ts";
 
@@ -496,6 +496,7 @@ function relationTo(slot: number, command: Command): Relation {
     case "transaction":
       return relationOfAll(slot, command.operations, [...command.watches, ...command.conditions]);
     case "split":
+    case "merge":
       return "concerns";
     default:
       if (!isStep(command)) return relationOfAll(slot, [command], []);
@@ -594,7 +595,7 @@ function mayChange(operation: Operation, name: KeyName): boolean {
 
 function causeIn(command: Command, name: KeyName): ChangeCause {
   if (command.type === "once") return { ...causeIn(command.command, name), request: withoutOwner(command.id) };
-  if (command.type === "split") return ofTime;
+  if (isSlotChange(command)) return ofTime;
   if (command.type === "session") {
     const { session, number, operations } = command;
     return { ...causeOfAll(operations, name), session: { session: withoutOwner(session), number } };

@@ -3,7 +3,7 @@
  * within a record, because a cross-shard transaction carries the time of another shard.
  */
 import { type ByteReader, DecodeError } from "@quipu/core";
-import { readStep } from "../record/codec.ts";
+import { readCommand } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import { opcodes } from "../record/opcodes.ts";
 import { commandsOf } from "../record/record.ts";
@@ -15,11 +15,12 @@ import type { FinishCommand } from "../record/step-commands.ts";
 export function timeBroughtBy(reader: ByteReader): number {
   const { source, position, end } = reader;
   const opcode = source[position];
-  if (opcode !== opcodes.decide && opcode !== opcodes.finish) return 0;
+  if (opcode !== opcodes.decide && opcode !== opcodes.finish && opcode !== opcodes.merge) return 0;
   try {
-    const step = readStep(reader, reader.u8());
-    if (step?.type === "decide") return step.preparedAtMs;
-    return step?.type === "finish" && step.commit ? step.decidedAtMs : 0;
+    const step = readCommand(reader);
+    if (step.type === "merge") return step.step.type === "import" ? step.step.timeMs : 0;
+    if (step.type === "decide") return step.preparedAtMs;
+    return step.type === "finish" && step.commit ? step.decidedAtMs : 0;
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
     return 0;

@@ -1,6 +1,6 @@
 /** The read-only interface of a state machine. */
 import { type Int64, QuipuError } from "@quipu/core";
-import { keySlot, type SlotSet } from "@quipu/routing";
+import { keySlot, type ShardMerge, type SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
 import { databaseEnd } from "@quipu/tables/common/field-name";
@@ -71,12 +71,27 @@ export abstract class MachineView {
     return this.state.slots;
   }
 
+  /** The slots whose entries the shard stores: its own, and those that it imports for a merge. */
+  get storedSlots(): SlotSet | undefined {
+    return this.state.storedSlots;
+  }
+
+  /** True if a merge has ended the shard. Its keys may have changed in the target since, so it must answer no read. */
+  get isFrozen(): boolean {
+    return this.state.merge.progress.frozen !== undefined;
+  }
+
+  /** The merge for which the last record has frozen this shard, or has given it the slots of another one. */
+  get appliedMerge(): ShardMerge | undefined {
+    return this.state.appliedMerge;
+  }
+
   /**
    * The log time at which the next entry ends, or Infinity if none will. It is in the past if more entries are due than
    * one record ends.
    */
   get nextDueMs(): number {
-    return nextTickMs(this.state);
+    return this.isFrozen ? Infinity : nextTickMs(this.state);
   }
 
   get statistics(): MachineStatistics {
@@ -310,7 +325,7 @@ export abstract class MachineView {
 
   /** Live keys of a database in one hash slot. */
   keysInSlot(database: number, slot: number): number {
-    return this.state.counters.slotLists(database)?.sizeOf(slot) ?? 0;
+    return this.state.keysInSlot(database, slot);
   }
 
   /** GET without allocation. Returns a handle for valueOf, valid until the next change, or -1 if the key is missing. */
@@ -395,8 +410,11 @@ function statisticsOf(state: State): MachineStatistics {
   for (let database = 0; database < databaseEnd; database++) {
     departedExpiring += sizeOf(counters.departed, "expiringKeys", database);
   }
+  let hidden = counters.databaseSize(systemDatabase);
+  for (let database = 0; database < systemDatabase; database++)
+    hidden += counters.databaseSize(database) - state.keysIn(database);
   return {
-    keys: counters.size - counters.databaseSize(systemDatabase),
+    keys: counters.size - hidden,
     keysWithExpiry: counters.expiry.size - departedExpiring,
     expiredKeys,
     sessions: sessions.size,
@@ -412,15 +430,16 @@ function statisticsOf(state: State): MachineStatistics {
 }
 
 /** Returns statistics of the databases that have keys, except the system database. */
-function databasesOf({ counters }: State): readonly DatabaseStatistics[] {
-  const { expiryMeans, departed } = counters;
+function databasesOf(state: State): readonly DatabaseStatistics[] {
+  const { expiryMeans, departed } = state.counters;
   const numbers = Array.from({ length: systemDatabase }, (_, database) => database);
   return numbers
-    .filter((database) => counters.databaseSize(database) > 0)
+    .filter((database) => state.keysIn(database) > 0)
     .map((database) => {
       const keysWithExpiry = expiryMeans.count(database) - sizeOf(departed, "expiringKeys", database);
       const sumMs = expiryMeans.sumMs(database) - sizeOf(departed, "expiriesMs", database);
       const meanExpiryMs = keysWithExpiry === 0 ? 0 : sumMs / keysWithExpiry;
-      return { database, keys: counters.databaseSize(database), keysWithExpiry, meanExpiryMs };
+      const keys = state.keysIn(database);
+      return { database, keys, keysWithExpiry: Math.min(keys, keysWithExpiry), meanExpiryMs };
     });
 }

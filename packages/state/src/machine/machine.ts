@@ -32,6 +32,8 @@ import { ApplyFailure, type FailedWork } from "../apply/apply-failure.ts";
 import { applyEncodedOnce } from "../apply/apply-once.ts";
 import { applySession } from "../apply/apply-session.ts";
 import { applyTransaction } from "../apply/apply-transaction.ts";
+import { abandonMerge, applyMerge } from "../merge/apply-merge.ts";
+import { MergeExport } from "../merge/merge-export.ts";
 import type { AwaitLock } from "../operations/locks.ts";
 import { applyOperation } from "../operations/operations.ts";
 import { readCommand, readStep } from "../record/codec.ts";
@@ -224,6 +226,7 @@ export class CounterMachine extends MachineView {
 
   #begin(position: Lsn, record: Uint8Array): Admission {
     this.#reader.reset(record);
+    this.state.appliedMerge = undefined;
     if (!this.#header.read(this.#reader, this.featureLevelMax)) return "void";
     const state = this.state;
     // Check the epoch before the record's number, because the writer reuses the number of such a record.
@@ -242,14 +245,15 @@ export class CounterMachine extends MachineView {
     if (state.waitQueue.ended.length > 0) state.waitQueue.ended = [];
     state.exhausted = 0;
     this.#exhausted = this.#header.hasExhausted ? this.#readExhausted() : undefined;
-    endDue(state, this.#reader.remaining);
+    // A frozen shard changes no entry. Only its log time goes on, for the backups and standbys that wait for it.
+    if (!this.isFrozen) endDue(state, this.#reader.remaining);
     this.#keysBefore = state.counters.size;
     this.#holdCostBefore = state.holds.cost;
     state.exhausted = this.#shortages = noteShortages(state.shortageEnds, this.#header.shortages, state.logTimeMs);
     state.noteOverdue();
     this.#remaining = this.#header.commandCount;
     this.#inRecord = true;
-    this.#broken = false;
+    this.#broken = this.isFrozen;
     this.#prefetched = this.#looksAhead ? 0 : Infinity;
     return "apply";
   }
@@ -368,6 +372,7 @@ export class CounterMachine extends MachineView {
   #applyCommand(command: Exclude<Command, TransactionStep>, isContended: boolean, start: number): 0 | 1 | 2 {
     const state = this.state;
     if (command.type === "split") return this.#finishWith(applySplit(state, command, this.#header.commandCount === 1));
+    if (command.type === "merge") return this.#finishWith(applyMerge(state, command, this.#header.commandCount === 1));
     if (isContended) {
       const needs = needsNow(state, command);
       if (needs === undefined) return this.#finishWith(failure("OVERLOADED"));
@@ -462,7 +467,7 @@ export class CounterMachine extends MachineView {
       if (this.state.waitQueue.hasCandidates) while (this.resumeNext() !== undefined);
       this.state.holds.moveClosed();
       keepUp(this.state, this.#keysBefore, this.#holdCostBefore);
-      if (this.state.counters.fields.leftovers > 0) endLeftovers(this.state);
+      if (this.state.counters.fields.leftovers > 0 && !this.isFrozen) endLeftovers(this.state);
       this.#inRecord = false;
       this.#crossings.endRecord();
       this.#watch?.endRecord();
@@ -513,6 +518,20 @@ export class CounterMachine extends MachineView {
       this.#preparation = undefined;
     }
     return this.#stateSplit;
+  }
+
+  /** Begins to export this shard, which has these slots, for a merge. The caller must close the export. */
+  beginExport(slots: SlotSet): MergeExport {
+    return new MergeExport(this.state, slots);
+  }
+
+  /**
+   * For a restore to a moment at which a merge was not complete: a frozen source thaws, and a target drops what it has
+   * imported.
+   */
+  abandonMerge(): void {
+    invariant(!this.#inRecord, "a merge is abandoned inside a record");
+    abandonMerge(this.state);
   }
 
   /** Applies a whole record, without outcomes. */

@@ -37,7 +37,7 @@ export const databaseSize: ReadKind<DatabaseSize> = {
   mode: "read",
   keys: null,
   encoding: { database: databaseCodec },
-  evaluate: (state, { database }) => integer(state.counters.databaseSize(database)),
+  evaluate: (state, { database }) => integer(state.keysIn(database)),
 };
 
 export interface Keys {
@@ -60,7 +60,7 @@ export const keys: ReadKind<Keys> = {
     const lists = state.counters.slotLists(database);
     for (let slot = 0; lists !== undefined && slot < slotCount; slot++) {
       if (slot % listsTogether === 0) lists.prefetch(slot);
-      if (lists.sizeOf(slot) > 0 && !search.take(lists.idsOf(slot))) return failure("VALUE_TOO_LARGE");
+      if (state.keysInSlot(database, slot) > 0 && !search.take(lists.idsOf(slot))) return failure("VALUE_TOO_LARGE");
     }
     return array(search.found());
   },
@@ -122,6 +122,8 @@ export const scan: ReadKind<Scan> = {
   evaluate: scanFrom,
 };
 
+const noPage = { ids: [], end: positionEnd };
+
 function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue {
   const { database, cursor, pattern } = operation;
   const lists = state.counters.slotLists(database);
@@ -138,7 +140,7 @@ function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue
       isEmpty: search.keys === 0,
     };
     state.budget.spend(slotSteps);
-    const page = pageOf(state, lists, slot, position, room);
+    const page = state.keysInSlot(database, slot) === 0 ? noPage : pageOf(state, lists, slot, position, room);
     state.budget.spend(page.ids.length * pageKeySteps);
     if (!search.take(page.ids)) return failure("VALUE_TOO_LARGE");
     position = page.end;
@@ -173,12 +175,12 @@ export const randomKey: ReadKind<RandomKey> = {
 /** The low bits choose a slot, the others a key of the first slot from there that has one. */
 function anyKey(state: State, { database, choice }: RandomKey): OutcomeValue {
   const lists = state.counters.slotLists(database);
-  if (lists === undefined || state.counters.databaseSize(database) === 0) return nil;
+  if (lists === undefined || state.keysIn(database) === 0) return nil;
   const rest = Math.floor(choice / slotCount);
   let slot = choice % slotCount;
   for (let tries = 0; tries < randomKeyTriesMax; tries++) {
     let passed = 0;
-    for (; lists.sizeOf(slot) === 0; passed++) slot = (slot + 1) % slotCount;
+    for (; state.keysInSlot(database, slot) === 0; passed++) slot = (slot + 1) % slotCount;
     state.budget.spend((passed >> 3) + Math.min(lists.sizeOf(slot), slotPageKeys) * listSteps);
     const isLarge = lists.sizeOf(slot) > slotPageKeys;
     const ids = isLarge ? firstFrom(state, lists, slot, rest * slotCount) : lists.idsOf(slot);
@@ -239,17 +241,20 @@ export const flush: WriteKind<Flush> = {
       holds.lostNames.flush(database);
       state.flushes[database] = (state.flushes[database] as number) + 1;
     }
+    // The entries that a merge has imported are gone too, so it has to begin again.
+    if (state.merge.progress.importing !== undefined) state.merge.change({ next: 0 });
     removeSome(counters, noted, state.limits.flushedAtOnceMax);
     return ok;
   },
 };
 
 /** Records the removal of every key of the database, for watchers. Returns the ids of the keys. */
-function noteRemovals({ counters, lsn, index }: State, database: number): readonly number[] {
+function noteRemovals(state: State, database: number): readonly number[] {
+  const { counters, lsn, index } = state;
   const lists = counters.slotLists(database);
   const ids: number[] = [];
   for (let slot = 0; lists !== undefined && slot < slotCount; slot++) {
-    if (lists.sizeOf(slot) > 0) for (const id of lists.idsOf(slot)) ids.push(id);
+    if (state.keysInSlot(database, slot) > 0) for (const id of lists.idsOf(slot)) ids.push(id);
   }
   for (const id of ids) {
     counters.tracker.beforeChange(id);

@@ -1,6 +1,6 @@
 /**
  * Encodes commands: an operation, one of the three commands that contain operations, a step of a transaction over
- * shards, or a split of the shard.
+ * shards, or a split or merge of the shard.
  *
  * The deepest nesting is once > transaction > operation. The layout of once is fixed, so that a record builder can
  * write it without objects: `u8 opcode | id with length | terms (once-terms.ts) | command`.
@@ -9,6 +9,7 @@ import { type ByteReader, type ByteWriter, type Codec, codec, invariant } from "
 import { keyFields, listOf, positionCodec } from "@quipu/tables/common/codec-fields";
 import { outcomeCodec } from "@quipu/tables/common/codec-outcome";
 import { readTermFields, termsOf, writeTerms } from "@quipu/tables/common/once-terms";
+import { mergeCodec } from "@quipu/tables/common/merge-command";
 import { splitCodec } from "@quipu/tables/common/split-command";
 import {
   onceCodec,
@@ -19,7 +20,7 @@ import {
 } from "@quipu/tables/common/transaction-id";
 import { type Operation, operationCodec, readOperation, writeOperation } from "../operations/operations.ts";
 import type { Command, OnceCommand, TransactionCommand } from "./command.ts";
-import { isStep, opcodes } from "./opcodes.ts";
+import { isStep, isStepOpcode, opcodes } from "./opcodes.ts";
 import type { BranchWork, CompleteCommand, Condition, TransactionStep, Watch } from "./step-commands.ts";
 
 const { flag, int64, varint } = codec;
@@ -86,6 +87,7 @@ const compoundCodec = codec.union<Exclude<Command, Operation | OnceCommand>>("ty
     codec.variant<Omit<TransactionCommand, "protocol">, "type">("type", "transaction", togetherFields),
   ],
   split: [opcodes.split, splitCodec],
+  merge: [opcodes.merge, mergeCodec],
   prepare: [opcodes.prepare, prepareFields],
   amend: [opcodes.amend, { ...prepareFields, atMs: varint }],
   decide: [
@@ -118,6 +120,7 @@ export function writeCommand(writer: ByteWriter, command: Command): void {
       return writeCommand(writer, command.command);
     case "session":
     case "split":
+    case "merge":
     case "transaction":
       return compoundCodec.write(writer, command);
     default:
@@ -152,7 +155,7 @@ export function readCommand(reader: ByteReader): Command {
 
 /** Reads a step whose opcode is already read. Undefined if the opcode is not that of a step. */
 export function readStep(reader: ByteReader, opcode: number): TransactionStep | undefined {
-  if (opcode < opcodes.prepare) return undefined;
+  if (!isStepOpcode(opcode)) return undefined;
   return compoundCodec.variantWithTag(opcode)?.body.read(reader) as TransactionStep | undefined;
 }
 

@@ -3,6 +3,7 @@
  * shards.
  */
 import { defaultLimits } from "@quipu/tables/common/limits";
+import type { MergeCommand } from "@quipu/tables/common/merge-command";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
 import type { CommitProtocol } from "@quipu/tables/common/transaction-id";
 import { type Operation, returnsValues, stepsMaxOf } from "../operations/operations.ts";
@@ -68,7 +69,14 @@ export interface SessionCommand {
   readonly operations: readonly Operation[];
 }
 
-export type Command = Operation | TransactionCommand | OnceCommand | SessionCommand | SplitCommand | TransactionStep;
+export type Command = Operation | TransactionCommand | OnceCommand | SessionCommand | SlotChange | TransactionStep;
+
+/** The commands that change the slots of a shard. Only nodes send them, and each is alone in its record. */
+export type SlotChange = SplitCommand | MergeCommand;
+
+export function isSlotChange(command: Command): command is SlotChange {
+  return command.type === "split" || command.type === "merge";
+}
 
 /**
  * The time that one key takes, in steps, although keys are not charged to the budget. Commands with fewer than
@@ -114,7 +122,7 @@ function keyCountOf(operation: Operation): number {
 export function operationsOf(command: Command): readonly Operation[] {
   if (command.type === "once") return operationsOf(command.command);
   if ("operations" in command) return command.operations;
-  if (command.type === "split") return [];
+  if (isSlotChange(command)) return [];
   if (isStep(command)) return "work" in command ? command.work.operations : [];
   return [command];
 }

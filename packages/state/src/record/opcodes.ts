@@ -5,27 +5,34 @@
  */
 import type { TransactionStep } from "./step-commands.ts";
 
-export const opcodes: Readonly<Record<"once" | "session" | "transaction" | "split" | TransactionStep["type"], number>> =
-  {
-    once: 2, // A command under an idempotency key.
-    session: 3, // A numbered batch of an SDK session.
-    transaction: 4, // MULTI … EXEC, Q.TRANSACTION.
-    split: 5, // Some slots of the shard go to a new one.
+type CompoundType = "once" | "session" | "transaction" | "split" | "merge" | TransactionStep["type"];
 
-    // Steps of a transaction over shards.
-    prepare: 6,
-    decide: 7,
-    resolve: 8,
-    attempt: 9,
-    preCommit: 10,
-    finish: 11,
-    complete: 12,
-    forget: 13,
-    refuse: 14,
-    amend: 15,
-  };
+export const opcodes: Readonly<Record<CompoundType, number>> = {
+  once: 2, // A command under an idempotency key.
+  session: 3, // A numbered batch of an SDK session.
+  transaction: 4, // MULTI … EXEC, Q.TRANSACTION.
+  split: 5, // Some slots of the shard go to a new one.
+  merge: 127, // A step of a merge of two shards.
+
+  // Steps of a transaction over shards.
+  prepare: 6,
+  decide: 7,
+  resolve: 8,
+  attempt: 9,
+  preCommit: 10,
+  finish: 11,
+  complete: 12,
+  forget: 13,
+  refuse: 14,
+  amend: 15,
+};
 
 /** True if the command is a step of a cross-shard transaction. */
 export function isStep(command: { readonly type: string }): command is TransactionStep {
-  return command.type in opcodes && opcodes[command.type as keyof typeof opcodes] >= opcodes.prepare;
+  return command.type in opcodes && isStepOpcode(opcodes[command.type as CompoundType]);
+}
+
+/** True if the opcode of a command that is no operation is that of a step. */
+export function isStepOpcode(opcode: number): boolean {
+  return opcode >= opcodes.prepare && opcode !== opcodes.merge;
 }

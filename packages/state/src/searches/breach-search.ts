@@ -46,13 +46,14 @@ export class BreachSearch {
   }
 
   /** Checks the next slice. Returns false when it has seen all counters. */
-  scan({ counters }: State): boolean {
+  scan(state: State): boolean {
+    const { counters } = state;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
       const database = counters.database(id);
       const isOther = clientDatabaseOf(database) !== this.#database || isLeftoverDatabase(database);
-      if (isOther || !counters.isPresent(id) || counters.fields.isHash(id) || counters.fields.isLeft(id)) continue;
+      if (isOther || !state.owns(id) || counters.fields.isHash(id) || counters.fields.isLeft(id)) continue;
       const key = counters.key(id);
       if (!this.#leaves(counters, id, { database, key })) continue;
       this.count++;

@@ -39,11 +39,12 @@ export class LeastLeftSearch {
   }
 
   /** Checks the next slice. Returns false when it has seen all counters. */
-  scan({ counters }: State): boolean {
+  scan(state: State): boolean {
+    const { counters } = state;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
-      if (!counters.isPresent(id) || counters.database(id) >= firstFieldDatabase || !counters.isInteger(id)) continue;
+      if (!state.owns(id) || counters.database(id) >= firstFieldDatabase || !counters.isInteger(id)) continue;
       this.#take(counters, id);
     }
     return this.#id < counters.idLimit;

@@ -18,12 +18,13 @@ export class OnlyUpSearch {
   #id = 0;
 
   /** Checks the next slice. Returns false when it has seen all counters. */
-  scan({ counters }: State): boolean {
+  scan(state: State): boolean {
+    const { counters } = state;
     if (!counters.rules.hasOnlyUp) return false;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
-      if (!counters.isPresent(id) || !counters.ruleOf(id).onlyUp) continue;
+      if (!state.owns(id) || !counters.ruleOf(id).onlyUp) continue;
       const value = counters.value(id);
       if (typeof value === "object") continue;
       const maximum = counters.bound(id, maximumEnd);

@@ -126,14 +126,15 @@ export class UsageSearch {
     return !this.#tree.isEmpty && (this.#resources & (resourceBits[table] | resourceBits.bytes)) !== 0;
   }
 
-  #scanKeys({ counters }: State, slice: number): boolean {
+  #scanKeys(state: State, slice: number): boolean {
+    const { counters } = state;
     const { heldNames } = counters;
     const end = Math.min(this.#counter + slice, counters.idLimit);
     for (; this.#counter < end; this.#counter++) {
       const id = this.#counter;
       // Each hold on a missing key has reserved room for that key.
       const held = heldNames.keys === 0 || heldNames.hasLost(id) ? 0 : heldNames.amounts.holds(id);
-      const isPresent = counters.isPresent(id);
+      const isPresent = state.owns(id);
       if (!isPresent && held === 0) continue;
       const [database, length] = [counters.database(id), counters.keyLength(id)];
       if (database === systemDatabase || isLeftoverDatabase(database)) continue;

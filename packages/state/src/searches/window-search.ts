@@ -21,7 +21,7 @@ export class WindowSearch {
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     let bytes = 0;
     for (; this.#id < end && bytes < sliceBytes; this.#id++) {
-      if (!counters.isPresent(this.#id) || !lacksWindow(state, this.#id)) continue;
+      if (!state.owns(this.#id) || !lacksWindow(state, this.#id)) continue;
       const key = counters.key(this.#id);
       bytes += key.length;
       this.#found.push({ database: counters.database(this.#id), key });

@@ -22,7 +22,8 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
     leaving.size + staying.size === leaving.with(staying).size;
   if (!isValid) return failure("INVALID_ARGUMENT");
   const isPresent = epoch === state.epoch + 1 && (state.slots?.equals(leaving.with(staying)) ?? true);
-  if (!isPresent || isHoldInTransaction(state, new SplitRange(leaving))) return failure("CONFLICT");
+  const isMerging = state.merge.progress.importing !== undefined;
+  if (!isPresent || isMerging || isHoldInTransaction(state, new SplitRange(leaving))) return failure("CONFLICT");
   state.waitQueue.returnAll();
   state.locks.answerAll();
   state.epoch = epoch;

@@ -66,6 +66,7 @@ export function splittersOf(state: State, range: SplitRange, lateCounters: IdLis
     // The places of removals do not depend on slots.
     copied(counters.removals),
     copied(counters.rules),
+    copied(state.merge),
     failpoint === "split-forgets-scripts" ? remaining(state.scripts) : copied(state.scripts),
     // The log of the new shard has no records yet, and the wait queue is empty.
     remaining(writers),

@@ -5,9 +5,14 @@
  * it.
  */
 import { ownedId } from "@quipu/tables/common/owners";
-import type { SplitCommand } from "@quipu/tables/common/split-command";
 import type { Operation, ReadOperation } from "../operations/operations.ts";
-import type { Command as AnyCommand, OnceCommand, SessionCommand, TransactionCommand } from "../record/command.ts";
+import type {
+  Command as AnyCommand,
+  OnceCommand,
+  SessionCommand,
+  SlotChange,
+  TransactionCommand,
+} from "../record/command.ts";
 import type { Condition, TransactionStep } from "../record/step-commands.ts";
 import { endHolds } from "./model-holds.ts";
 import { endLocks, isLockedBy } from "./model-locks.ts";
@@ -21,7 +26,7 @@ import { array, error, type Expected, integer, nil, text, replyText } from "./re
 import { commandText, keysOf, textOf } from "./text.ts";
 
 /** The model has one shard. */
-type Command = Exclude<AnyCommand, TransactionStep | SplitCommand>;
+type Command = Exclude<AnyCommand, TransactionStep | SlotChange>;
 
 const sessionLifetimeMaxMs = 7 * 86_400_000;
 

@@ -19,6 +19,7 @@ export function applyStep(state: State, step: TransactionStep): StepAnswer | Sta
   if ("deadlineMs" in step && step.deadlineMs > state.logTimeMs + state.limits.transactionLifetimeMaxMs) {
     return { type: "failed", code: "INVALID_ARGUMENT" };
   }
+  if (state.merge.progress.drainsUntilMs > state.logTimeMs && isNew(state, step)) return { type: "die" };
   switch (step.type) {
     case "prepare":
       return applyPrepare(state, step);
@@ -43,4 +44,11 @@ export function applyStep(state: State, step: TransactionStep): StepAnswer | Sta
     default:
       return unreachable(step);
   }
+}
+
+/** True if the step would begin a transaction on this shard. */
+function isNew({ branches, decisions }: State, step: TransactionStep): boolean {
+  return (
+    "work" in step && branches.get(step.transaction) === undefined && decisions.get(step.transaction) === undefined
+  );
 }

@@ -34,12 +34,13 @@ export class ChangeSearch {
   }
 
   /** Checks the next slice. Returns false when it has seen all keys. */
-  scan({ counters }: State): boolean {
+  scan(state: State): boolean {
+    const { counters } = state;
     const { after, wants, found } = this.#options;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (let changed = 0; this.#id < end && changed < sliceChanges; this.#id++) {
       const id = this.#id;
-      if (!counters.isPresent(id) || counters.versionLsn(id) <= after) continue;
+      if (!state.owns(id) || counters.versionLsn(id) <= after) continue;
       const database = counters.database(id);
       if (database >= systemDatabase) continue;
       changed++;

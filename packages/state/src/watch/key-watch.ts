@@ -5,6 +5,7 @@
  * watched, this costs one comparison for each record.
  */
 import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { hashValue } from "@quipu/tables/common/counter-entry";
 import { featureLevelMax } from "@quipu/tables/common/feature-level";
@@ -117,7 +118,7 @@ export class KeyWatch {
     if (id === this.#lastId && counters.isPresent(id)) return;
     this.#lastId = id;
     const key = counters.key(id);
-    if (!this.#watcher.wants(database, key)) return;
+    if (!this.#watcher.wants(database, key) || this.#state.isImporting(keySlot(key))) return;
     const name = keyText(database, key);
     if (this.#noted.has(name)) return;
     if (this.#noted.size === watchedKeysMax) this.#isWhole = false;

@@ -101,6 +101,15 @@ export class Compactor {
     this.#nextScrubMs = options.clock.monotonicMs() + options.store.settings.scrubIntervalMs;
   }
 
+  /** The stored horizon with the slots that the shard has imported since, because the newest file may have those. */
+  get #safeHorizon(): Horizon {
+    const horizon = this.#horizon as Horizon;
+    return {
+      ...horizon,
+      slots: horizon.slots && [...horizon.slots, ...(this.#options.machine.storedSlots?.ranges ?? [])],
+    };
+  }
+
   /** Reports that the store has a state of the machine with this horizon. */
   stored(horizon: Horizon): void {
     this.#horizon = horizon;
@@ -203,7 +212,7 @@ export class Compactor {
 
   async #mergeRetained(pins: Pins): Promise<boolean> {
     const { store, machine } = this.#options;
-    const horizon = this.#horizon as Horizon;
+    const horizon = this.#safeHorizon;
     const files = retainedFilesOf(machine);
     const merge = this.#firstThatFits(retainedMerges(files, horizon, store.settings), (span) => {
       const live = files.slice(...span).filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
@@ -235,7 +244,7 @@ export class Compactor {
     // If the copy has the same file, that has replaced the damaged one already. This makes it durable.
     await this.#update(() => ({}));
     for (const open of damaged.filter(({ damage }) => damage !== undefined)) {
-      const retained = { ...(this.#horizon as Horizon), expected: open.entries };
+      const retained = { ...this.#safeHorizon, expected: open.entries };
       const from = store.failpoint === "repair-loses-entries" ? [] : copy.retained;
       const content = { from, dropsDeletions: true, retained, onlyKeysOf: open.indexBytes };
       // A repair may use the reserve of the disk.

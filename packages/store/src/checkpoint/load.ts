@@ -4,6 +4,7 @@ import type { CounterMachine, EntryCursor } from "@quipu/state";
 import type { StateStore } from "../files/state-store.ts";
 import { type Checkpoint, entriesIn, type Manifest } from "../format/manifest.ts";
 import { filesOn, type FileSource, readMerged } from "../format/reader.ts";
+import { retainedFilesOf } from "./write.ts";
 
 export interface LoadOptions {
   /** Called every few milliseconds with the number of entries so far. It may throw to end the load. */
@@ -93,4 +94,23 @@ export async function readCheckpoint(
   };
   for (const together of [files, ...retained.map((file) => [file])])
     await readMerged(together, source, visitPresent, between);
+}
+
+/**
+ * Calls `visit` for the newest entry of each key in the machine's files of retained entries, as they are at the call.
+ * `between` is awaited before each read. Rejects with STORE_CORRUPT.
+ */
+export async function readRetained(
+  store: StateStore,
+  machine: CounterMachine,
+  visit: (entry: EntryCursor) => void,
+  between: () => Promise<void>,
+): Promise<void> {
+  const [files, pins] = [retainedFilesOf(machine).map(({ file }) => file), store.pin()];
+  try {
+    pins.add(files);
+    await readMerged(files, filesOn(store.disk), visit, between);
+  } finally {
+    pins.release();
+  }
 }

@@ -52,8 +52,8 @@ export function retainedFilesOf(machine: CounterMachine): readonly OpenRetainedF
   return machine.retained.files as readonly OpenRetainedFile[];
 }
 
-export function horizonOf({ retained, epoch, slots }: CounterMachine): Horizon {
-  return { nowMs: retained.nowMs, epoch, slots: slots?.ranges };
+export function horizonOf({ retained, epoch, storedSlots }: CounterMachine): Horizon {
+  return { nowMs: retained.nowMs, epoch, slots: storedSlots?.ranges };
 }
 
 /**

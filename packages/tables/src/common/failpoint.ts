@@ -19,6 +19,7 @@ export type CounterFailpoint =
   | "rules-ignore-absent-keys"
   | ScriptFailpoint
   | SplitFailpoint
+  | MergeFailpoint
   /** Counters do not look up their rule again after the rules have changed. */
   | "counters-remember-old-rules"
   | TransactionFailpoint
@@ -85,6 +86,19 @@ export type SplitFailpoint =
   | "split-misses-changes"
   /** Reservations of transactions stay in the old shard. */
   | "split-keeps-reservations";
+
+/** Bugs in merges of shards. */
+export type MergeFailpoint =
+  /** The target does not know which requests the source has applied. */
+  | "merge-forgets-requests"
+  /** Of an SDK batch with shares on both shards, the target keeps only the outcomes of its own. */
+  | "merge-keeps-one-share"
+  /** An entry that changes after it was sent is not sent again. */
+  | "merge-misses-changes"
+  /** The source freezes although transactions are prepared there. */
+  | "merge-ignores-transactions"
+  | "merge-forgets-holds"
+  | "merge-forgets-tokens";
 
 /** Bugs in scripts and rate limiters. */
 export type ScriptFailpoint =

@@ -26,6 +26,7 @@ import type { Position } from "../common/keys.ts";
 import type { EntryCursor } from "../common/store-entry.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { HashFields, type HashLink } from "../hashes/hash-fields.ts";
+import { keepImported } from "../merge/merge-table.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
 import { RuleTable } from "../rules/rule-table.ts";
 import { enterWindow, hasEnded } from "../rules/window-entry.ts";
@@ -299,6 +300,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   /** Removes the entry if it is live, and nothing with it: no fields of a hash, and no hash of a last field. */
   dropAlone(id: number): void {
     if (!this.isPresent(id)) return;
+    this.tracker.beforeChange(id);
     this.fields.detach(id);
     this.drop(id);
   }
@@ -714,6 +716,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 /** Ends a due key. A key with an intent stays until its transaction is complete (transactions/finish.ts). */
 function endCounter(counters: CounterStore, id: number, context: EndContext): void {
   if (isLeftoverDatabase(counters.database(id))) return counters.fields.endNext(id);
+  if (context.isImported(id)) return keepImported(counters.expiry, id, context);
   if (context.hasIntent(id)) {
     context.stayed++;
     return counters.expiry.setAside(id);

@@ -101,6 +101,12 @@ export class Removals implements StateTable, TrackedEntries {
     this.set(place, reader.varint(), reader.u32());
   }
 
+  /** Takes the removal of another shard at this place, if it is the later one. */
+  import(place: number, reader: ByteReader): void {
+    const [own, lsn, index] = [this.get(place), reader.varint(), reader.u32()];
+    if ((lsn - own.lsn || index - own.index) > 0) this.set(place, lsn, index);
+  }
+
   /** Removals are only overwritten. */
   forget(): void {}
 }

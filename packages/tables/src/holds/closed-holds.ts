@@ -32,6 +32,9 @@ const inlineBytesMax = 4096;
 /** Added to the database in the name of such an entry. */
 const contentSpace = 0x80;
 
+/** A count of flushes that no shard has. */
+const wasFlushed = Number.MAX_SAFE_INTEGER;
+
 const noContent = (): HoldContent => ({ owner: null, amounts: [], spread: null });
 
 export class ClosedHolds {
@@ -72,6 +75,17 @@ export class ClosedHolds {
     const { slots } = this.#shard;
     if (slots === undefined || content.amounts.every(({ key }) => slots.has(keySlot(key)))) return content;
     return content.spread === null ? (spreadHold(id, content, `${openedAtMs}`)[0]?.content as HoldContent) : content;
+  }
+
+  /** Copies the beginning of a payload from a shard that counts its `flushes` differently. */
+  importHead(firstOfName: number, payload: ByteReader, flushes: readonly number[], out: ByteWriter): void {
+    const database = firstOfName - 1;
+    if (database >= contentSpace) return;
+    out.raw(readOwnerPrefix(payload));
+    const state = payload.u8();
+    out.u8(state);
+    if (state !== holdExpired) return;
+    out.varint(payload.varint() === flushes[database] ? (this.#shard.flushes[database] as number) : wasFlushed);
   }
 
   /** Reads no file: it runs between commands, where a damaged block would be a failure that nobody can void. */

@@ -18,7 +18,8 @@ export const closedHoldPrefix = 0x48; // H
 
 /** The offset of the hash in a key. */
 export const keyHashOffset = 3;
-const nameOffset = 11;
+/** The offset of the name in a key. */
+export const nameOffset = 11;
 
 export function isRetainedPrefix(prefix: number): boolean {
   return prefix === idempotencyPrefix || prefix === closedHoldPrefix;

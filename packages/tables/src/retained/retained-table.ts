@@ -11,7 +11,7 @@ import type { SlotSet } from "@quipu/routing";
 import { KeyHasher } from "../common/hash.ts";
 import { eachEntry, type EntryCursor } from "../common/store-entry.ts";
 import { Memtable } from "./memtable.ts";
-import { endOf, RetainedCounts, RetainedKey } from "./retained-entry.ts";
+import { endOf, nameOffset, RetainedCounts, RetainedKey } from "./retained-entry.ts";
 
 /** The port through which the state machine reads a file of retained entries. */
 export interface RetainedFile {
@@ -28,6 +28,7 @@ export interface RetainingShard {
   readonly logTimeMs: number;
   readonly epoch: number;
   readonly slots: SlotSet | undefined;
+  isImporting(slot: number): boolean;
 }
 
 /** The part of the table that all replicas have alike. It is in the meta entry, and so in the state hash. */
@@ -74,6 +75,8 @@ export class RetainedTable {
   #open: Counted = { memtable: new Memtable(), counts: new RetainedCounts() };
   /** No period ends before this time. It is computed again when it has passed. */
   #nextEndMs = 0;
+  readonly #imported = new ByteWriter();
+  #listeners: readonly ((entry: EntryCursor) => void)[] = [];
 
   constructor(shard: RetainingShard, seed: number) {
     this.#shard = shard;
@@ -165,6 +168,35 @@ export class RetainedTable {
     meta.sumHigh = (meta.sumHigh + hash.high) | 0;
   }
 
+  /**
+   * Adds an entry of another shard, whose ends are postponed by `postponedMs`. `translate` may copy the beginning of the
+   * payload with changes. Older entries must come first.
+   */
+  import(
+    { prefix, slot, bytes, keyStart, keyEnd, valueStart, end }: EntryCursor,
+    postponedMs: number,
+    translate: (firstOfName: number, payload: ByteReader, out: ByteWriter) => void,
+  ): void {
+    const [reader, payload, start] = [this.#reader, this.#imported, keyStart + nameOffset];
+    reader.reset(bytes, valueStart, end);
+    const [endMs, replyBytes] = [reader.varint() + postponedMs, reader.varint()];
+    payload.reset();
+    translate(bytes[start] as number, reader, payload);
+    payload.raw(bytes, reader.position, end);
+    this.add(prefix, slot, bytes, start, keyEnd, endMs, replyBytes, payload);
+  }
+
+  /** Calls `listener` with each new entry. Returns a function that removes the listener. */
+  listen(listener: (entry: EntryCursor) => void): () => void {
+    this.#listeners = [...this.#listeners, listener];
+    return () => void (this.#listeners = this.#listeners.filter((other) => other !== listener));
+  }
+
+  /** Returns the entries that are in no file, oldest first. These bytes never change. */
+  bytesInMemory(): Uint8Array[] {
+    return [...this.#sealed, this.#open].map(({ memtable }) => memtable.bytes);
+  }
+
   /** Adds a stored entry to a machine without files. Older entries must come first. Throws DecodeError. */
   load(key: Uint8Array, value: Uint8Array): void {
     this.#key.writer.reset();
@@ -185,12 +217,13 @@ export class RetainedTable {
     const { memtable, counts } = this.#open;
     const entry = memtable.add(this.#keyHash, this.#key.writer, this.#value);
     if (this.#isOwn(entry)) counts.add(entry, this.nowMs);
+    for (const listener of this.#listeners) listener(entry);
     this.#nextEndMs = Math.min(this.#nextEndMs, endOf(entry));
     if (memtable.byteLength >= memtableBytesMax) this.#seal();
   }
 
   #isOwn({ slot }: EntryCursor): boolean {
-    return this.#shard.slots?.has(slot) !== false;
+    return this.#shard.slots?.has(slot) !== false || this.#shard.isImporting(slot);
   }
 
   /** Estimates the number or the reply bytes of a group's entries: see {@link RetainedCounts}. */

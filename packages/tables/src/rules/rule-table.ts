@@ -7,7 +7,7 @@
 import { type ByteReader, ByteWriter, codec, lsn } from "@quipu/core";
 import { positionCodec, systemDatabase } from "../common/codec-fields.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
-import type { ContentHash, HashSum } from "../common/hash.ts";
+import { type ContentHash, HashSum } from "../common/hash.ts";
 import type { Position } from "../common/keys.ts";
 import { makeStoreKey } from "../common/store-key.ts";
 import type { ByteTable } from "../storage/byte-table.ts";
@@ -216,6 +216,27 @@ export class RuleTable implements StateTable, TrackedEntries {
     this.windowsSince = positionCodec.read(reader);
     this.areWindowsSettled = codec.flag.read(reader);
     this.#take(new RuleSet(decodeRules(encodeRules(rulesCodec.read(reader)))));
+  }
+
+  /**
+   * Takes the stored rules of a merge's source, whose windows are settled. A change of rules may have reached only one of
+   * the two shards; the newer list counts.
+   */
+  import(reader: ByteReader): void {
+    const other = new RuleTable(new HashSum(), undefined);
+    other.load(0, this.storeKey(), reader);
+    this.tracker.beforeChange(0);
+    const earlier = [this.#before, other.#before].filter(({ untilMs }) => untilMs > 0);
+    if (earlier.length > 0) {
+      this.#before = {
+        untilMs: Math.max(...earlier.map(({ untilMs }) => untilMs)),
+        shortestMs: Math.min(...earlier.map(({ shortestMs }) => shortestMs)),
+      };
+    }
+    // No shard settles its windows before the counters of all shards have them.
+    if (other.list.version >= this.list.version) this.areWindowsSettled = true;
+    if (other.list.version > this.list.version) this.#take(other.#set);
+    else this.#encode();
   }
 
   /** The list is only replaced. */

@@ -153,9 +153,12 @@ export class SessionStore implements EndingTable, TrackedEntries {
     this.#countReplyBytes(session, -reply.length);
   }
 
+  /** Stores the reply of a number, in place of an earlier one. */
   addReply(id: number, number: number, reply: Uint8Array): void {
     this.tracker.beforeChange(id);
     const session = this.#session(id);
+    const earlier = session.replies.get(number);
+    if (earlier !== undefined) this.#dropReply(id, number, earlier);
     this.#hashReply(number, reply);
     session.replySum.add(this.#replyHash);
     session.replies.set(number, reply);
@@ -218,22 +221,35 @@ export class SessionStore implements EndingTable, TrackedEntries {
   }
 
   load(_: number, storeKey: Uint8Array, reader: ByteReader): void {
+    this.import(storeKey, reader, undefined);
+  }
+
+  /**
+   * Adds a stored session. If it exists, `join` combines the replies that both have for a number. Without `join`, it must
+   * be new. Throws DecodeError.
+   */
+  import(
+    storeKey: Uint8Array,
+    reader: ByteReader,
+    join: ((own: Uint8Array, other: Uint8Array) => Uint8Array) | undefined,
+  ): void {
     const key = storeKey.subarray(storeKeyHeadBytes);
     if (key.length < expiryBytes) throw new DecodeError("session key without an expiry");
     const expiresAtMs = new DataView(key.buffer, key.byteOffset).getFloat64(0);
     if (!Number.isSafeInteger(expiresAtMs) || expiresAtMs < 0) throw new DecodeError("session expiry out of range");
     const name = key.subarray(expiryBytes);
-    if (this.find(name, expiresAtMs) >= 0) throw new DecodeError("key twice");
-    const id = this.add(name, expiresAtMs);
+    const found = this.find(name, expiresAtMs);
+    if (found >= 0 && join === undefined) throw new DecodeError("key twice");
+    const id = found >= 0 ? found : this.add(name, expiresAtMs);
     const lowestOpen = reader.varint();
-    const count = reader.varint();
-    for (let index = 0; index < count; index++) {
-      const number = reader.varint();
-      if (this.reply(id, number) !== undefined) throw new DecodeError("reply twice");
-      this.addReply(id, number, reader.bytes().slice());
+    if (lowestOpen === revoked && this.lowestOpen(id) !== revoked) this.#count(id, -1);
+    this.acknowledge(id, lowestOpen);
+    for (let left = reader.varint(); left > 0; left--) {
+      const [number, reply] = [reader.varint(), reader.bytes().slice()];
+      const own = this.reply(id, number);
+      if (own !== undefined && join === undefined) throw new DecodeError("reply twice");
+      if (number >= this.lowestOpen(id)) this.addReply(id, number, (own && join?.(own, reply)) ?? reply);
     }
-    this.#session(id).lowestOpen = lowestOpen;
-    if (lowestOpen === revoked) this.#count(id, -1);
   }
 
   end(id: number): void {

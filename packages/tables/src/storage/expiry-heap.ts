@@ -94,6 +94,17 @@ export class ExpiryHeap {
     }
   }
 
+  get asideCount(): number {
+    return this.#aside.size;
+  }
+
+  /** Returns all entries that were set aside or retired to the heap. Their ids are below `idLimit`. */
+  putBack(idLimit: number): void {
+    for (const [id, timeMs] of this.#aside) this.set(id, timeMs);
+    for (let id = 0; id < idLimit && this.#retiredCount > 0; id++)
+      if (this.#places.get(id) === retired) this.set(id, this.timeOf(id));
+  }
+
   /** The key of `id` must be in the table already. */
   set(id: number, timeMs: number): void {
     if (this.#aside.size > 0) this.#aside.delete(id);

@@ -34,6 +34,8 @@ export interface EndContext {
   expiredKeys: number;
   /** Incremented for each entry that is due, but stays. */
   stayed: number;
+  /** True if the counter with this id is a copy for a merge. */
+  isImported(key: number): boolean;
   /** True if a cross-shard transaction has an intent on a key. `key` is its id among the counters. */
   hasIntent(key: number): boolean;
   /** True if a cross-shard transaction has an intent on the id of a hold, or on the name of a lock. */

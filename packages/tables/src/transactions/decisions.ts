@@ -149,6 +149,11 @@ export class DecisionStore implements EndingTable {
     this.#remove(this.entries.item(id));
   }
 
+  /** Takes the decision of another shard, unless this one knows the transaction's end. */
+  import(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+    if (this.get(transactionOfKey(storeKey, prefix, slot)) === undefined) this.load(slot, storeKey, reader);
+  }
+
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
     const transaction = transactionOfKey(storeKey, prefix, slot);
     if (slot !== transaction.primarySlot) throw new DecodeError("a decision outside of its primary's slot");

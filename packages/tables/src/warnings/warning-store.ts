@@ -3,7 +3,7 @@
  * (docs/design/state-machine.md#warnings). They are part of the replicated state, so no warning is lost when the leader
  * changes.
  */
-import { type ByteReader, type ByteWriter, type Codec, codec, DecodeError, type Int64, type Lsn } from "@quipu/core";
+import { type ByteReader, ByteWriter, type Codec, codec, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { copiedKeyFields, positionCodec } from "../common/codec-fields.ts";
 import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "../common/field-name.ts";
@@ -130,6 +130,11 @@ export class WarningStore implements StateTable {
 
   /** Returns up to `count` warnings after the position, the oldest first. */
   after(position: Position, count: number = warningsMax): readonly Warning[] {
+    const from = this.#countUpTo(position);
+    return this.#ids.slice(from, from + count).map((id) => this.entries.item(id) as Warning);
+  }
+
+  #countUpTo(position: Position): number {
     let from = 0;
     let to = this.#ids.length;
     while (from < to) {
@@ -137,7 +142,7 @@ export class WarningStore implements StateTable {
       if (comparePositions(this.#at(middle).position, position) > 0) to = middle;
       else from = middle + 1;
     }
-    return this.#ids.slice(from, from + count).map((id) => this.entries.item(id) as Warning);
+    return from;
   }
 
   /** Returns the warnings of the records after `lsn`. */
@@ -161,18 +166,41 @@ export class WarningStore implements StateTable {
     return "deliveredUpTo" in entry ? undefined : warningSlot(entry);
   }
 
+  /** Yields the warnings for the target of a merge. Each value ends with the position up to which they were delivered. */
+  *export(): Generator<{ readonly key: Uint8Array; readonly value: Uint8Array }> {
+    for (const id of this.#ids) {
+      const value = new ByteWriter();
+      value.raw(this.entries.storeValue(id));
+      positionCodec.write(value, this.deliveredUpTo);
+      yield { key: this.entries.storeKey(id), value: value.bytes() };
+    }
+  }
+
+  /** Takes an exported warning. One that a webhook still waits for moves to the record `lsn`, or it would be passed. */
+  import(slot: number, storeKey: Uint8Array, reader: ByteReader, lsn: Lsn): void {
+    const warning = readWarning(slot, storeKey, reader);
+    const [there, here] = [positionCodec.read(reader), this.deliveredUpTo];
+    const isDelivered = comparePositions(warning.position, there) <= 0;
+    if (isDelivered && comparePositions(warning.position, here) > 0) return;
+    const keeps = isDelivered || there.lsn + here.lsn === 0;
+    // Both logs may have a record with this position.
+    const at = this.#countUpTo({ lsn: keeps ? warning.position.lsn : lsn, index: Infinity });
+    const [own, before] = [
+      keeps ? warning.position : { lsn, index: 0 },
+      at > 0 ? this.#at(at - 1).position : noPosition,
+    ];
+    const position = comparePositions(own, before) > 0 ? own : { lsn: own.lsn, index: before.index + 1 };
+    this.#ids.splice(at, 0, this.entries.add({ ...warning, position }));
+    if (this.#ids.length > warningsMax) this.entries.remove(this.#ids.shift() as number);
+  }
+
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
     if (storeKey.length === storeKeyHeadBytes) {
       if (this.#deliveredId >= 0) throw new DecodeError("key twice");
       this.#deliveredId = this.entries.add({ deliveredUpTo: positionCodec.read(reader) });
       return;
     }
-    if (storeKey.length !== storeKeyHeadBytes + positionBytes) throw new DecodeError("not the key of a warning");
-    const view = new DataView(storeKey.buffer, storeKey.byteOffset + storeKeyHeadBytes);
-    const position = { lsn: Number(view.getBigUint64(0)) as Lsn, index: view.getUint32(8) };
-    const warning = { position, ...warningCodec.read(reader) };
-    if (warningSlot(warning) !== slot)
-      throw new DecodeError(`warning of slot ${warningSlot(warning)} filed under ${slot}`);
+    const warning = readWarning(slot, storeKey, reader);
     if (this.#ids.length === warningsMax) throw new DecodeError("more warnings than the limit");
     this.#ids.push(this.entries.add(warning));
   }
@@ -183,4 +211,14 @@ export class WarningStore implements StateTable {
       return comparePositions(one as Position, other as Position);
     });
   }
+}
+
+function readWarning(slot: number, storeKey: Uint8Array, reader: ByteReader): Warning {
+  if (storeKey.length !== storeKeyHeadBytes + positionBytes) throw new DecodeError("not the key of a warning");
+  const view = new DataView(storeKey.buffer, storeKey.byteOffset + storeKeyHeadBytes);
+  const position = { lsn: Number(view.getBigUint64(0)) as Lsn, index: view.getUint32(8) };
+  const warning = { position, ...warningCodec.read(reader) };
+  if (warningSlot(warning) !== slot)
+    throw new DecodeError(`warning of slot ${warningSlot(warning)} filed under ${slot}`);
+  return warning;
 }

@@ -1,12 +1,14 @@
 /**
- * Applies splits to one node's routing (docs/design/sharding.md#splits). The node updates its own shard map at the
+ * Applies splits and merges to one node's routing (docs/design/sharding.md#splits). The node updates its own map at the
  * moment when its clients switch to the new shard, and resubmits the requests that were in flight.
  *
  * If the local replica serves the clients, that moment is when it applies the split. If a remote shard serves them, it
  * is when that has no record of the old epoch in flight any more. So the maps of two nodes may differ for a while.
+ *
+ * A merge has two such moments, one for each shard. The requests for the first wait until the second.
  */
 import type { Clock } from "@quipu/core";
-import type { ShardMap, ShardSplit, SlotSet } from "@quipu/routing";
+import type { AnnouncedMerge, ShardMap, ShardMerge, ShardSplit, SlotSet } from "@quipu/routing";
 import {
   type ClusterFailpoint,
   refuseAll,
@@ -25,7 +27,7 @@ import { SplitChildren } from "./split-children.ts";
 /** Resubmits requests that a split has interrupted. `slots` are the slots that the shard had before the split. */
 export type SendAgain = (takenBack: readonly TakenBack[], slots: SlotSet) => void;
 
-export interface NodeSplitsOptions {
+export interface NodeMapOptions {
   readonly map: ShardMap;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly remoteShards: Pick<RemoteShards, "of" | "find">;
@@ -36,6 +38,8 @@ export interface NodeSplitsOptions {
   readonly hasState: (shard: number) => Promise<boolean>;
   readonly takesPart: (shard: number) => boolean;
   readonly serveHere: (shard: number) => void;
+  /** Called when the map no longer has the shard. */
+  readonly ended: (shard: number) => void;
   /** Tests only. */
   readonly failpoint: ClusterFailpoint | undefined;
 }
@@ -46,30 +50,35 @@ export interface NodeSplitsOptions {
  */
 const heldMsMax = 5_000;
 
-/** Keeps a node's own shard map, and switches its clients to the new shard at a split. */
-export class NodeSplits {
-  readonly #options: NodeSplitsOptions;
+/** Keeps a node's own shard map, and switches its clients to other shards at a split or a merge. */
+export class NodeMap {
+  readonly #options: NodeMapOptions;
   readonly #states: SplitChildren;
   #map: ShardMap;
   /** The shard map in the cluster's metadata. */
   #register: ShardMap;
   /** The handlers that buffer requests for split children whose local replica does not serve yet. */
   readonly #held = new Map<number, BufferingHandler>();
+  /**
+   * The handlers that buffer requests for shards that are ahead of the map because of a merge. These shards have no
+   * request in flight.
+   */
+  readonly #paused = new Map<number, BufferingHandler>();
   /** The shards whose remote shard is finishing its requests in flight. */
   readonly #retiring = new Set<number>();
   /** By shard, the requests that a forwarding service has refused and that were not resubmitted yet. */
   readonly #returned = new Map<number, readonly TakenBack[]>();
-  /** For each shard that was split, its slots before its last split. */
+  /** For each shard that was split or merged, its slots before the last change. */
   readonly #slotsBefore = new Map<number, SlotSet>();
   #mapWaiters: (() => void)[] = [];
   #isStopped = false;
   /** Resubmits requests through the router. Until there is a router, it refuses them. */
   sendAgain: SendAgain = refuseAll;
 
-  constructor(options: NodeSplitsOptions) {
+  constructor(options: NodeMapOptions) {
     const { map, takesPart, shardOf } = options;
     this.#options = options;
-    this.#map = map;
+    this.#map = map.with({ merges: certainOf(map) });
     this.#register = map;
     this.#states = new SplitChildren({
       originOf: (shard) => this.#map.originOf(shard),
@@ -83,8 +92,9 @@ export class NodeSplits {
 
   stop(): void {
     this.#isStopped = true;
-    for (const handler of this.#held.values()) handler.close(stopping());
+    for (const handler of [...this.#held.values(), ...this.#paused.values()]) handler.close(stopping());
     this.#held.clear();
+    this.#paused.clear();
     for (const shard of this.#map.shards) this.#states.closed(shard);
     for (const { child } of this.#map.splits) this.#states.closed(child);
     this.#wakeMapWaiters();
@@ -122,11 +132,12 @@ export class NodeSplits {
   }
 
   learn(register: ShardMap): void {
+    if (register !== this.#register)
+      this.#map = this.#map.learn(register).learnMerges([...register.merged, ...certainOf(register)]);
     this.#register = register;
-    const learned = this.#map.learn(register);
-    this.#map = learned;
     this.#wakeMapWaiters();
     for (const { shard } of this.#map.splits) this.#followForwarder(shard);
+    this.#followMerges();
   }
 
   #wakeMapWaiters(): void {
@@ -135,16 +146,99 @@ export class NodeSplits {
 
   /** Updates the map, so that this node's clients use the new shard, and resubmits the interrupted requests. */
   #divide({ shard, child }: ShardSplit, takenBack: readonly TakenBack[]): void {
-    const slots = this.#map.slotsOf(shard);
-    const returned = this.#returned.get(shard) ?? [];
-    const held = this.#held.get(shard)?.takeBack() ?? [];
-    this.#returned.delete(shard);
-    this.#slotsBefore.set(shard, slots);
-    this.#map = this.#map.divide(child);
-    this.sendAgain([...takenBack, ...returned, ...held], slots);
+    this.#switchTo(this.#map.divide(child), [[shard, takenBack]]);
     // The new shard may itself have been split already.
     this.#followForwarder(child);
     if (this.#options.shardOf(child)?.isServing === true) void this.#followReplica(child);
+  }
+
+  /** Adopts a map in which these shards have other slots, and resubmits all requests that were meant for them. */
+  #switchTo(map: ShardMap, changed: readonly (readonly [shard: number, takenBack: readonly TakenBack[]])[]): void {
+    const interrupted = changed.map(([shard, takenBack]) => {
+      const slots = this.#map.slotsOf(shard);
+      const buffered = [this.#held, this.#paused].flatMap((handlers) => handlers.get(shard)?.takeBack() ?? []);
+      const requests = [...takenBack, ...(this.#returned.get(shard) ?? []), ...buffered];
+      this.#returned.delete(shard);
+      this.#slotsBefore.set(shard, slots);
+      if (this.#forwards(shard) || this.#epochHere(shard) <= map.epochOf(shard)) this.#paused.delete(shard);
+      return { requests, slots };
+    });
+    this.#map = map;
+    for (const { requests, slots } of interrupted) this.sendAgain(requests, slots);
+  }
+
+  /** True if the clients of this node use the shard's replicas on other nodes. */
+  #forwards(shard: number): boolean {
+    return this.#options.elsewhere.has(shard) || this.#options.shardOf(shard) === undefined;
+  }
+
+  /** The epoch of the local replica; 0 if there is none. */
+  #epochHere(shard: number): number {
+    return this.#options.shardOf(shard)?.machine.epoch ?? 0;
+  }
+
+  /** The highest epoch that a replica of the shard is known to have. */
+  #epochHeard(shard: number): number {
+    return Math.max(this.#epochHere(shard), this.#options.remoteShards.find(shard)?.serviceEpoch ?? 0);
+  }
+
+  // Merges
+
+  /** Called when a local replica has frozen for a merge, or has got the slots of its source. */
+  #merged(shard: number, merge: ShardMerge, takenBack: readonly TakenBack[]): void {
+    const isSource = shard === merge.source;
+    const isNew = this.#map.epochOf(shard) < (isSource ? merge.sourceEpoch : merge.targetEpoch);
+    // The record may arrive before the metadata.
+    if (isNew) this.#map = this.#map.learnMerges([merge]);
+    if (isNew && !this.#forwards(shard)) this.#pause(shard, takenBack);
+    else this.sendAgain(takenBack, isSource ? merge.sourceSlots : merge.targetSlots);
+    this.#followMerges();
+  }
+
+  #pause(shard: number, takenBack: readonly TakenBack[]): void {
+    const { clock, shardOf, remoteShards } = this.#options;
+    if (this.#isStopped) return refuseAll(takenBack);
+    if (!this.#paused.has(shard)) {
+      const before = this.#forwards(shard) ? remoteShards.of(shard) : shardOf(shard)?.handler;
+      this.#paused.set(shard, new BufferingHandler(clock, () => before?.stampNowMs() ?? 0));
+      this.handlersChanged();
+    }
+    this.#paused.get(shard)?.keep([...takenBack, ...(this.#held.get(shard)?.takeBack() ?? [])]);
+  }
+
+  #followMerges(): void {
+    for (const merge of this.#map.merges) if (!this.#isStopped) this.#followMerge(merge);
+  }
+
+  /** Pauses the source once it is frozen. Then updates the map, once the target has its slots. */
+  #followMerge(merge: AnnouncedMerge): void {
+    const { source, target } = merge;
+    const isNext = (shard: number): boolean =>
+      this.#map.shards.includes(shard) && this.#map.mergeOf(shard) === merge && !this.#retiring.has(shard);
+    if (!isNext(source)) return;
+    const isDone = this.#register.endOf(source) !== undefined || this.#epochHeard(target) >= merge.targetEpoch;
+    if (!this.#paused.has(source)) {
+      const isFrozen = isDone || this.#epochHeard(source) >= merge.sourceEpoch;
+      if (isFrozen && this.#forwards(source))
+        return this.#changeOver(source, (takenBack) => this.#pause(source, takenBack));
+      // A replica that serves pauses when it applies the freeze.
+      if (!isFrozen || this.#options.shardOf(source)?.isServing === true) return;
+      this.#pause(source, []);
+    }
+    if (!isNext(target) || !isDone) return;
+    if (this.#forwards(target)) this.#changeOver(target, (takenBack) => this.#join(merge, takenBack));
+    else if (this.#paused.has(target)) this.#join(merge, []);
+  }
+
+  #join({ id, source, target }: ShardMerge, ofTarget: readonly TakenBack[]): void {
+    this.#switchTo(this.#map.join(id), [
+      [target, ofTarget],
+      [source, []],
+    ]);
+    this.#held.delete(source);
+    this.#options.ended(source);
+    this.#wakeMapWaiters();
+    if (this.#options.shardOf(target)?.isServing === true) void this.#followReplica(target);
   }
 
   // Replicas of this node
@@ -157,6 +251,7 @@ export class NodeSplits {
         return isStored ? undefined : await this.#initialStateOf(shard);
       },
       applied: (applied) => this.#applied(shard, applied),
+      merged: (merge, takenBack) => this.#merged(shard, merge, takenBack),
       reached: (epoch, isServing) => this.#reached(shard, epoch, isServing),
       isHeld: () => this.#options.failpoint !== "old-half-stored-first" && this.#states.blocksCheckpoint(shard),
     };
@@ -166,15 +261,15 @@ export class NodeSplits {
     const { elsewhere, takesPart } = this.#options;
     const split = { shard, child, epoch, leaving };
     const slots = leaving.with(staying);
-    // A state fetched from another node may already include splits that the map lacks. The map must apply those first.
-    const isNext = this.#map.shards.includes(shard) && this.#map.slotsOf(shard).without(slots).size === 0;
+    // A state fetched from another node may already include changes that the map lacks. The map must apply those first.
+    const isNext = this.#map.shards.includes(shard) && this.#map.epochOf(shard) === epoch - 1;
     // The split record may arrive before the metadata that announces it.
     if (isNext) this.#map = this.#map.learn({ past: [], splits: [split] });
     const divided = this.#states.divide(split, state);
     if (elsewhere.has(shard)) {
       this.sendAgain(takenBack, slots);
       void divided.then(() => this.#followForwarder(shard));
-    } else if (isNext && this.#map.epochOf(shard) < epoch) {
+    } else if (isNext) {
       // A child replica that is ahead of the map would accept commands for slots that it has given away. It serves only
       // once the map has caught up.
       const isAhead = (this.#options.shardOf(child)?.machine.epoch ?? 0) > epoch;
@@ -193,7 +288,7 @@ export class NodeSplits {
     if (isServing) await this.#followReplica(shard);
   }
 
-  /** If clients use the local replica, resolves when the map shows all splits that this replica has applied. */
+  /** If clients use the local replica, resolves when the map shows all changes that this replica has applied. */
   async #followReplica(shard: number): Promise<void> {
     const { elsewhere, shardOf } = this.#options;
     const isBehind = (): boolean => this.#map.epochOf(shard) < (shardOf(shard)?.machine.epoch ?? 0);
@@ -202,7 +297,14 @@ export class NodeSplits {
       if (split !== undefined && this.#map.shards.includes(shard)) this.#divide(split, []);
       // The parent's split must be applied first, which calls this again.
       else if (!this.#map.shards.includes(shard)) return;
-      else await new Promise<void>((resolve) => void this.#mapWaiters.push(resolve));
+      else {
+        const changed = new Promise<void>((resolve) => void this.#mapWaiters.push(resolve));
+        const merge = this.#map.mergeOf(shard);
+        if (merge !== undefined) this.#merged(shard, merge, []);
+        // The merge needs a frozen source that serves.
+        if (merge?.source === shard) return;
+        await changed;
+      }
     }
   }
 
@@ -245,9 +347,9 @@ export class NodeSplits {
     return this.#held.has(shard);
   }
 
-  /** Returns the buffering handler of a shard that {@link NodeSplits.isAwaited}, otherwise undefined. */
+  /** Returns the buffering handler of a shard whose requests have to wait, otherwise undefined. */
   handlerOf(shard: number): ShardHandler | undefined {
-    return this.#held.get(shard);
+    return this.#paused.get(shard) ?? this.#held.get(shard);
   }
 
   /** Called when the local replica of a split child begins to serve. */
@@ -262,28 +364,31 @@ export class NodeSplits {
   isUpToDate(shard: number): boolean {
     const isSame = this.#options.shardOf(shard)?.machine.epoch === this.#map.epochOf(shard);
     if (!isSame) this.#followForwarder(shard);
-    return isSame && !this.#retiring.has(shard);
+    return isSame && !this.#retiring.has(shard) && this.#map.endOf(shard) === undefined;
   }
 
   /** True if a replica or the cluster's metadata shows that the split has happened. */
   #isSplit({ shard, child, epoch }: ShardSplit): boolean {
-    const { shardOf, remoteShards } = this.#options;
-    const heard = Math.max(shardOf(shard)?.machine.epoch ?? 0, remoteShards.find(shard)?.serviceEpoch ?? 0);
-    return heard >= epoch || this.#register.past.some((split) => split.child === child);
+    return this.#epochHeard(shard) >= epoch || this.#register.past.some((split) => split.child === child);
   }
 
   /** Applies a split to the map for a shard whose clients use replicas on other nodes. */
   #followForwarder(shard: number): void {
-    const { elsewhere, shardOf, remoteShards, serveHere } = this.#options;
     // A shard that is not in the map yet is handled after its parent's split.
     const split = this.#map.shards.includes(shard) ? this.#map.splitOf(shard) : undefined;
-    const hasForwarder = elsewhere.has(shard) || shardOf(shard) === undefined;
-    if (split === undefined || !hasForwarder || this.#retiring.has(shard) || !this.#isSplit(split)) return;
+    if (split === undefined || !this.#forwards(shard) || this.#retiring.has(shard) || !this.#isSplit(split)) return;
+    this.#changeOver(shard, (takenBack) => this.#divide(split, takenBack));
+  }
+
+  /** Calls `change` when the remote shard has no record of the old epoch in flight, with the requests that are left. */
+  #changeOver(shard: number, change: (takenBack: readonly TakenBack[]) => void): void {
+    const { elsewhere, shardOf, remoteShards, serveHere } = this.#options;
     const changeOver = (takenBack: readonly TakenBack[]): void => {
       this.#retiring.delete(shard);
       if (this.#isStopped) return refuseAll(takenBack);
-      this.#divide(split, takenBack);
+      change(takenBack);
       this.#followForwarder(shard);
+      this.#followMerges();
       if (elsewhere.has(shard) && shardOf(shard)?.isServing === true) serveHere(shard);
     };
     const remoteShard = remoteShards.find(shard);
@@ -294,7 +399,7 @@ export class NodeSplits {
 
   /**
    * Takes back requests that a forwarding service has refused because `epoch` is outdated. They are resubmitted once
-   * the map has the split.
+   * the map has the split or the merge.
    */
   returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void {
     const slots = this.#slotsBefore.get(shard);
@@ -308,5 +413,11 @@ export class NodeSplits {
       refuseAll(kept);
     });
     this.#followForwarder(shard);
+    this.#followMerges();
   }
+}
+
+/** A node routes only by merges that will happen. */
+function certainOf({ merges }: ShardMap): readonly AnnouncedMerge[] {
+  return merges.filter(({ phase }) => phase === "certain");
 }

@@ -1,0 +1,70 @@
+/** Implements `quipu shards merge`: announces the merge, and waits while {@link MergeController} carries it out. */
+import { QuipuError, waitUntil } from "@quipu/core";
+import type { ShardMap, ShardMerge } from "@quipu/routing";
+import { readNow } from "@quipu/shard";
+import { firstPositionAbove } from "../logs/log-beginning.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
+import { type AdminOperation, shardField } from "./operation.ts";
+
+const pollMs = 20;
+
+/** Gives all slots and keys of `shard` to the shard `into`, and ends `shard`. */
+export interface MergeShardsRequest {
+  readonly type: "mergeShards";
+  readonly shard: number;
+  readonly into: number;
+}
+
+export const mergeShards: AdminOperation<MergeShardsRequest> = {
+  type: "mergeShards",
+  fields: { shard: shardField, into: shardField },
+  runsOn: ["cluster", "single"],
+  async run({ shard, into }, admin) {
+    const { node, clock } = admin;
+    const untilMs = admin.deadlineMs();
+    const { id } = await requestMerge(node, shard, into);
+    const isOver = (): boolean => {
+      const map = node.topology?.map;
+      if (map === undefined || map.lastMergeId < id || map.merges.some((merge) => merge.id === id)) return false;
+      return map.endOf(shard) === undefined || node.shards.map.endOf(shard) !== undefined;
+    };
+    if (!(await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isOver))) {
+      throw new QuipuError("INDOUBT", `shard ${shard} is still being merged; quipu shards shows when it is done`);
+    }
+    if (node.shards.map.endOf(shard) !== undefined)
+      return { text: `shard ${into} has the slots of shard ${shard}, which has ended` };
+    const why = `a node of shard ${into} is short of memory or disk, or shard ${shard} has too many open holds and locks`;
+    throw new QuipuError("CONFLICT", `the merge was cancelled, and nothing has changed: ${why}; see quipu status`);
+  },
+};
+
+/**
+ * Requests a merge of `source` into `target`, and resolves when it is announced. Rejects with INVALID_ARGUMENT if the two
+ * cannot be merged now, and with a temporary error if one of them or the metadata store has no quorum.
+ */
+export async function requestMerge(node: ClusterNode, source: number, target: number): Promise<ShardMerge> {
+  const { topology, shards } = node;
+  if (topology === undefined) throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have only one shard");
+  const check = (map: ShardMap): void => {
+    const refusal = map.refusalOfMerge(source, target);
+    if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
+  };
+  const before = topology.map ?? shards.map;
+  check(before);
+  const positions = await Promise.all(
+    [source, target].map(async (shard) => {
+      const { position } = await readNow(shards.handler(shard), { type: "databaseSize", database: 0 });
+      const segment = node.logOf(shard).segment;
+      return Math.max(position, segment?.jumpsTo ?? segment?.base ?? 0);
+    }),
+  );
+  const map = await topology.changeMap((present) => {
+    check(present);
+    // Another merge may have let one of the logs jump since it was read.
+    if (present.lastMergeId !== before.lastMergeId)
+      throw new QuipuError("OVERLOADED", "another merge has just begun; retry");
+    // One more, because a jump must not look like the beginning of a log.
+    return present.announceMerge(source, target, firstPositionAbove(Math.max(...positions)) + 1);
+  });
+  return map.mergeOf(source) as ShardMerge;
+}

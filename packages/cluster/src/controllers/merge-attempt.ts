@@ -1,0 +1,166 @@
+/**
+ * One attempt to merge a shard, on a node with a replica of the source (docs/design/sharding.md#merges):
+ *
+ *   begin → send all entries, and again those that change → make the merge certain → freeze the source → send the rest
+ *
+ * An attempt that fails leaves nothing that the next one needs. It begins anew, also if the source is frozen by then.
+ */
+import { type Clock, QuipuError, sleep } from "@quipu/core";
+import type { ShardMerge } from "@quipu/routing";
+import { type Shard, submit } from "@quipu/shard";
+import type { CounterMachine, MergeExport, MergeStep } from "@quipu/state";
+import { readRetained, type StateStore } from "@quipu/store";
+import type { NodeShards } from "../shards/node-shards.ts";
+import type { Topology } from "../topology/topology.ts";
+
+export interface MergeAttemptOptions {
+  readonly merge: ShardMerge;
+  /** A number that no other attempt has. */
+  readonly attempt: number;
+  /** The serving replica of the source. */
+  readonly source: Shard;
+  readonly shards: NodeShards;
+  readonly store: StateStore;
+  readonly topology: Topology;
+  readonly clock: Clock;
+  readonly isClosed: () => boolean;
+  /** The usual size of the entries in one record. It has twice as much at most. */
+  readonly stepBytes?: number | undefined;
+}
+
+/** About 1,500 counters, which take the target a few milliseconds. */
+const stepBytesDefault = 64 * 1024;
+/** The pause before a step is sent again. */
+const repeatMs = 10;
+/** An attempt ends if a step gets no answer in this many tries. */
+const triesMax = 20;
+/** The time for nodes to learn that the merge is certain. They then complete their transactions without delay. */
+const noticeMs = 300;
+/** Transactions are kept away from the source for this long. If one is stuck, the others run for `restMs`. */
+const drainMsMax = 400;
+const restMs = 2_000;
+/** Holds and locks travel while the source is frozen, at about 10 µs each. More would make its clients time out. */
+const lateEntriesMax = 200_000;
+
+/** The reason why a merge should be cancelled, if it still can be. */
+export class MergeRefused extends QuipuError {
+  constructor(text: string) {
+    super("OVERLOADED", text);
+  }
+}
+
+export class MergeAttempt {
+  readonly #options: MergeAttemptOptions;
+  readonly #machine: CounterMachine;
+  readonly #stepBytes: number;
+  #number = 0;
+  #isOver = false;
+
+  constructor(options: MergeAttemptOptions) {
+    this.#options = options;
+    this.#machine = options.source.machine;
+    this.#stepBytes = options.stepBytes ?? stepBytesDefault;
+  }
+
+  /** Resolves when the target has the slots. Rejects with a QuipuError if the attempt cannot go on. */
+  async run(): Promise<void> {
+    const { merge, attempt, store, topology, clock } = this.#options;
+    const machine = this.#machine;
+    this.#refuseIfTooLarge();
+    while (!(await this.#send({ type: "begin", attempt }))) await this.#pause();
+    const entries = machine.beginExport(merge.sourceSlots);
+    try {
+      const sendFull = async (): Promise<void> => {
+        while (entries.byteLength >= this.#stepBytes) await this.#import(entries, false);
+      };
+      await readRetained(store, machine, (entry) => entries.addRetained(entry), sendFull);
+      if (await this.#catchUp(entries)) return;
+      this.#refuseIfTooLarge();
+      const map = await topology.changeMap((present) => present.decideMerge(merge.id, "certain"));
+      if (map.merges.find(({ id }) => id === merge.id)?.phase !== "certain") throw ended("the merge is over");
+      for (let fromMs = clock.monotonicMs() + noticeMs; !(await this.#catchUp(entries));) {
+        const nowMs = clock.monotonicMs();
+        if (nowMs > fromMs + drainMsMax) fromMs = nowMs + restMs;
+        if (nowMs >= fromMs) await this.#send({ type: "freeze", flushes: entries.flushes });
+        if (!machine.isFrozen) await this.#pause();
+      }
+    } finally {
+      this.#isOver = true;
+      entries.close();
+    }
+  }
+
+  get #isCertain(): boolean {
+    const { topology, merge } = this.#options;
+    return this.#machine.isFrozen || topology.map?.merges.find(({ id }) => id === merge.id)?.phase === "certain";
+  }
+
+  #refuseIfTooLarge(): void {
+    const { openHolds, lockPlaces } = this.#machine.statistics;
+    if (openHolds + lockPlaces <= lateEntriesMax || this.#isCertain) return;
+    throw new MergeRefused(`it has more than ${lateEntriesMax} open holds and locks; try again when it has fewer`);
+  }
+
+  /** Sends entries until the target lacks only the latest changes. Resolves to true if that has completed the merge. */
+  async #catchUp(entries: MergeExport): Promise<boolean> {
+    for (;;) {
+      this.#requireSource();
+      if (entries.isOutdated) throw ended("the shard was flushed");
+      const isUpToDate = entries.fill(this.#stepBytes);
+      const { isFrozen } = this.#machine;
+      // The steps of one round go together. They are several if the clients change much, who then have to wait for them.
+      const steps: Promise<void>[] = [];
+      while (entries.byteLength > 2 * this.#stepBytes) steps.push(this.#import(entries, false));
+      if (!isUpToDate || isFrozen || entries.byteLength > 0) steps.push(this.#import(entries, isUpToDate && isFrozen));
+      await Promise.all(steps);
+      if (isUpToDate) return isFrozen;
+    }
+  }
+
+  async #import(entries: MergeExport, isLast: boolean): Promise<void> {
+    const step: MergeStep = {
+      type: "import",
+      attempt: this.#options.attempt,
+      number: ++this.#number,
+      timeMs: this.#machine.logTimeMs,
+      ...entries.origin,
+      mayRefuse: !this.#isCertain,
+      isLast,
+      entries: entries.take(2 * this.#stepBytes),
+    };
+    while (!(await this.#send(step))) await this.#pause();
+  }
+
+  /** Sends a step until it is answered. Resolves to false if the shard wants it again. */
+  async #send(step: MergeStep): Promise<boolean> {
+    const { merge, shards } = this.#options;
+    for (let tries = 1; ; tries++) {
+      this.#requireSource();
+      if (step.type === "freeze" && this.#machine.isFrozen) return true;
+      const handler = step.type === "freeze" ? this.#options.source.handler : shards.handler(merge.target);
+      const answer = await submit(handler, { type: "merge", merge, step }).catch((error: unknown) => {
+        if (!(error instanceof QuipuError) || tries === triesMax) throw error;
+      });
+      const outcome = answer?.outcome;
+      if (outcome === undefined) await sleep(this.#options.clock, tries * repeatMs);
+      else if (outcome.type !== "error") return outcome.type === "ok";
+      else if (outcome.code === "OVERLOADED")
+        throw new MergeRefused(`shard ${merge.target} is short of memory or disk`);
+      else throw ended(`its step "${step.type}" got ${outcome.code}`);
+    }
+  }
+
+  #pause(): Promise<void> {
+    return sleep(this.#options.clock, repeatMs);
+  }
+
+  #requireSource(): void {
+    const { source, isClosed } = this.#options;
+    if (this.#isOver || isClosed() || !source.isServing || source.machine !== this.#machine)
+      throw ended("the replica has stopped");
+  }
+}
+
+function ended(why: string): QuipuError {
+  return new QuipuError("CONFLICT", `an attempt to merge it has ended: ${why}`);
+}

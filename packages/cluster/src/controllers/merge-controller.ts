@@ -1,0 +1,144 @@
+/**
+ * Executes the merges that are announced in the cluster's metadata (docs/design/sharding.md#merges). Each pass derives
+ * its work from the metadata, so another node continues if this one fails.
+ *
+ *   leader of the target   lets its log jump above that of the source; cleans up after a cancelled merge
+ *   leader of the source   sends its entries to the target, and freezes it (merge-attempt.ts)
+ *   both                   update the shard map
+ *   every node             deletes the source a little later
+ */
+import { lsn, type Random } from "@quipu/core";
+import type { AnnouncedMerge } from "@quipu/routing";
+import { Controller, submit } from "@quipu/shard";
+import type { StateStore } from "@quipu/store";
+import type { ClusterControllerContext } from "./controller-context.ts";
+import { MergeAttempt, MergeRefused } from "./merge-attempt.ts";
+
+export interface MergeSettings {
+  /** The usual size of the entries in one record. */
+  readonly stepBytes?: number;
+  /** The time for which a source stays after its merge, so that slow nodes and readers get the end of its log. */
+  readonly keepMs?: number;
+}
+
+export interface MergeControllerOptions extends ClusterControllerContext {
+  readonly random: Random;
+  readonly store: StateStore;
+  readonly settings?: MergeSettings | undefined;
+  /** Closes the log of a merged shard, and deletes this node's part of it. */
+  readonly dropLog: (shard: number) => Promise<void>;
+}
+
+const checkIntervalMs = 100;
+const keepMsDefault = 10_000;
+/** A node gives up its requests to a merged shard after this time. The clients of the target wait meanwhile. */
+const unansweredMsMax = 3_000;
+
+/** The background task that executes announced merges. */
+export class MergeController {
+  readonly #options: MergeControllerOptions;
+  readonly #loop: Controller;
+  /** The work in progress, by shard. */
+  readonly #busy = new Map<number, Promise<unknown>>();
+  /** The time at which this node learned of each merged shard. Infinity once it has deleted the shard. */
+  readonly #endedMs = new Map<number, number>();
+  #deleting: Promise<void> = Promise.resolve();
+
+  constructor(options: MergeControllerOptions) {
+    this.#options = options;
+    this.#loop = new Controller(options, {
+      name: "merges",
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
+  }
+
+  /** Stops the controller. It waits only for work on the disk; the rest ends when the shards stop. */
+  async close(): Promise<void> {
+    void this.#loop.close();
+    await this.#deleting.catch(() => undefined);
+  }
+
+  async #reconcile(): Promise<void> {
+    const { merges = [], merged = [] } = this.#options.topology.map ?? {};
+    for (const merge of merges) {
+      this.#lead(merge.target, () => this.#asTarget(merge));
+      if (merge.phase !== "cancelled") this.#lead(merge.source, () => this.#asSource(merge));
+    }
+    for (const { source } of merged)
+      if (!this.#loop.isClosed && this.#mayDelete(source)) await (this.#deleting = this.#delete(source));
+  }
+
+  /** Starts `work` if this node leads the shard. It goes on if the leadership ends, until another node takes over. */
+  #lead(shard: number, work: () => Promise<void>): void {
+    const { logs, chainOf, shards } = this.#options;
+    const leads = logs.has(shard) && chainOf(shard).isLeader && shards.find(shard)?.isServing === true;
+    if (!leads || this.#busy.has(shard)) return;
+    this.#busy.set(
+      shard,
+      this.#loop.attempt(work, shard).finally(() => this.#busy.delete(shard)),
+    );
+  }
+
+  async #asTarget(merge: AnnouncedMerge): Promise<void> {
+    const { shards, topology, logs } = this.#options;
+    const { machine, handler } = shards.of(merge.target);
+    if (merge.phase === "cancelled") {
+      for (let isDone = false; !isDone;) {
+        const { outcome } = await submit(handler, { type: "merge", merge, step: { type: "cancel" } });
+        isDone = outcome.type !== "integer";
+      }
+      await topology.changeMap((map) => map.with({ merges: map.merges.filter(({ id }) => id !== merge.id) }));
+    } else if (machine.epoch >= merge.targetEpoch) await this.#complete(merge);
+    else if (!this.#hasJumped(merge)) {
+      const { log, segment } = logs.get(merge.target) ?? {};
+      if (segment !== undefined) await log?.reconfigure(segment.engine, undefined, segment, lsn(merge.base));
+    }
+  }
+
+  #hasJumped({ target, base }: AnnouncedMerge): boolean {
+    const segment = this.#options.logs.get(target)?.segment;
+    return (segment?.jumpsTo ?? segment?.base ?? 0) >= base;
+  }
+
+  async #asSource(merge: AnnouncedMerge): Promise<void> {
+    const { shards, topology, random, store, clock, settings } = this.#options;
+    const source = shards.of(merge.source);
+    // This node may still be applying earlier splits and merges of the two shards.
+    const isReady = source.machine.epoch >= merge.sourceEpoch - 1 && !source.machine.isSplitting;
+    if (!isReady || shards.map.epochOf(merge.target) !== merge.targetEpoch - 1 || !this.#hasJumped(merge)) return;
+    const isClosed = (): boolean => this.#loop.isClosed;
+    const attempt = random.uint32() * 2 ** 20 + random.below(2 ** 20);
+    try {
+      await new MergeAttempt({ merge, attempt, source, shards, store, topology, clock, isClosed, ...settings }).run();
+    } catch (error) {
+      if (error instanceof MergeRefused) await topology.changeMap((map) => map.decideMerge(merge.id, "cancelled"));
+      throw error;
+    }
+    await this.#complete(merge);
+  }
+
+  async #complete({ id }: AnnouncedMerge): Promise<void> {
+    // This node's copy of the map may be from before the merge became certain. The change then fails, and is made again.
+    await this.#options.topology.changeMap((map) => map.decideMerge(id, "certain").join(id));
+  }
+
+  #mayDelete(shard: number): boolean {
+    const { shards, clock, logs, settings } = this.#options;
+    const endedMs = this.#endedMs.get(shard) ?? clock.monotonicMs();
+    this.#endedMs.set(shard, endedMs);
+    if (endedMs === Infinity) return false;
+    const agoMs = clock.monotonicMs() - endedMs;
+    if (shards.map.endOf(shard) === undefined) return agoMs >= unansweredMsMax;
+    if (logs.has(shard) && agoMs < (settings?.keepMs ?? keepMsDefault)) return false;
+    return shards.find(shard) === undefined || shards.requestLeave(shard);
+  }
+
+  async #delete(shard: number): Promise<void> {
+    const { shards, dropLog } = this.#options;
+    await shards.end(shard);
+    await dropLog(shard);
+    if (await shards.hasState(shard).catch(() => true)) await shards.removeState(shard);
+    this.#endedMs.set(shard, Infinity);
+  }
+}
