@@ -262,9 +262,11 @@ function clusterSection({ version, engine, cluster, node, shards, endpoints }: N
       const commandsPerSecond = led.reduce((sum, shard) => sum + shard.commandsPerSecond, 0);
       return { name, isLeader, isReachable, isReady, membership, isDrained, commandsPerSecond, lag, problem, http };
     }),
-    shards: (cluster?.shards ?? []).map(({ shard, leader, replicas, commandsPerSecond, move, split, mergesInto, disputed }) => {
-      return { shard, leader, replicas, commandsPerSecond, move, split, mergesInto, disputed };
-    }),
+    shards: (cluster?.shards ?? []).map(
+      ({ shard, leader, replicas, commandsPerSecond, move, split, mergesInto, disputed }) => {
+        return { shard, leader, replicas, commandsPerSecond, move, split, mergesInto, disputed };
+      },
+    ),
   };
 }
 
