@@ -58,7 +58,7 @@ export { isMoving, place, type Placement, replicaNodes } from "./topology/placem
 export { type PlannerInput, systemShard } from "./planner/planner-input.ts";
 export { defaultPlannerSettings } from "./planner/planner-settings.ts";
 export { planCluster } from "./planner/planner.ts";
-export { upperHalf } from "./planner/splits.ts";
+export { upperPart } from "./planner/splits.ts";
 export type { PlannerStep } from "./planner/draft.ts";
 export type { SurvivingShard } from "./recovery/surviving-logs.ts";
 export { recoverCluster, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";

@@ -52,6 +52,7 @@ class PlannedCluster extends PlacedCluster {
       random: new SeededRandom(number),
       settings: { ...defaultPlannerSettings, lostMs, shardsPerNodeMax: 0 },
       split: () => Promise.reject(new Error("no split is expected")),
+      merge: () => Promise.reject(new Error("no merge is expected")),
       onStep: (step) => this.steps.push({ ...step, by: number }),
       onFailure: (_, error) => this.failures.push(error.message),
       onFatal: (error) => host.fatal.push(error),

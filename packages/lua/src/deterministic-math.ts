@@ -27,15 +27,15 @@ function plus(a: Pair, b: Pair): Pair {
 }
 
 /** Returns the upper 26 bits of a double's significand, as a double. */
-function upperHalf(value: number): number {
+function upperPart(value: number): number {
   const shifted = value * 134_217_729;
   return shifted - (shifted - value);
 }
 
 function times(a: Pair, b: Pair): Pair {
   const product = a.high * b.high;
-  const aUpper = upperHalf(a.high);
-  const bUpper = upperHalf(b.high);
+  const aUpper = upperPart(a.high);
+  const bUpper = upperPart(b.high);
   const aLower = a.high - aUpper;
   const bLower = b.high - bUpper;
   const error = aUpper * bUpper - product + aUpper * bLower + aLower * bUpper + aLower * bLower;

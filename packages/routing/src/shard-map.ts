@@ -25,6 +25,8 @@ export interface ShardSplit {
   /** The epoch that both shards have after the split. */
   readonly epoch: number;
   readonly leaving: SlotSet;
+  /** Set if the planner has asked for the split, and not an operator. */
+  readonly isPlanned?: true;
 }
 
 /** A merge, which gives all slots of `source` to `target`, and ends the source. The slots are those before it. */
@@ -243,10 +245,12 @@ export class ShardMap implements ShardHistory {
   }
 
   /** Returns the map with a newly announced split. {@link ShardMap.refusalOfSplit} must allow the split. */
-  announce(shard: number, leaving: SlotSet): ShardMap {
+  announce(shard: number, leaving: SlotSet, isPlanned: boolean = false): ShardMap {
     const refusal = this.refusalOfSplit(shard, leaving);
     invariant(refusal === undefined, `a split that is not possible was announced: ${refusal}`);
-    return this.#knowing([{ shard, child: this.nextShard, epoch: this.epochOf(shard) + 1, leaving }]);
+    return this.#knowing([
+      { shard, child: this.nextShard, epoch: this.epochOf(shard) + 1, leaving, ...(isPlanned && { isPlanned }) },
+    ]);
   }
 
   /**

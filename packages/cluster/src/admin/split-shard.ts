@@ -4,7 +4,7 @@ import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { SlotSpan } from "../planner/planner-input.ts";
-import { upperHalf } from "../planner/splits.ts";
+import { upperPart } from "../planner/splits.ts";
 import { isMoving } from "../topology/placement.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
@@ -42,7 +42,7 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     const untilMs = admin.deadlineMs();
     const own = admin.node.shards.map.rangesOf(shard);
     const half = (): readonly SlotSpan[] =>
-      own.length === 0 ? [] : upperHalf({ slots: own, busiestSlots: [], commandsPerSecond: 0 }, "keys");
+      own.length === 0 ? [] : upperPart({ slots: own, busiestSlots: [], commandsPerSecond: 0 }, "keys");
     const leaving = SlotSet.of((slots ?? half()).map(({ first, last }) => [first, last]));
     const split = await requestSplit(admin.node, shard, leaving);
     const wait = { timeoutMs: untilMs - admin.clock.monotonicMs(), pollMs };
@@ -61,7 +61,12 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
  * after which it is certain to happen. Rejects with INVALID_ARGUMENT if these slots cannot leave the shard, with
  * OVERLOADED while the shard is moving, and with the metadata store's error if there is no quorum.
  */
-export async function requestSplit(node: ClusterNode, shard: number, leaving: SlotSet): Promise<ShardSplit> {
+export async function requestSplit(
+  node: ClusterNode,
+  shard: number,
+  leaving: SlotSet,
+  isPlanned: boolean = false,
+): Promise<ShardSplit> {
   const { topology } = node;
   if (topology === undefined) {
     throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have one shard, which cannot be split");
@@ -72,7 +77,7 @@ export async function requestSplit(node: ClusterNode, shard: number, leaving: Sl
   const map = await topology.changeMap((present) => {
     const refusal = present.refusalOfSplit(shard, leaving);
     if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
-    return present.announce(shard, leaving);
+    return present.announce(shard, leaving, isPlanned);
   });
   return map.splitOf(shard) as ShardSplit;
 }

@@ -20,10 +20,7 @@ export interface StoredMap {
 type StoredMerge<Merge> = Omit<Merge, "sourceSlots" | "targetSlots"> &
   Readonly<Record<"sourceSlots" | "targetSlots", readonly Slots[]>>;
 
-interface StoredSplit {
-  readonly shard: number;
-  readonly child: number;
-  readonly epoch: number;
+interface StoredSplit extends Omit<ShardSplit, "leaving"> {
   readonly leaving: readonly Slots[];
 }
 

@@ -23,7 +23,9 @@ export type PlannerStep =
   /** Makes a node that has a replica the shard's leader, by putting it first in the placement. */
   | { readonly type: "lead"; readonly shard: number; readonly node: number; readonly reason: string }
   /** Splits these slots off into a new shard on the same nodes. */
-  | { readonly type: "split"; readonly shard: number; readonly slots: readonly SlotSpan[]; readonly reason: string };
+  | { readonly type: "split"; readonly shard: number; readonly slots: readonly SlotSpan[]; readonly reason: string }
+  /** Gives all slots of the shard to the shard `into`. */
+  | { readonly type: "merge"; readonly shard: number; readonly into: number; readonly reason: string };
 
 export interface Plan {
   /** The steps: at most one for each shard. */
@@ -234,7 +236,7 @@ function availabilityOf(
 const commandsPerNode = 100_000;
 const bytesPerNode = 4 * 1024 ** 3;
 /** The load of an idle shard (heartbeats, checkpoints, a table entry). It equals 1,000 commands/s. */
-const idleWork = 0.01;
+export const idleWork = 0.01;
 
 /** The largest valid `size` label. Larger values are taken for typing errors. */
 const sizeMax = 1_000;

@@ -52,20 +52,54 @@ function evenOut(draft: Draft): boolean {
   if (members.every((node) => Math.abs(share(node) - average) <= unevenMin * average)) return false;
   for (const source of members.toSorted((left, right) => share(right) - share(left))) {
     const most = share(source) - gainMin * average;
-    const options = draft.shards.flatMap((shard) => {
-      if (shard.leader !== source.node || !mayHandOver(draft, shard)) return [];
-      return leaderCandidates(draft, shard).map((target) => ({
-        shard,
-        target,
-        busier: busierAfter(shard, source, target),
-      }));
-    });
+    const options = handOversOf(draft, source).map(({ shard, target }) => ({
+      shard,
+      target,
+      busier: busierAfter(shard, source, target),
+    }));
     const best = smallest(options, ({ busier }) => [busier]);
-    if (best === undefined || best.busier >= most) continue;
+    if (best === undefined) continue;
+    if (best.busier >= most) {
+      if (share(source) > (1 + unevenMin) * average && passOn(draft, source, most)) return true;
+      continue;
+    }
     const percent = (node: DraftNode): string => `${Math.round((100 * share(node)) / average)} %`;
     const why = `${source.name} leads ${percent(source)} of the average load, ${best.target.name} ${percent(best.target)}`;
     handOver(draft, best.shard, best.target, why);
     return true;
+  }
+  return false;
+}
+
+interface HandOver {
+  readonly shard: DraftShard;
+  readonly target: DraftNode;
+}
+
+function handOversOf(draft: Draft, { node }: DraftNode): readonly HandOver[] {
+  return draft.shards
+    .filter((shard) => shard.leader === node && mayHandOver(draft, shard))
+    .flatMap((shard) => leaderCandidates(draft, shard).map((target) => ({ shard, target })));
+}
+
+/**
+ * With few shards, the nodes that lead little may have no replica of what `source` leads. Then it gives a shard to a
+ * node that passes on one of its own, and so on. Plans the shortest such chain that leaves all its nodes below `most`.
+ */
+function passOn(draft: Draft, source: DraftNode, most: number): boolean {
+  const chains = new Map<DraftNode, readonly HandOver[]>([[source, []]]);
+  for (const [node, chain] of chains) {
+    const last = chain.at(-1);
+    const load = node.leaderLoad + (last === undefined ? 0 : leaderWork(last.shard));
+    if (last !== undefined && load / node.size < most) {
+      for (const { shard, target } of chain)
+        handOver(draft, shard, target, `${source.name} leads much more than ${node.name}`);
+      return true;
+    }
+    for (const next of handOversOf(draft, node)) {
+      if (!chains.has(next.target) && (load - leaderWork(next.shard)) / node.size < most)
+        chains.set(next.target, [...chain, next]);
+    }
   }
   return false;
 }

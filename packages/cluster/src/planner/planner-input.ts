@@ -40,6 +40,8 @@ export interface PlannedReplica {
 export interface PlannedShard {
   readonly shard: number;
   readonly slots: readonly SlotSpan[];
+  /** Who has made the shard. If absent, the planner does not end it. */
+  readonly origin?: "bootstrap" | "operator" | "planner";
   readonly bytes: number;
   /** The size of its files. With idempotency keys, it can be many times its memory. */
   readonly diskBytes: number;
@@ -74,6 +76,8 @@ export interface PlannerInput {
   readonly shards: readonly PlannedShard[];
   /** The number of replicas that a shard should have. */
   readonly replicas: number;
+  /** The time since the number of nodes last changed. Default: 0, so that no shards are merged. */
+  readonly calmMs?: number;
 }
 
 /**

@@ -8,6 +8,8 @@ export interface PlannerSettings {
   readonly moveCooldownMs: number;
   /** The minimum time between two changes of a shard's leader for balance. Each costs its clients an election. */
   readonly leaderCooldownMs: number;
+  /** The time for which a cluster must have had its number of nodes before shards are merged. */
+  readonly mergeCalmMs: number;
   /** The maximum number of replicas that are copied to one node at the same time. */
   readonly copiesPerNodeMax: number;
   /** A node above this CPU utilization (0 to 1) gets no replicas for balance, because copying would slow down its clients. */
@@ -32,11 +34,14 @@ export const defaultPlannerSettings: PlannerSettings = {
   // Load changes within minutes, and a move pays off only if it lasts.
   moveCooldownMs: 300_000,
   leaderCooldownMs: 60_000,
+  // Longer than the step from one node that leaves to the next.
+  mergeCalmMs: 30_000,
   copiesPerNodeMax: 2,
   cpuShareMax: 0.9,
   memoryShareMax: 0.8,
   splitBytesMin: 16 * 1024 * 1024,
   splitCommandsMin: 2_000,
-  shardBytesMax: 512 * 1024 * 1024,
+  // About 50 million counters, which a new replica has after two minutes.
+  shardBytesMax: 4 * 1024 ** 3,
   shardsPerNodeMax: 32,
 };

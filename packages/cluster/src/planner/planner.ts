@@ -1,5 +1,5 @@
 /**
- * The planner: computes the next few moves, splits and leader changes from the current state of the cluster. It is a
+ * The planner: computes the next few moves, splits, merges and leader changes from the current state of the cluster. It is a
  * pure function without memory, so any node can make the next plan, and a step that was lost is simply planned again.
  *
  * Each shard gets at most one step. In order of priority (docs/design/sharding.md#planner):
@@ -9,13 +9,15 @@
  *   3. spread replicas over zones
  *   4. balance the load over the nodes
  *   5. balance the leaders over the nodes
+ *   6. if nothing else is to do: split a shard so that the load can be balanced, or merge two
  */
-import type { PlannerInput } from "./planner-input.ts";
 import { Draft, type Plan, sizeLabel } from "./draft.ts";
 import { planLeaders } from "./leaders.ts";
+import { planMerge } from "./merges.ts";
+import type { PlannerInput } from "./planner-input.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "./planner-settings.ts";
 import { repairReplicas, spreadReplicas } from "./replicas.ts";
-import { planSplit } from "./splits.ts";
+import { planSplit, planSplitForBalance } from "./splits.ts";
 
 /** Returns the next steps for a cluster. Plans none unless a majority of its nodes is reachable. */
 export function planCluster(input: PlannerInput, settings: PlannerSettings = defaultPlannerSettings): Plan {
@@ -30,6 +32,8 @@ export function planCluster(input: PlannerInput, settings: PlannerSettings = def
   planSplit(draft);
   spreadReplicas(draft);
   planLeaders(draft);
+  planSplitForBalance(draft);
+  planMerge(draft, input.calmMs ?? 0);
   return { steps: draft.steps, remarks: draft.remarks };
 }
 

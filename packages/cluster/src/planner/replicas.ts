@@ -17,11 +17,13 @@ import {
   sum,
 } from "./draft.ts";
 import { systemShard } from "./planner-input.ts";
+import { shardsToSplit } from "./splits.ts";
 
 /** The load counts as balanced if every node is within this share of the average. */
 const unevenMin = 0.1;
 /** A move must reduce the load of the busier of its two nodes by at least this share of the average. */
 const gainMin = 0.05;
+const farLess = 0.6;
 
 /** A new replica needs this multiple of its files on the disk. The rest is for its log and its merges. */
 const diskFactor = 1.5;
@@ -30,8 +32,14 @@ const remarkMs = 30_000;
 
 /** Replaces replicas that are lost, missing or on a draining node, and removes surplus ones. */
 export function repairReplicas(draft: Draft): void {
+  const toSplit = shardsToSplit(draft);
   for (const shard of placed(draft)) {
-    if (isOnEveryNode(draft, shard)) continue;
+    // A shard that all nodes have is split first. Its parts can then go to any of them without a copy.
+    const waits =
+      shard.placement === undefined &&
+      isSettled(draft, shard) &&
+      (shard.isJustSplit === true || toSplit.includes(shard));
+    if (waits || isOnEveryNode(draft, shard)) continue;
     if (shard.placement === undefined) placeOnFew(draft, shard);
     else if (hasMajority(draft, shard)) repair(draft, shard);
     else
@@ -51,7 +59,8 @@ export function spreadReplicas(draft: Draft): void {
     draft.remarks.push(`nothing is moved for balance while ${away.name} is away`);
     return;
   }
-  for (const shard of placed(draft)) if (isSettled(draft, shard)) spreadOverZones(draft, shard);
+  for (const shard of placed(draft))
+    if (shard.placement !== undefined && isSettled(draft, shard)) spreadOverZones(draft, shard);
   while (evenOut(draft)) {
     // This terminates: each move uses up a shard, which gets no second step.
   }
@@ -149,8 +158,14 @@ function bestTarget(draft: Draft, shard: DraftShard, others: readonly number[]):
   return smallest(able, (node) => [draft.zoneConflicts([...others, node.node]), (node.work + work) / node.size]);
 }
 
-function canTake({ settings }: Draft, node: DraftNode, { bytes, diskBytes }: DraftShard): boolean {
-  if (node.availability !== "healthy" || node.copies >= settings.copiesPerNodeMax) return false;
+function canTake(draft: Draft, node: DraftNode, shard: DraftShard): boolean {
+  return (
+    node.availability === "healthy" && node.copies < draft.settings.copiesPerNodeMax && hasRoomFor(draft, node, shard)
+  );
+}
+
+/** True if the node has memory and disk for one more copy of the shard. */
+export function hasRoomFor({ settings }: Draft, node: DraftNode, { bytes, diskBytes }: DraftShard): boolean {
   if (diskFactor * (node.copiedBytes + diskBytes) >= node.diskRoomBytes) return false;
   return node.bytesMax === undefined || node.bytes + bytes <= node.bytesMax * settings.memoryShareMax;
 }
@@ -221,8 +236,9 @@ function bestMove(draft: Draft, source: DraftNode, targets: readonly DraftNode[]
       ({ node, sinceMs }) =>
         !shard.nodes.includes(node) &&
         // The pause after a move does not apply to a node that has come up since, because nodes often join one after
-        // another.
-        shard.movedAgoMs >= Math.min(draft.settings.moveCooldownMs, sinceMs + 1) &&
+        // another. Nor does it to one with far less work, which no noise explains.
+        (shard.movedAgoMs >= Math.min(draft.settings.moveCooldownMs, sinceMs + 1) ||
+          relativeLoad(draft.node(node)) < farLess * relativeLoad(source)) &&
         draft.zoneConflicts([...rest, node]) <= present &&
         canTake(draft, draft.node(node), shard),
     );

@@ -1,60 +1,138 @@
 /**
- * Chooses the next shard to split: one that takes too long to copy, or that is too large a share of a node's load to be
- * balanced. If half of its commands are for one slot, that slot, with the hottest counter, gets a shard of its own.
+ * Chooses the next shard to split. The aim is one shard for each node to lead, and a few more if the nodes cannot be
+ * evenly busy otherwise. If half of a shard's commands are for one slot, that slot gets a shard of its own.
  *
- * In a large cluster, the first shard gives away all slots but one. Every node has a replica of it, so its keys are a
- * cost on all nodes.
+ * The first shard gives away all slots but one. Every node has a replica of it, so its keys are a cost on all nodes.
  *
  * Shards are split only if the cluster has more nodes than a shard has replicas. Otherwise every node has all data
  * anyway, and one log is faster.
  */
-import { type Draft, type DraftShard, isSettled, replicaWork, smallest, sum } from "./draft.ts";
+import { slotCount } from "@quipu/routing";
+import {
+  type Draft,
+  type DraftNode,
+  type DraftShard,
+  idleWork,
+  isSettled,
+  replicaWork,
+  smallest,
+  sum,
+} from "./draft.ts";
 import { type SlotSpan, systemShard } from "./planner-input.ts";
 
-/**
- * A shard with more than this share of a node's average load may be split. Nodes can then be balanced to about this
- * share.
- */
-const shareMax = 0.2;
+/** A shard with a larger share is split: see {@link sharesOf}. */
+const shareMax = 1.45;
+/** If moves leave a node further than this from the average work, a shard is cut in two, so that smaller parts can move. */
+const unevenMax = 0.17;
 /** A slot with at least this share of its shard's commands is split off alone. */
 const hotShareMin = 0.5;
 
-interface Cause {
-  readonly text: string;
-  /** The quantity that the split should divide evenly. */
-  readonly of: "keys" | "commands";
+/** Returns a function that gives the load of a shard, where 1 is what each node should lead. */
+export function sharesOf({ nodes, shards }: Draft): (shard: DraftShard) => number {
+  // In an idle cluster, the slots count. So a quiet night changes nothing.
+  const loadOf = (shard: DraftShard): number =>
+    replicaWork(shard) - idleWork + (idleWork * slotsIn(shard.slots)) / slotCount;
+  // The figures of the first shard are too high for a while after it has given its slots away.
+  const all = sum(
+    shards.filter(({ shard, slots }) => shard !== systemShard || slotsIn(slots) > 1),
+    loadOf,
+  );
+  const staying = nodes.filter(({ isAlive, isDraining }) => isAlive && !isDraining).length;
+  return (shard) => (staying * loadOf(shard)) / all;
+}
+
+/** Returns the number of shards above which they are merged, and from which none is split only to even out the nodes. */
+export function enoughShards({ nodes }: Draft): number {
+  return 1 + Math.ceil(1.5 * nodes.length);
+}
+
+function maySplit({ nodes, replicas, shards, settings }: Draft): boolean {
+  const staying = nodes.filter(({ availability }) => availability !== "draining" && availability !== "lost");
+  if (staying.length <= replicas || shards.length >= settings.shardsPerNodeMax * nodes.length) return false;
+  return nodes.every(({ availability }) => availability !== "away");
+}
+
+/** True if the shard is busy or large enough for two. `factor` multiplies its load. */
+function isWorthIt({ settings }: Draft, { slots, commandsPerSecond, bytes }: DraftShard, factor: number = 1): boolean {
+  return (
+    slotsIn(slots) > 1 &&
+    (factor * commandsPerSecond >= settings.splitCommandsMin || factor * bytes >= settings.splitBytesMin)
+  );
+}
+
+/** Returns the shards that are too large or too busy. */
+export function shardsToSplit(draft: Draft): readonly DraftShard[] {
+  const { nodes, replicas, shards, settings } = draft;
+  if (!maySplit(draft)) return [];
+  const shareOf = sharesOf(draft);
+  return shards.filter((shard) =>
+    shard.shard === systemShard
+      ? isWorthIt(draft, shard, Math.max(1, (nodes.length - replicas) / replicas))
+      : isWorthIt(draft, shard) && (shard.bytes > settings.shardBytesMax || shareOf(shard) > shareMax),
+  );
+}
+
+function isFree(draft: Draft, shard: DraftShard): boolean {
+  return !shard.hasStepOrIsBusy && shard.isJustSplit !== true && isSettled(draft, shard);
 }
 
 /** Plans at most one split, because the resulting load is known only afterwards. */
 export function planSplit(draft: Draft): void {
-  const { nodes, replicas, shards, settings } = draft;
-  if (nodes.length <= replicas || shards.length >= settings.shardsPerNodeMax * nodes.length) return;
-  if (nodes.some(({ availability }) => availability === "away")) return;
-  const average = sum(nodes, ({ work }) => work) / sum(nodes, ({ size }) => size);
-  const isFree = (shard: DraftShard): boolean =>
-    !shard.hasStepOrIsBusy && shard.isJustSplit !== true && isSettled(draft, shard);
-  const able = shards.filter((shard) => isFree(shard) && slotsIn(shard.slots) > 1);
-  const tooLarge = able.filter((shard) => causeOf(draft, shard, average) !== undefined);
-  const shard = smallest(tooLarge, (each) => [-replicaWork(each)]);
-  const cause = shard === undefined ? undefined : causeOf(draft, shard, average);
-  if (shard === undefined || cause === undefined) return spareFirstShard(draft, able);
-  const hottest = hottestSlot(draft, shard);
-  const slots = hottest === undefined ? upperHalf(shard, cause.of) : [{ first: hottest, last: hottest }];
-  const how = hottest === undefined ? "half of them leave it" : `most of them are for slot ${hottest}, which leaves it`;
-  draft.add(shard, { type: "split", shard: shard.shard, slots, reason: `${cause.text}; ${how}` });
+  const shard = smallest(
+    shardsToSplit(draft).filter((each) => isFree(draft, each)),
+    (each) => [-replicaWork(each)],
+  );
+  if (shard === undefined) return;
+  if (shard.shard === systemShard) return spareFirstShard(draft, shard);
+  const share = sharesOf(draft)(shard);
+  const figures = `${Math.round(shard.commandsPerSecond)} commands/s and keys of ${Math.round(shard.bytes / 1024 ** 2)} MiB`;
+  const why = share > shareMax ? `enough for ${share.toFixed(1)} nodes to lead` : "too much to copy quickly";
+  split(draft, shard, Math.max(2, Math.round(share)), `it has ${figures}, ${why}`);
 }
 
-/**
- * Splits all slots but one off the first shard, if most nodes would not need its keys and the wasted effort justifies a
- * new shard.
- */
-function spareFirstShard(draft: Draft, able: readonly DraftShard[]): void {
-  const { nodes, replicas, settings } = draft;
-  const first = able.find(({ shard }) => shard === systemShard);
-  const needless = (nodes.length - replicas) / replicas;
-  if (first === undefined || needless <= 1) return;
-  const isBusy = needless * first.commandsPerSecond >= settings.splitCommandsMin;
-  if (!isBusy && needless * first.bytes < settings.splitBytesMin) return;
+/** Halves a shard of the busiest node, if the nodes are uneven and no move is left to make. */
+export function planSplitForBalance(draft: Draft): void {
+  const { nodes, shards, settings } = draft;
+  if (!maySplit(draft) || shards.length >= enoughShards(draft) || !shards.every((shard) => isFree(draft, shard)))
+    return;
+  if (
+    shards.some(
+      ({ movedAgoMs, ledAgoMs }) => movedAgoMs < settings.moveCooldownMs || ledAgoMs < settings.leaderCooldownMs,
+    )
+  )
+    return;
+  const members = nodes.filter(({ availability }) => availability === "healthy");
+  const relative = (of: "work" | "leaderLoad", node: DraftNode): number =>
+    (node[of] * sum(members, ({ size }) => size)) / (node.size * sum(members, (each) => each[of]));
+  const of = members.some((node) => Math.abs(relative("work", node) - 1) > unevenMax) ? "work" : "leaderLoad";
+  const busiest = smallest(members, (node) => [-relative(of, node)]);
+  if (busiest === undefined || (of === "leaderLoad" && relative(of, busiest) <= shareMax)) return;
+  const own = shards.filter((shard) =>
+    of === "work" ? shard.nodes.includes(busiest.node) : shard.leader === busiest.node,
+  );
+  const shard = smallest(
+    own.filter((each) => each.shard !== systemShard && isWorthIt(draft, each)),
+    (each) => [-replicaWork(each)],
+  );
+  if (shard !== undefined)
+    split(draft, shard, 2, `${busiest.name} has the most work, and no whole shard can go elsewhere`);
+}
+
+/** Plans the first of the splits that cut a shard into equal `parts`. */
+function split(draft: Draft, shard: DraftShard, parts: number, why: string): void {
+  const hottest = hottestSlot(draft, shard);
+  const leaving = Math.floor(parts / 2) / parts;
+  const of = shard.commandsPerSecond >= draft.settings.splitCommandsMin ? "commands" : "keys";
+  const slots = hottest === undefined ? upperPart(shard, of, leaving) : [{ first: hottest, last: hottest }];
+  const how =
+    hottest === undefined
+      ? `${Math.round(100 * leaving)} % leave it`
+      : `most commands are for slot ${hottest}, which leaves it`;
+  draft.add(shard, { type: "split", shard: shard.shard, slots, reason: `${why}; ${how}` });
+}
+
+function spareFirstShard(draft: Draft, first: DraftShard): void {
+  const { nodes, replicas } = draft;
   const numbers = numbersOf(first.slots);
   const staying = numbers.find((slot) => first.busiestSlots.every((busy) => busy.slot !== slot)) ?? numbers[0] ?? 0;
   const slots = first.slots
@@ -67,18 +145,6 @@ function spareFirstShard(draft: Draft, able: readonly DraftShard[]): void {
   draft.add(first, { type: "split", shard: first.shard, slots, reason });
 }
 
-function causeOf({ settings }: Draft, shard: DraftShard, average: number): Cause | undefined {
-  const { bytes, commandsPerSecond } = shard;
-  const size = `${Math.round(bytes / 1024 ** 2)} MiB`;
-  if (bytes > settings.shardBytesMax) return { of: "keys", text: `it has keys of ${size}, too much to copy quickly` };
-  if (replicaWork(shard) <= shareMax * average) return undefined;
-  const share = `${Math.round((100 * replicaWork(shard)) / average)} % of what a node does on average`;
-  if (commandsPerSecond >= settings.splitCommandsMin) {
-    return { of: "commands", text: `it is ${share}, and gets ${Math.round(commandsPerSecond)} commands/s` };
-  }
-  return bytes < settings.splitBytesMin ? undefined : { of: "keys", text: `it is ${share}, and has keys of ${size}` };
-}
-
 function hottestSlot({ settings }: Draft, { busiestSlots, commandsPerSecond }: DraftShard): number | undefined {
   const hottest = smallest(busiestSlots, (each) => [-each.commandsPerSecond]);
   if (hottest === undefined || hottest.commandsPerSecond < settings.splitCommandsMin) return undefined;
@@ -86,25 +152,26 @@ function hottestSlot({ settings }: Draft, { busiestSlots, commandsPerSecond }: D
 }
 
 /**
- * Returns the upper slots of a shard that have half of its keys (assumed to be spread evenly), or half of its commands
+ * Returns the upper slots of a shard that have the share `part` of its keys (assumed to be spread evenly), or of its commands
  * (as far as their slots are known). At least one slot leaves and one stays. If the shard has only one slot, returns
  * that.
  */
-export function upperHalf(
+export function upperPart(
   { slots, busiestSlots, commandsPerSecond }: Pick<DraftShard, "slots" | "busiestSlots" | "commandsPerSecond">,
   of: "keys" | "commands",
+  part: number = 0.5,
 ): readonly SlotSpan[] {
   const busiest = new Map(of === "keys" ? [] : busiestSlots.map((each) => [each.slot, each.commandsPerSecond]));
   const count = slotsIn(slots);
   const others = Math.max(1, commandsPerSecond - sum([...busiest.values()], (each) => each));
   const weightOf = (slot: number): number => busiest.get(slot) ?? others / Math.max(1, count - busiest.size);
   const numbers = numbersOf(slots);
-  const half = sum(numbers, weightOf) / 2;
+  const kept = sum(numbers, weightOf) * (1 - part);
   let staying = 1;
   for (let weight = weightOf(numbers[0] as number); staying < count - 1; staying++) {
     const next = weightOf(numbers[staying] as number);
-    // If the midpoint falls within a slot, cut at the nearer side of it.
-    if (weight + next / 2 > half) break;
+    // If the cut falls within a slot, cut at the nearer side of it.
+    if (weight + next / 2 > kept) break;
     weight += next;
   }
   const from = numbers[Math.min(staying, count - 1)] as number;

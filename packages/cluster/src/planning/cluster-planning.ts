@@ -7,6 +7,7 @@
  */
 import { clusterNodesMax } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
+import { requestMerge } from "../admin/merge-shards.ts";
 import { requestSplit } from "../admin/split-shard.ts";
 import { usefulNodes } from "../autoscaler/autoscaler.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
@@ -49,8 +50,9 @@ export class ClusterPlanning {
       topology,
       map: () => node.shards.map,
       split: async (shard, slots) => {
-        await requestSplit(node, shard, SlotSet.of(slots.map(({ first, last }) => [first, last])));
+        await requestSplit(node, shard, SlotSet.of(slots.map(({ first, last }) => [first, last])), true);
       },
+      merge: (shard, into) => requestMerge(node, shard, into),
       isInCharge: () => this.#leads && !topology.planning.isPaused,
       observe: () => this.#watch.observe(clock.monotonicMs(), this.#observation),
       onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),

@@ -4,7 +4,7 @@
  */
 import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { ShardMap } from "@quipu/routing";
+import { type ShardMap, shardsMax } from "@quipu/routing";
 import { Controller, type ControllerContext } from "@quipu/shard";
 import type { PlannerStep } from "../planner/draft.ts";
 import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../planner/planner-input.ts";
@@ -36,6 +36,7 @@ export interface PlannerDriverOptions extends ControllerContext {
   readonly observe: () => ObservedCluster | undefined;
   /** Requests a split that moves `slots` to a new shard. */
   readonly split: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
+  readonly merge: (shard: number, into: number) => Promise<unknown>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
   readonly settings?: PlannerSettings;
   /** The time for which a new leader collects reports from the other nodes before it plans. */
@@ -58,6 +59,8 @@ interface ShardMemory {
   /** The time until which the shard is left alone after a failed step. */
   pausedUntilMs: number;
   pauseMs: number;
+  /** The time before which no other merge of the shard is planned. */
+  mergesFromMs?: number;
 }
 
 /** The background task that runs the planner and executes its steps, while this node leads the cluster. */
@@ -67,6 +70,8 @@ export class PlannerDriver {
   /** The times of recent steps and the backoff, for each shard on which this node has executed a step. */
   readonly #memory: Map<number, ShardMemory> = new Map();
   #inChargeSinceMs: number | undefined;
+  /** The number of nodes, and the time since which this node has seen it. */
+  #nodes = { count: 0, sinceMs: 0 };
   #remarks: readonly string[] = [];
 
   constructor(options: PlannerDriverOptions) {
@@ -93,6 +98,7 @@ export class PlannerDriver {
     const { clock, isInCharge, listenMs = listenMsDefault, settings = defaultPlannerSettings } = this.#options;
     if (!isInCharge()) {
       this.#inChargeSinceMs = undefined;
+      this.#nodes.count = 0;
       this.#remarks = [];
       return;
     }
@@ -104,7 +110,7 @@ export class PlannerDriver {
     this.#remarks = remarks;
     for (const step of steps) {
       if (this.#loop.isClosed || !isInCharge()) return;
-      await this.#addLoadOut(step);
+      await this.#execute(step);
     }
   }
 
@@ -117,6 +123,8 @@ export class PlannerDriver {
     const nodes = seen.nodes.map((each) => (members.includes(each.node) ? each : { ...each, isAlive: false }));
     const map = presentMap();
     const nowMs = clock.monotonicMs();
+    if (nodes.length !== this.#nodes.count) this.#nodes = { count: nodes.length, sinceMs: nowMs };
+    const register = topology.map ?? map;
     const shards = map.shards.flatMap((shard): readonly PlannedShard[] => {
       const found = seen.shards.get(shard);
       if (found === undefined) return [];
@@ -128,11 +136,13 @@ export class PlannerDriver {
           ...known,
           shard,
           slots: map.rangesOf(shard).map(({ first, last }) => ({ first, last })),
+          origin: nowMs < (memory?.mergesFromMs ?? 0) ? "operator" : originOf(register, shard),
           placement: chosenNodes(placement),
           replicas: [...new Set(replicaNodes(placement))].map((node) => ({ node, isServing: serving.includes(node) })),
           isBusy:
             known.isBusy ||
             map.splitOf(shard) !== undefined ||
+            (register.mergeOf(shard) ?? map.mergeOf(shard)) !== undefined ||
             placement.pinnedFor > 0 ||
             (memory !== undefined && nowMs < memory.pausedUntilMs),
           movedAgoMs: nowMs - (memory?.movedMs ?? Number.NEGATIVE_INFINITY),
@@ -140,17 +150,22 @@ export class PlannerDriver {
         },
       ];
     });
-    return { nodes, shards, replicas: topology.replicas };
+    // Numbers of shards are not reused, so the last ones are kept for growth.
+    const calmMs = register.nextShard > 0.75 * shardsMax ? 0 : nowMs - this.#nodes.sinceMs;
+    return { nodes, shards, replicas: topology.replicas, calmMs };
   }
 
-  async #addLoadOut(step: PlannerStep): Promise<void> {
-    const { clock, split, onStep, onFailure } = this.#options;
+  async #execute(step: PlannerStep): Promise<void> {
+    const { clock, split, merge, onStep, onFailure } = this.#options;
     onStep?.(step);
     const memory = this.#memoryOf(step.shard);
     try {
       if (step.type === "split") await split(step.shard, step.slots);
+      else if (step.type === "merge") await merge(step.shard, step.into);
       else await this.#place(step);
       memory.pauseMs = 0;
+      // If the shard is still there by then, the merge was cancelled.
+      if (step.type === "merge") memory.mergesFromMs = clock.monotonicMs() + pauseMsMax;
       if (step.type === "lead") memory.ledMs = clock.monotonicMs();
       if (step.type === "place" && step.isForBalance) memory.movedMs = clock.monotonicMs();
     } catch (error) {
@@ -162,7 +177,7 @@ export class PlannerDriver {
     }
   }
 
-  async #place(step: Exclude<PlannerStep, { readonly type: "split" }>): Promise<void> {
+  async #place(step: Exclude<PlannerStep, { readonly type: "split" | "merge" }>): Promise<void> {
     const { topology, clock } = this.#options;
     const common = { reason: step.reason, nowMs: clock.wallMs() };
     await topology.changePlacement(step.shard, (present) => {
@@ -183,6 +198,11 @@ export class PlannerDriver {
     this.#memory.set(shard, memory);
     return memory;
   }
+}
+
+function originOf(map: ShardMap, shard: number): NonNullable<PlannedShard["origin"]> {
+  const split = map.originOf(shard);
+  return split === undefined ? "bootstrap" : split.isPlanned === true ? "planner" : "operator";
 }
 
 /** Returns the nodes that the planner or an operator has chosen for a shard. Undefined if it is still on all nodes. */

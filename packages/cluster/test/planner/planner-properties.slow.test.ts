@@ -144,3 +144,59 @@ test("over a day, with loads that rise, fall and are never the same, a settled c
   expect(cluster.copied).toBeLessThan(12);
   expect(cluster.stepsTaken).toBeLessThan(60);
 });
+
+describe("few shards", () => {
+  /** Returns the largest share of all commands that one node leads, where 1 is the average. */
+  const mostLed = ({ nodes, picture: { shards } }: ToyCluster): number => {
+    const ledBy = (node?: number): number =>
+      shards.reduce((sum, each) => sum + (each.leader === (node ?? each.leader) ? each.commandsPerSecond : 0), 0);
+    return (nodes.length * Math.max(...nodes.map(({ node }) => ledBy(node)))) / ledBy();
+  };
+
+  test.each([4, 6, 9, 20])(
+    "%i nodes under an even load lead one shard each, and nothing is copied for that",
+    (nodes) => {
+      const cluster = new ToyCluster(nodes, 1);
+      cluster.fill(10 * 1024 ** 2, 200_000);
+      cluster.settle(400);
+      expect(cluster.shards).toHaveLength(1 + nodes);
+      expect(mostLed(cluster)).toBeLessThan(1.05);
+      expect(cluster.copied).toBe(0);
+    },
+  );
+
+  test("a cluster that grows and shrinks node by node never has many more shards than nodes, and ends with one", () => {
+    const cluster = new ToyCluster(3, 1);
+    cluster.fill(500 * 1024 ** 2, 200_000);
+    for (let step = 0; step < 18; step++) {
+      if (step < 9) cluster.join();
+      else cluster.shrink();
+      cluster.settle(400);
+      const { length } = cluster.nodes;
+      expect(cluster.shards.length).toBeLessThanOrEqual(length === 3 ? 1 : 2 + 1.5 * length);
+      if (length > 3) expect(mostLed(cluster), `${length} nodes`).toBeLessThanOrEqual(1.5);
+    }
+  });
+
+  test("days and nights, with noise, neither split nor merge the planner's shards", () => {
+    const random = new SeededRandom(3);
+    const cluster = new ToyCluster(9, 1);
+    cluster.fill(10 * 1024 ** 2, 200_000);
+    cluster.settle(400);
+    while (cluster.nodes.length > 5) cluster.shrink();
+    cluster.settle(400);
+    for (let hour = 0; hour < 72; hour++) {
+      for (const { slots } of cluster.shards) {
+        const perSlot = hour % 24 < 8 ? random.below(3) / 1000 : 12 * (0.9 + random.below(200) / 1000);
+        for (const { first, last } of slots) cluster.commands.fill(perSlot, first, last + 1);
+      }
+      expect(cluster.advance(3_600_000).steps.filter(({ type }) => type === "split" || type === "merge")).toEqual([]);
+    }
+  });
+
+  test("the shards with which an operator has begun stay", () => {
+    const cluster = new ToyCluster(3, 8);
+    cluster.settle(400);
+    expect(cluster.shards).toHaveLength(8);
+  });
+});

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { planCluster } from "../../src/planner/planner.ts";
 import { defaultPlannerSettings } from "../../src/planner/planner-settings.ts";
-import { upperHalf } from "../../src/planner/splits.ts";
+import { upperPart } from "../../src/planner/splits.ts";
 import { ToyCluster } from "./toy-cluster.ts";
 
 const minuteMs = 60_000;
@@ -70,12 +70,14 @@ describe("growth", () => {
   test("one busy shard on five nodes is split until the nodes can be even", () => {
     const cluster = new ToyCluster(5, 1);
     cluster.fill(100 * mebibyte, 50_000);
-    const [step] = planCluster(cluster.picture).steps;
-    expect(step).toMatchObject({ type: "split", shard: 0, slots: [{ first: 8192, last: 16_383 }] });
-    expect(step?.reason).toMatch(/gets 50000 commands\/s; half of them leave it$/);
+    expect(cluster.advance(1_000).steps).toMatchObject([
+      { type: "split", shard: 0, slots: [{ first: 1, last: 16_383 }] },
+    ]);
+    expect(reasons(cluster)).toEqual([
+      "it has 49997 commands/s and keys of 100 MiB, enough for 5.0 nodes to lead; 40 % leave it",
+    ]);
     cluster.settle(100);
-    expect(cluster.shards.length).toBeGreaterThan(5);
-    expect(cluster.shards.length).toBeLessThan(20);
+    expect(cluster.shards).toHaveLength(6);
   });
 
   test("a shard is not split again while its figures may be from before its last split", () => {
@@ -89,6 +91,7 @@ describe("growth", () => {
     const cluster = new ToyCluster(5, 1);
     cluster.fill(100 * mebibyte, 10_000);
     cluster.commands[4711] = 30_000;
+    cluster.advance(1_000);
     expect(planCluster(cluster.picture).steps[0]).toMatchObject({
       type: "split",
       slots: [{ first: 4711, last: 4711 }],
@@ -111,13 +114,16 @@ describe("growth", () => {
     };
     expect(slotsOfFirst(10, 100_000)).toEqual([{ first: 1, last: 1 }]);
     expect(slotsOfFirst(10, 10_000)).toEqual([{ first: 0, last: 255 }]);
-    expect(slotsOfFirst(6, 100_000)).toEqual([{ first: 0, last: 255 }]);
+    expect(slotsOfFirst(6, 50_000)).toEqual([{ first: 0, last: 255 }]);
   });
 
   test("a shard that takes too long to copy is split, also if nothing uses it", () => {
-    const cluster = new ToyCluster(4, 1);
-    cluster.fill(600 * mebibyte, 0);
-    expect(reasons(cluster)[0]).toBe("it has keys of 600 MiB, too much to copy quickly; half of them leave it");
+    const cluster = new ToyCluster(4, 4);
+    cluster.fill(20_000 * mebibyte, 0);
+    cluster.advance(1_000);
+    expect(reasons(cluster)[0]).toBe(
+      "it has 0 commands/s and keys of 5000 MiB, too much to copy quickly; 50 % leave it",
+    );
   });
 });
 
@@ -291,7 +297,7 @@ test("a node whose memory is nearly full gets nothing", () => {
   pin(cluster, 1, 2, 3);
   cluster.nodes[3] = { ...cluster.node(4), bytesMax: 520 * mebibyte };
   cluster.settle(40);
-  expect(cluster.shards.filter(({ replicas }) => replicas.has(4)).length).toBe(4);
+  expect(cluster.shards.slice(1).filter(({ replicas }) => replicas.has(4)).length).toBe(4);
 });
 
 test.each([
@@ -310,5 +316,5 @@ test.each([
 
 test("the only slot of a shard is not divided", () => {
   const slots = [{ first: 7, last: 7 }];
-  expect(upperHalf({ slots, busiestSlots: [], commandsPerSecond: 0 }, "keys")).toEqual(slots);
+  expect(upperPart({ slots, busiestSlots: [], commandsPerSecond: 0 }, "keys")).toEqual(slots);
 });

@@ -18,6 +18,7 @@ export interface ToyNode extends PlannedNode {
 
 interface ToyShard {
   readonly shard: number;
+  readonly origin: "bootstrap" | "planner";
   slots: readonly SlotSpan[];
   placement: readonly number[] | undefined;
   /** The replicas by node. The value is true if the replica serves. */
@@ -52,6 +53,7 @@ export class ToyCluster {
       this.shards.push({
         shard,
         slots: [{ first: firstOf(shard), last: firstOf(shard + 1) - 1 }],
+        origin: "bootstrap",
         placement: undefined,
         replicas: new Map(this.nodes.map(({ node }) => [node, true])),
         leader: this.nodes[shard % nodes]?.node,
@@ -75,6 +77,14 @@ export class ToyCluster {
     const joined: ToyNode = { node, name: `n${node}`, labels, ...state };
     this.nodes.push(joined);
     return joined;
+  }
+
+  /** Drains the last node, and removes it. */
+  shrink(): void {
+    const { node } = Object.assign(this.nodes.at(-1) as ToyNode, { isDraining: true });
+    this.settle(400);
+    this.nodes.pop();
+    for (const { replicas } of this.shards) replicas.delete(node);
   }
 
   /** Marks a node as down for `sinceMs`. */
@@ -105,7 +115,12 @@ export class ToyCluster {
   }
 
   get picture(): PlannerInput {
-    return { nodes: this.nodes, shards: this.shards.map((shard) => this.#describe(shard)), replicas: this.replicas };
+    return {
+      nodes: this.nodes,
+      shards: this.shards.map((shard) => this.#describe(shard)),
+      replicas: this.replicas,
+      calmMs: 1e9,
+    };
   }
 
   /** Carries out plans until there are no more steps. Returns how many plans it took. */
@@ -161,7 +176,13 @@ export class ToyCluster {
         shard.ledAtMs = this.nowMs;
         return;
       case "split":
-        this.#split(shard, step.slots);
+        return this.#split(shard, step.slots);
+      case "merge": {
+        const target = this.shards.find((each) => each.shard === step.into && each !== shard);
+        if (target === undefined || shard.shard === 0) throw new Error(`shard ${shard.shard} cannot be merged so`);
+        target.slots = spansOf([...target.slots, ...shard.slots].flatMap(slotsOf).sort((left, right) => left - right));
+        this.shards.splice(this.shards.indexOf(shard), 1);
+      }
     }
   }
 
@@ -189,7 +210,14 @@ export class ToyCluster {
     }
     shard.slots = spansOf(staying);
     const number = Math.max(...this.shards.map((each) => each.shard)) + 1;
-    this.shards.push({ ...shard, shard: number, slots, replicas: new Map(shard.replicas), movedAtMs: longAgoMs });
+    this.shards.push({
+      ...shard,
+      shard: number,
+      origin: "planner",
+      slots,
+      replicas: new Map(shard.replicas),
+      movedAtMs: longAgoMs,
+    });
   }
 
   #describe(shard: ToyShard): PlannedShard {

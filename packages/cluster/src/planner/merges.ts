@@ -1,0 +1,56 @@
+/**
+ * Chooses the next two shards to merge. A record costs far more than a command in it, so a cluster should have no more
+ * shards than keep its nodes evenly busy, and only one if every node has all data anyway.
+ *
+ * The planner ends only shards that it has made. Those of `--shards` and `quipu shards split` are the operator's choice.
+ */
+import { type Draft, type DraftShard, isSettled, smallest } from "./draft.ts";
+import { systemShard } from "./planner-input.ts";
+import { hasRoomFor } from "./replicas.ts";
+import { enoughShards, sharesOf } from "./splits.ts";
+
+/** The largest share of a merged shard: see {@link sharesOf}. It is well below the one at which a shard is split. */
+const mergedShareMax = 1.2;
+
+/** Plans at most one merge, and only in a cluster that is at rest. */
+export function planMerge(draft: Draft, calmMs: number): void {
+  const { nodes, shards, replicas, settings } = draft;
+  const isSmall = nodes.length <= replicas;
+  if (calmMs < settings.mergeCalmMs || nodes.some(({ availability }) => availability !== "healthy")) return;
+  if (shards.some((shard) => shard.hasStepOrIsBusy || !isSettled(draft, shard))) return;
+  if (!isSmall && (shards.length <= enoughShards(draft) || shards.some(({ isJustSplit }) => isJustSplit === true)))
+    return;
+  const shareOf = sharesOf(draft);
+  const source = smallest(
+    shards.filter(({ origin }) => origin === "planner"),
+    (shard) => [shareOf(shard)],
+  );
+  if (source === undefined) return;
+  const isTarget = (shard: DraftShard): boolean => {
+    // In a small cluster, each key then moves only once.
+    if (isSmall) return shard.origin === "bootstrap";
+    if (shard === source || shard.shard === systemShard || shard.origin === "operator") return false;
+    return (
+      shareOf(source) + shareOf(shard) <= mergedShareMax && source.bytes + shard.bytes <= settings.shardBytesMax / 2
+    );
+  };
+  const target = smallest(shards.filter(isTarget), (shard) => [shareOf(shard)]);
+  if (target === undefined) return;
+  // Until the source is deleted, a node with both shards has its keys twice.
+  const full = target.nodes.find((node) => !hasRoomFor(draft, draft.node(node), source));
+  if (full !== undefined) {
+    draft.remarks.push(
+      `shard ${source.shard} is not merged into shard ${target.shard}, because ${draft.nameOf(full)} has no room for a copy`,
+    );
+    return;
+  }
+  const why = isSmall
+    ? "every node has all keys, and one log is faster than several"
+    : `${nodes.length} nodes need fewer than ${shards.length} shards`;
+  draft.add(source, {
+    type: "merge",
+    shard: source.shard,
+    into: target.shard,
+    reason: `${why}; shard ${target.shard} gets its slots`,
+  });
+}
