@@ -23,6 +23,7 @@ import { benchmarkScripts } from "./bench/groups/lua-scripts.ts";
 import { benchmarkLocks } from "./bench/groups/locks.ts";
 import { benchmarkCores } from "./bench/groups/raft.ts";
 import { benchmarkLargeState, benchmarkManyRetries } from "./bench/groups/large-state.ts";
+import { benchmarkLargeMerge } from "./bench/groups/large-merge.ts";
 import { benchmarkMoves } from "./bench/groups/moves.ts";
 import { benchmarkOpenHolds } from "./bench/groups/open-holds.ts";
 import { benchmarkIncrements, benchmarkReads } from "./bench/groups/redis-loads.ts";
@@ -71,6 +72,7 @@ const groups = {
   forwarding: [benchmarkForwarding, "increments through a node without a replica of the shard"],
   "shard-steps": [benchmarkShardSteps, "time without a write while a shard is split or moved"],
   "large-split": [benchmarkLargeSplit, "the split of a shard with two million counters"],
+  "large-merge": [benchmarkLargeMerge, "the merge of two shards with a million counters each"],
   growth: [benchmarkGrowth, "processor time for an addition on three, six and nine nodes"],
   moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
   scale: [benchmarkScale, "1, 3 and 5 nodes, beside what the cost model predicts"],

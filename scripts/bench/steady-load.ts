@@ -6,6 +6,7 @@ const callers = 16;
 export interface Latencies {
   readonly perSecond: number;
   readonly p99Ms: number;
+  readonly longestMs: number;
 }
 
 /** Callers that add to one counter, or to several in turn, without a pause. */
@@ -35,7 +36,11 @@ export class SteadyLoad {
     const seconds = (performance.now() - this.#sinceMs) / 1000;
     this.#ms = [];
     this.#sinceMs = performance.now();
-    return { perSecond: sorted.length / seconds, p99Ms: sorted[Math.floor(sorted.length * 0.99)] ?? Number.NaN };
+    return {
+      perSecond: sorted.length / seconds,
+      p99Ms: sorted[Math.floor(sorted.length * 0.99)] ?? Number.NaN,
+      longestMs: sorted.at(-1) ?? Number.NaN,
+    };
   }
 
   async stop(): Promise<void> {

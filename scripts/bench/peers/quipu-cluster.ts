@@ -184,6 +184,14 @@ export class QuipuCluster implements Peer {
     return Number(/shard (\d+) is new/u.exec(text)?.[1]);
   }
 
+  /** Resolves when `shard` has ended, which may take longer than one request waits. */
+  async mergeShards(shard: number, into: number): Promise<void> {
+    await this.#request({ type: "mergeShards", shard, into }, this.names[0] ?? "").catch((error: unknown) => {
+      if (!String(error).includes("still being merged")) throw error;
+    });
+    while ((await this.shards()).some(({ mergesInto }) => mergesInto !== null)) await pause(lookPauseMs);
+  }
+
   /**
    * Waits until the planner has placed each shard but the first on `replicas` nodes. The planner then moves and splits
    * nothing more.
