@@ -15,7 +15,7 @@ import { parseArgs } from "node:util";
 import { type BankResult, runBank } from "@quipu/examples/bank";
 import { DemoResources, type DemoResult, runDemo } from "@quipu/examples/demo";
 import { type DisasterResult, runDisaster } from "@quipu/examples/disaster";
-import { type GrowResult, runGrow } from "@quipu/examples/grow";
+import { describeGrowEvent, type GrowResult, runGrow } from "@quipu/examples/grow";
 import { type PausedOwnerResult, runPausedOwner } from "@quipu/examples/paused-owner";
 import { runSale, type SaleResult } from "@quipu/examples/sale";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
@@ -28,7 +28,6 @@ const bankShards = 12;
 const defaultBuyers = 10_000;
 const saleSeats = 500;
 const saleShards = 5;
-const growShards = 8;
 const disaster = { articles: 200, shards: 4, saleMs: 20_000 };
 /** Shows the counters that differ, if there are any. */
 const differencesShownMax = 10;
@@ -175,11 +174,7 @@ function reportSale(result: SaleResult): void {
 function reportGrow(result: GrowResult): void {
   const { additions, counters, seconds, events, failures, differences } = result;
   console.log(`\n${formatCount(additions)} additions in ${seconds.toFixed(0)} s, through all of this:`);
-  for (const { what, seconds: took, withoutWriteMs } of events) {
-    console.log(
-      `  ${what}: ${took.toFixed(1)} s, at most ${formatCount(withoutWriteMs)} ms without a successful write`,
-    );
-  }
+  for (const event of events) console.log(`  ${event.what}: ${describeGrowEvent(event)}`);
   console.log(failures.length === 0 ? "every request was answered" : `${failures.length} requests got an error:`);
   for (const failure of new Set(failures.slice(0, differencesShownMax))) console.log(`  ${failure}`);
   if (differences.length === 0) {
@@ -251,7 +246,7 @@ async function showSale(): Promise<boolean> {
 
 async function showGrow(): Promise<boolean> {
   console.log(`a cluster grows from one process to five, and shrinks to three (seed ${seed})`);
-  const result = await runGrow({ seed, shards: growShards, output: process.stdout }, resources);
+  const result = await runGrow({ seed, output: process.stdout }, resources);
   reportGrow(result);
   console.log(`a script over two keys was called ${formatCount(result.scriptCalls)} times meanwhile`);
   const { changes, faults } = result.watched;

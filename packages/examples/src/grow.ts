@@ -1,13 +1,14 @@
 /**
  * A cluster that grows and shrinks: one process, then three, then five, and three again, while the load rises and falls
- * and a node is killed. The nodes join with nothing but an address and the secret; the cluster moves its shards by
- * itself. At the end every counter has what an independent ledger says.
+ * and a node is killed. The nodes join with nothing but an address and the secret; the cluster splits, moves and merges
+ * its shards by itself. At the end every counter has what an independent ledger says.
  */
 import type { ClusterRequest, ClusterStatus } from "@quipu/cluster";
 import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { QuipuError } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
 import { askCluster } from "quipudb-client/admin";
 import type { DemoResources } from "./demo.ts";
@@ -18,7 +19,6 @@ import { WriteProbe } from "./write-probe.ts";
 
 export interface GrowOptions {
   readonly seed: number;
-  readonly shards: number;
   readonly output: ProgressOutput;
 }
 
@@ -27,6 +27,10 @@ export interface GrowEvent {
   readonly seconds: number;
   /** Longest time without a successful write to one counter. */
   readonly withoutWriteMs: number;
+  /** The number of shards afterwards. */
+  readonly shards: number;
+  /** The processor time of all nodes for one addition, afterwards. The more callers share a record, the less it is. */
+  readonly microsecondsPerAdd: number;
 }
 
 export interface GrowResult {
@@ -51,13 +55,17 @@ const pollMs = 100;
 /** The time for which the cluster runs undisturbed with each load. */
 const calmMs = 1_500;
 
+export function describeGrowEvent({ seconds, withoutWriteMs, shards, microsecondsPerAdd }: GrowEvent): string {
+  const after = `${shards} ${shards === 1 ? "shard" : "shards"}, ${microsecondsPerAdd} µs of processor time for an add`;
+  return `${seconds.toFixed(1)} s, at most ${withoutWriteMs} ms without a successful write; then ${after}`;
+}
+
 export async function runGrow(options: GrowOptions, resources: DemoResources): Promise<GrowResult> {
   const cluster = await LocalCluster.prepare({
     directory: resources.directory,
     nodes: 1,
     startTimeoutMs,
     extraArguments: ["--log-level", "error"],
-    argumentsOf: (name) => (name === "n1" ? ["--shards", String(options.shards)] : []),
   });
   resources.cluster = cluster;
   await cluster.startAll();
@@ -95,8 +103,15 @@ class Growth {
   async run(): Promise<void> {
     try {
       await this.#during("n1 is alone", 8, () => Promise.resolve());
-      await this.#during("n2 and n3 join", 32, () => this.#joinTwo());
-      await this.#during("n4 and n5 join", callersMax, () => this.#joinTwo());
+      await this.#during("n2 and n3 join", callersMax, () => this.#joinTwo());
+      await this.#during("n4 and n5 join", callersMax, async () => {
+        await this.#joinTwo();
+        await this.#until(
+          "the shards to spread",
+          ({ shards: [, ...others] }) =>
+            others.length > 0 && others.every(({ replicas, move }) => replicas.length === 3 && move === null),
+        );
+      });
       await this.#during("kill -9 of n2", callersMax, async () => {
         await this.#cluster.node("n2").server.stop("SIGKILL");
         await delay(calmMs);
@@ -107,6 +122,9 @@ class Growth {
       });
       await this.#during("n5 leaves", 32, () => this.#leave("n5"));
       await this.#during("n4 leaves", 8, () => this.#leave("n4"));
+      await this.#during("the shards merge", callersMax, () =>
+        this.#until("the shards to merge", ({ shards }) => shards.length === 1),
+      );
     } finally {
       await this.#load.stop();
       await this.#probe.stop();
@@ -121,19 +139,37 @@ class Growth {
     const startMs = performance.now();
     await happen();
     const seconds = (performance.now() - startMs) / 1000;
+    const [usedBefore, addedBefore] = [await this.#processorSeconds(), this.#load.added];
     await delay(calmMs);
+    const microsecondsPerAdd = Math.round(
+      (1e6 * ((await this.#processorSeconds()) - usedBefore)) / Math.max(1, this.#load.added - addedBefore),
+    );
+    const shards = (await this.#cluster.status())?.cluster?.shards.length ?? 1;
     const withoutWriteMs = Math.round(this.#probe.gaps.take());
-    this.#picture.note(`  ${seconds.toFixed(1)} s, at most ${withoutWriteMs} ms without a successful write`);
-    this.events.push({ what, seconds, withoutWriteMs });
+    const event = { what, seconds, withoutWriteMs, shards, microsecondsPerAdd };
+    this.#picture.note(`  ${describeGrowEvent(event)}`);
+    this.events.push(event);
   }
 
-  /** Resolves when two more nodes serve, and each leads a shard. */
+  /** Resolves to the processor time that the running nodes have used. */
+  async #processorSeconds(): Promise<number> {
+    const running = this.#cluster.nodes.filter(({ server }) => server.isRunning);
+    const replies = await Promise.all(
+      running.map(({ server }) => RawConnection.askOnce(server.respPort, "INFO", "cpu")),
+    );
+    const figures = replies.flatMap((reply) =>
+      typeof reply === "string" ? [...reply.matchAll(/used_cpu_(?:sys|user):([\d.]+)/g)] : [],
+    );
+    return figures.reduce((sum, [, seconds]) => sum + Number(seconds), 0);
+  }
+
+  /** Resolves when two more nodes serve. */
   async #joinTwo(): Promise<void> {
     const nodes = [await this.#cluster.prepareJoiner(), await this.#cluster.prepareJoiner()];
     await Promise.all(nodes.map(({ server }) => server.restart()));
     const names = nodes.map(({ name }) => name);
-    await this.#until(`${names.join(" and ")} to lead shards`, ({ shards }) =>
-      names.every((name) => shards.some(({ leader }) => leader === name)),
+    await this.#until(`${names.join(" and ")} to serve`, (status) =>
+      names.every((name) => status.nodes.some((node) => node.name === name && node.isReady)),
     );
   }
 

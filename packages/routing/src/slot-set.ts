@@ -9,21 +9,12 @@ export class SlotSet {
   /** The ranges in ascending order. They never touch, so equal sets have equal ranges. */
   readonly ranges: readonly Slots[];
   readonly size: number;
-  /** One bit for each slot. */
-  readonly #bits = new Uint8Array(slotCount / 8);
+  /** One bit for each slot. Made at the first use, because many sets are only compared or stored. */
+  #bits: Uint8Array | undefined;
 
   private constructor(ranges: readonly Slots[]) {
     this.ranges = ranges;
-    let size = 0;
-    for (const [first, last] of ranges) {
-      size += last - first + 1;
-      this.#bits.fill(255, (first + 7) >>> 3, last >>> 3);
-      for (let step = 0; step < 8 && first + step <= last; step++) {
-        for (const slot of [first + step, last - step])
-          this.#bits[slot >>> 3] = (this.#bits[slot >>> 3] as number) | bit(slot);
-      }
-    }
-    this.size = size;
+    this.size = ranges.reduce((size, [first, last]) => size + last - first + 1, 0);
   }
 
   /** Creates a set from ranges, which may touch, overlap and be in any order. */
@@ -39,7 +30,7 @@ export class SlotSet {
   }
 
   has(slot: number): boolean {
-    return ((this.#bits[slot >>> 3] as number) & bit(slot)) !== 0;
+    return (((this.#bits ??= bitsOf(this.ranges))[slot >>> 3] as number) & bit(slot)) !== 0;
   }
 
   equals(other: SlotSet): boolean {
@@ -73,6 +64,17 @@ export class SlotSet {
 /** True if `first` and `last` are valid slots and `first <= last`. */
 export function isRange(first: number, last: number): boolean {
   return Number.isInteger(first) && Number.isInteger(last) && first >= 0 && first <= last && last < slotCount;
+}
+
+function bitsOf(ranges: readonly Slots[]): Uint8Array {
+  const bits = new Uint8Array(slotCount / 8);
+  for (const [first, last] of ranges) {
+    bits.fill(255, (first + 7) >>> 3, last >>> 3);
+    for (let step = 0; step < 8 && first + step <= last; step++) {
+      for (const slot of [first + step, last - step]) bits[slot >>> 3] = (bits[slot >>> 3] as number) | bit(slot);
+    }
+  }
+  return bits;
 }
 
 function bit(slot: number): number {

@@ -10,7 +10,8 @@ import { fill } from "./moves.ts";
 const countersOfShard = 1_000_000;
 /** The time for the checkpoints after a fill or a split. */
 const settleMs = 15_000;
-const calmMs = 10_000;
+/** About as long as a merge, because a longer time has longer waits by chance. */
+const calmMs = 25_000;
 /** The time after a merge that counts as part of it. */
 const afterMs = 2_000;
 const waitMsGoal = 100;

@@ -24,12 +24,14 @@ export interface MergeAttemptOptions {
   readonly topology: Topology;
   readonly clock: Clock;
   readonly isClosed: () => boolean;
-  /** The usual size of the entries in one record. It has twice as much at most. */
+  /** The usual size of the entries in one record. */
   readonly stepBytes?: number | undefined;
 }
 
-/** About 1,500 counters, which take the target a few milliseconds. */
-const stepBytesDefault = 64 * 1024;
+/** About 500 counters. They take the target a millisecond or two, by which they delay its clients. */
+const stepBytesDefault = 16 * 1024;
+/** A step is up to this much larger if clients have changed much, or wait for the frozen source. */
+const stepFactorMax = 8;
 /** The pause before a step is sent again. */
 const repeatMs = 10;
 /** An attempt ends if a step gets no answer in this many tries. */
@@ -106,11 +108,11 @@ export class MergeAttempt {
     for (;;) {
       this.#requireSource();
       if (entries.isOutdated) throw ended("the shard was flushed");
-      const isUpToDate = entries.fill(this.#stepBytes);
       const { isFrozen } = this.#machine;
+      const isUpToDate = entries.fill((isFrozen ? stepFactorMax / 2 : 1) * this.#stepBytes);
       // The steps of one round go together. They are several if the clients change much, who then have to wait for them.
       const steps: Promise<void>[] = [];
-      while (entries.byteLength > 2 * this.#stepBytes) steps.push(this.#import(entries, false));
+      while (entries.byteLength > stepFactorMax * this.#stepBytes) steps.push(this.#import(entries, false));
       if (!isUpToDate || isFrozen || entries.byteLength > 0) steps.push(this.#import(entries, isUpToDate && isFrozen));
       await Promise.all(steps);
       if (isUpToDate) return isFrozen;
@@ -126,7 +128,7 @@ export class MergeAttempt {
       ...entries.origin,
       mayRefuse: !this.#isCertain,
       isLast,
-      entries: entries.take(2 * this.#stepBytes),
+      entries: entries.take(stepFactorMax * this.#stepBytes),
     };
     while (!(await this.#send(step))) await this.#pause();
   }

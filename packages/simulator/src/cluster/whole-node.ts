@@ -299,7 +299,7 @@ function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
   const { segmentBytes, frameBytesMax, recordsInFlightMax, recordBytesTarget, queuedItemsMax, tickMs } = swarm;
   return {
     // Small steps, so that entries are cut, and faults come between the steps.
-    merges: { stepBytes: swarm.keysPerTurn > 2 ? 2_048 : 128, keepMs: 1_000 },
+    merges: { stepBytes: swarm.keysPerTurn > 2 ? 1_024 : 32, keepMs: 1_000 },
     wal: { segmentBytes, frameBytesMax, groupsMax: 32, hardStateBytesMax: swarm.hardStateBytesMax },
     raft: {
       tickMs,
