@@ -2,7 +2,6 @@
 import { lsn, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
-import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { storeOn } from "@quipu/simulator";
 import { PlacedCluster } from "@quipu/simulator/testing";
@@ -10,68 +9,11 @@ import type { CounterMachine } from "@quipu/state";
 import { filesOf, type Manifest } from "@quipu/store";
 import { describe, expect, test, vi } from "vitest";
 import { requestSplit } from "../src/admin/split-shard.ts";
-import { ClusterHandler, recoverCluster, type RecoveryReport } from "../src/mod.ts";
+import { recoverCluster, type RecoveryReport } from "../src/mod.ts";
 import type { NodeShards } from "../src/shards/node-shards.ts";
+import { bytesOf, Counting, expectOneState, keys } from "./counting.ts";
 
-const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
-
-/** Keys on both sides of the middle slot. */
-const keys = ["a", "b", "c", "d", "e", "f", "g"];
 const half = SlotSet.of([[0, 8_191]]);
-
-/** A client that adds to some keys in turn without waiting for replies, through one node. */
-class Counting {
-  readonly caller = new RecordingCaller();
-  readonly keys: readonly string[];
-  #tag = 0;
-  #handler: RequestHandler;
-
-  get handler(): RequestHandler {
-    return this.#handler;
-  }
-
-  constructor(cluster: PlacedCluster, number: number, own: string) {
-    this.keys = keys.map((key) => `{${key}}${own}`);
-    const onHandler = (handler: RequestHandler): void => void (this.#handler = handler);
-    const random = new SeededRandom(number);
-    this.#handler = new ClusterHandler({
-      node: cluster.host(number).up,
-      clock: cluster.clock,
-      random,
-      protocol: "two",
-      onHandler,
-    }).handler;
-  }
-
-  go(): void {
-    if (this.#tag - this.caller.replies.length > 20) return;
-    const bytes = bytesOf(this.keys[this.#tag % this.keys.length] as string);
-    const add = { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 } as const;
-    this.#handler.submit(this.caller, this.#tag++, add);
-  }
-
-  /** True if every key was counted equally often. Otherwise this counts the next key. */
-  get isWhole(): boolean {
-    if (this.#tag % this.keys.length !== 0) this.go();
-    return this.isAnswered && this.#tag % this.keys.length === 0;
-  }
-
-  get isAnswered(): boolean {
-    return this.caller.replies.length === this.#tag;
-  }
-
-  /** The replies are those of a single machine: in order, and each key counts up by one. */
-  check(before = 0): void {
-    const length = this.keys.length;
-    const expected = Array.from({ length: this.#tag }, (_, tag) => `${tag}:${before + Math.floor(tag / length) + 1}`);
-    expect(this.caller.replies).toEqual(expected);
-  }
-
-  /** Times that the first key was counted. */
-  get rounds(): number {
-    return this.#tag / this.keys.length;
-  }
-}
 
 /** Requests a split, and lets the clients count until all nodes have the map, and a while longer. */
 async function splitUnder(
@@ -96,18 +38,6 @@ async function splitUnder(
   }
   await cluster.until(() => clients.every((client) => client.isWhole));
   expect(failures).toEqual([]);
-}
-
-/** One hash for each shard: all replicas have the same state. */
-async function expectOneState(cluster: PlacedCluster): Promise<void> {
-  const nodes = cluster.hosts.flatMap(({ node }) => node ?? []);
-  for (const shard of nodes[0]?.shards.map.shards ?? []) {
-    // A replica that fetches the state gets another machine.
-    const machines = (): readonly CounterMachine[] =>
-      nodes.flatMap((node) => node.openShards?.find(shard)?.machine ?? []);
-    await cluster.until(() => new Set(machines().map(({ appliedLsn }) => appliedLsn)).size === 1);
-    expect(new Set(machines().map((machine) => machine.stateHash())).size).toBe(1);
-  }
 }
 
 async function alone(): Promise<PlacedCluster> {

@@ -2,8 +2,8 @@
  * Several shards in memory: one replica each, on a log that the test can delay, all on one clock that the test
  * controls.
  */
-import { ShardMap, type SlotSet } from "@quipu/routing";
-import { CounterMachine, type MachineOptions } from "@quipu/state";
+import { type AnnouncedMerge, ShardMap, type SlotSet } from "@quipu/routing";
+import { CounterMachine, type MachineOptions, type MergeStep } from "@quipu/state";
 import { Replica, type ReplicaLimits, type ShardSet } from "../src/mod.ts";
 import type { SplitApplied, TakenBack } from "../src/replica/taken-back.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
@@ -21,6 +21,8 @@ export interface MemoryShards extends ShardSet {
   handler(shard: number): Replica;
   /** Appends a split of the shard to its log. */
   split(shard: number, leaving: SlotSet): void;
+  /** Merges two shards that have no request in flight. */
+  merge(source: number, target: number): Promise<void>;
   /** Set by the router. Gets the requests that were in flight when a shard was split. */
   sendAgain: (takenBack: readonly TakenBack[], slots: SlotSet) => void;
 }
@@ -114,6 +116,21 @@ export async function memoryShards(count: number, options: MemoryShardsOptions =
       const { child, epoch } = map.splitOf(shard) as NonNullable<ReturnType<ShardMap["splitOf"]>>;
       const command = { type: "split", child, epoch, base: epoch * 2 ** 36, leaving, staying } as const;
       replicas[shard]?.submit(new RecordingCaller(), 0, { type: "write", command });
+    },
+    async merge(source, target) {
+      const announced = map.announceMerge(source, target, 0);
+      const merge = announced.mergeOf(source) as AnnouncedMerge;
+      const send = (shard: number, step: MergeStep): Promise<void> => {
+        replicas[shard]?.submit(new RecordingCaller(), 0, { type: "write", command: { type: "merge", merge, step } });
+        return clock.settle();
+      };
+      const machine = machines[source] as CounterMachine;
+      const all = machine.beginExport(merge.sourceSlots);
+      await send(target, { type: "begin", attempt: 1 });
+      for (; !machine.isFrozen; clock.advance(50)) await send(source, { type: "freeze", flushes: all.flushes });
+      const last = { attempt: 1, number: 1, timeMs: machine.logTimeMs, mayRefuse: false, isLast: all.fill(2 ** 21) };
+      await send(target, { type: "import", ...last, ...all.origin, entries: all.take(Infinity) });
+      map = announced.decideMerge(merge.id, "certain").join(merge.id);
     },
     sendAgain: () => undefined,
   };

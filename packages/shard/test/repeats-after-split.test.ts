@@ -1,5 +1,5 @@
 /**
- * A request that is repeated under its idempotency key after its shard was split gets the reply of the first time, and
+ * A request that is repeated under its idempotency key after its shard was split or merged gets the reply of the first time, and
  * changes nothing.
  */
 import { createHash } from "node:crypto";
@@ -39,7 +39,7 @@ async function world(random = new SeededRandom(1), limits = {}) {
     const id = bytes(`request ${number}`);
     const once = { type: "once", id, retentionMs: 3_600_000, bornAtMs: null, ...terms, command } as const;
     // As in a node, the router comes with the first split.
-    (shards.map.shards.length === 1 ? shards.handler(0) : router).submit(caller, 0, { type: "write", command: once });
+    (shards.map.epoch === 1 ? shards.handler(0) : router).submit(caller, 0, { type: "write", command: once });
     for (let turn = 0; turn < 2_000 && caller.replies.length === 0; turn++) {
       await shards.clock.settle();
       shards.clock.advance(1);
@@ -49,51 +49,60 @@ async function world(random = new SeededRandom(1), limits = {}) {
   return { shards, transactions, ask };
 }
 
-test.each([1, 2, 3, 4, 5, 6])("seed %i", async (seed) => {
-  const random = new SeededRandom(seed);
-  const { shards, transactions, ask } = await world(random);
-  const commands: OnceCommand["command"][] = [0, 1, 2, 3].map((at) => ({
-    ...({ type: "add", database, key: bytes(`seats ${at}`), delta: 100 } as const),
-  }));
-  while (commands.length < requests) {
-    if (random.chance(1, 4)) commands.push(...holdFrom(random, commands.length));
-    else commands.push(random.chance(1, 2) ? transactionFrom(random) : compoundFrom(random));
-  }
-  const askAll = async (): Promise<readonly string[]> => {
-    const replies: string[] = [];
-    for (const [number, command] of commands.entries()) replies.push(await ask(command, number));
-    return replies;
-  };
-  const values = (): string =>
-    shards.machines
-      .flatMap((machine) =>
-        [...keyNames, "seats 0", "seats 1", "seats 2", "seats 3"].map((key) =>
-          machine.read({ type: "get", database, key: bytes(key) }),
-        ),
-      )
-      .filter(({ type }) => type !== "nil")
-      .map((value) => JSON.stringify(value, (_, each: unknown) => (typeof each === "bigint" ? String(each) : each)))
-      .sort()
-      .join();
-  const first = await askAll();
-  const before = values();
-  for (const leaving of [SlotSet.of([[8_192, 16_383]]), SlotSet.of([[0, 4_095]])]) {
-    shards.split(0, leaving);
-    await shards.clock.settle();
-    const again = await askAll();
-    for (const [number, reply] of again.entries()) {
-      expect(
-        reply,
-        JSON.stringify(commands[number], (_, each: unknown) =>
-          each instanceof Uint8Array ? new TextDecoder().decode(each) : each,
-        ),
-      ).toBe(first[number]);
+test.each(["split", "merged"].flatMap((what) => [1, 2, 3, 4, 5, 6].map((seed) => [what, seed] as const)))(
+  "%s, seed %i",
+  async (what, seed) => {
+    const random = new SeededRandom(seed);
+    const { shards, transactions, ask } = await world(random);
+    const splits = [SlotSet.of([[8_192, 16_383]]), SlotSet.of([[0, 4_095]])].map((leaving) => () => {
+      shards.split(0, leaving);
+      return shards.clock.settle();
+    });
+    const merges = [() => shards.merge(1, 2), () => shards.merge(2, 0)];
+    if (what === "merged") for (const split of splits) await split();
+    const commands: OnceCommand["command"][] = [0, 1, 2, 3].map((at) => ({
+      ...({ type: "add", database, key: bytes(`seats ${at}`), delta: 100 } as const),
+    }));
+    while (commands.length < requests) {
+      if (random.chance(1, 4)) commands.push(...holdFrom(random, commands.length));
+      else commands.push(random.chance(1, 2) ? transactionFrom(random) : compoundFrom(random));
     }
-    expect(values()).toBe(before);
-  }
-  transactions.close();
-  expect(shards.fatal).toEqual([]);
-});
+    const askAll = async (): Promise<readonly string[]> => {
+      const replies: string[] = [];
+      for (const [number, command] of commands.entries()) replies.push(await ask(command, number));
+      return replies;
+    };
+    const values = (): string =>
+      shards.machines
+        .filter(({ isFrozen }) => !isFrozen)
+        .flatMap((machine) =>
+          [...keyNames, "seats 0", "seats 1", "seats 2", "seats 3"].map((key) =>
+            machine.read({ type: "get", database, key: bytes(key) }),
+          ),
+        )
+        .filter(({ type }) => type !== "nil")
+        .map((value) => JSON.stringify(value, (_, each: unknown) => (typeof each === "bigint" ? String(each) : each)))
+        .sort()
+        .join();
+    const first = await askAll();
+    const before = values();
+    for (const change of what === "split" ? splits : merges) {
+      await change();
+      const again = await askAll();
+      for (const [number, reply] of again.entries()) {
+        expect(
+          reply,
+          JSON.stringify(commands[number], (_, each: unknown) =>
+            each instanceof Uint8Array ? new TextDecoder().decode(each) : each,
+          ),
+        ).toBe(first[number]);
+      }
+      expect(values()).toBe(before);
+    }
+    transactions.close();
+    expect(shards.fatal).toEqual([]);
+  },
+);
 
 function script(text: string, ...keys: string[]): Operation {
   const hash = createHash("sha1").update(text).digest();

@@ -33,7 +33,7 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
     }
     if (node.shards.map.endOf(shard) !== undefined)
       return { text: `shard ${into} has the slots of shard ${shard}, which has ended` };
-    const why = `a node of shard ${into} is short of memory or disk, or shard ${shard} has too many open holds and locks`;
+    const why = `a node of shard ${into} is short of memory or disk, shard ${shard} has too many open holds and locks, or flushes and failures kept interrupting the copy`;
     throw new QuipuError("CONFLICT", `the merge was cancelled, and nothing has changed: ${why}; see quipu status`);
   },
 };

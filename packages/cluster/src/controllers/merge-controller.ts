@@ -7,7 +7,7 @@
  *   both                   update the shard map
  *   every node             deletes the source a little later
  */
-import { lsn, type Random } from "@quipu/core";
+import { lsn, QuipuError, type Random } from "@quipu/core";
 import type { AnnouncedMerge } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
@@ -30,6 +30,8 @@ export interface MergeControllerOptions extends ClusterControllerContext {
 }
 
 const checkIntervalMs = 100;
+/** After this many failures, a merge that is not certain yet is cancelled, because it keeps both shards from splitting. */
+const attemptsMax = 8;
 const keepMsDefault = 10_000;
 /** A node gives up its requests to a merged shard after this time. The clients of the target wait meanwhile. */
 const unansweredMsMax = 3_000;
@@ -42,6 +44,8 @@ export class MergeController {
   readonly #busy = new Map<number, Promise<unknown>>();
   /** The time at which this node learned of each merged shard. Infinity once it has deleted the shard. */
   readonly #endedMs = new Map<number, number>();
+  /** The number of failed attempts of this node, by the id of the merge. */
+  readonly #failures = new Map<number, number>();
   #deleting: Promise<void> = Promise.resolve();
 
   constructor(options: MergeControllerOptions) {
@@ -61,7 +65,8 @@ export class MergeController {
 
   async #reconcile(): Promise<void> {
     const { merges = [], merged = [] } = this.#options.topology.map ?? {};
-    for (const merge of merges) {
+    for (const announced of merges) {
+      const merge = this.#options.failpoint === "merge-without-jump" ? { ...announced, base: 0 } : announced;
       this.#lead(merge.target, () => this.#asTarget(merge));
       if (merge.phase !== "cancelled") this.#lead(merge.source, () => this.#asSource(merge));
     }
@@ -112,7 +117,10 @@ export class MergeController {
     try {
       await new MergeAttempt({ merge, attempt, source, shards, store, topology, clock, isClosed, ...settings }).run();
     } catch (error) {
-      if (error instanceof MergeRefused) await topology.changeMap((map) => map.decideMerge(merge.id, "cancelled"));
+      const failures = (this.#failures.get(merge.id) ?? 0) + 1;
+      this.#failures.set(merge.id, failures);
+      if (error instanceof MergeRefused || (error instanceof QuipuError && failures >= attemptsMax))
+        await topology.changeMap((map) => map.decideMerge(merge.id, "cancelled"));
       throw error;
     }
     await this.#complete(merge);

@@ -280,7 +280,7 @@ class Generator {
         : [request];
     const step = { type: "send", client, requests: requests.flatMap(closed) } as const;
     for (const request of requests) {
-      if (["q.once", "q.batch"].includes(headOf(request)))
+      if (["q.once", "q.batch", "q.hold"].includes(headOf(request)))
         this.#repeatable.push({ ...step, requests: closed(request) });
     }
     return step;
@@ -306,7 +306,7 @@ class Generator {
   #steps(): readonly Step[] {
     const dice = this.#random.below(100);
     if (dice < 2) return [{ type: "split", key: this.#pick(this.#values.keys) }];
-    if (dice === 6) return [{ type: "merge", key: this.#pick(this.#values.keys) }];
+    if (dice === 6) return [{ type: "merge", key: this.#pick(this.#values.keys) }, ...this.#repeatable.slice(-8)];
     if (dice < 3) return [{ type: "restart", hasCheckpoint: this.#random.chance(1, 2) }];
     if (dice < 6 && !this.#isForRedis) return [{ type: "sleep", ms: this.#pick([1, 600, 4_000, 70_000, 4_000_000]) }];
     if (dice < 14 && this.#repeatable.length > 0) return [this.#pick(this.#repeatable)];

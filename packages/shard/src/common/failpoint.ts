@@ -68,6 +68,8 @@ export type ClusterFailpoint =
   | "leaves-while-a-log-needs-it"
   /** After a split, the parent is stored without the slots that have left, before the child is in any store. */
   | "old-half-stored-first"
+  /** The log of a merge's target keeps its positions, which may be below those of the source. */
+  | "merge-without-jump"
   /** Each start of a node writes under the incarnation of the previous one. */
   | "incarnation-not-raised";
 

@@ -224,3 +224,6 @@ export const lateSwitching: Favours = {
   partitions: 1_000,
   partitionUsMax: 1_000_000,
 };
+
+/** Shards merge while clients are busy. */
+export const merges: Favours = { ...splits, kills: 0, shards: 3, splits: 0, merges: 10_000, thinkUs: 40_000 };

@@ -18,10 +18,11 @@ import type {
 import type {
   CounterFailpoint,
   LockFailpoint,
+  MergeFailpoint,
   ScriptFailpoint,
   SplitFailpoint,
-  UserFailpoint,
   TransactionFailpoint,
+  UserFailpoint,
 } from "@quipu/state";
 import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
@@ -34,9 +35,11 @@ import {
   damage,
   disorder,
   elections,
+  type Favours,
   kills,
   lateEchoes,
   lateSwitching,
+  merges,
   moves,
   newLeaders,
   noOtherFaults,
@@ -46,12 +49,11 @@ import {
   quietSwitching,
   readers,
   shrinks,
-  splits,
   snapshots,
+  splits,
   switching,
-  trims,
-  type Favours,
   type Trap,
+  trims,
 } from "./failpoint-swarms.ts";
 import { losingSwarm } from "./service-loss.ts";
 import { noFeatures } from "./swarm.ts";
@@ -314,6 +316,7 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   ],
   "settles-too-early": ["placement", moves],
   "moves-before-copied": ["placement", { ...calmMoves, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
+  "merge-without-jump": ["merge", { ...merges, shards: 1, splits: 3_000 }],
   // Needs a single node: other nodes would still have the data that this one loses.
   "old-half-stored-first": [
     "trimmed-too-far",
@@ -578,6 +581,15 @@ const splitting: Readonly<Record<SplitFailpoint, Trap>> = {
   ],
 };
 
+const merging: Readonly<Record<MergeFailpoint, Trap>> = {
+  "merge-forgets-requests": ["retry-differs", { ...merges, workloads: ["tallies", "repeats"] }],
+  "merge-keeps-one-share": ["bounds", { ...merges, workloads: ["users", "sdk"] }],
+  "merge-misses-changes": ["merge", { ...merges, workloads: ["tallies"] }],
+  "merge-ignores-transactions": ["merge", { ...merges, workloads: ["bank"], clients: 10 }],
+  "merge-forgets-holds": ["reply-differs", { ...merges, workloads: ["sale"] }],
+  "merge-forgets-tokens": ["state-hash", { ...merges, workloads: ["locks"] }],
+};
+
 const users: Readonly<Record<UserFailpoint, Trap>> = {
   "ended-session-reregistered": ["applied-too-often", { ...splits, workloads: ["users"] }],
   "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
@@ -648,6 +660,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
+  ...casesOf(merging, (name) => ({ counters: name }), "merges: "),
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
   ...casesOf(users, (name) => ({ counters: name }), "users: "),
   ...casesOf(sdk, (name) => ({ counters: name }), "sdk: "),

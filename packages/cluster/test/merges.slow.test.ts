@@ -1,0 +1,150 @@
+/** Shards of a cluster are merged while clients write. */
+import { lsn } from "@quipu/core";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { PlacedCluster } from "@quipu/simulator/testing";
+import { expect, test } from "vitest";
+import { requestMerge } from "../src/admin/merge-shards.ts";
+import { bytesOf, Counting, expectOneState } from "./counting.ts";
+
+async function started(nodes: number, shards: number, initialEngine = "raft"): Promise<PlacedCluster> {
+  const cluster = new PlacedCluster(nodes, { shards, initialEngine });
+  cluster.isAlone = nodes === 1;
+  await cluster.startAll();
+  return cluster;
+}
+
+/** Lets the clients count until all nodes that can be reached have seen the end of `source`. */
+async function untilMerged(cluster: PlacedCluster, source: number, clients: readonly Counting[]): Promise<void> {
+  await cluster.until(() => {
+    for (const client of clients) client.go();
+    return cluster.hosts.every(({ node, isCut }) => isCut || node?.shards.map.shards.includes(source) !== true);
+  });
+  await cluster.until(() => clients.every((client) => client.isWhole));
+  for (const client of clients) client.check();
+}
+
+async function merge(
+  cluster: PlacedCluster,
+  source: number,
+  target: number,
+  clients: readonly Counting[],
+): Promise<void> {
+  await cluster.result(requestMerge(cluster.host(1).up, source, target));
+  await untilMerged(cluster, source, clients);
+}
+
+test.each([
+  [1, "local"],
+  [3, "multi-paxos"],
+])("%i nodes on %s merge three shards into one, delete the others, and start again", async (nodes, engine) => {
+  const cluster = await started(nodes, 3, engine);
+  const clients = cluster.hosts.map(({ number }) => new Counting(cluster, number, `of ${number}`));
+  await merge(cluster, 1, 2, clients);
+  await merge(cluster, 2, 0, clients);
+  await cluster.until(() => cluster.remains(1).length + cluster.remains(2).length === 0);
+  for (const { number } of cluster.hosts) cluster.crash(number);
+  await cluster.startAll();
+  const again = new Counting(cluster, 1, "of 1");
+  again.go();
+  await cluster.until(() => again.isWhole);
+  again.check(clients[0]?.rounds);
+  await expectOneState(cluster);
+  expect(await cluster.result(cluster.host(1).store.has(1))).toBe(false);
+  cluster.allFine();
+});
+
+test("the two shards may be on different nodes, and a client's node may have neither", async () => {
+  const cluster = await started(3, 3);
+  for (const shard of [1, 2]) {
+    await cluster.place(shard, [shard]);
+    await cluster.untilMoved(shard, [shard]);
+  }
+  await merge(
+    cluster,
+    1,
+    2,
+    [1, 2, 3].map((number) => new Counting(cluster, number, `of ${number}`)),
+  );
+  cluster.allFine();
+});
+
+test("if the sender dies when the source has just frozen, another node sends everything again", async () => {
+  const cluster = await started(3, 2);
+  await cluster.run(5_000);
+  const sender = cluster.hosts.find(({ up }) => up.leads(1))?.number ?? 0;
+  const client = new Counting(cluster, (sender % 3) + 1, "");
+  const shards = cluster.host(sender).up.openShards;
+  const { handler } = shards?.of(0) ?? {};
+  if (handler === undefined) throw new Error("no target");
+  const submit = handler.submit.bind(handler);
+  handler.submit = (...request): void => (shards?.of(1).machine.isFrozen === true ? undefined : submit(...request));
+  await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
+  await cluster.until(() => (client.go(), shards?.of(1).machine.isFrozen === true));
+  cluster.crash(sender);
+  await untilMerged(cluster, 1, [client]);
+  await expectOneState(cluster);
+  cluster.allFine();
+});
+
+test("a node that was down until the source was deleted starts, and deletes it too", async () => {
+  const cluster = await started(3, 2);
+  cluster.crash(3);
+  await cluster.run(3_000);
+  await merge(cluster, 1, 0, [new Counting(cluster, 1, "")]);
+  await cluster.until(() => cluster.remains(1).length === 0);
+  await cluster.result(cluster.start(3));
+  const late = new Counting(cluster, 3, "late");
+  await untilMerged(cluster, 1, [late]);
+  await cluster.until(() => cluster.remains(1).length === 0);
+  await expectOneState(cluster);
+  cluster.allFine();
+});
+
+test("a client that has written to the target finds that at a node that has not heard of the merge", async () => {
+  const cluster = await started(3, 2);
+  const [one, three] = [new Counting(cluster, 1, ""), new Counting(cluster, 3, "")];
+  const key = bytesOf(one.keys.find((each) => cluster.shardOf(each) === 1) ?? "");
+  cluster.host(3).isCut = true;
+  await cluster.run(3_000);
+  await merge(cluster, 1, 0, []);
+  await untilMerged(cluster, 1, [one]);
+  const position = new Map([[0, lsn(cluster.host(1).up.machine.appliedLsn)]]);
+  const caller = new RecordingCaller();
+  three.handler.submit(caller, 1, { type: "readAfter", position, operation: { type: "get", database: 0, key } });
+  cluster.host(3).isCut = false;
+  await cluster.until(() => caller.replies.length > 0);
+  expect(caller.replies).toEqual(["1:1"]);
+  cluster.allFine();
+});
+
+test("commands on whole databases keep their place in a pipeline, and count each key once", async () => {
+  const cluster = await started(3, 2);
+  const [{ handler }, caller] = [new Counting(cluster, 3, ""), new RecordingCaller()];
+  await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
+  const expected: string[] = [];
+  await cluster.until(() => {
+    for (let tag = expected.length; tag < caller.replies.length + 8; tag += 2) {
+      handler.submit(caller, tag, {
+        type: "write",
+        command: { type: "add", database: 0, key: bytesOf(`${tag}`), delta: 1 },
+      });
+      handler.submit(caller, tag + 1, { type: "readInOrder", operation: { type: "databaseSize", database: 0 } });
+      expected.push(`${tag}:1`, `${tag + 1}:${tag / 2 + 1}`);
+    }
+    return cluster.host(3).up.shards.map.shards.length === 1;
+  });
+  await cluster.until(() => caller.replies.length === expected.length);
+  expect(caller.replies).toEqual(expected);
+});
+
+test.each([
+  [0, 1, "shard 0 has the system database and never ends: merge shard 1 into it"],
+  [1, 1, "shard 1 cannot be merged into itself"],
+  [1, 7, "there is no shard 7"],
+])("a merge of shard %i into %i is refused", async (source, target, message) => {
+  const cluster = await started(1, 2, "local");
+  await expect(requestMerge(cluster.host(1).up, source, target)).rejects.toMatchObject({
+    code: "INVALID_ARGUMENT",
+    message,
+  });
+});
