@@ -3,6 +3,7 @@
  * pieces. A connection may stall, go silent, or be reset while a request or its reply is on the way.
  */
 import { silentLog } from "@quipu/platform/process/log";
+import { slotCount, type SlotRange } from "@quipu/routing";
 import type { ClientSocket, ConnectSocket, SocketEvents } from "quipudb-client";
 import { InProcessSocket } from "quipudb/clients/in-process-socket";
 import { embeddedRespServer, type RespServer } from "quipudb/resp/resp-server";
@@ -22,6 +23,8 @@ const writesPerFault = 12;
 const faults = ["socket reset", "socket reset", "socket reset", "socket stalled", "socket silent"] as const;
 
 export class RespNetwork {
+  /** If true, clients are told that each node leads some slots. A wrong map may cost them nothing but time. */
+  inventsLeaders = false;
   readonly #options: Options;
   readonly #servers = new Map<ProcessIncarnation, RespServer>();
   #connections: SimulatedConnection[] = [];
@@ -48,6 +51,12 @@ export class RespNetwork {
     for (const connection of this.#connections) if (connection.incarnation === incarnation) connection.reset();
   }
 
+  #inventLeaders(): ReadonlyMap<number, readonly Omit<SlotRange, "shard">[]> {
+    const hosts = this.#options.hosts.filter(({ isReachable }) => isReachable);
+    const firstOf = (at: number): number => Math.floor((at * slotCount) / hosts.length);
+    return new Map(hosts.map(({ node }, at) => [node, [{ first: firstOf(at), last: firstOf(at + 1) - 1 }]]));
+  }
+
   /** Returns the RESP server of a node that serves. It is created for the first client. */
   #serverOf({ node, incarnation, wall, process, isReachable }: ClusterHost): RespServer | undefined {
     const { scheduler, random, guard } = this.#options;
@@ -65,7 +74,7 @@ export class RespNetwork {
       ...{ random, bind: "simulated", port: node },
       options: {
         nodeAddresses: () => {
-          const led = process.slotsByLeader;
+          const led = this.inventsLeaders ? this.#inventLeaders() : process.slotsByLeader;
           return this.#options.hosts.map(({ node: port }) => {
             return { name: `n${port}`, host: "simulated", port, isSelf: port === node, leads: led.get(port) ?? [] };
           });

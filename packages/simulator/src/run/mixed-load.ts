@@ -41,7 +41,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   registers: (options, { swarm }) => new RegisterWorkload(options, swarm.registers),
   tallies: (options) => new TallyWorkload(options),
   locks: (options) => new LockWorkload(options),
-  scripts: (options, { swarm }) => new ScriptWorkload(options, swarm.coldKeys),
+  scripts: (options, load) => new ScriptWorkload(options, load),
   hashes: (options, { swarm }) => new HashWorkload(options, swarm),
   quotas: (options) => new QuotaWorkload(options),
   renames: (options) => new RenameWorkload(options),

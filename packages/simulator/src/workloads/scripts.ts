@@ -8,8 +8,10 @@
 import { QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
 import type { ClusterHost } from "../cluster/host.ts";
+import type { LoadOptions } from "../cluster/load.ts";
+import { nameOf } from "../cluster/peer-ports.ts";
 import { check } from "../failure.ts";
-import { outcomeText, textOf } from "../text.ts";
+import { bytesOf, outcomeText, textOf } from "../text.ts";
 import { EventFollower } from "./event-follower.ts";
 import { Tally } from "./tallies.ts";
 import {
@@ -24,6 +26,9 @@ import {
 
 const counterPrefix = "counter ";
 const retryUsMax = 50_000;
+/** The number of calls during the last move, and the longest pause between two. The cluster may refuse that move. */
+const movingCallsMax = 20;
+const movingUsMax = 300_000;
 
 const tokens = 5;
 /** The time after which a limiter regains a token: longer than any clock advances in a run. */
@@ -40,13 +45,16 @@ interface Limiter {
 
 export class ScriptWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
-  readonly #counters: readonly Tally[];
+  readonly #load: LoadOptions;
+  readonly #counters: Tally[];
   readonly #limiters: Limiter[] = [];
   #requests = 0;
+  #isMoving = false;
 
-  constructor(options: WorkloadOptions, counters: number) {
+  constructor(options: WorkloadOptions, load: LoadOptions) {
+    this.#load = load;
     this.#options = options;
-    this.#counters = Array.from({ length: counters }, (_, number) => new Tally(`${counterPrefix}${number}`));
+    this.#counters = Array.from({ length: load.swarm.coldKeys }, (_, number) => new Tally(`${counterPrefix}${number}`));
   }
 
   async open(): Promise<void> {
@@ -62,7 +70,8 @@ export class ScriptWorkload implements MixedWorkload {
   /** Reads events until it has seen the last value of each counter. */
   follow(hosts: readonly ClusterHost[]): Promise<void> {
     const { asker, isOver } = this.#options;
-    const isFinal = (): boolean => isOver() && this.#counters.every((each) => each.begun === each.acknowledged);
+    const isFinal = (): boolean =>
+      isOver() && !this.#isMoving && this.#counters.every((each) => each.begun === each.acknowledged);
     const values = (): ReadonlyMap<string, number> =>
       new Map(this.#counters.filter(({ begun }) => begun > 0).map(({ key, begun }) => [key, begun]));
     return new EventFollower({
@@ -72,15 +81,47 @@ export class ScriptWorkload implements MixedWorkload {
     }).run();
   }
 
+  /**
+   * Reads events on a node that lacks a shard, or loses it meanwhile. During the faults, few moves get that far before the
+   * clients end.
+   */
+  async finish(): Promise<void> {
+    const { asker } = this.#options;
+    if (this.#load.swarm.placements === 0) return;
+    // Shard 0 is on every node.
+    const keys = Array.from({ length: 64 }, (_, number) => `${counterPrefix}moved ${number}`);
+    const key = keys.find((each) => asker.shardOf(bytesOf(each)) !== 0);
+    if (key === undefined) return;
+    const [counter, shard] = [new Tally(key), asker.shardOf(bytesOf(key))];
+    const hasShard = ({ process }: ClusterHost): boolean => process?.serves(shard) === true;
+    const hosts = this.#load.hosts.filter(({ isReachable, isRetired }) => isReachable && !isRetired);
+    const reader = hosts.find((host) => !hasShard(host)) ?? hosts.at(-1);
+    if (reader === undefined) return;
+    const to = hosts.filter((host) => host !== reader).map(({ node }) => nameOf(node));
+    if (hasShard(reader)) reader.operate("move of a shard", { type: "moveShard", shard, to });
+    this.#counters.push(counter);
+    this.#isMoving = true;
+    const write = async (): Promise<void> => {
+      for (let calls = 0; calls < movingCallsMax && hasShard(reader); calls++) {
+        await this.#call([counter]);
+        await asker.pause(movingUsMax);
+      }
+      await this.#call([counter]);
+      this.#isMoving = false;
+    };
+    await Promise.all([this.follow([reader]), write()]);
+  }
+
   step(): Promise<void> {
-    return this.#options.random.chance(1, 4) ? this.#takeToken() : this.#call();
+    const { random } = this.#options;
+    if (random.chance(1, 4)) return this.#takeToken();
+    const draw = (): Tally => this.#counters[random.below(this.#counters.length)] as Tally;
+    return this.#call([...new Set(Array.from({ length: 1 + random.below(3) }, draw))]);
   }
 
   /** One call, or several as one transaction. */
-  async #call(): Promise<void> {
-    const { asker, random } = this.#options;
-    const draw = (): Tally => this.#counters[random.below(this.#counters.length)] as Tally;
-    const counters = [...new Set(Array.from({ length: 1 + random.below(3) }, draw))];
+  async #call(counters: readonly Tally[]): Promise<void> {
+    const { asker } = this.#options;
     for (const counter of counters) counter.begun += 1;
     const calls = counters.map(({ key }) => ({ ...scriptCall(increment, [key]), source: null }));
     const outcome = await asker.askUntilKnown(`call${this.#requests++}`, transaction("all", calls));

@@ -111,8 +111,8 @@ export class SdkWorkload implements MixedWorkload {
     return Promise.race([patient, impatient].map((settings) => this.#track(this.#connect(settings))));
   }
 
-  async #connect(settings: ClientOptions): Promise<void> {
-    const { random, isOver } = this.#options;
+  async #connect(settings: ClientOptions, isOver = this.#options.isOver): Promise<void> {
+    const { random } = this.#options;
     const { scheduler } = this.#load;
     const clock = new SimulatedClock(scheduler, new WallClock(scheduler), { alive: true }, random);
     const { address } = this.#network;
@@ -228,7 +228,28 @@ export class SdkWorkload implements MixedWorkload {
     await Promise.all(this.#begun);
     const client = this.#clients.get(patient);
     if (client !== undefined) while (!(await this.#add(client, [this.#counterAt(0)])));
+    if (this.#load.swarm.nodes > 1) await this.#callAcrossLanes();
     for (const each of this.#clients.values()) await each.close();
+  }
+
+  /**
+   * Makes calls on one counter that go to different nodes at the same time. During the faults that is rare: often one node
+   * leads all shards, or a call is sent again.
+   */
+  async #callAcrossLanes(): Promise<void> {
+    this.#network.inventsLeaders = true;
+    // A new client asks for the leaders at once.
+    const settings = { ...patient, hedgeMinMs: 2_000 };
+    await this.#connect(settings, () => false);
+    const client = this.#clients.get(settings) as Client;
+    for (let place = 0; place < countersInUse; place++) {
+      const next = (place + 1) % countersInUse;
+      await Promise.all([
+        this.#add(client, [this.#counterAt(place), this.#counterAt(next)]),
+        this.#add(client, [this.#counterAt(next)]),
+        this.#add(client, [this.#counterAt(place)]),
+      ]);
+    }
   }
 
   checkState(read: ReadState): void {
