@@ -9,6 +9,7 @@ export type Effect =
   | "operator switched the engine"
   | "operator chose the leader"
   | "shard split"
+  | "merge announced"
   | "shards merged"
   | "shard moved"
   | "planner changed a placement"

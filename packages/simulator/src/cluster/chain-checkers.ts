@@ -68,6 +68,7 @@ export class ChainCheckers {
   }
 
   #mapStored({ merges = [], merged = [] }: StoredMap): void {
+    if (!this.isMerging && merges.length > 0) this.#options.effects.count("merge announced");
     this.isMerging = merges.length > 0;
     for (const { source } of merged) this.placements.end(source);
   }

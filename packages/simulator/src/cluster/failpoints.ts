@@ -583,7 +583,7 @@ const splitting: Readonly<Record<SplitFailpoint, Trap>> = {
 
 const merging: Readonly<Record<MergeFailpoint, Trap>> = {
   "merge-forgets-requests": ["retry-differs", { ...merges, workloads: ["tallies", "repeats"] }],
-  "merge-keeps-one-share": ["bounds", { ...merges, workloads: ["users", "sdk"] }],
+  "merge-keeps-one-share": ["applied-too-often", { ...merges, workloads: ["users"] }],
   "merge-misses-changes": ["merge", { ...merges, workloads: ["tallies"] }],
   "merge-ignores-transactions": ["merge", { ...merges, workloads: ["bank"], clients: 10 }],
   "merge-forgets-holds": ["reply-differs", { ...merges, workloads: ["sale"] }],

@@ -91,6 +91,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
   "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
   "shard split": ({ splits }) => splits > 0,
+  "merge announced": ({ merges, shards }) => merges > 0 && shards > 1,
   "shards merged": ({ merges, shards }) => merges > 0 && shards > 1,
   "shard moved": ({ placements }) => placements > 0,
   "planner changed a placement": ({ plans }) => plans,

@@ -154,7 +154,7 @@ export class Asker {
     return this.#options.hosts.find(({ isReachable }) => isReachable)?.process?.shardOf(key) ?? 0;
   }
 
-  /** True if the command's keys are on several shards. Shards never merge, so that stays true. */
+  /** True if the command's keys are on several shards at present. */
   isOverShards(command: Command): boolean {
     const shards = new Set<number>();
     for (const operation of operationsOf(command)) eachKey(operation, (_, key) => void shards.add(this.shardOf(key)));

@@ -53,6 +53,17 @@ interface Batch {
 
 const addOne = (key: string): Extract<Operation, { type: "add" }> => ({ type: "add", ...named(key), delta: 1 });
 
+function nextBatch(user: SessionUser, suffixes: readonly string[]): Batch {
+  const number = user.batches.length + 1;
+  const keys = suffixes.map((suffix) => `${user.name} ${number}${suffix}`);
+  const session = ownedId(user.name, bytesOf("session"));
+  const operations = keys.map(addOne);
+  const command = { type: "session", session, expiresAtMs, number, lowestOpen: 1, operations } as const;
+  const batch = { user, keys, command, isAcknowledged: false };
+  user.batches.push(batch);
+  return batch;
+}
+
 export class UserWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #tallies = Array.from({ length: talliesCount }, (_, number) => new Tally(`{orders ${number}}`));
@@ -62,6 +73,8 @@ export class UserWorkload implements MixedWorkload {
   readonly #refusedKeys: string[] = [];
   /** The users with a session. The last one is in use. */
   readonly #sessionUsers: SessionUser[] = [];
+  /** A batch from the beginning of the run, whose session never ends. */
+  #firstBatch: Batch | undefined;
   #requests = 0;
 
   constructor(options: WorkloadOptions) {
@@ -70,16 +83,18 @@ export class UserWorkload implements MixedWorkload {
   }
 
   step(): Promise<void> {
+    if (this.#firstBatch === undefined) return this.#sendFirstBatch();
     const draw = this.#options.random.below(12);
     if (draw < 3) return this.#orderTwice();
     if (draw < 6) return this.#tryNewKey();
     if (draw < 7) return this.#repeatAtLimit();
-    if (draw < 9) return this.#sendBatch();
+    if (draw < 9) return this.#send(nextBatch(this.#sessionUsers.at(-1) as SessionUser, ["a", "b"]));
     return draw < 11 ? this.#sendLateCopy() : this.#endSessions();
   }
 
   /** Ends the sessions and sends the last late copies, after all restarts, moves and splits. */
   async finish(): Promise<void> {
+    if (this.#firstBatch !== undefined) await this.#isApplied(this.#firstBatch);
     await this.#endSessions();
     await Promise.all(Array.from({ length: lastCopies }, () => this.#sendLateCopy()));
   }
@@ -142,16 +157,13 @@ export class UserWorkload implements MixedWorkload {
     this.#sessionUsers.push({ name: `app${this.#sessionUsers.length}`, batches: [], end: "not asked" });
   }
 
-  async #sendBatch(): Promise<void> {
-    const user = this.#sessionUsers.at(-1) as SessionUser;
-    const number = user.batches.length + 1;
-    const keys = ["a", "b"].map((suffix) => `${user.name} ${number}${suffix}`);
-    const session = ownedId(user.name, bytesOf("session"));
-    const operations = keys.map(addOne);
-    const command = { type: "session", session, expiresAtMs, number, lowestOpen: 1, operations } as const;
-    const batch = { user, keys, command, isAcknowledged: false };
-    user.batches.push(batch);
-    batch.isAcknowledged = (await this.#isApplied(batch)) && user.end === "not asked";
+  #sendFirstBatch(): Promise<void> {
+    this.#firstBatch = nextBatch({ name: "first", batches: [], end: "not asked" }, ["a", "b", "c", "d"]);
+    return this.#send(this.#firstBatch);
+  }
+
+  async #send(batch: Batch): Promise<void> {
+    batch.isAcknowledged = (await this.#isApplied(batch)) && batch.user.end === "not asked";
   }
 
   async #sendLateCopy(): Promise<void> {
@@ -235,7 +247,9 @@ export class UserWorkload implements MixedWorkload {
         counted += search.usage[0]?.idempotencyKeys ?? 0;
       }
       const stored = this.#stored.filter(({ user }) => user?.name === name).length;
-      check(counted === stored, "bounds", () => `${name} has ${stored} idempotency keys, and ${counted} are counted`);
+      // A merge can bring a second copy of a key, which counts until their files are compacted.
+      const isRight = this.#options.effects.get("merge announced") > 0 ? counted >= stored : counted === stored;
+      check(isRight, "bounds", () => `${name} has ${stored} idempotency keys, and ${counted} are counted`);
     }
   }
 }
