@@ -14,7 +14,10 @@ export interface Turn {
   isReleased: boolean;
 }
 
-/** The longest wait of a reply for those of other lanes. A leader that hangs delays other keys by no more than this. */
+/**
+ * Replies stop waiting for those of other lanes when the oldest turn has got none for this long. So a leader that hangs
+ * delays other keys by no more than this, while many busy leaders may take longer together.
+ */
 const waitMsMax = 25;
 
 export class Turns {
@@ -48,6 +51,7 @@ export class Turns {
     if (turn.isReleased) return answer();
     turn.answers.push(answer);
     this.#held++;
+    if (turn === this.#waiting[0]) this.#stopTimer();
     const open = this.#waiting.findIndex(({ answers, lanes }) => answers.length < lanes.size);
     this.#release(open < 0 ? this.#waiting.length : open);
     if (this.#held > 0)
@@ -61,7 +65,10 @@ export class Turns {
       this.#held -= turn.answers.length;
       for (const answer of turn.answers) answer();
     }
-    if (this.#held > 0) return;
+    if (this.#held === 0) this.#stopTimer();
+  }
+
+  #stopTimer(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
   }

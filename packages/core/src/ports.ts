@@ -16,8 +16,11 @@ export interface Clock {
    * arbitrary. Absent if unknown.
    */
   asleepMs?(): number;
-  /** Calls `callback` once, after at least `delayMs`. Returns a function that cancels the timer. */
-  setTimer(delayMs: number, callback: () => void): () => void;
+  /**
+   * Calls `callback` once, after at least `delayMs`. Returns a function that cancels the timer. A "periodic" timer may
+   * be early or late by half its delay, so that the background work of a process shares wake-ups and packets.
+   */
+  setTimer(delayMs: number, callback: () => void, kind?: "periodic"): () => void;
   /** Calls `callback` once, when the current turn of the event loop has processed all waiting input. */
   endOfTurn(callback: () => void): void;
 }

@@ -282,3 +282,13 @@ describe("an append that another leader did not keep as it was", () => {
     expect(await settled(engine, [], 4)).toBe("LOG_APPEND_UNKNOWN unknown");
   });
 });
+
+test.each(bothEngines)("%s: records that reach the leader together share one sync", async (engine) => {
+  const cluster = await openAt({ engine });
+  const { log, wal } = cluster.node(await cluster.untilLeader());
+  await cluster.until(log.append([bytesOf("first")]));
+  const before = wal.durableFrames;
+  await cluster.until(Promise.all(["a", "b", "c"].map((text) => log.append([bytesOf(text)]))));
+  expect(wal.durableFrames - before).toBe(1);
+  cluster.stop();
+});

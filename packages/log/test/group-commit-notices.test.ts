@@ -16,14 +16,17 @@ const two = memberOf(2, 0);
 const three = memberOf(3, 0);
 
 let sent: string[];
+let delaysMs: number[];
 let timers: (() => void)[];
 let notices: CommitNotices<RaftMessage>;
 
 beforeEach(() => {
   sent = [];
   timers = [];
+  delaysMs = [];
   const clock = {
-    setTimer: (_delayMs: number, callback: () => void): (() => void) => {
+    setTimer: (delayMs: number, callback: () => void): (() => void) => {
+      delaysMs.push(delayMs);
       timers.push(callback);
       return () => void timers.splice(timers.indexOf(callback), 1);
     },
@@ -112,6 +115,16 @@ describe("a word of the commit position", () => {
       fire();
     }
     expect(sent).toEqual(["3:0@5", "3:0@6"]);
+  });
+
+  test("waits longer while records keep making it needless, and soon less again", () => {
+    for (let commit = 1; commit <= 14; commit++) {
+      notices.send(append(three, commit));
+      notices.endOfWork();
+      if (commit <= 10) notices.send(append(three, commit, 1));
+      else fire();
+    }
+    expect(delaysMs).toEqual([10, 15, 20, 25, 30, 35, 40, 45, 50, 50, 50, 25, 12.5, 10]);
   });
 
   test("only the newest of several is sent", () => {

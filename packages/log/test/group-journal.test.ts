@@ -56,6 +56,10 @@ class Disk {
     return this.first + this.records.length;
   }
 
+  beforeFrame(callback: () => void): void {
+    callback();
+  }
+
   write(_group: number, write: GroupWrite, done: Completion): void {
     if (this.throws) throw new QuipuError("OVERLOADED", "the queue is full");
     invariant(this.pending === undefined, "two writes of one group at once");

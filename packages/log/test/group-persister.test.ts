@@ -94,6 +94,10 @@ class Disk {
   pending: { readonly write: GroupWrite; readonly done: Completion } | undefined;
   throws = false;
 
+  beforeFrame(callback: () => void): void {
+    callback();
+  }
+
   write(_group: number, write: GroupWrite, done: Completion): void {
     if (this.throws) throw new QuipuError("OVERLOADED", "the queue is full");
     invariant(this.pending === undefined, "two writes of one group at once");
@@ -166,7 +170,10 @@ class Source {
     };
     const hardState = decodeGroupState(this.#sequential.hardState)?.hardState ?? nothingPromised;
     const layout = new DenseLayout({ engine: "raft", hardState, start: startAt(this.#sequential.first - 1) }, true);
-    const writer: GroupWriter = { write: (_group, write, done) => this.#alone(write, done) };
+    const writer: GroupWriter = {
+      beforeFrame: (callback) => callback(),
+      write: (_group, write, done) => this.#alone(write, done),
+    };
     const alone = new Persister<RaftMessage>(hostOf(), writer, ignore, layout);
     alone.add(effect);
     this.pictures.set(token, this.#sequential.picture);

@@ -135,3 +135,25 @@ test("random numbers stay below their limit", () => {
   expect(random.chance(0, 1)).toBe(false);
   expect(random.chance(1, 1)).toBe(true);
 });
+
+test("periodic timers share their wake-ups, and each can be cancelled alone", () => {
+  vi.useFakeTimers({ now: 0 });
+  try {
+    const clock = new NodeClock();
+    vi.spyOn(clock, "monotonicMs").mockImplementation(() => Date.now());
+    const waitsMs: number[] = [];
+    for (let startMs = 0; startMs < 40; startMs++) {
+      const fire = (): void => void waitsMs.push(Date.now() - startMs);
+      clock.setTimer(100, fire, "periodic");
+      clock.setTimer(100, fire, "periodic")();
+      clock.setTimer(1_000 * (startMs + 1), fire, "periodic")();
+      vi.advanceTimersByTime(1);
+    }
+    expect(vi.getTimerCount()).toBeLessThanOrEqual(2);
+    vi.runAllTimers();
+    expect(waitsMs).toHaveLength(40);
+    for (const waitMs of waitsMs) expect(Math.abs(waitMs - 100)).toBeLessThanOrEqual(50);
+  } finally {
+    vi.useRealTimers();
+  }
+});

@@ -71,6 +71,6 @@ export class WallClocks implements VotersClocks {
     this.#voters =
       configuration === undefined ? [] : membersOf(configuration).filter((member) => isVoter(configuration, member));
     onRound();
-    this.#cancelTimer = clock.setTimer(roundMs, () => this.#broadcast());
+    this.#cancelTimer = clock.setTimer(roundMs, () => this.#broadcast(), "periodic");
   }
 }

@@ -141,7 +141,7 @@ export class RollbackCheck {
     this.#settle();
     const isCalm = this.#isSettled && peers.length > 0 && silent.length === 0;
     const pauseMs = isCalm ? repeatMs : this.#isSettled && this.#hasBegun ? askAgainMs : askMs;
-    this.#cancelTimer = clock.setTimer(pauseMs, () => this.#poll());
+    this.#cancelTimer = clock.setTimer(pauseMs, () => this.#poll(), "periodic");
   }
 
   /** Stores this start durably. If the disk is full, the next pass retries. */

@@ -61,6 +61,8 @@ export class WriteAheadLog {
   /** Writes refused because the disk is full. Their callers get the error once the frame in flight is durable. */
   #refusal: Refusal | undefined;
   #running: Promise<void> | undefined;
+  /** The callbacks of {@link beforeFrame}. */
+  readonly #lastCalls: (() => void)[] = [];
   /** Undefined if the disk had no space for the file. */
   #syncedEnd: SyncedEndFile | undefined;
   #unlinking: Promise<void> = Promise.resolve();
@@ -213,6 +215,17 @@ export class WriteAheadLog {
     });
   }
 
+  /** Calls `callback` at the last moment at which a write joins the next frame, or at once if there will be none. */
+  beforeFrame(callback: () => void): void {
+    if (this.#state !== "open") return callback();
+    this.#lastCalls.push(callback);
+    this.#running ??= this.#run();
+  }
+
+  #callLast(): void {
+    for (const callback of this.#lastCalls.splice(0)) callback();
+  }
+
   /** Like `write` with only records; returns the index of the first. */
   append(group: number, records: readonly Uint8Array[], done: Completion): number {
     invariant(records.length > 0, "an append of no records");
@@ -317,6 +330,7 @@ export class WriteAheadLog {
     this.#onFatal(error);
     const failure = new QuipuError("DISK_FAILED", `the write-ahead log failed: ${String(error)}`, { cause: error });
     for (const waiter of waiters) waiter.done(failure);
+    this.#callLast();
   }
 
   /**
@@ -347,9 +361,10 @@ export class WriteAheadLog {
 
   async #run(): Promise<void> {
     try {
-      while (!this.#queue.empty) {
+      while (!this.#queue.empty || this.#lastCalls.length > 0) {
         // Writes from the rest of this callback, or turn, join the frame. The log may fail in the meantime.
         await this.#queue.gather();
+        this.#callLast();
         if (!this.#queue.empty) await this.#commit();
       }
     } catch (error) {

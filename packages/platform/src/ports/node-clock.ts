@@ -1,4 +1,5 @@
 /** The Clock port on Node's timers and event loop. */
+import { randomInt } from "node:crypto";
 import { uptime } from "node:os";
 import { performance } from "node:perf_hooks";
 import type { Clock } from "@quipu/core";
@@ -6,7 +7,20 @@ import type { Clock } from "@quipu/core";
 /** setTimeout accepts a signed 32-bit number of milliseconds (25 days); larger delays would fire at once. */
 export const timerDelayMsMax: number = 2 ** 31 - 1;
 
+/** Periodic timers fire at multiples of the first of these that divides their delay, or else of the shortest. */
+const beatsMs = [500, 100] as const;
+const beatMsMin = 50;
+
+interface Beat {
+  readonly timers: Set<{ readonly callback: () => void }>;
+  readonly cancel: () => void;
+}
+
 export class NodeClock implements Clock {
+  /** The periodic timers by their time. Waking a process costs more than most of them do. */
+  readonly #beats = new Map<number, Beat>();
+  /** Nodes that were started together must not tick together, or their elections would split the votes. */
+  readonly #phaseMs = randomInt(beatsMs[0]);
   /** Callbacks for the end of the current turn. */
   #atEnd: (() => void)[] = [];
 
@@ -23,7 +37,8 @@ export class NodeClock implements Clock {
     return uptime() * 1000 - performance.now();
   }
 
-  setTimer(delayMs: number, callback: () => void): () => void {
+  setTimer(delayMs: number, callback: () => void, kind?: "periodic"): () => void {
+    if (kind === "periodic" && delayMs >= beatMsMin) return this.#joinBeat(delayMs, callback);
     let timer: NodeJS.Timeout;
     // Timers round down to whole milliseconds, so round up: the callback must not run too early.
     let leftMs = Math.max(0, Math.ceil(delayMs));
@@ -35,6 +50,27 @@ export class NodeClock implements Clock {
     if (delayMs === Number.POSITIVE_INFINITY) return () => {};
     arm();
     return () => clearTimeout(timer);
+  }
+
+  #joinBeat(delayMs: number, callback: () => void): () => void {
+    const stepMs = beatsMs.find((each) => delayMs % each === 0) ?? beatMsMin;
+    const nowMs = this.monotonicMs() + this.#phaseMs;
+    const atMs = Math.round((nowMs + delayMs) / stepMs) * stepMs;
+    const beat: Beat = this.#beats.get(atMs) ?? {
+      timers: new Set(),
+      cancel: this.setTimer(atMs - nowMs, () => {
+        this.#beats.delete(atMs);
+        for (const each of beat.timers) each.callback();
+      }),
+    };
+    const timer = { callback };
+    beat.timers.add(timer);
+    this.#beats.set(atMs, beat);
+    return () => {
+      if (!beat.timers.delete(timer) || beat.timers.size > 0) return;
+      beat.cancel();
+      this.#beats.delete(atMs);
+    };
   }
 
   /**

@@ -151,7 +151,7 @@ export class StateComparison {
 
   #roundLater(afterMs: number): void {
     this.#isResting = afterMs > roundMs;
-    this.#cancelTimer = this.#options.clock.setTimer(afterMs, () => this.#round());
+    this.#cancelTimer = this.#options.clock.setTimer(afterMs, () => this.#round(), "periodic");
   }
 
   #hasten(replica: ComparedReplica): void {

@@ -12,7 +12,7 @@ const quietMs = 15_000;
 /** The part of a node that its controllers use. */
 export interface ControllerContext {
   readonly clock: Pick<Clock, "setTimer">;
-  /** Shortens each interval by up to half, so that nodes do not act at the same moment. Without it, intervals are exact. */
+  /** Shortens each interval by up to half, so that nodes do not act at the same moment. */
   readonly random?: Random;
   /** Called with an error that is not a `QuipuError`. Without it, such an error ends the process. */
   readonly onFatal?: (error: unknown) => void;
@@ -98,9 +98,10 @@ export class Controller {
     const { intervalMs: interval, reconcile } = this.#options;
     const intervalMs = typeof interval === "number" ? interval : interval();
     const half = Math.ceil(intervalMs / 2);
-    this.#cancelTimer = clock.setTimer(random === undefined ? intervalMs : half + random.below(half), () => {
+    const run = (): void => {
       this.#running = this.attempt(reconcile).then(() => this.#schedule());
-    });
+    };
+    this.#cancelTimer = clock.setTimer(random === undefined ? intervalMs : half + random.below(half), run, "periodic");
   }
 }
 

@@ -110,8 +110,10 @@ export class SlotSampler {
   /** The busiest slot of each shard that has one. */
   get busiest(): readonly BusySlot[] {
     return [...this.#shards].flatMap(([shard, { slots, total, samples }]) => {
-      const [slot, weight] = [...slots].reduce((most, each) => (each[1] > most[1] ? each : most), [0, 0]);
-      return samples < samplesMin || weight < shareMin * total ? [] : [{ shard, slot, share: weight / total }];
+      const weight = Math.max(0, ...slots.values());
+      if (samples < samplesMin || weight < shareMin * total) return [];
+      const [slot = 0] = [...slots].find((each) => each[1] === weight) ?? [];
+      return [{ shard, slot, share: weight / total }];
     });
   }
 }

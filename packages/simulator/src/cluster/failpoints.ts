@@ -121,6 +121,7 @@ const core: Readonly<Record<RaftFailpoint, Trap>> = {
  */
 const engine: Readonly<Record<Exclude<GroupFailpoint, "reader-passes-seal">, Trap>> = {
   "send-after-ignored": ["promise-not-durable", powerCuts],
+  "late-persists-acknowledged": ["promise-not-durable", powerCuts],
   "hard-state-not-written": ["promise-not-durable", elections],
   "append-acknowledged-when-proposed": ["acknowledged-lost", elections],
   "trim-on-own-checkpoint-only": ["trimmed-too-far", snapshots],

@@ -9,11 +9,12 @@ import type { Clock } from "@quipu/core";
 import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
 
 /**
- * The delay of a notice that no member waits for. It is far below the heartbeat interval (heartbeats carry the commit
- * position too), and above the usual time between two records under load, even when a dozen groups share the callers.
- * Otherwise each group would pay for a notice and its answer with every record.
+ * The delay of a notice that no member waits for. It grows by a step whenever records made the notices needless, and is
+ * halved whenever none came. So a busy group does not pay for notices with every record, whatever its pace.
  */
-const unhurriedMs = 10;
+const delayMsMin = 10;
+const delayMsMax = 50;
+const delayStepMs = 5;
 
 export type CommitAdapter<Message extends CoreMessage> = Pick<CoreAdapter<Message>, "commitOf" | "carriesOnlyCommit">;
 
@@ -32,6 +33,7 @@ export class CommitNotices<Message extends CoreMessage> {
   /** The highest commit position sent to each member. */
   readonly #sentCommits: Map<MemberId, LogIndex> = new Map();
   #cancelTimer: (() => void) | undefined;
+  #delayMs = delayMsMin;
 
   constructor(
     adapter: CommitAdapter<Message>,
@@ -55,6 +57,7 @@ export class CommitNotices<Message extends CoreMessage> {
         return;
       }
       this.#postpone(to, undefined);
+      if (this.#postponedCount === 0 && this.#cancelTimer !== undefined) this.#endDelay(this.#delayMs + delayStepMs);
       if (isNews) this.#sentCommits.set(to, commit);
     }
     this.#transmit(envelope);
@@ -75,8 +78,9 @@ export class CommitNotices<Message extends CoreMessage> {
       if (envelope !== undefined && (this.#awaited.get(to) ?? 0) > this.#commitSentTo(to)) this.#release(to, envelope);
     }
     if (this.#postponedCount === 0 || this.#cancelTimer !== undefined) return;
-    this.#cancelTimer = this.#clock.setTimer(unhurriedMs, () => {
+    this.#cancelTimer = this.#clock.setTimer(this.#delayMs, () => {
       this.#cancelTimer = undefined;
+      this.#endDelay(this.#delayMs / 2);
       for (const [to, envelope] of this.#postponed) if (envelope !== undefined) this.#release(to, envelope);
     });
   }
@@ -86,6 +90,12 @@ export class CommitNotices<Message extends CoreMessage> {
     this.#cancelTimer = undefined;
     this.#postponed.clear();
     this.#postponedCount = 0;
+  }
+
+  #endDelay(nextMs: number): void {
+    this.#cancelTimer?.();
+    this.#cancelTimer = undefined;
+    this.#delayMs = Math.min(delayMsMax, Math.max(delayMsMin, nextMs));
   }
 
   #postpone(to: MemberId, envelope: Envelope<Message> | undefined): void {

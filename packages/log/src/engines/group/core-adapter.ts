@@ -64,8 +64,8 @@ export interface CoreAdapter<Message extends CoreMessage> {
    * that must not be delayed.
    */
   isAcknowledgement(message: Message): boolean;
-  /** True if the later of two acknowledgements to the same member tells no more than the earlier one. */
-  repeats(later: Message, earlier: Message): boolean;
+  /** True if both are acknowledgements, and the first tells a member no more than the other. */
+  repeats(message: Message, other: Message): boolean;
 }
 
 /** The adapter of the Raft core: a log without gaps, and members that can change. */
@@ -89,12 +89,12 @@ export const raftAdapter: CoreAdapter<RaftMessage> = {
   commitOf: (message): LogIndex | undefined => (message.type === "appendEntries" ? message.commit : undefined),
   carriesOnlyCommit: (message) => message.type === "appendEntries" && message.entries.length === 0,
   isAcknowledgement: (message) => message.type === "appendAccepted",
-  repeats: (later, earlier) =>
-    later.type === "appendAccepted" &&
-    earlier.type === "appendAccepted" &&
-    later.term === earlier.term &&
-    later.barrier === earlier.barrier &&
-    later.match <= earlier.match,
+  repeats: (message, other) =>
+    message.type === "appendAccepted" &&
+    other.type === "appendAccepted" &&
+    message.term === other.term &&
+    message.barrier === other.barrier &&
+    message.match <= other.match,
 };
 
 function recordBytes(entries: readonly Entry[]): number {

@@ -115,7 +115,7 @@ export function startTicks(
   let isStopped = false;
   let wasPause = false;
   let lastMs = clock.monotonicMs();
-  let cancel = clock.setTimer(tickMs, onTimer);
+  let cancel = clock.setTimer(tickMs, onTimer, "periodic");
 
   function onTimer(): void {
     // Run after all input that is already waiting.
@@ -127,7 +127,7 @@ export function startTicks(
       const isPause = !wasPause && nowMs - lastMs > tickMs + pauseMs;
       wasPause = isPause;
       lastMs = nowMs;
-      cancel = clock.setTimer(tickMs, onTimer);
+      cancel = clock.setTimer(tickMs, onTimer, "periodic");
       // Skip one tick, so that the core waits one more: a message may be about to arrive.
       if (isPause) pauses++;
       else onTick();

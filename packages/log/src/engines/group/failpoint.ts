@@ -5,6 +5,8 @@
 export type GroupFailpoint =
   /** Messages that must wait until a persist is durable are sent at once. */
   | "send-after-ignored"
+  /** Persists that came too late for a write are acknowledged with it. */
+  | "late-persists-acknowledged"
   /** Term and vote are never updated on disk. */
   | "hard-state-not-written"
   /** An append counts as committed once the leader has proposed it. */

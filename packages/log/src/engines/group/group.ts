@@ -489,7 +489,12 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   #durable(token: number, sendAfter: readonly Envelope<Message>[]): void {
-    if (this.failpoint !== "send-after-ignored") for (const envelope of sendAfter) this.#send(envelope);
+    for (const [at, envelope] of sendAfter.entries()) {
+      // Entries that became durable together need only the last acknowledgement, and are then committed together.
+      const next = sendAfter[at + 1];
+      const isCovered = next?.to === envelope.to && this.#adapter.repeats(envelope.message, next.message);
+      if (!isCovered && this.failpoint !== "send-after-ignored") this.#send(envelope);
+    }
     this.run(() => this.step({ type: "persisted", token }));
   }
 

@@ -1,7 +1,7 @@
 /**
- * Writes the persist effects of a core to the write-ahead log, in order. A group has one write in flight; later
- * persists are merged into the next one. That write is queued in the callback that ends the first, so it misses no
- * frame. A core cannot take a persist back: if the log refuses it (full disk, full queue), it is kept and retried, and
+ * Writes the persist effects of a core to the write-ahead log, in order. A group has one write in flight, which it makes up
+ * just before the log writes a frame. So the records that all nodes have sent meanwhile share one sync.
+ * A core cannot take a persist back: if the log refuses it (full disk, full queue), it is kept and retried, and
  * everything that depends on it waits.
  */
 import type { Entry, Envelope } from "@quipu/consensus";
@@ -22,6 +22,7 @@ const passingCodes: ReadonlySet<ErrorCode> = new Set(["DISK_FULL", "OVERLOADED",
 /** The part of the write-ahead log that a persister uses. */
 export interface GroupWriter {
   write(group: number, write: GroupWrite, done: Completion): void;
+  beforeFrame(callback: () => void): void;
 }
 
 export interface PersisterHooks<Message> {
@@ -99,6 +100,13 @@ export class Persister<Message> {
 
   #begin(): void {
     if (this.#busy || this.#waiting.length === 0 || this.#retryTicks > 0) return;
+    if (this.#waiting.every(isMessage)) return this.#writeWaiting();
+    this.#busy = true;
+    this.#writer.beforeFrame(() => this.#host.runWithoutWaking(() => this.#writeWaiting()));
+  }
+
+  #writeWaiting(): void {
+    this.#busy = false;
     if (this.#full && this.#trimAhead()) return;
     const effects = this.#waiting.splice(0, this.#count());
     const planned = this.#layout.plan(effects);
@@ -183,6 +191,8 @@ export class Persister<Message> {
   #written(effects: readonly PersistEffect<Message>[]): void {
     const sendAfter: Envelope<Message>[] = [];
     for (const effect of effects) for (const envelope of effect.sendAfter) sendAfter.push(envelope);
+    if (this.#host.failpoint === "late-persists-acknowledged")
+      sendAfter.push(...this.#waiting.flatMap((each) => each.sendAfter));
     const token = effects.at(-1)?.token ?? this.#durableToken;
     // One piece of a large persist, which is not complete yet.
     if (token === this.#durableToken) return;

@@ -199,7 +199,8 @@ export const groupSettings: GroupSettings = {
   announceTicks: 4,
   // 10 s: several elections in a row.
   prepareDeadlineTicks: 200,
-  core: {},
+  // Five heartbeats in the shortest election timeout, as between nodes. Each wakes two processes for every follower.
+  core: { heartbeatTicks: 2 },
   multiPaxosCore: {},
 };
 
