@@ -14,7 +14,7 @@ import { benchmarkCpu } from "./bench/groups/cpu.ts";
 import { benchmarkEngineSwitch } from "./bench/groups/engine-switch.ts";
 import { benchmarkPaxos, benchmarkPostgresql, benchmarkServices } from "./bench/groups/engines.ts";
 import { benchmarkForwarding } from "./bench/groups/forwarding.ts";
-import { benchmarkGrowth } from "./bench/groups/growth.ts";
+import { benchmarkGrowth, benchmarkPlannedGrowth } from "./bench/groups/growth.ts";
 import { benchmarkBounds, benchmarkOnce } from "./bench/groups/guarantees.ts";
 import { benchmarkHistory } from "./bench/groups/history.ts";
 import { benchmarkHolds } from "./bench/groups/holds.ts";
@@ -74,6 +74,7 @@ const groups = {
   "large-split": [benchmarkLargeSplit, "the split of a shard with two million counters"],
   "large-merge": [benchmarkLargeMerge, "the merge of two shards with a million counters each"],
   growth: [benchmarkGrowth, "processor time for an addition on three, six and nine nodes"],
+  "growth-planned": [benchmarkPlannedGrowth, "the same with the planner's shards; one caller beside Redis"],
   moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
   scale: [benchmarkScale, "1, 3 and 5 nodes, beside what the cost model predicts"],
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos beside Raft"],

@@ -12,7 +12,7 @@ import { type ModelClusterResult, runModelCluster } from "./scale/model-cluster.
 import { placeEvenly } from "./scale/placement.ts";
 
 const nodeCounts = [3, 10, 30, 100];
-const shardsPerNode = 10;
+const shardsPerNode = 1;
 const callersPerNode = 128;
 const goal = 0.9;
 /** The lines of the plot. `shards: undefined` means {@link shardsPerNode} shards for each node. */
@@ -21,20 +21,19 @@ const series = [
   { shards: 10, colour: "#999" },
   { shards: 100, colour: "#1a7" },
   { shards: 1_000, colour: "#27c" },
-  { shards: 10_000, colour: "#c33" },
 ] as const;
 
 /** Runs the model. Returns undefined if heartbeats alone take the whole core. */
-function run(nodes: number, shards: number, asksLeader: boolean): ModelClusterResult | undefined {
+function run(nodes: number, busyShards: number, asksLeader: boolean): ModelClusterResult | undefined {
+  // With more nodes than replicas, the planner takes the counters out of the shard that every node has.
+  const usesFirstShard = nodes <= 3;
+  const shards = usesFirstShard ? busyShards : busyShards + 1;
   const freeShare = freeShareOf(placeEvenly(nodes, shards, 3), nodes, scaleCosts, backgroundCosts);
   if (freeShare <= 0) return undefined;
   // Both times are several times as long as the slowest replies, because callers start together and come in waves at
   // first.
   const times = { warmUpMs: 200, measuredMs: 300 };
   const callers = callersPerNode * nodes;
-  // With more than twice as many nodes as replicas, the planner takes the counters out of the shard that every node
-  // has.
-  const usesFirstShard = nodes <= 6;
   return runModelCluster({
     nodes,
     shards,
@@ -95,11 +94,11 @@ function draw(lines: readonly Line[]): void {
 
 draw([...compare(true), ...compare(false)]);
 
-print("\nA node is lost for good; shards of 64 MiB, and nodes that copy 32 MiB/s\n");
+print("\nA node is lost for good; shards of 640 MiB, and nodes that copy 32 MiB/s\n");
 print("| nodes | shards | copies | every shard has three replicas again after |\n|--:|--:|--:|--:|");
 for (const nodes of nodeCounts.filter((count) => count > 3)) {
-  const shards = shardsPerNode * nodes;
-  const sizes = { bytesPerShard: 64 * 1024 ** 2, copyBytesPerSecond: 32 * 1024 ** 2 };
+  const shards = shardsPerNode * nodes + 1;
+  const sizes = { bytesPerShard: 640 * 1024 ** 2, copyBytesPerSecond: 32 * 1024 ** 2 };
   const { copies, waitedSeconds, repairedSeconds } = evenOutAfterLoss({ nodes, shards, ...sizes });
   print(`| ${nodes} | ${shards} | ${copies} | ${waitedSeconds} s + ${repairedSeconds} s |`);
 }

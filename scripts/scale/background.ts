@@ -5,8 +5,8 @@
 import type { BackgroundCosts, ScaleCosts } from "./costs.ts";
 import type { Replicas } from "./model-node.ts";
 
-/** From `tickMs` of packages/log. At each tick, a leader sends heartbeats and gets answers. */
-const ticksPerSecond = 20;
+/** From `tickMs` of packages/log. At every second tick, a leader sends heartbeats and gets answers. */
+const heartbeatsPerSecond = 10;
 /** From `reportMs` and `atOnceMax` of packages/server: a node reports its status to eight others. */
 const reportsPerSecond = 2;
 const reportAudience = 8;
@@ -20,7 +20,7 @@ export function freeShareOf(
 ): number {
   // All messages of one tick for one node share a packet. Each heartbeat has an answer, and both nodes of a pair lead
   // shards.
-  const heartbeatsUs = 2 * ticksPerSecond * neighbours(placement, nodes) * packetUs;
+  const heartbeatsUs = 2 * heartbeatsPerSecond * neighbours(placement, nodes) * packetUs;
   const groupsUs = (groupUs * placement.reduce((sum, each) => sum + each.length, 0)) / nodes;
   const reports = reportsPerSecond * Math.min(reportAudience, nodes - 1);
   const reportsUs = reports * (packetUs + reportUs + reportShardUs * placement.length);

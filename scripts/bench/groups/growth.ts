@@ -1,19 +1,23 @@
 /**
- * Group `growth`: the processor time of all nodes for one addition, as a cluster gets more nodes. One machine cannot
+ * Groups `growth` and `growth-planned`: the processor time of all nodes for one addition, as a cluster gets more nodes. One machine cannot
  * show more throughput, but this cost says whether more machines would.
  */
 import { SeededRandom } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
+import type { CountingClient } from "../clients/counting-client.ts";
 import { openQuipu } from "../clients/quipu.ts";
 import { openRedis } from "../clients/redis.ts";
-import { interleaved } from "../pairs.ts";
+import { interleaved, spread } from "../pairs.ts";
 import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
+import { startRedisWithReplicas } from "../peers/services.ts";
 import { cpuSecondsOf } from "../process-usage.ts";
 import { type BenchOptions, print, withRange } from "../report.ts";
 
 const callersPerNode = 64;
 const keyCount = 100_000;
-const secondsPerRun = 2;
+/** The interval of checkpoints, so that every run has one. Such long runs leave time for few pairs. */
+const secondsPerRun = 5;
+const pairsMax = 3;
 /** Each node compiles its code for about ten seconds of processor time. Until then, an addition costs several times more. */
 const warmUpSecondsPerNode = 8;
 /** The planner measures for ten seconds after a split. A layout that lasts longer under load is its last. */
@@ -23,26 +27,44 @@ const planningSecondsMax = 240;
 type Kind = "SDK" | "ioredis on any node";
 
 export async function benchmarkGrowth(options: BenchOptions): Promise<void> {
-  print("\n### Processor time of all nodes for one addition, in µs: median (range)\n");
-  print("| client | cluster | µs | beside | µs | ratio | target |\n|---|---|--:|---|--:|--:|--:|");
-  await withCluster(3, 1, (three) => withCluster(6, "planned", (six) => compare("SDK", six, three, 1.7, options)));
-  await withCluster(3, 3, async (three) => {
-    await withCluster(6, 6, async (six) => {
-      await compare("SDK", six, three, 1.2, options);
-      await compare("ioredis on any node", six, three, 1.5, options);
+  printHead();
+  await withCluster(3, "one each", options, async (three) => {
+    // Two clusters that share only the machine grow perfectly. So their ratio is the floor of those of six nodes.
+    await withCluster(3, "one each", options, (twin) => compare("SDK", [three, twin], three, undefined, options));
+    await withCluster(9, "one each", options, (nine) => compare("SDK", [nine], three, 1.3, options));
+    await withCluster(6, "one each", options, async (six) => {
+      await compare("SDK", [six], three, 1.2, options);
+      // Only the code that forwards is still cold.
+      for (const each of [six, three]) await warmUp("ioredis on any node", each, options.scale / 3);
+      await compare("ioredis on any node", [six], three, 1.5, options);
     });
-    await withCluster(9, 9, (nine) => compare("SDK", nine, three, 1.3, options));
   });
 }
 
-/** Calls `use` with a cluster whose shards stay as they are. */
+export async function benchmarkPlannedGrowth(options: BenchOptions): Promise<void> {
+  await withCluster(3, "one", options, async (three) => {
+    await compareOneCaller(three, options);
+    printHead();
+    await withCluster(6, "planned", options, (six) => compare("SDK", [six], three, 1.7, options));
+  });
+}
+
+function printHead(): void {
+  print("\n### Processor time of all nodes for one addition, in µs: median (range)\n");
+  print("| client | cluster | µs | beside | µs | ratio | target |\n|---|---|--:|---|--:|--:|--:|");
+}
+
+/** Calls `use` with a warm cluster whose shards stay as they are. */
 async function withCluster(
   nodes: number,
-  shards: number | "planned",
+  shards: "one" | "one each" | "planned",
+  { scale }: BenchOptions,
   use: (cluster: QuipuCluster) => Promise<void>,
 ): Promise<void> {
-  const cluster = await startCluster(nodes, undefined, shards === "planned" ? 1 : shards);
+  const cluster = await startCluster(nodes);
   try {
+    if (shards === "one each") await cluster.giveEachNodeAShard();
+    await warmUp("SDK", cluster, scale);
     if (shards === "planned") await loadUntilSteady(cluster);
     await cluster.settle(3);
     await use(cluster);
@@ -51,9 +73,11 @@ async function withCluster(
   }
 }
 
+async function warmUp(kind: Kind, cluster: QuipuCluster, scale: number): Promise<void> {
+  await microsecondsEach(kind, cluster, cluster.names.length * warmUpSecondsPerNode * scale);
+}
+
 async function loadUntilSteady(cluster: QuipuCluster): Promise<void> {
-  // A cold cluster does too little for the planner to split anything.
-  await microsecondsEach("SDK", cluster, cluster.names.length * warmUpSecondsPerNode);
   let before = "";
   for (let seconds = 0; seconds < planningSecondsMax; seconds += steadySeconds) {
     await microsecondsEach("SDK", cluster, steadySeconds);
@@ -66,21 +90,55 @@ async function loadUntilSteady(cluster: QuipuCluster): Promise<void> {
   throw new Error(`the planner still changes the shards after ${planningSecondsMax} s`);
 }
 
+/** The clusters of `large` are loaded at the same time. */
 async function compare(
   kind: Kind,
-  large: QuipuCluster,
+  large: readonly [QuipuCluster, ...QuipuCluster[]],
   small: QuipuCluster,
-  target: number,
+  target: number | undefined,
   { pairs, scale }: BenchOptions,
 ): Promise<void> {
-  for (const each of [large, small])
-    await microsecondsEach(kind, each, each.names.length * warmUpSecondsPerNode * scale);
-  const runOn = (cluster: QuipuCluster) => () => microsecondsEach(kind, cluster, secondsPerRun * scale);
-  const { ours, theirs, ratio } = await interleaved(pairs, runOn(large), runOn(small));
-  const figures = [await describe(large), withRange(ours, 1), await describe(small), withRange(theirs, 1)];
-  print(
-    `| ${kind} | ${figures.join(" | ")} | ${withRange(ratio, 2)} | ≤ ${target}${ratio.median > target ? ": **missed**" : ""} |`,
-  );
+  const runOn = (clusters: readonly QuipuCluster[]) => async () =>
+    spread(await Promise.all(clusters.map((each) => microsecondsEach(kind, each, secondsPerRun * scale)))).median;
+  const { ours, theirs, ratio } = await interleaved(Math.min(pairs, pairsMax), runOn(large), runOn([small]));
+  const name = large.length > 1 ? `${large.length} separate clusters at once` : await describe(large[0]);
+  const figures = [name, withRange(ours, 1), await describe(small), withRange(theirs, 1), withRange(ratio, 2)];
+  print(`| ${kind} | ${figures.join(" | ")} | ${target === undefined ? "–" : verdict(ratio.median, target)} |`);
+}
+
+function verdict(ratio: number, target: number): string {
+  return `≤ ${target}${ratio > target ? ": **missed**" : ""}`;
+}
+
+async function compareOneCaller(three: QuipuCluster, { pairs, scale }: BenchOptions): Promise<void> {
+  const redis = await startRedisWithReplicas(0);
+  try {
+    const { ours, theirs, ratio } = await interleaved(
+      pairs,
+      async () => medianMs(await openQuipu(three.ports), 2 * scale),
+      () => medianMs(openRedis(redis.ports), scale / 2),
+    );
+    print("\n### One caller, p50 in ms: median (range)\n");
+    print("| three nodes | one Redis with fsync | ratio | target |\n|--:|--:|--:|--:|");
+    print(`| ${[ours, theirs, ratio].map((each) => withRange(each, 2)).join(" | ")} | ${verdict(ratio.median, 2.5)} |`);
+  } finally {
+    await redis.stop();
+  }
+}
+
+/** Closes the client afterwards. */
+async function medianMs(client: CountingClient, seconds: number): Promise<number> {
+  const timesMs: number[] = [];
+  try {
+    for (const endMs = performance.now() + seconds * 1000; performance.now() < endMs;) {
+      const startMs = performance.now();
+      await client.increment("alone");
+      timesMs.push(performance.now() - startMs);
+    }
+  } finally {
+    await client.close();
+  }
+  return spread(timesMs).median;
 }
 
 /** Includes the largest share of the keys that a node leads, because a cluster in which one does all is cheap, too. */

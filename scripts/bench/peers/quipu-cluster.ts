@@ -4,6 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { ClusterShardStatus } from "@quipu/cluster";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
+import { slotCount } from "@quipu/routing";
 import type { Peer } from "./services.ts";
 
 const wholeTimeoutMs = 60_000;
@@ -205,6 +206,23 @@ export class QuipuCluster implements Peer {
     await this.#request({ type: "planner", isPaused: true }, this.names[0] ?? "");
   }
 
+  /**
+   * Divides the only shard, so that each node leads an equal share, whose replicas are on the next two nodes. With more
+   * than three nodes the first shard keeps one slot, because it is on all of them.
+   */
+  async giveEachNodeAShard(): Promise<void> {
+    const { names } = this;
+    await this.#request({ type: "planner", isPaused: true }, names[0] ?? "");
+    const start = (share: number): number => Math.max(1, Math.round((share * slotCount) / names.length));
+    const moves: Promise<void>[] = [];
+    for (let share = names.length > 3 ? 0 : 1; share < names.length; share++) {
+      const shard = await this.splitShard(0, { first: start(share), last: start(share + 1) - 1 });
+      const to = [0, 1, 2].map((next) => names[(share + next) % names.length] ?? "");
+      moves.push(this.moveShard(shard, to));
+    }
+    await Promise.all(moves);
+  }
+
   async stop(): Promise<void> {
     await Promise.all(this.#running().map((server) => server.stop("SIGKILL")));
     this.#directory.remove();
@@ -219,13 +237,14 @@ export class QuipuCluster implements Peer {
       headers: { "content-type": "application/json" },
       body: JSON.stringify(body),
     });
-    if (response.status === 503) {
+    const text = await response.text();
+    if (response.status === 503 || text.includes("is being split already")) {
       // The previous step has not finished on all nodes yet.
       await pause(lookPauseMs);
       return await this.#request(body, through);
     }
-    if (!response.ok) throw new Error(`${JSON.stringify(body)}: ${response.status} ${await response.text()}`);
-    return (await response.json()) as { readonly text: string };
+    if (!response.ok) throw new Error(`${JSON.stringify(body)}: ${response.status} ${text}`);
+    return JSON.parse(text) as { readonly text: string };
   }
 
   #running(): readonly ChildServer[] {
