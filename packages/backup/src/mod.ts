@@ -44,7 +44,13 @@ export { NodeArchive, type NodeArchiveOptions } from "./node/node-archive.ts";
 export { RestorePointWatch } from "./node/restore-point.ts";
 export { type Chosen, RestoreChoice, type RestoreSelector } from "./restore/restore-choice.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./restore/restore.ts";
-export { lastSystemState, type RestoredMachine, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
+export {
+  lastSystemState,
+  mapOfReplayed,
+  type RestoredMachine,
+  restoreMachines,
+  type Skipped,
+} from "./restore/restored-machine.ts";
 export { verifyBackup } from "./restore/verify.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";

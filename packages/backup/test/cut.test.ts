@@ -97,10 +97,8 @@ class LoggedShard implements StoredBackup {
 }
 
 function restoreFirstShard(backup: StoredBackup): ReturnType<typeof restoreMachines> {
-  const [shard] = backup.description.shards;
-  if (shard === undefined) throw new Error("no shard");
   const clock = { endOfTurn: (callback: () => void): void => queueMicrotask(callback) };
-  return restoreMachines({ backup, shard, clock, initialMember: 99, ageMs: 0, skip: 0 });
+  return restoreMachines({ backup, clock, initialMember: 99, ageMs: 0, skip: 0 });
 }
 
 /** The values of these keys of the first shard. */

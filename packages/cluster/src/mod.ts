@@ -61,7 +61,7 @@ export { planCluster } from "./planner/planner.ts";
 export { upperPart } from "./planner/splits.ts";
 export type { PlannerStep } from "./planner/draft.ts";
 export type { SurvivingShard } from "./recovery/surviving-logs.ts";
-export { recoverCluster, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
+export { recoverCluster, startsOf, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
 export { type RegisteredNode, unknownNodeText } from "./topology/node-registry.ts";
 export { type ReleasedMachine, noPlanning, type Planning } from "./topology/planning.ts";
 export { SystemEntry } from "./metadata/system-entry.ts";
@@ -85,3 +85,4 @@ export type {
 } from "./status/node-status.ts";
 export { awayText, chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
 export { CapacityWatch } from "./controllers/capacity-watch.ts";
+export { claimOf, mapOfCopies, type SlotClaim } from "./recovery/map-of-copies.ts";

@@ -83,7 +83,7 @@ export {
 } from "@quipu/tables/common/record-header";
 export { ApplyFailure, commandPlaceText } from "./apply/apply-failure.ts";
 export { removalPlace } from "@quipu/tables/counters/removals";
-export { hasSplit, readableCommandsOf, readBehindCut } from "./machine/cut.ts";
+export { hasSplit, mergeIn, readableCommandsOf, readBehindCut } from "./machine/cut.ts";
 export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
 export { OldestHoldsSearch, type OldHold } from "./searches/oldest-holds.ts";

@@ -12,13 +12,14 @@ import { resourceBits, type StateResource } from "./common/owners.ts";
 import type { Resumed } from "./common/resumed.ts";
 import type { ShortageEnds } from "./common/shortage.ts";
 import type { SplitCommand } from "./common/split-command.ts";
+import type { EntryCursor } from "./common/store-entry.ts";
 import { CounterStore } from "./counters/counter-store.ts";
 import { HoldStore } from "./holds/hold-store.ts";
 import { FencingTokens } from "./locks/fencing-tokens.ts";
 import { LockStore } from "./locks/lock-store.ts";
 import { MergeTable } from "./merge/merge-table.ts";
 import type { Meta } from "./meta-entry.ts";
-import { isRetainedPrefix } from "./retained/retained-entry.ts";
+import { idempotencyPrefix, isRetainedPrefix } from "./retained/retained-entry.ts";
 import { RetainedTable } from "./retained/retained-table.ts";
 import { ScriptStore } from "./scripts/script-store.ts";
 import { IdempotencyStore } from "./sessions/idempotency-store.ts";
@@ -98,6 +99,8 @@ export class State implements EndContext, Meta {
   split: SplitCommand | undefined;
   /** The merge for which the last record has frozen this shard, or has given it the slots of another one. */
   appliedMerge: ShardMerge | undefined = undefined;
+  /** Set if the machine replays only this slot, for the history of a key. */
+  onlySlot: number | undefined = undefined;
   /** The record that is being applied, or was applied last. */
   lsn: Lsn = 0 as Lsn;
   /** Index in the record of the operation being applied; 0 before the first. */
@@ -166,6 +169,13 @@ export class State implements EndContext, Meta {
   /** The time that scripts see, and with which new expiries are compared. */
   get commandTimeMs(): number {
     return this.pinnedMs ?? this.logTimeMs;
+  }
+
+  /** False for the entries of large tables that a machine with `onlySlot` need not load or import. */
+  needsEntry(entry: EntryCursor): boolean {
+    if (this.onlySlot === undefined || entry.slot === this.onlySlot) return true;
+    if (entry.prefix === this.counters.prefix) return entry.bytes[entry.keyStart + 3] === systemDatabase;
+    return entry.prefix !== idempotencyPrefix;
   }
 
   /** True if the entries of this slot are copies for a merge, which no client may see yet. */

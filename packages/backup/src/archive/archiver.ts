@@ -31,6 +31,18 @@ export interface ArchiveReach {
   readonly ranges?: readonly ArchivedPiece[] | undefined;
   /** The last record that the node has stored. The sink adds it. */
   readonly last?: RecordTag | undefined;
+  /** The epoch of the shard at `position`. */
+  readonly epoch?: number | undefined;
+  /** Shards that merges have ended. The sink keeps the first report of each, which has the earliest time. */
+  readonly merged?: readonly MergedShard[] | undefined;
+}
+
+export interface MergedShard {
+  readonly shard: number;
+  /** The epoch that it has once it is frozen. */
+  readonly epoch: number;
+  /** A log time by which its target has taken over. */
+  readonly atMs: number;
 }
 
 /** Distinguishes a record from any other record that a copy of the same log may have at the same position. */
@@ -291,9 +303,9 @@ export class LogArchiver {
    * the archive as up to date without a confirmation.
    */
   async #confirmAll(): Promise<boolean> {
-    const { shards, leads, catchUp } = this.#options;
-    const led = [...shards.entries()].flatMap(([shard, { isServing, parts }]) => {
-      const replica = leads(shard) && isServing ? parts.replica : undefined;
+    const { shards, catchUp } = this.#options;
+    const led = [...shards.entries()].flatMap(([shard, { parts }]) => {
+      const replica = this.#leads(shard) ? parts.replica : undefined;
       return replica === undefined ? [] : [{ shard, replica, nowMs: replica.stampNowMs() }];
     });
     for (const { replica, nowMs } of led) if (nowMs - replica.machine.logTimeMs > idleMsMax) replica.moveTime();
@@ -306,6 +318,12 @@ export class LogArchiver {
     });
     await withTimeout(this.#options.clock, confirmMsMax, Promise.allSettled(confirmed));
     return unconfirmed === 0;
+  }
+
+  /** A merged shard needs no leader: it gets no more changes, and each replica stores what is missing before it leaves. */
+  #leads(shard: number): boolean {
+    const { shards, leads } = this.#options;
+    return shards.map.endOf(shard) === undefined && leads(shard) && shards.find(shard)?.isServing === true;
   }
 
   #progressOf(shard: number): Progress {
@@ -321,22 +339,24 @@ export class LogArchiver {
    * Returns how far the replica has applied its log. Undefined if the node has no replica of the shard, or has not
    * loaded its state yet.
    */
-  #appliedOf(shard: number): { readonly position: number; readonly timeMs: number } | undefined {
+  #appliedOf(
+    shard: number,
+  ): { readonly position: number; readonly timeMs: number; readonly epoch: number } | undefined {
     const found = this.#options.shards.find(shard);
     if (found === undefined) return undefined;
     // A failed replica offers nothing, because the outcome of its last record is not known yet.
-    if (found.failure !== undefined) return { position: 0, timeMs: 0 };
+    if (found.failure !== undefined) return { position: 0, timeMs: 0, epoch: 0 };
     if (found.status.phase === "loading") return undefined;
-    return { position: found.machine.appliedLsn, timeMs: found.machine.logTimeMs };
+    return { position: found.machine.appliedLsn, timeMs: found.machine.logTimeMs, epoch: found.machine.epoch };
   }
 
   async #archiveShard(shard: number, round: Round): Promise<void> {
-    const { shards, leads, sink, failpoint } = this.#options;
+    const { shards, sink, failpoint } = this.#options;
     const progress = this.#progressOf(shard);
     const applied = this.#appliedOf(shard);
     if (applied === undefined) return;
     const { confirmedMs, hasLed, appliedAtCheck } = progress;
-    const isLeader = leads(shard) && shards.find(shard)?.isServing === true;
+    const isLeader = this.#leads(shard);
     const isLeaving = progress.offeredUpTo < (progress.leaving?.upTo ?? 0);
     const isDue = isLeader || hasLed || isLeaving || round.kind === "last";
     if (!isLeader) progress.awaited = undefined;
@@ -377,7 +397,11 @@ export class LogArchiver {
     // With nothing new to report, keep the earlier report of the shard, which may reach further.
     if (ranges === rangesBefore && !(isLeader && confirmedMs !== undefined)) return;
     const untilMs = Math.max(confirmedMs ?? 0, applied.timeMs);
-    this.#unsaid.set(shard, { shard, position: applied.position, untilMs, ranges });
+    const { position, epoch, timeMs } = applied;
+    const merged = [...shards.map.merged, ...shards.map.merges]
+      .filter(({ target, targetEpoch }) => target === shard && targetEpoch <= epoch)
+      .map(({ source, sourceEpoch }) => ({ shard: source, epoch: sourceEpoch, atMs: timeMs }));
+    this.#unsaid.set(shard, { shard, position, untilMs, ranges, epoch, merged });
   }
 
   /**
@@ -416,6 +440,8 @@ export class LogArchiver {
     for (let missing = firstMissing(progress.ranges, 0); missing.after < upTo;) {
       const { after } = missing;
       const end = Math.min(missing.end, upTo);
+      // A merged shard may have been deleted during this round.
+      if (shards.find(shard) === undefined) return false;
       const read = await readSome(logOf(shard), after + 1, lsn(end), pieceBytesMax, { clock, msMax: readMsMax });
       if (read === undefined) return false;
       let last: number | undefined = read.trimmedUpTo;

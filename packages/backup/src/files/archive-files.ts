@@ -6,11 +6,20 @@
  */
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { firstEpoch } from "@quipu/routing";
 import { readRecordId } from "@quipu/state";
 import { z } from "zod";
-import type { ArchivedPiece, ArchiveReach, RecordTag, SharedArchive } from "../archive/archiver.ts";
+import type { ArchivedPiece, ArchiveReach, MergedShard, RecordTag, SharedArchive } from "../archive/archiver.ts";
 import { type BackupPlace, timeText } from "../common/context.ts";
-import { type Chunks, lastPositionOf, logName, logPieces, recordsOf, type StoredBackup } from "../format/backup.ts";
+import {
+  type BackupDescription,
+  type Chunks,
+  lastPositionOf,
+  logName,
+  logPieces,
+  recordsOf,
+  type StoredBackup,
+} from "../format/backup.ts";
 import { chunksOfPart, damaged, isEncrypted, jsonOf, putPart } from "../format/part-format.ts";
 
 /** Positions in file names are padded to this many digits, so that names sort by position. */
@@ -45,6 +54,8 @@ const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
     isPassed: z.boolean().optional(),
     ranges: z.array(z.object({ after: count, end: count })).optional(),
     last: z.object({ position: count, tag: z.string() }).optional(),
+    epoch: count.optional(),
+    merged: z.array(z.object({ shard: count, epoch: count, atMs: count })).optional(),
   }),
 );
 
@@ -111,7 +122,9 @@ export class ArchiveFiles {
         if (reaches.length === 0) return;
         reported ??= await this.#reportedBefore(this.#reachName(member));
         for (const reach of reaches) {
-          reported.set(reach.shard, { ...reach, last: stored.get(reach.shard) ?? reported.get(reach.shard)?.last });
+          const before = reported.get(reach.shard);
+          const merged = [...mergedIn([before ?? reach, reach]).values()];
+          reported.set(reach.shard, { ...reach, last: stored.get(reach.shard) ?? before?.last, merged });
         }
         await putPart(this.#options, this.#reachName(member), [Buffer.from(JSON.stringify([...reported.values()]))]);
       },
@@ -206,6 +219,13 @@ export class ArchiveFiles {
     const chains = new Map<number, readonly StoredPiece[]>();
     const missing: string[] = [];
     const shards = new Set([...[...description.shards, ...reaches].map(({ shard }) => shard), ...pieces.keys()]);
+    const merged = mergedIn(reaches);
+    for (const { source } of description.map.merged ?? []) {
+      shards.delete(source);
+      merged.delete(source);
+    }
+    for (const shard of merged.keys()) if (!shards.has(shard)) missing.push(lastChangesMissing(shard));
+    const holes: Hole[] = [];
     const marginMs = shards.size > 1 ? clockDifferenceMsMax : 0;
     const endsMs = new Map<number, number>();
     let areReachesEnough = true;
@@ -215,19 +235,33 @@ export class ArchiveFiles {
       const { chain, end, ...found } = await followed(backup, shard, pieces.get(shard) ?? [], own);
       const isUnknown = own.length === 0 && (isArchived || chain.length > 0);
       const unknown = `no node has stored up to when the changes of shard ${shard} are complete`;
-      const problem = found.problem ?? (isUnknown ? unknown : undefined);
       const complete = own.filter((reach) => reach.position <= end);
-      const moments = complete.map(({ untilMs, isPassed }) => untilMs - (isPassed === true ? 0 : marginMs));
-      if (problem !== undefined) {
-        missing.push(problem);
-        // A reach only tells a node's current position, which lies after the gap.
-        moments.push((await this.#lastStampMs(chain)) - marginMs);
-      }
-      areReachesEnough &&= own.some(({ position }) => position >= end);
-      endsMs.set(shard, Math.max(description.cutMs, ...moments));
+      const merge = merged.get(shard);
+      const epoch = Math.max(epochIn(description, shard), ...complete.map((reach) => reach.epoch ?? 0));
       chains.set(shard, chain);
+      // A frozen shard stays as it is, so it is complete at all later moments.
+      if (epoch === merge?.epoch) continue;
+      const problem = found.problem ?? (merge && lastChangesMissing(shard)) ?? (isUnknown ? unknown : undefined);
+      const moments = complete.map(({ untilMs, isPassed }) => untilMs - (isPassed === true ? 0 : marginMs));
+      // A reach only tells a node's current position, which lies after the gap.
+      if (found.problem !== undefined || isUnknown) moments.push((await this.#lastStampMs(chain)) - marginMs);
+      const endMs = Math.max(description.cutMs, ...moments);
+      // The log of the target makes up for the missing records, unless they split the shard or merge another into it.
+      if (epoch + 1 === merge?.epoch) holes.push({ shard, afterMs: endMs, untilMs: merge.atMs });
+      else {
+        if (problem !== undefined) missing.push(problem);
+        areReachesEnough &&= own.some(({ position }) => position >= end);
+        endsMs.set(shard, endMs);
+      }
     }
-    const cutMs = Math.min(atMs, Math.min(...this.#unarchivedSplitsMs) - 1, ...endsMs.values());
+    let cutMs = Math.min(atMs, Math.min(...this.#unarchivedSplitsMs) - 1, ...endsMs.values());
+    for (const { shard, afterMs, untilMs } of holes.toSorted((left, right) => right.untilMs - left.untilMs)) {
+      if (cutMs <= afterMs || cutMs >= untilMs) continue;
+      cutMs = afterMs;
+      endsMs.set(shard, afterMs);
+      if (atMs < Infinity)
+        missing.push(`${lastChangesMissing(shard)}; moments from ${timeText(untilMs)} on do not need them`);
+    }
     // A node that leads no shard never rewrites its reach file, even after a key change.
     const isNeeded = (name: string): boolean => !areReachesEnough || !name.startsWith(`${this.#prefix}reach/`);
     const problems = [...[...this.#damages].flatMap(([name, text]) => (isNeeded(name) ? [text] : [])), ...missing];
@@ -303,6 +337,33 @@ export class ArchiveFiles {
         if (end <= position) await this.#options.blobs.remove(name);
     }
   }
+}
+
+/** The moments that cannot be restored, because the archive lacks the end of a merged shard's log. */
+interface Hole {
+  readonly shard: number;
+  readonly afterMs: number;
+  readonly untilMs: number;
+}
+
+/** Returns the earliest report of each merged shard. */
+function mergedIn(reaches: readonly ArchiveReach[]): Map<number, MergedShard> {
+  const latestFirst = reaches.flatMap(({ merged = [] }) => merged).sort((left, right) => right.atMs - left.atMs);
+  return new Map(latestFirst.map((merged) => [merged.shard, merged]));
+}
+
+function epochIn({ map }: BackupDescription, shard: number): number {
+  return map.epochs?.find(([each]) => each === shard)?.[1] ?? firstEpoch;
+}
+
+function lastChangesMissing(shard: number): string {
+  return `the last changes of shard ${shard} before its merge are missing`;
+}
+
+/** Returns, by shard, the position up to which a restore of this backup needs no archive. */
+export function needlessFor({ shards, map: { merged = [] } }: BackupDescription): ReadonlyMap<number, number> {
+  const ended = merged.map(({ source }) => ({ shard: source, position: Infinity }));
+  return new Map([...shards, ...ended].map(({ shard, position }) => [shard, position]));
 }
 
 /** Returns a warning if files read from these archives were not encrypted although a key is set. */

@@ -90,7 +90,7 @@ export interface Catalog {
   readonly unreadable: ReadonlyMap<string, QuipuError>;
 }
 
-/** Returns the sum of the shards' positions, which grows with every record and every split. */
+/** Returns the sum of the shards' positions, which grows with every record while the shards stay the same. */
 function positionOf({ description }: BackupManifest): bigint {
   return description.shards.reduce((sum, { position }) => sum + BigInt(position), 0n);
 }
@@ -156,7 +156,9 @@ export class BackupFiles {
       }
     }
     const inOrder = (left: ListedBackup, right: ListedBackup): number =>
-      Number(positionOf(left) - positionOf(right)) || left.description.cutMs - right.description.cutMs;
+      left.description.map.epoch - right.description.map.epoch ||
+      Number(positionOf(left) - positionOf(right)) ||
+      left.description.cutMs - right.description.cutMs;
     for (const backups of clusters.values()) backups.sort(inOrder);
     return { clusters, unreadable };
   }

@@ -37,7 +37,7 @@ export type Chunks = AsyncIterable<Uint8Array>;
 export interface OpenedState extends Omit<BackupShard, "shard"> {
   /** The shard's log time when the state was opened. It is never earlier than the log time of the state itself. */
   readonly logTimeMs: number;
-  /** The shard's epoch when the state was opened. Each split of the shard increases it. */
+  /** The shard's epoch when the state was opened. Each split or merge of the shard increases it. */
   readonly epoch: number;
   /** The files that are sent: those of the state that the caller does not have. */
   readonly sent: readonly StateFile[];
@@ -45,7 +45,19 @@ export interface OpenedState extends Omit<BackupShard, "shard"> {
   readonly chunks: AsyncIterableIterator<Uint8Array>;
 }
 
-/** A running cluster from which a backup is read while clients write. */
+const mergedText = "was merged into another shard";
+
+/** Returns the error of a source for a shard that has ended. */
+export function mergedAway(shard: number): QuipuError {
+  return new QuipuError("NOT_FOUND", `shard ${shard} ${mergedText}`);
+}
+
+/** Recognizes {@link mergedAway}, also after it has come through HTTP. */
+export function isMergedAway(error: unknown): boolean {
+  return error instanceof QuipuError && error.code === "NOT_FOUND" && error.message.includes(mergedText);
+}
+
+/** A running cluster from which a backup is read while clients write. Each read may reject with {@link mergedAway}. */
 export interface BackupSource {
   cluster(): Promise<Pick<BackupDescription, "cluster" | "ancestors" | "map">>;
   /**

@@ -1,14 +1,22 @@
 /** Reads the history of a counter from the backups and archived logs in a directory or bucket. */
 import { fromStoredMap } from "@quipu/cluster";
 import { type Int64, lsn, QuipuError } from "@quipu/core";
-import { keySlot } from "@quipu/routing";
+import { keySlot, type ShardMerge } from "@quipu/routing";
 import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/state";
 import { filesFrom, readCheckpoint } from "@quipu/store";
 import type { BackupPlace } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup } from "../files/backup-files.ts";
 import { backupsOfCluster } from "../files/cluster-choice.ts";
-import { type Chunks, logName, logPieces, recordsOf, stateName, type StoredBackup } from "../format/backup.ts";
+import {
+  type BackupShard,
+  type Chunks,
+  logName,
+  logPieces,
+  recordsOf,
+  stateName,
+  type StoredBackup,
+} from "../format/backup.ts";
 
 export interface HistoryPlace extends BackupPlace {
   /** The directory or bucket, as the operator wrote it. */
@@ -113,13 +121,21 @@ async function findHistory(source: HistorySource, query: HistoryQuery): Promise<
   return whole.found;
 }
 
+/** The replay of one shard. */
+interface Replay {
+  readonly history: KeyHistory;
+  shard: number;
+}
+
 class KeySearch {
   readonly #source: HistorySource;
   readonly #query: HistoryQuery;
   readonly #isWhole: boolean;
+  readonly #slot: number;
+  /** The replay of the shard that has the key. The changes of other replays are not reported. */
   #history: KeyHistory | undefined;
+  #isTied = false;
   #cluster = "";
-  #shard = 0;
   #fromMs = 0;
   #before: KeyChange["before"] = null;
   #after: Pick<KeyChange, "after" | "held"> = { after: null, held: 0n };
@@ -131,6 +147,7 @@ class KeySearch {
     this.#source = source;
     this.#query = query;
     this.#isWhole = isWhole;
+    this.#slot = keySlot(query.key);
   }
 
   get found(): FoundHistory | undefined {
@@ -158,19 +175,21 @@ class KeySearch {
     const { backups, beginning } = this.#source;
     let next = await this.#lastBefore(this.#query.sinceMs);
     if (next < 0 && beginning !== undefined) {
-      ({ cluster: this.#cluster, shard: this.#shard } = beginning);
+      this.#cluster = beginning.cluster;
       this.#history = this.#begin();
       this.#history.finishLoad();
-      await this.#follow();
+      await this.#follow({ history: this.#history, shard: beginning.shard }, this.#slot);
     }
     // A later backup adds to the history if the archive has a gap, or if nothing is archived.
-    for (next = Math.max(next, 0); next < backups.length && !this.#isOver; next++) {
+    for (next = Math.max(next, 0); next < backups.length && !this.#isOver(this.#history); next++) {
       const backup = await (backups[next] as HistorySource["backups"][number]).open();
       if (this.#isKnown(backup)) continue;
-      await this.#load(backup);
-      await this.#follow(backup);
+      this.#cluster = backup.description.cluster;
+      const replay = await this.#load(backup, this.#slot);
+      this.#continueWith(replay.history, ofGap);
+      await this.#follow(replay, this.#slot, backup);
     }
-    return this.#history?.isTied !== true;
+    return !this.#isTied;
   }
 
   /**
@@ -186,37 +205,36 @@ class KeySearch {
     return -1;
   }
 
-  get #isOver(): boolean {
-    return this.#history !== undefined && (this.#history.isTied || this.#isLate);
-  }
-
-  get #isLate(): boolean {
-    return (this.#history?.machine.logTimeMs ?? 0) > this.#query.untilMs;
+  #isOver(history: KeyHistory | undefined): boolean {
+    return history !== undefined && (this.#isTied || history.isTied || history.machine.logTimeMs > this.#query.untilMs);
   }
 
   #begin(): KeyHistory {
     const { database, key } = this.#query;
-    const take = (change: KeyChange): void => this.#take(change);
-    return new KeyHistory(new CounterMachine(), { name: { database, key }, isWhole: this.#isWhole, take });
+    const take = (change: KeyChange): void => (history === this.#history ? this.#take(change) : undefined);
+    const history = new KeyHistory(new CounterMachine(), { name: { database, key }, isWhole: this.#isWhole, take });
+    return history;
   }
 
-  #isKnown({ description: { cluster, shards } }: StoredBackup): boolean {
-    if (this.#history === undefined || cluster !== this.#cluster) return false;
-    // A backup from before a split does not have the new shard.
-    const position = shards.find(({ shard }) => shard === this.#shard)?.position ?? 0;
-    return position <= this.#history.machine.appliedLsn;
+  #isKnown(backup: StoredBackup): boolean {
+    if (this.#history === undefined || backup.description.cluster !== this.#cluster) return false;
+    // The positions of a slot also grow when it goes to another shard.
+    return stateOf(backup, this.#slot).position <= this.#history.machine.appliedLsn;
   }
 
-  async #load(backup: StoredBackup): Promise<void> {
-    const { cluster, map } = backup.description;
-    const before = this.#history;
-    const shard = fromStoredMap(map).shardOf(keySlot(this.#query.key));
-    const history = this.#begin();
-    const state = backup.description.shards.find((each) => each.shard === shard);
+  /** Loads the shard that has `slot`. */
+  async #load(backup: StoredBackup, slot: number): Promise<Replay> {
+    const [history, state] = [this.#begin(), stateOf(backup, slot)];
     const source = filesFrom((file) => backup.read(stateName(file)));
-    if (state !== undefined) await readCheckpoint(source, state, (entry) => history.load(entry));
+    await readCheckpoint(source, state, (entry) => history.load(entry));
     history.finishLoad();
-    [this.#cluster, this.#shard, this.#history] = [cluster, shard, history];
+    return { history, shard: state.shard };
+  }
+
+  /** Reports the changes of `history` from now on. `cause` explains it if the key has another value there. */
+  #continueWith(history: KeyHistory, cause: KeyChange["cause"]): void {
+    const before = this.#history;
+    this.#history = history;
     const { machine, value, held } = history;
     if (before === undefined) {
       this.#fromMs = machine.logTimeMs;
@@ -224,39 +242,53 @@ class KeySearch {
       this.#after = { after: value, held };
     } else if (String(before.value) !== String(value)) {
       const place = { position: machine.appliedLsn, atMs: machine.logTimeMs, node: 0 };
-      this.#take({ ...place, cause: ofGap, requests: 0, before: before.value, after: value, held });
+      this.#take({ ...place, cause, requests: 0, before: before.value, after: value, held });
     }
   }
 
-  /** Applies the log of the backup and then the archived log. Follows the key to its new shard at a split. */
-  async #follow(backup?: StoredBackup): Promise<void> {
-    let child = await this.#apply(this.#logOf(backup));
-    while (child !== undefined) {
-      this.#shard = child;
-      child = await this.#apply(this.#logOf());
+  /**
+   * Applies the logs of the shards that have `slot`, through splits and merges. With `until`, it stops when that merge
+   * is complete, and resolves to the replay of its target.
+   */
+  async #follow(first: Replay, slot: number, backup?: StoredBackup, until?: ShardMerge): Promise<Replay | undefined> {
+    for (let replay: Replay | undefined = first; replay !== undefined;) {
+      const history: KeyHistory = replay.history;
+      while (await this.#apply(replay, slot, backup, until));
+      this.#isTied ||= history.isTied;
+      if (this.#isOver(history)) return undefined;
+      if (hasCompleted(history.machine, until)) return replay;
+      const merge = history.machine.frozenFor;
+      if (merge === undefined || backup === undefined) return undefined;
+      // The target may be younger than the backup. Any of its slots leads to it.
+      const guide = merge.targetSlots.ranges[0]?.[0] ?? 0;
+      replay = await this.#follow(await this.#load(backup, guide), guide, backup, merge);
+      // A key that was due while it was frozen ends in the target.
+      if (replay !== undefined && until === undefined) this.#continueWith(replay.history, { ...ofGap, type: "end" });
     }
+    return undefined;
   }
 
-  async *#logOf(backup?: StoredBackup): Chunks {
-    const shard = this.#shard;
+  async *#logOf({ shard, history }: Replay, backup: StoredBackup | undefined): Chunks {
     for (let piece = 0; backup !== undefined && piece < logPieces; piece++) yield* backup.read(logName(shard, piece));
-    yield* this.#source.logAfter(this.#cluster, shard, this.#history?.machine.appliedLsn ?? 0);
+    yield* this.#source.logAfter(this.#cluster, shard, history.machine.appliedLsn);
   }
 
-  /** Applies a log. Resolves to the new shard if a split has moved the key there. */
-  async #apply(log: Chunks): Promise<number | undefined> {
-    const history = this.#history as KeyHistory;
-    for await (const chunk of log) {
+  /** Applies the log of one shard. Resolves to true if a split has moved `slot`, and the replay, to another one. */
+  async #apply(replay: Replay, slot: number, backup?: StoredBackup, until?: ShardMerge): Promise<boolean> {
+    const { history } = replay;
+    for await (const chunk of this.#logOf(replay, backup)) {
       for (const [position, record] of recordsOf(chunk)) {
         // Pieces of an archive may overlap.
         if (position <= history.machine.appliedLsn) continue;
         history.apply(lsn(position), record);
-        if (this.#isOver) return undefined;
-        const child = history.followSplit();
-        if (child !== undefined) return child;
+        if (this.#isOver(history) || hasCompleted(history.machine, until)) return false;
+        const child = history.followSplit(slot);
+        if (child === undefined) continue;
+        replay.shard = child;
+        return true;
       }
     }
-    return undefined;
+    return false;
   }
 
   #take(change: KeyChange): void {
@@ -284,4 +316,15 @@ class KeySearch {
     if (stepMs === undefined || last.cause.type === "unknown") return false;
     return Math.floor(last.atMs / stepMs) === Math.floor(next.atMs / stepMs);
   }
+}
+
+function stateOf({ description: { map, shards } }: StoredBackup, slot: number): BackupShard {
+  const shard = fromStoredMap(map).shardOf(slot);
+  const state = shards.find((each) => each.shard === shard);
+  if (state === undefined) throw new QuipuError("BACKUP_CORRUPT", `the backup is damaged: it lacks shard ${shard}`);
+  return state;
+}
+
+function hasCompleted(machine: CounterMachine, merge: ShardMerge | undefined): boolean {
+  return merge !== undefined && machine.appliedMerge?.id === merge.id;
 }

@@ -11,13 +11,12 @@ import {
   isUsed,
   logStartAbove,
   newGeneration,
-  type RecoveredShards,
-  toStoredMap,
+  startsOf,
 } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { type Clock, type Disk, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
-import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
+import { type ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
 import { type StateStore, Workspace } from "@quipu/store";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
@@ -25,7 +24,9 @@ import {
   divided,
   givenOutBy,
   type LateByClock,
+  mapOfReplayed,
   type ReplayOptions,
+  type RestoredMachine,
   type RestoredMachinesOptions,
   restoreMachines,
   RestoreWriter,
@@ -79,57 +80,43 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
 }
 
 async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): Promise<RestoreReport> {
-  const { backup, disk, store, clock, random, skip, shardCount } = options;
-  const { cutMs, map: storedMap, shards } = backup.description;
+  const { backup, disk, store, clock, random, shardCount } = options;
+  const { cutMs, map: storedMap } = backup.description;
   await requireEmpty(disk, store);
-  const before = fromStoredMap(storedMap);
+  const before = fromStoredMap(storedMap).with({ merges: [] });
   const plan = splitsFor(before, shardCount ?? before.shards.length);
-  let { map } = plan;
   const generation = newGeneration(random, undefined);
   const initialMember = memberOf(node, generation);
   const nowMs = Math.floor(clock.wallMs());
   const ageMs = Math.max(0, nowMs - cutMs);
-  const positions = new Map<number, Lsn>();
-  const skipped: Skipped[] = [];
-  const lateByClock: LateByClock[] = [];
+  const saved = new Map<number, { readonly position: Lsn; readonly keys: number }>();
+  const restored: Omit<RestoredMachine, "machine" | "writer">[] = [];
   // This is needed even if the backup has no ONLYUP rule, because one may have been added later.
   const later = await givenOutBy(options.later ?? [], { clock, workspace });
-  let keys = 0;
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
     await workspace.saveAs(machine, shard, logStartAbove(shard, initialMember, machine.appliedLsn));
     if (shard === 0) options.onSystemState?.(machine);
-    positions.set(shard, machine.appliedLsn);
-    for (const database of machine.databases) keys += database.keys;
+    saved.set(shard, {
+      position: machine.appliedLsn,
+      keys: machine.databases.reduce((sum, { keys }) => sum + keys, 0),
+    });
   };
-  for (const shard of shards) {
-    const ofShard = {
-      backup,
-      shard,
-      clock,
-      workspace,
-      initialMember,
-      ageMs,
-      nowMs,
-      skip,
-      later,
-      keepsLocks: options.keepsLocks,
-      failpoint: options.failpoint,
-    };
-    for await (const restored of restoreMachines(ofShard)) {
-      const { machine, writer, split } = restored;
-      for (const each of restored.skipped) skipped.push(each);
-      if (restored.lateByClock !== undefined) lateByClock.push(restored.lateByClock);
-      if (split !== undefined) map = withSplit(map, split);
-      else if (plan.splits.length > 0 && (machine.slots?.size ?? Infinity) < before.slotsOf(restored.shard).size) {
-        const text =
-          "the cluster has split shards since the backup: restore without --shards, and split them when it runs";
-        throw new QuipuError("CONFLICT", text);
-      }
-      await divideShard(restored.shard, machine, writer, { plan, initialMember, clock, workspace, done });
+  const ofMachines = { ...options, workspace, initialMember, ageMs, nowMs, later };
+  for await (const { machine, writer, ...facts } of restoreMachines(ofMachines)) {
+    restored.push(facts);
+    if (plan.splits.length > 0 && machine.epoch !== before.epochOf(facts.shard)) {
+      const text =
+        "the cluster has split or merged shards since the backup: restore without --shards, and split them when it runs";
+      throw new QuipuError("CONFLICT", text);
     }
+    await divideShard(facts.shard, machine, writer, { plan, initialMember, clock, workspace, done });
   }
-  const others = [...positions].filter(([shard]) => shard !== 0);
-  const ofSeveral: RecoveredShards = { map: toStoredMap(map), startAfter: others };
+  const claims = restored.map(({ claim }) => claim);
+  const map = plan.splits.length > 0 ? plan.map : mapOfReplayed(backup, claims);
+  for (const shard of saved.keys()) if (!map.shards.includes(shard)) await store.remove(shard);
+  const keys = map.shards.reduce((sum, shard) => sum + (saved.get(shard)?.keys ?? 0), 0);
+  const skipped = restored.flatMap((each) => (map.shards.includes(each.shard) ? each.skipped : []));
+  const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
   const cluster = drawCluster(random);
   await found(disk, {
     cluster,
@@ -140,8 +127,7 @@ async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): P
     state: "new",
     attempt: 0,
     initialMembers: [node],
-    startsAfter: positions.get(0) ?? 0,
-    ...(map.shards.length === 1 ? {} : { shards: ofSeveral }),
+    ...startsOf(map, (shard) => saved.get(shard)?.position ?? 0),
   });
   return { cluster, cutMs, shards: map.shards.length, keys, skipped, lateByClock };
 }
@@ -183,7 +169,7 @@ interface MoreShards {
 function splitsFor(before: ShardMap, count: number): MoreShards {
   const { shards } = before;
   if (count < shards.length) {
-    const text = `the backup has ${shards.length} shards, and shards are never merged: leave out --shards, or set a higher number`;
+    const text = `the backup has ${shards.length} shards, and a restore only splits shards: leave out --shards, and use quipu shards merge when the cluster runs`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   // The number of parts of each shard. Each extra part goes to the shard whose parts are largest.
@@ -208,13 +194,6 @@ function splitsFor(before: ShardMap, count: number): MoreShards {
   };
   for (const [shard, into] of parts) divide(shard, into);
   return { map, splits };
-}
-
-/** Returns the map after a split that the cluster made since the backup. */
-export function withSplit(map: ShardMap, split: ShardSplit): ShardMap {
-  const { epoch, ranges, epochs } = map;
-  const nextShard = Math.max(map.nextShard, split.child + 1);
-  return new ShardMap(epoch, ranges, { epochs, nextShard, splits: [split] }).divide(split.child);
 }
 
 /** Returns the last `count` slots. */

@@ -2,15 +2,16 @@
  * Builds the state machine of a restored shard: loads its state, replays its log up to the cut, and prepares it to
  * resume at a later time.
  */
-import { fromStoredMap } from "@quipu/cluster";
+import { claimOf, fromStoredMap, mapOfCopies, type SlotClaim } from "@quipu/cluster";
 import { type Clock, int64FromBigInt, lsn, type Lsn, QuipuError } from "@quipu/core";
-import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
+import { keySlot, type ShardMap, type ShardSplit, type SlotSet } from "@quipu/routing";
 import { type BackupFailpoint, recordNotUnderstood, splitState } from "@quipu/shard";
 import {
   type Command,
   CounterMachine,
   type FinishCommand,
   type KeyName,
+  mergeIn,
   type OnlyUpCounter,
   OnlyUpSearch,
   readBehindCut,
@@ -54,11 +55,12 @@ export interface ReplayOptions {
   readonly clock: Pick<Clock, "endOfTurn">;
   /** Has the files of the machines until the caller drops them. If absent, retained entries stay in memory. */
   readonly workspace?: Workspace | undefined;
+  /** Tests only. */
+  readonly failpoint?: BackupFailpoint | undefined;
 }
 
 export interface RestoredMachinesOptions extends ReplayOptions {
   readonly backup: StoredBackup;
-  readonly shard: BackupShard;
   /** The member id of the new cluster's only node. */
   readonly initialMember: number;
   /** The time that has passed since the cut. */
@@ -71,8 +73,6 @@ export interface RestoredMachinesOptions extends ReplayOptions {
   readonly nowMs?: number;
   /** Simulations only: leaves locks and fencing tokens as they are, which saves a store entry for each slot. */
   readonly keepsLocks?: boolean | undefined;
-  /** Tests only. */
-  readonly failpoint?: BackupFailpoint | undefined;
 }
 
 /**
@@ -90,24 +90,27 @@ export interface RestoredMachine {
   /** Writes further changes to `machine`. */
   readonly writer: RestoreWriter;
   readonly skipped: readonly Skipped[];
-  /** The split that created the shard after the backup. Undefined if the backup has the shard's state. */
-  readonly split: ShardSplit | undefined;
+  readonly claim: SlotClaim;
   /** The first restored change that its writer's clock dates after the cut, if any. */
   readonly lateByClock: LateByClock | undefined;
 }
 
 /**
- * Yields the shard as of the cut, and then the shards that were split from it since the backup, one at a time. Throws
- * BACKUP_CORRUPT if the parts of the backup do not belong together.
+ * Yields all shards as of the cut, one at a time, and takes back the merges that were not complete then. The sources of
+ * the other merges are among them: see {@link mapOfReplayed}. Throws BACKUP_CORRUPT if the parts of the backup do not
+ * belong together.
  */
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
   const { backup, initialMember, ageMs, skip } = options;
-  const { cutMs } = backup.description;
+  const { cutMs, shards } = backup.description;
   const upToMs = options.failpoint === "restore-without-logs" ? 0 : cutMs;
   // Doing this first, where the need is known, keeps the shard from being in memory twice.
-  let withOwnLog = skip > 0 && options.shard.hasOnlyUp === true ? await numbersGiven(options) : undefined;
+  let withOwnLog =
+    skip > 0 && shards.some(({ hasOnlyUp }) => hasOnlyUp === true) ? await numbersGiven(options) : undefined;
   for await (const { shard, split, machine, late, mayHaveLateNumbers, lateByClock } of replayed(options, upToMs)) {
     if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
+    const claim = claimIn(backup, shard, machine);
+    machine.abandonMerge();
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
     if (options.failpoint !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
@@ -119,15 +122,25 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     for (const counter of options.later?.unrelatedNumbers.values() ?? []) {
       if (hasOnlyUpRule(machine, counter)) noteNumber(given, counter);
     }
-    const slots = machine.slots ?? fromStoredMap(backup.description.map).slotsOf(shard);
-    const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots }) : [];
-    yield { shard, machine, writer, skipped, split, lateByClock };
+    const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots: claim.slots }) : [];
+    yield { shard, machine, writer, skipped, claim, lateByClock };
   }
 }
 
+export function claimIn({ description }: StoredBackup, shard: number, machine: CounterMachine): SlotClaim {
+  return claimOf(shard, machine, fromStoredMap(description.map).slotsOf(shard));
+}
+
+/** Returns the map of all replayed shards. It lacks those that were merged into others. Throws BACKUP_CORRUPT. */
+export function mapOfReplayed({ description }: StoredBackup, claims: readonly SlotClaim[]): ShardMap {
+  const map = mapOfCopies(fromStoredMap(description.map), claims);
+  if (map === undefined) throw damaged("its logs lack a split that came before a merge");
+  return map;
+}
+
 /**
- * Returns the numbers of `options.later` together with those at the end of this shard's log. Replays the shard a second
- * time.
+ * Returns the numbers of `options.later` together with those at the ends of all logs, since a later merge may have taken
+ * a counter to any shard. Replays the shards a second time.
  */
 async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> {
   const numbers = new Map(options.later?.numbers);
@@ -136,18 +149,18 @@ async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> 
 }
 
 /**
- * Replays a shard to the end of its log and adds its ONLYUP counters to `numbers`. Resolves to the highest fencing
+ * Replays a backup to the ends of its logs and adds its ONLYUP counters to `numbers`. Resolves to the highest fencing
  * token.
  */
 async function noteGivenOut(
   numbers: Map<string, OnlyUpCounter>,
-  shard: Parameters<typeof replayed>[0],
+  options: Parameters<typeof replayed>[0],
 ): Promise<number> {
   let token = 0;
-  for await (const { machine } of replayed(shard, Infinity)) {
+  for await (const { machine } of replayed(options, Infinity)) {
     for (const counter of onlyUpCounters(machine)) noteNumber(numbers, counter);
     token = Math.max(token, machine.highestToken);
-    await shard.workspace?.drop(machine);
+    await options.workspace?.drop(machine);
   }
   return token;
 }
@@ -170,9 +183,7 @@ export async function givenOutBy(backups: readonly LaterBackup[], options: Repla
   for (const backup of backups) {
     const noted = backup.isUnrelated === true ? unrelatedNumbers : numbers;
     try {
-      for (const shard of backup.description.shards) {
-        token = Math.max(token, await noteGivenOut(noted, { ...options, backup, shard }));
-      }
+      token = Math.max(token, await noteGivenOut(noted, { ...options, backup }));
     } catch (error) {
       backup.onFailure?.(error);
       throw error;
@@ -188,7 +199,7 @@ export async function givenOutBy(backups: readonly LaterBackup[], options: Repla
 export async function lastSystemState(backup: LaterBackup, options: ReplayOptions): Promise<CounterMachine> {
   try {
     const shard = backup.description.shards.find((each) => each.shard === 0);
-    const first = shard && (await replayed({ ...options, backup, shard }, Infinity).next()).value;
+    const first = shard && (await withChildren(backup, shard, Infinity, options).next()).value;
     if (first === undefined) throw damaged("it lacks the first shard");
     return first.machine;
   } catch (error) {
@@ -204,13 +215,19 @@ export interface ReplayedShard {
   readonly machine: CounterMachine;
 }
 
-/**
- * Yields the shard and those that were split from it since the backup, each replayed up to `cutMs`. Throws
- * BACKUP_CORRUPT.
- */
+/** Yields all shards, also those that were split off since the backup, replayed up to `cutMs`. Throws BACKUP_CORRUPT. */
 export async function* replayed(
-  { backup, shard, ...options }: ReplayOptions & Pick<RestoredMachinesOptions, "backup" | "shard">,
+  { backup, ...options }: ReplayOptions & Pick<RestoredMachinesOptions, "backup">,
   cutMs: number,
+): AsyncGenerator<ReplayedShard & Replayed, void> {
+  for (const shard of backup.description.shards) yield* withChildren(backup, shard, cutMs, options);
+}
+
+async function* withChildren(
+  backup: StoredBackup,
+  shard: BackupShard,
+  cutMs: number,
+  options: ReplayOptions,
 ): AsyncGenerator<ReplayedShard & Replayed, void> {
   const machine = await loadState(backup, shard, options.workspace);
   const pending: ReplayedShard[] = [{ shard: shard.shard, split: undefined, machine }];
@@ -254,7 +271,7 @@ async function loadState(
 interface Replayed {
   /** The finish commands after the cut that belong to transactions within the cut. */
   readonly late: readonly FinishCommand[];
-  /** True if the log continues after the cut and an ONLYUP rule may apply there. */
+  /** True if an ONLYUP rule may apply after the cut, in this log or in that of a target. */
   readonly mayHaveLateNumbers: boolean;
   readonly lateByClock: LateByClock | undefined;
 }
@@ -278,6 +295,7 @@ async function replay(
         // Pieces of an archive may overlap.
         if (position < next) continue;
         next = position + 1;
+        if (options.failpoint === "restore-skips-imports" && mergeIn(record)?.step.type === "import") continue;
         const { stampMs, clockMs, commandCount } = understoodHeader(position, record, machine);
         if (isBefore) isBefore = machine.applyUntil(position, record, cutMs);
         // If a later record is within the cut by every clock, an earlier clock was wrong.
@@ -295,7 +313,7 @@ async function replay(
   }
   const hasRule = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
   // A new list of rules may be among the commands that wait for a transaction.
-  return { late, lateByClock, mayHaveLateNumbers: !isBefore && (hasRule || hasLateRule || machine.hasWaiting) };
+  return { late, lateByClock, mayHaveLateNumbers: hasRule || (!isBefore && (hasLateRule || machine.hasWaiting)) };
 }
 
 /** Carries out the machine's pending split and returns the split child. */
@@ -303,7 +321,7 @@ export async function divided(
   shard: number,
   machine: CounterMachine,
   { clock, workspace }: ReplayOptions,
-): Promise<ReplayedShard> {
+): Promise<ReplayedShard & { readonly split: ShardSplit }> {
   const { child, epoch, leaving } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
   const state = (await splitState(machine, clock, () => false)) as CounterMachine;
   workspace?.add(state);

@@ -12,6 +12,7 @@ import {
   type BackupSink,
   type BackupSource,
   type Chunks,
+  isMergedAway,
   logName,
   type OpenedState,
   recordsOf,
@@ -22,7 +23,7 @@ import {
 const openingMax = 4;
 
 /**
- * Writes a backup of `source` to `sink`. Rejects with CONFLICT if a shard was split meanwhile; the caller may retry.
+ * Writes a backup of `source` to `sink`. Rejects with CONFLICT if a shard was split or merged meanwhile; the caller may retry.
  *
  * The shard map comes from one node, which may not have heard of a split yet. So the states and the logs themselves
  * must show that no shard was split: otherwise the backup would lack the new shard.
@@ -40,11 +41,15 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
       shards,
       async (shard) => void states.set(shard, await source.openState(shard, reusable.get(shard) ?? [])),
     );
-    for (const [shard, { epoch }] of states) if (epoch !== known.epochOf(shard)) throw splitMeanwhile();
+    for (const [shard, { epoch }] of states) {
+      // The source of a merge may be frozen. The state of the target shows whether it has taken over.
+      if (epoch !== known.epochOf(shard) && known.mergeOf(shard)?.source !== shard) throw changedMeanwhile();
+    }
     const cutMs = Math.max(...[...states.values()].map(({ logTimeMs }) => logTimeMs));
     await writeLogs(source, sink, states, cutMs);
     const after = (await source.cluster()).map;
-    if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0)) throw splitMeanwhile();
+    if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0))
+      throw changedMeanwhile();
     const description: BackupDescription = {
       cluster,
       ancestors,
@@ -62,6 +67,8 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
     }
     await sink.finish(description);
     return description;
+  } catch (error) {
+    throw isMergedAway(error) ? changedMeanwhile() : error;
   } finally {
     for (const { chunks } of states.values()) await chunks.return?.();
   }
@@ -112,15 +119,15 @@ async function writeLogs(
 async function* noting(chunks: Chunks, note: (position: Lsn) => void): Chunks {
   for await (const chunk of chunks) {
     for (const [position, record] of recordsOf(chunk)) {
-      if (hasSplit(record)) throw splitMeanwhile();
+      if (hasSplit(record)) throw changedMeanwhile();
       note(position);
     }
     yield chunk;
   }
 }
 
-function splitMeanwhile(): QuipuError {
-  return new QuipuError("CONFLICT", "a shard was split while the backup was made; make another one");
+function changedMeanwhile(): QuipuError {
+  return new QuipuError("CONFLICT", "a shard was split or merged while the backup was made; make another one");
 }
 
 async function atMost<Item>(max: number, items: readonly Item[], action: (item: Item) => Promise<void>): Promise<void> {

@@ -6,7 +6,7 @@ import { notYet, type Replica, replicaStopped } from "@quipu/shard";
 import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { readSome } from "../archive/log-reader.ts";
-import { ancestorsOf, ChunkBuilder, type FollowedCluster, type OpenedState } from "../format/backup.ts";
+import { ancestorsOf, ChunkBuilder, type FollowedCluster, mergedAway, type OpenedState } from "../format/backup.ts";
 
 /** The interval at which a replica's progress is polled. */
 const checkIntervalMs = 10;
@@ -130,7 +130,12 @@ export class NodeBackupSource implements FollowedCluster {
     if (!chunk.isEmpty) yield chunk.take();
   }
 
+  #requirePresent(shard: number): void {
+    if (this.#options.shards.map.endOf(shard) !== undefined) throw mergedAway(shard);
+  }
+
   #replica(shard: number): Replica {
+    this.#requirePresent(shard);
     const { shards } = this.#options;
     const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
     const replica = found?.parts.replica;
@@ -144,6 +149,7 @@ export class NodeBackupSource implements FollowedCluster {
    * position.
    */
   async #appliedTail(shard: number): Promise<Lsn> {
+    this.#requirePresent(shard);
     const { tail } = await this.#options.logOf(shard).tail();
     const hasAll = (): boolean => this.#replica(shard).nextPosition >= tail;
     if (!(await waitUntil(this.#options.clock, { timeoutMs, pollMs: checkIntervalMs }, hasAll))) throw stalled(shard);

@@ -10,6 +10,7 @@ import {
   ChunkBuilder,
   type Chunks,
   type FollowedCluster,
+  isMergedAway,
   lastPositionOf,
   recordsOf,
 } from "../format/backup.ts";
@@ -50,7 +51,7 @@ export class LogSpool {
   collect(cluster: string, shard: number, after: number): void {
     if (this.#isClosed || this.#logs.has(shard)) return;
     const source = this.#sourceOf(cluster);
-    const reconcile = async (): Promise<void> => {
+    const fetch = async (): Promise<void> => {
       await (this.#clearing ??= this.#clear().catch(() => undefined));
       for await (const chunk of source.readApplied(shard, log.end)) {
         if (polling.isClosed) return;
@@ -61,6 +62,11 @@ export class LogSpool {
         log.end = end;
       }
     };
+    const reconcile = (): Promise<void> =>
+      fetch().catch((error: unknown) => {
+        if (!isMergedAway(error)) throw error;
+        void polling.close();
+      });
     const polling = new Controller({ clock: this.#place.clock }, { name: "log spool", intervalMs: pollMs, reconcile });
     const log: SpooledLog = { pieces: [], end: after, polling };
     this.#logs.set(shard, log);

@@ -3,11 +3,11 @@
  * them, and stores them like an archive.
  *
  * Clients read through {@link StandbyFollower.clientsHandler}. The standby has the same shards as the primary cluster,
- * and repeats its splits.
+ * and repeats its splits and merges.
  */
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, invariant, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import type { ShardMap } from "@quipu/routing";
+import type { ShardMap, ShardMerge } from "@quipu/routing";
 import {
   Applier,
   type BackupFailpoint,
@@ -23,12 +23,25 @@ import {
   type ShardSet,
   type TakenBack,
 } from "@quipu/shard";
-import { type CounterMachine, isRead } from "@quipu/state";
+import { type CounterMachine, isRead, mergeIn } from "@quipu/state";
 import { type StateStore, Workspace } from "@quipu/store";
 import type { ArchivedPiece, ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
-import { type Chunks, type FollowedCluster, lastPositionOf, recordsOf, type StoredBackup } from "../format/backup.ts";
-import { withSplit } from "../restore/restore.ts";
-import { divided, replayed, type ReplayedShard, understoodHeader } from "../restore/restored-machine.ts";
+import {
+  type Chunks,
+  type FollowedCluster,
+  isMergedAway,
+  lastPositionOf,
+  recordsOf,
+  type StoredBackup,
+} from "../format/backup.ts";
+import {
+  claimIn,
+  divided,
+  mapOfReplayed,
+  replayed,
+  type ReplayedShard,
+  understoodHeader,
+} from "../restore/restored-machine.ts";
 
 /** The shortest pause between two requests for the log of a shard. The pause doubles while no records arrive. */
 const pauseMsMin = 20;
@@ -83,6 +96,8 @@ export class StandbyFollower implements ShardSet {
    * arrives.
    */
   readonly #confirmations = new Map<number, { readonly atMs: number; readonly position: number }>();
+  /** The last reaches of the shards that merges have ended. */
+  readonly #ended: ArchiveReach[] = [];
   readonly #cancels = new Set<() => void>();
   #map: ShardMap;
   #router: Router | undefined;
@@ -106,10 +121,14 @@ export class StandbyFollower implements ShardSet {
     const follower = new StandbyFollower(options, backup);
     // The primary cluster kept running while this process was down.
     const upToDateMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - backup.description.cutMs);
-    for (const shard of backup.description.shards) {
-      for await (const pending of replayed({ backup, shard, clock, workspace: follower.#workspace }, Infinity))
-        follower.#add(pending, upToDateMs);
-    }
+    for await (const each of replayed({ backup, clock, workspace: follower.#workspace }, Infinity))
+      follower.#add(each, upToDateMs);
+    const { shards } = follower;
+    const claims = shards.map(({ shard, machine }) => claimIn(backup, shard, machine));
+    const map = (follower.#map = mapOfReplayed(backup, claims));
+    const isPresent = ({ shard }: StandbyShard): boolean => map.shards.includes(shard);
+    const latestMs = Math.max(...shards.filter(isPresent).map(({ machine }) => machine.logTimeMs));
+    for (const shard of shards) if (!isPresent(shard)) follower.#remove(shard, latestMs);
     return follower;
   }
 
@@ -146,13 +165,13 @@ export class StandbyFollower implements ShardSet {
    * and other errors of the source.
    */
   async finish(): Promise<void> {
-    let known: number;
+    let known: ShardMap;
     do {
-      known = this.#shards.size;
+      known = this.#map;
       // The moment that is made complete is the time of the latest local record, so fetch the records first.
-      if (known > 1 && this.#options.failpoint !== "replica-finishes-behind") await this.#catchUpAll(0);
+      if (this.#shards.size > 1 && this.#options.failpoint !== "replica-finishes-behind") await this.#catchUpAll(0);
       await this.#complete();
-    } while (this.#shards.size > known);
+    } while (this.#map !== known);
     await this.#store();
   }
 
@@ -180,13 +199,13 @@ export class StandbyFollower implements ShardSet {
 
   /** An upper bound of how far any shard is behind the primary cluster. */
   get lagMs(): number {
-    return this.#options.clock.monotonicMs() - Math.min(...this.#upToDateMs.values());
+    return this.#options.clock.monotonicMs() - Math.min(...this.shards.map((shard) => this.#upToDateOf(shard)));
   }
 
   /** The current request handler for clients. It changes at a split: see {@link StandbyFollowerOptions.onHandler}. */
   get clientsHandler(): RequestHandler {
     const [only] = this.#shards.values();
-    return this.#shards.size === 1 && only !== undefined ? only : this.#routerNow();
+    return this.#shards.size === 1 && this.#map.lastMergeId === 0 && only !== undefined ? only : this.#routerNow();
   }
 
   #routerNow(): Router {
@@ -214,22 +233,45 @@ export class StandbyFollower implements ShardSet {
     return found;
   }
 
+  /** Returns the state of a shard. Undefined once a merge has frozen or ended it. */
+  machineOf(shard: number): CounterMachine | undefined {
+    const machine = this.#shards.get(shard)?.machine;
+    return machine?.isFrozen === true ? undefined : machine;
+  }
+
   // Reading
 
-  #add({ shard, machine, split }: ReplayedShard, upToDateMs: number): void {
+  #add({ shard, machine }: ReplayedShard, upToDateMs: number): void {
     const { clock, readOnly } = this.#options;
     const catchUp = (): Promise<void> =>
       this.#catchUp(followed, 0).catch((error: unknown) => {
-        throw mayAnswerLater(error) ? notTheLatest(error) : error;
+        throw error instanceof QuipuError ? notTheLatest(error) : error;
       });
     const followed = new StandbyShard({ shard, machine, clock, catchUp, readOnly });
     this.#shards.set(shard, followed);
     this.#upToDateMs.set(shard, upToDateMs);
-    if (split !== undefined) this.#map = withSplit(this.#map, split);
+  }
+
+  /** Removes a shard whose target has taken over by the log time `atMs`. The rest of its log is not needed. */
+  #remove(source: StandbyShard, atMs: number): void {
+    const { shard, machine } = source;
+    const { epoch, isFrozen, logTimeMs } = machine;
+    const merged = [{ shard, epoch: isFrozen ? epoch : epoch + 1, atMs }];
+    this.#ended.push({ ...reachOf(source, Math.min(this.#completeMs, logTimeMs)), merged });
+    this.#shards.delete(shard);
+    source.close(stopped());
+    // Files that stay do no harm, and the next start deletes them.
+    const drop = (): Promise<void> | undefined => this.#workspace?.drop(machine).catch(() => undefined);
+    this.#fetching.set(shard, Promise.allSettled([this.#fetching.get(shard)]).then(drop));
+  }
+
+  #hasEnded({ shard }: StandbyShard): boolean {
+    return !this.#shards.has(shard);
   }
 
   #poll(shard: StandbyShard, pauseMs: number): void {
     this.#after(pauseMs, () => {
+      if (this.#hasEnded(shard)) return;
       const { onAway } = this.#options;
       const before = shard.machine.appliedLsn;
       this.#fetchNew(shard, pauseMs >= pauseMsMax).then(
@@ -292,26 +334,59 @@ export class StandbyFollower implements ShardSet {
     );
   }
 
+  /** Applies what `read` returns. If the shard was merged, the log of its target takes the place of its own. */
+  async #fetch(shard: StandbyShard, read: (after: number) => Chunks): Promise<void> {
+    try {
+      await this.#fetchInTurn(shard, read);
+    } catch (error) {
+      if (isMergedAway(error) && this.#options.failpoint === "replica-keeps-merged-shard") return;
+      if (isMergedAway(error)) await this.#findTakeover(shard);
+      if (!this.#hasEnded(shard)) throw error;
+    }
+  }
+
+  /** Fetches the logs of the other shards until one has taken over. Rejects if one that does not answer may have. */
+  async #findTakeover(merged: StandbyShard): Promise<void> {
+    const { source } = this.#options;
+    const failures: unknown[] = [];
+    // This loop also visits the shards that are split off meanwhile.
+    for (const shard of this.#shards.values()) {
+      if (shard === merged || this.#hasEnded(merged)) continue;
+      await this.#fetchInTurn(shard, (after) => source.readLog(shard.shard, after, 0)).catch((error: unknown) => {
+        if (!isMergedAway(error)) failures.push(error);
+      });
+    }
+    if (failures.length > 0 && !this.#hasEnded(merged)) throw failures[0];
+  }
+
   /** Applies what `read` returns, when earlier requests for the shard are done. */
-  #fetch(shard: StandbyShard, read: (after: number) => Chunks): Promise<void> {
+  #fetchInTurn(shard: StandbyShard, read: (after: number) => Chunks): Promise<void> {
     const before = this.#fetching.get(shard.shard) ?? Promise.resolve();
     const fetch = async (): Promise<void> => {
       if (this.#isStopped) throw stopped();
-      while (await this.#applyUpToSplit(shard, read(shard.machine.appliedLsn)));
+      while (!this.#hasEnded(shard) && (await this.#applyUpToChange(shard, read(shard.machine.appliedLsn))));
     };
     const fetching = before.then(fetch, fetch);
     this.#fetching.set(shard.shard, fetching);
     return fetching;
   }
 
-  /** Applies chunks. Resolves to true if it stopped at a split, so that more records may follow. */
-  async #applyUpToSplit(shard: StandbyShard, chunks: Chunks): Promise<boolean> {
+  /** Applies chunks. Resolves to true if it stopped at a split or a takeover, so that more records may follow. */
+  async #applyUpToChange(shard: StandbyShard, chunks: Chunks): Promise<boolean> {
     for await (const chunk of chunks) {
       if (this.#isStopped) throw stopped();
+      if (this.#hasEnded(shard)) return false;
       try {
         const after = shard.machine.appliedLsn;
-        shard.apply(chunk);
-        this.#fetched.add(shard.shard, after, chunk);
+        const { applied, takeover, isBlocked } = shard.apply(chunk, this.#map);
+        // The splits that came before a takeover must be on the disk before it.
+        if (takeover !== undefined) this.#fetched.closePieces();
+        if (applied.length > 0) this.#fetched.add(shard.shard, after, applied);
+        if (isBlocked) throw missedChange(shard.shard);
+        if (takeover !== undefined) {
+          this.#join(takeover);
+          return true;
+        }
         if (shard.machine.stateSplit !== undefined) {
           await this.#divide(shard);
           return true;
@@ -330,15 +405,28 @@ export class StandbyFollower implements ShardSet {
   async #divide(shard: StandbyShard): Promise<void> {
     const { clock, onHandler } = this.#options;
     const slots = this.#map.slotsOf(shard.shard);
-    shard.beginSplit();
+    shard.hold();
     const pending = await divided(shard.shard, shard.machine, { clock, workspace: this.#workspace });
     this.#add(pending, this.#upToDateOf(shard));
+    this.#map = this.#map.learn({ past: [], splits: [pending.split] }).divide(pending.shard);
     // Later records of both shards may have the same log time as this one.
     this.#completeMs = Math.min(this.#completeMs, shard.machine.logTimeMs - 1);
     const router = this.#routerNow();
     onHandler(router);
-    router.sendAgain(shard.endSplit(), slots);
+    router.sendAgain(shard.release(), slots);
     if (this.#storing !== undefined) this.#poll(this.handler(pending.shard), pauseMsMin);
+  }
+
+  #join(merge: ShardMerge): void {
+    const [source, target] = [this.handler(merge.source), this.handler(merge.target)];
+    if (this.#options.failpoint === "replica-keeps-merged-shard") return void [source.release(), target.release()];
+    source.hold();
+    const [ofSource, ofTarget] = [source.release(), target.release()];
+    this.#map = this.#map.learnMerges([merge]).join(merge.id);
+    this.#remove(source, target.machine.logTimeMs);
+    const router = this.#routerNow();
+    router.sendAgain(ofTarget, merge.targetSlots);
+    router.sendAgain(ofSource, merge.sourceSlots);
   }
 
   // Storing
@@ -356,15 +444,15 @@ export class StandbyFollower implements ShardSet {
 
   async #complete(): Promise<void> {
     const { failpoint } = this.#options;
-    const shards = this.shards;
+    const { shards, map } = this;
     const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
     const pastMs = shards.length === 1 || failpoint === "replica-complete-too-early" ? 0 : timeMs;
     await this.#catchUpAll(pastMs);
     // A primary shard may have forgotten a decision before that time, while the finish reached another shard only after
     // we read that shard (docs/design/backup.md#backups).
     if (shards.length > 1) await this.#catchUpAll(0);
-    // If a shard was split meanwhile, the next call advances the moment.
-    if (this.#shards.size === shards.length) this.#completeMs = timeMs;
+    // If a shard was split or merged meanwhile, the next call advances the moment.
+    if (this.#map === map) this.#completeMs = timeMs;
   }
 
   async #catchUpAll(pastMs: number): Promise<void> {
@@ -379,13 +467,7 @@ export class StandbyFollower implements ShardSet {
     const [only, another] = this.shards;
     // A single shard is always complete up to its own log time, because no transaction spans other shards.
     if (only !== undefined && another === undefined) this.#completeMs = only.machine.logTimeMs;
-    const untilMs = this.#completeMs;
-    return this.shards.map(({ shard, machine }): ArchiveReach => ({
-      shard,
-      position: machine.appliedLsn,
-      untilMs,
-      isPassed: true,
-    }));
+    return [...this.shards.map((shard) => reachOf(shard, this.#completeMs)), ...this.#ended];
   }
 
   #after(delayMs: number, callback: () => void): void {
@@ -407,6 +489,14 @@ export class StandbyFollower implements ShardSet {
     this.#isStopped = true;
     for (const cancel of this.#cancels) cancel();
   }
+}
+
+function reachOf({ shard, machine }: StandbyShard, untilMs: number): ArchiveReach {
+  return { shard, position: machine.appliedLsn, epoch: machine.epoch, untilMs, isPassed: true };
+}
+
+function missedChange(target: number): QuipuError {
+  return new QuipuError("NOT_FOUND", `shard ${target} has taken over a shard whose last split or merge was not read`);
 }
 
 function notOneMoment(): QuipuError {
@@ -485,9 +575,14 @@ class FetchedLogs {
     return this.#storing;
   }
 
-  async #store(reaches: readonly ArchiveReach[]): Promise<void> {
+  /** Makes sure that the records added so far are stored before any later ones. */
+  closePieces(): void {
     this.#closed.push(...this.#pieces);
     this.#pieces = new Map();
+  }
+
+  async #store(reaches: readonly ArchiveReach[]): Promise<void> {
+    this.closePieces();
     this.storedBytes += this.bytes;
     this.bytes = 0;
     for (let next = this.#closed[0]; next !== undefined; next = this.#closed[0]) {
@@ -518,6 +613,15 @@ export interface FollowedShardOptions {
   readonly readOnly: () => QuipuError;
 }
 
+interface AppliedChunk {
+  /** The beginning of the chunk, up to the last record that was applied. */
+  readonly applied: Uint8Array;
+  /** The merge that this record has completed. */
+  readonly takeover: ShardMerge | undefined;
+  /** True if the next record completes a merge whose source the standby does not know with its last slots. */
+  readonly isBlocked: boolean;
+}
+
 /**
  * A standby's copy of one shard of the primary cluster. It is also the shard's request handler, and answers only reads.
  */
@@ -527,8 +631,10 @@ class StandbyShard implements ReplicaHandler {
   readonly #options: FollowedShardOptions;
   readonly #applier: Applier;
   readonly #reads: ReadQueue;
-  /** The requests that wait while the state is being split. Undefined at other times. */
+  /** The requests that wait while the state is being split, or is frozen. Undefined at other times. */
   #held: TakenBack[] | undefined;
+  /** Cancels the deadline of the requests that wait for a takeover. */
+  #cancelDeadline: (() => void) | undefined;
   /** The log time of the last record that had commands. */
   changedMs: number;
 
@@ -546,36 +652,68 @@ class StandbyShard implements ReplicaHandler {
     const heldReads = new HeldReads(machine, clock, () => undefined);
     this.#applier = new Applier(machine, () => clock.monotonicMs(), undefined, undefined, heldReads);
     this.#reads = new ReadQueue(this.#applier, machine, clock, tail, readDeadlineMs, late);
+    if (machine.isFrozen) this.hold();
   }
 
-  /** Applies the chunk's new records, and stops after a split. Throws LOG_CORRUPT or VERSION_TOO_OLD. */
-  apply(chunk: Uint8Array): void {
+  /** Applies the chunk's new records, and stops after a split or a takeover. Throws LOG_CORRUPT or VERSION_TOO_OLD. */
+  apply(chunk: Uint8Array, map: ShardMap): AppliedChunk {
     const { machine } = this;
+    let [length, isBlocked] = [0, false];
+    let takeover: ShardMerge | undefined;
     for (const [position, record] of recordsOf(chunk)) {
       if (position <= machine.appliedLsn) continue;
       const { commandCount } = understoodHeader(position, record, machine);
+      isBlocked = machine.hasImported && this.#takesUnknownShard(record, map);
+      if (isBlocked) break;
       machine.apply(position, record);
+      length = record.byteOffset + record.length - chunk.byteOffset;
       if (commandCount > 0) this.changedMs = machine.logTimeMs;
-      if (machine.stateSplit !== undefined) break;
+      if (!machine.isFrozen) takeover = machine.appliedMerge;
+      if (machine.stateSplit !== undefined || takeover !== undefined) break;
     }
+    if (machine.isFrozen || takeover !== undefined) this.hold();
     if (!machine.isSplitting) this.#applier.owed.releaseReads();
     this.#reads.advance(machine.appliedLsn + 1);
     if (machine.hasBacklog) machine.workOffBacklog(backlogPerChunk);
+    return { applied: chunk.subarray(0, length), takeover, isBlocked };
   }
 
-  /** Makes requests wait while the shard's state is being split. */
-  beginSplit(): void {
-    this.#held = [...this.#applier.owed.takeBack(), ...this.#reads.takeBack()];
+  #takesUnknownShard(record: Uint8Array, map: ShardMap): boolean {
+    const command = mergeIn(record);
+    if (command?.step.type !== "import" || !command.step.isLast) return false;
+    const { source, sourceEpoch, targetEpoch } = command.merge;
+    return targetEpoch > this.machine.epoch && map.epochOf(source) !== sourceEpoch - 1;
   }
 
-  /** Ends the split and returns the requests that waited. The caller must route them again. */
-  endSplit(): readonly TakenBack[] {
+  /** Makes requests wait while the shard's slots change. */
+  hold(): void {
+    this.#held ??= [...this.#applier.owed.takeBack(), ...this.#reads.takeBack()];
+    if (!this.machine.isFrozen || this.#held.length === 0) return;
+    // The takeover never comes if the primary cluster is lost.
+    this.#cancelDeadline ??= this.#options.clock.setTimer(readDeadlineMs, () =>
+      this.#refuseHeld(new QuipuError("NOT_READY", `shard ${this.shard} is being merged in the other cluster; retry`)),
+    );
+  }
+
+  /** Returns the requests that waited. The caller must route them again. */
+  release(): readonly TakenBack[] {
     const held = this.#held ?? [];
     this.#held = undefined;
     return held;
   }
 
+  #refuseHeld(error: QuipuError): void {
+    this.#cancelDeadline?.();
+    this.#cancelDeadline = undefined;
+    for (const { caller, tag, request } of this.#held?.splice(0) ?? []) {
+      if (request.type === "localReply") caller.localReply(tag);
+      else caller.fail(tag, error);
+      caller.flush();
+    }
+  }
+
   close(error: QuipuError): void {
+    this.#refuseHeld(error);
     this.#applier.owed.giveUp(Infinity, error, error);
     this.#reads.close(error);
   }
@@ -583,7 +721,10 @@ class StandbyShard implements ReplicaHandler {
   // ReplicaHandler
 
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
-    if (this.#held !== undefined) return void this.#held.push({ caller, tag, request });
+    if (this.#held !== undefined) {
+      this.#held.push({ caller, tag, request });
+      return this.hold();
+    }
     switch (request.type) {
       case "read":
       case "readInOrder":

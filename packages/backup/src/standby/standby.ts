@@ -26,7 +26,7 @@ const skip = 1_000;
 const noticePauseMs = 500;
 
 /**
- * The errors after which the first copy is tried again. CONFLICT means that a shard was split while its state was copied.
+ * The errors after which the first copy is tried again. CONFLICT means that a shard was split or merged during the copy.
  * Others, such as a wrong address or certificate, end the start.
  */
 const temporaryCodes: ReadonlySet<ErrorCode> = new Set([

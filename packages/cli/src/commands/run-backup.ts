@@ -12,7 +12,9 @@ import {
   type ClusterSelector,
   createBackup,
   type ListedBackup,
+  mapOfReplayed,
   plainFileNotes,
+  type RestoredMachine,
   restoreMachines,
   type StoredBackup,
   timeOf,
@@ -39,8 +41,8 @@ interface CreateOptions extends Omit<PlaceOptions, "from"> {
 }
 
 /**
- * The maximum number of attempts at one backup. A backup restarts if a shard is split meanwhile or a connection is
- * lost.
+ * The maximum number of attempts at one backup. A backup restarts if a shard is split or merged meanwhile, or a
+ * connection is lost.
  */
 const attemptsMax = 3;
 const splitMsMax = 120_000;
@@ -251,17 +253,21 @@ async function verifiedWithArchive(
 
 /** Restores one shard after another, with its files in a temporary directory. Resolves to the number of keys. */
 async function restoreOnTrial(backup: StoredBackup): Promise<number> {
-  let keys = 0;
-  for (const shard of backup.description.shards) {
-    await withTemporaryWorkspace(async (replay) => {
-      const options = { ...replay, backup, shard, initialMember: 1, ageMs: 0, skip: 0 };
-      for await (const { machine } of restoreMachines(options)) {
-        for (const database of machine.databases) keys += database.keys;
-        await replay.workspace.drop(machine);
-      }
-    });
-  }
-  return keys;
+  const claims: (RestoredMachine["claim"] & { readonly keys: number })[] = [];
+  await withTemporaryWorkspace(async (replay) => {
+    for await (const { machine, claim } of restoreMachines({
+      ...replay,
+      backup,
+      initialMember: 1,
+      ageMs: 0,
+      skip: 0,
+    })) {
+      claims.push({ ...claim, keys: machine.databases.reduce((sum, { keys }) => sum + keys, 0) });
+      await replay.workspace.drop(machine);
+    }
+  });
+  const { shards } = mapOfReplayed(backup, claims);
+  return claims.reduce((sum, { shard, keys }) => sum + (shards.includes(shard) ? keys : 0), 0);
 }
 
 /** Checks a backup. If it is damaged, the error names all damaged files. */

@@ -137,9 +137,12 @@ export class MergeController {
     this.#endedMs.set(shard, endedMs);
     if (endedMs === Infinity) return false;
     const agoMs = clock.monotonicMs() - endedMs;
-    if (shards.map.endOf(shard) === undefined) return agoMs >= unansweredMsMax;
-    if (logs.has(shard) && agoMs < (settings?.keepMs ?? keepMsDefault)) return false;
-    return shards.find(shard) === undefined || shards.requestLeave(shard);
+    const [replica, hasChangedOver] = [shards.find(shard), shards.map.endOf(shard) !== undefined];
+    // This has the end of the log archived at once. After a restart, the log is not opened again.
+    const isArchived =
+      replica === undefined || ((hasChangedOver || replica.machine.isFrozen) && shards.requestLeave(shard));
+    if (!hasChangedOver) return agoMs >= unansweredMsMax;
+    return isArchived && (!logs.has(shard) || agoMs >= (settings?.keepMs ?? keepMsDefault));
   }
 
   async #delete(shard: number): Promise<void> {

@@ -119,7 +119,8 @@ export class SplitController {
     for (const shard of register.shards) {
       const { topology } = this.#options;
       const { pinnedFor } = topology.placementOf(shard);
-      if (pinnedFor === 0 || !register.shards.includes(pinnedFor) || !this.#leads(shard)) continue;
+      const isDone = register.shards.includes(pinnedFor) || register.endOf(pinnedFor) !== undefined;
+      if (pinnedFor === 0 || !isDone || !this.#leads(shard)) continue;
       const unpin = (now: Placement): Placement => (now.pinnedFor === pinnedFor ? { ...now, pinnedFor: 0 } : now);
       await this.#loop.attempt(() => topology.changePlacement(shard, unpin), shard);
     }

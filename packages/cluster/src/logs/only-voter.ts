@@ -18,8 +18,9 @@ import type { MetadataStore } from "@quipu/log";
 import { onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import { OwnRegister } from "../metadata/own-register.ts";
-import { chainsIn, metadataKey } from "../metadata/register-names.ts";
+import { chainsIn, mapKey, metadataKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
+import type { StoredMap } from "../metadata/stored-map.ts";
 
 interface StoredVoter {
   /** The member to which the value applies. It says nothing about other members, even earlier ones on the same disk. */
@@ -101,7 +102,11 @@ export async function hasOnlyCopy(
   const key = metadataKey(identity);
   const stored = await file.get(key);
   if (stored === undefined) return false;
-  return [...chainsIn(decodeState(`the register ${key}`, stored.value).registers).values()].some(({ segments }) =>
-    segments.some((segment) => onlyMemberOf(segment) === member),
-  );
+  const { registers } = decodeState(`the register ${key}`, stored.value);
+  const map = registers.get(mapKey);
+  const { merged = [] } = map === undefined ? {} : (JSON.parse(new TextDecoder().decode(map.value)) as StoredMap);
+  // The chain of a merged shard stays in the metadata, although its log is deleted.
+  return [...chainsIn(registers)]
+    .filter(([shard]) => !merged.some(({ source }) => source === shard))
+    .some(([, { segments }]) => segments.some((segment) => onlyMemberOf(segment) === member));
 }

@@ -15,6 +15,9 @@ export function isOfEarlierMember(key: string, { generation, attempt }: ClusterI
 /** The key of the node registry. */
 export const registryKey = "nodes";
 
+/** The key of the shard map. */
+export const mapKey = "shards";
+
 const chainKeys = "chain/";
 
 /** Returns the key of a shard's chain in the cluster's metadata. */

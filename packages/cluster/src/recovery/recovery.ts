@@ -16,20 +16,14 @@
 import { type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore, setAside } from "@quipu/log";
-import { ShardMap } from "@quipu/routing";
+import { firstEpoch, ShardMap } from "@quipu/routing";
 import { CounterMachine } from "@quipu/state";
 import { loadMachine, retainedFilesOf, writeCheckpoint } from "@quipu/store";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { drawCluster } from "../bootstrap/protocol.ts";
 import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { logStartAbove } from "../logs/stored-state.ts";
-import {
-  type ClusterIdentity,
-  IdentityRegister,
-  newGeneration,
-  type RecoveredShards,
-  startOf,
-} from "../metadata/identity.ts";
+import { type ClusterIdentity, IdentityRegister, newGeneration, startOf } from "../metadata/identity.ts";
 import { type Recovery, RecoveryRegister } from "../metadata/recovery-register.ts";
 import { fromStoredMap, toStoredMap } from "../metadata/stored-map.ts";
 import type { InitialTopology } from "../topology/topology.ts";
@@ -93,7 +87,7 @@ export async function recoverCluster(options: RecoverClusterOptions): Promise<Re
     }
     let recovery = register.pendingFor(present);
     const own = await replaySurvivingLogs(options, metadata, present, recovery);
-    const left = await withOthers(options, present, own, options.others ?? []);
+    const left = await withOthers(options, present, own, options.others ?? [], recovery);
     const { shards, elsewhere, voters, inherited } = left;
     const report = {
       node: present.node,
@@ -135,6 +129,7 @@ async function finish(
   // stored, a recovery that is repeated after a crash no longer replays the split.
   for (const { shard, machine, store: from, isOwn } of shards.toReversed()) {
     const pins = store.pin();
+    machine.abandonMerge();
     if (!isOwn) {
       await register.store({ ...recovery, copied: [...copied.add(shard)] });
       await store.import(
@@ -150,20 +145,25 @@ async function finish(
   }
   const { node, incarnation } = present;
   const fresh = { state: "new", attempt: present.attempt + 1, initialMembers: [node] } as const;
-  await identity.store({ cluster, node, generation, incarnation, inherited, ...fresh, ...startsOf(map, shards) });
+  const starts = startsOf(map, (shard) => shards.find((each) => each.shard === shard)?.position ?? 0);
+  // The states of merged shards go last, since their logs may have been needed for a split child.
+  for (let shard = 0; shard < map.nextShard; shard++) {
+    if (!map.shards.includes(shard) && (await store.has(shard).catch(() => true))) await store.remove(shard);
+  }
+  await identity.store({ cluster, node, generation, incarnation, inherited, ...fresh, ...starts });
   // The next start would also do this, because a log under a new identity is never continued.
   await setAside(options.disk, clusterWalDirectory);
 }
 
-function startsOf(map: ShardMap, shards: readonly SurvivingShard[]): Pick<ClusterIdentity, "startsAfter" | "shards"> {
-  const startsAfter = shards.find(({ shard }) => shard === 0)?.position ?? 0;
-  if (shards.length === 1) return { startsAfter };
-  const others = shards.filter(({ shard }) => shard !== 0);
-  const recovered: RecoveredShards = {
-    map: toStoredMap(map),
-    startAfter: others.map(({ shard, position }) => [shard, position]),
-  };
-  return { startsAfter, shards: recovered };
+/** Returns the part of an identity that lets a new cluster continue above the stored states. */
+export function startsOf(
+  map: ShardMap,
+  positionOf: (shard: number) => number,
+): Pick<ClusterIdentity, "startsAfter" | "shards"> {
+  const startsAfter = positionOf(0);
+  if (map.shards.length === 1 && map.epochOf(0) === firstEpoch) return { startsAfter };
+  const startAfter = map.shards.filter((shard) => shard !== 0).map((shard) => [shard, positionOf(shard)] as const);
+  return { startsAfter, shards: { map: toStoredMap(map), startAfter } };
 }
 
 /** Handles a repeated call, or a crash after the new identity was stored. */

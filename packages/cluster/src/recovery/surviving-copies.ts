@@ -7,7 +7,8 @@ import { fileMetadataStore } from "@quipu/log";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { isUsed } from "../logs/node-wal.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { toStoredMap } from "../metadata/stored-map.ts";
+import type { Recovery } from "../metadata/recovery-register.ts";
+import { mapOfCopies } from "./map-of-copies.ts";
 import {
   nothingToRecover,
   replaySurvivingLogs,
@@ -20,18 +21,46 @@ import {
 export type OtherDirectory = Pick<SurvivingLogsOptions, "disk" | "store">;
 
 /**
- * Adds the shards of the other directories to `own`. Rejects with INVALID_CONFIGURATION if one belongs to another
- * cluster or has another shard map.
+ * Adds the shards of the other directories to `own`, and leaves out those whose targets have taken over. Rejects with
+ * INVALID_CONFIGURATION if a directory belongs to another cluster, and with LOG_CORRUPT if no copy has some slots.
  */
 export async function withOthers(
   options: SurvivingLogsOptions,
   present: ClusterIdentity,
   own: SurvivingLogs,
   others: readonly OtherDirectory[],
+  interrupted: Recovery | undefined,
 ): Promise<SurvivingLogs> {
   let all = own;
   for (const other of others) all = joined(all, await leftOf({ ...options, ...other }, present), present.node);
-  return { ...all, shards: all.shards.filter(({ shard }) => !all.elsewhere.some((each) => each.shard === shard)) };
+  // An earlier attempt may have stored a target, whose log then shows no takeover any more.
+  const isPresent = ({ shard }: { readonly shard: number }): boolean =>
+    interrupted?.map.ranges.some(([each]) => each === shard) ?? !isTakenOver(all, shard);
+  const elsewhere = all.elsewhere.filter(isPresent);
+  const shards = all.shards.filter((copy) => isPresent(copy) && isComplete(all, copy.shard));
+  if (elsewhere.length > 0) return { ...all, shards, elsewhere };
+  const claims = shards.map(({ claim }) => claim);
+  const map = mapOfCopies(all.map, claims);
+  if (map !== undefined)
+    return { ...all, map, elsewhere, shards: shards.filter(({ shard }) => map.shards.includes(shard)) };
+  const changed = claims.find(({ shard, epoch }) => epoch !== all.map.epochOf(shard));
+  const what = `a split${changed === undefined ? "" : ` of shard ${changed.shard}`}, or of a merge`;
+  const next = "Add the data directory of another node (--also DIR), or recover another one instead";
+  throw new QuipuError("LOG_CORRUPT", `the data has only a part of ${what}, so some keys are missing. ${next}.`);
+}
+
+/** True if the slots of the shard have gone to a target of which there is a copy, perhaps through further merges. */
+function isTakenOver(logs: SurvivingLogs, shard: number): boolean {
+  const merge = logs.merges.find(({ source }) => source === shard);
+  if (merge === undefined) return false;
+  const { target, targetEpoch } = merge;
+  return (
+    logs.shards.some(({ claim }) => claim.shard === target && claim.epoch >= targetEpoch) || isTakenOver(logs, target)
+  );
+}
+
+function isComplete({ shards, elsewhere }: SurvivingLogs, shard: number): boolean {
+  return shards.some((each) => each.shard === shard) && !elsewhere.some((each) => each.shard === shard);
 }
 
 async function leftOf(options: SurvivingLogsOptions, { cluster, node }: ClusterIdentity): Promise<SurvivingLogs> {
@@ -52,10 +81,6 @@ async function leftOf(options: SurvivingLogsOptions, { cluster, node }: ClusterI
 }
 
 function joined(own: SurvivingLogs, other: SurvivingLogs, node: number): SurvivingLogs {
-  if (JSON.stringify(toStoredMap(own.map)) !== JSON.stringify(toStoredMap(other.map))) {
-    const what = "the data directories do not agree on which keys each shard has, because one of them is older";
-    throw new QuipuError("INVALID_CONFIGURATION", `${what}. Leave out the node that was lost or stopped first`);
-  }
   const best = new Map<number, ShardCopy>();
   const copies = other.shards.map((left) => ({ ...left, isOwn: false }));
   for (const left of [...own.shards, ...copies]) {
@@ -66,11 +91,15 @@ function joined(own: SurvivingLogs, other: SurvivingLogs, node: number): Survivi
   const isNewer = (other.lastEntry.term - own.lastEntry.term || other.lastEntry.index - own.lastEntry.index) > 0;
   // A newer registry is of no use if this node has been removed from it.
   const isListed = other.inherited.registry?.nodes.some((each) => each.node === node) === true;
+  const elsewhere = new Map([...other.elsewhere, ...own.elsewhere].map((each) => [each.shard, each]));
+  const map = other.map.epoch > own.map.epoch ? other.map : own.map;
   return {
     ...(isListed && isNewer ? other : own),
     voters: own.voters,
+    map: map.with({ nextShard: Math.max(own.map.nextShard, other.map.nextShard) }),
+    merges: [...own.merges, ...other.merges],
     shards: [...best.values()].toSorted((left, right) => left.shard - right.shard),
-    elsewhere: own.elsewhere.filter(({ shard }) => other.elsewhere.some((each) => each.shard === shard)),
+    elsewhere: [...elsewhere.values()].filter(({ shard }) => !isComplete(own, shard) && !isComplete(other, shard)),
   };
 }
 

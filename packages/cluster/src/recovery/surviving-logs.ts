@@ -2,10 +2,18 @@
  * Reconstructs the shards of a surviving node for a recovery: loads each shard's state from the store, and replays the
  * write-ahead log above it, committed or not.
  */
-import { emptyConfiguration, type LogIndex, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
+import { emptyConfiguration, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, type Disk, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import { type MetadataStore, type Register, restoreGroup, WriteAheadLog, type WriteAheadLogLimits } from "@quipu/log";
-import { ShardMap } from "@quipu/routing";
+import {
+  type MetadataStore,
+  positionInLog,
+  positionInLoglet,
+  type Register,
+  restoreGroup,
+  WriteAheadLog,
+  type WriteAheadLogLimits,
+} from "@quipu/log";
+import { firstEpoch, ShardMap, type ShardMerge, SlotSet } from "@quipu/routing";
 import { recordNotUnderstood, VoidedCommands } from "@quipu/shard";
 import { CounterMachine, readRecordId } from "@quipu/state";
 import { loadMachine, type StateStore } from "@quipu/store";
@@ -19,6 +27,7 @@ import { applyCommand, decodeCommand, decodeState, emptyState, type MetadataStat
 import { fromStoredMap } from "../metadata/stored-map.ts";
 import { hasReplicaOn, type Placement, replicaNodes, staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
+import { claimOf, type SlotClaim } from "./map-of-copies.ts";
 
 export interface SurvivingLogsOptions {
   /** The disk, rooted in the data directory. This process has locked it, so no node runs on it. */
@@ -64,6 +73,7 @@ export interface SurvivingShard {
 
 /** One node's copy of a shard, with what is needed to compare it to those of other nodes. */
 export interface ShardCopy extends SurvivingShard {
+  readonly claim: SlotClaim;
   /** The state hash after each record above `storedPosition`. */
   readonly hashes: ReadonlyMap<Lsn, string>;
   /** The latest leader whose entries this copy has: the first position of its segment, and its term or ballot there. */
@@ -79,7 +89,10 @@ export interface ShardElsewhere {
 
 /** All shards that were reconstructed from the surviving nodes, and those that are missing. */
 export interface SurvivingLogs {
+  /** The map in the node's metadata. Once all directories are combined, it is that of the copies. */
   readonly map: ShardMap;
+  /** The merges that are known to be certain. */
+  readonly merges: readonly ShardMerge[];
   /** The shards of which there is a copy, sorted by number. */
   readonly shards: readonly ShardCopy[];
   /** The shards of which no copy is known to be complete. One that was still moving here may be in both lists. */
@@ -109,7 +122,9 @@ export async function replaySurvivingLogs(
   try {
     const { voters, isMember, isAlone } = await votersOf(wal, present);
     if (!isMember) throw notAMember(voters);
-    let map = interrupted === undefined ? (topology.map ?? ShardMap.even(1)) : fromStoredMap(interrupted.map);
+    let map = topology.map ?? ShardMap.even(1);
+    const planned = interrupted && fromStoredMap(interrupted.map);
+    const merges = [...map.merged, ...map.merges.filter(({ phase }) => phase === "certain")];
     const splitChildren = new Map<number, CounterMachine>();
     const shards: ShardCopy[] = [];
     const elsewhere: ShardElsewhere[] = [];
@@ -126,30 +141,37 @@ export async function replaySurvivingLogs(
       const replayed = await replayShard(wal, segments, machine, (position, record) => {
         apply(machine, position, voided.mark(shard, position, record), stateSplits);
         hashes.set(position, machine.stateHash());
+        if (machine.appliedMerge !== undefined) merges.push(machine.appliedMerge);
       });
       for (const { split, child } of stateSplits) splitChildren.set(split.child, child);
-      map = mapAfter(map, shard, machine, stateSplits);
+      const splits = stateSplits.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving }));
+      map = map.learn({ past: [], splits });
+      const claim = claimIn(map, shard, machine);
       const kept = { keptRecords: hashes.size, position: machine.appliedLsn, hashes };
-      return { shard, storedPosition, ...replayed, ...kept, machine, store, isOwn: true };
+      return { shard, storedPosition, ...replayed, ...kept, claim, machine, store, isOwn: true };
     };
-    // Go in ascending order and update the map on the way: the replay may reveal a split that the stored map lacks, and
-    // its child has a higher number.
-    for (let shard = 0; shard < map.nextShard; shard++) {
-      if (!map.shards.includes(shard)) continue;
+    // Go in ascending order: the replay may reveal a split that the stored map lacks, and its child has a higher number.
+    for (let shard = 0; shard < Math.max(map.nextShard, planned?.nextShard ?? 0); shard++) {
+      const split = map.splits.find(({ child }) => child === shard);
+      const isBorn = shards.some(({ claim }) => claim.shard === split?.shard && claim.epoch >= split.epoch);
+      const isPresent = isBorn || map.shards.includes(shard);
+      // The copy of a merged shard is needed if that of its target is from before the takeover.
+      if (!isPresent && map.endOf(shard) === undefined && planned?.shards.includes(shard) !== true) continue;
       const placement = topology.placementOf(shard);
-      const isOverwritten = interrupted?.copied.includes(shard) === true;
-      if (!isOverwritten && hasCopy(placement, present.node)) {
-        shards.push(await replay(shard));
-        continue;
-      }
       const nodes = placement.isEverywhere ? voters.map(nodeOf) : replicaNodes(placement);
-      elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
-      if (isOverwritten || !nodes.includes(present.node)) continue;
-      // The shard was moving here. If its data has arrived, this node has served it and may be ahead of all others.
+      const isOverwritten = interrupted?.copied.includes(shard) === true;
+      const isHere = !isOverwritten && hasCopy(placement, present.node);
+      if (isPresent && !isHere) elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
+      // If the shard was moving here and its data has arrived, this node has served it and may be ahead of all others.
+      if (!isHere && (isOverwritten || !isPresent || !nodes.includes(present.node))) continue;
+      const mayBeDeleted =
+        !isPresent || map.mergeOf(shard)?.source === shard || planned?.shards.includes(shard) === false;
       try {
-        shards.push(await replay(shard));
+        const copy = await replay(shard);
+        if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
       } catch (error) {
-        if (!(error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code))) throw error;
+        const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
+        if (!isDamage || (isHere && !mayBeDeleted)) throw error;
       }
     }
     // If this node is the only voter, the cluster can have lost only a log in an external service.
@@ -159,30 +181,28 @@ export async function replaySurvivingLogs(
     if (interrupted === undefined && shards.every(({ position }) => position === 0)) {
       throw nothingToRecover("holds no record: start its node empty instead");
     }
-    return { map, shards, elsewhere, voters, ...(await inheritedFrom(wal, state)) };
+    return { map, merges, shards, elsewhere, voters, ...(await inheritedFrom(wal, state)) };
   } finally {
     await wal.close();
   }
 }
 
-/** Returns the map with the splits of a replayed shard. Throws LOG_CORRUPT if its state lacks one that the map has. */
-function mapAfter(
-  before: ShardMap,
-  shard: number,
-  machine: CounterMachine,
-  stateSplits: readonly StateSplit[],
-): ShardMap {
-  let map = before.learn({
-    past: [],
-    splits: stateSplits.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving })),
-  });
-  for (let next = map.splitOf(shard); next !== undefined && next.epoch <= machine.epoch; next = map.splitOf(shard)) {
-    map = map.divide(next.child);
+/** Returns the slots of a replayed shard. Throws LOG_CORRUPT if its state lacks a split that the map has. */
+function claimIn(map: ShardMap, shard: number, machine: CounterMachine): SlotClaim {
+  const claim = claimOf(shard, machine, firstSlotsOf(map, shard));
+  // The state and the map reach a node separately.
+  const isBehind = map.past.some((split) => [split.shard, split.child].includes(shard) && split.epoch > claim.epoch);
+  if (isBehind || claim.slots.size === 0) throw damaged(`this node has only a part of a split of shard ${shard}`);
+  return claim;
+}
+
+/** Returns the slots that a shard had at bootstrap, or none if it has been split since or is a split child. */
+function firstSlotsOf(map: ShardMap, shard: number): SlotSet {
+  for (const merge of map.merged) {
+    if (merge.source === shard && merge.sourceEpoch === firstEpoch + 1) return merge.sourceSlots;
+    if (merge.target === shard && merge.targetEpoch === firstEpoch + 1) return merge.targetSlots;
   }
-  // The state and the map reach a node separately. If only one has a split, the keys of the new shard would be
-  // lost.
-  if (machine.epoch !== map.epochOf(shard)) throw damaged(`this node has only a part of a split of shard ${shard}`);
-  return map;
+  return map.epochOf(shard) === firstEpoch ? map.slotsOf(shard) : SlotSet.of([]);
 }
 
 /** True if the node has a complete copy of the shard. One that was still copying may have only a part. */
@@ -198,7 +218,7 @@ async function replayShard(
   applyRecord: ApplyRecord,
 ): Promise<Pick<ShardCopy, "leader" | "missing">> {
   let leader = { base: 0, term: 0 };
-  for (const { base, end, engine, group } of segments) {
+  for (const { base, jumpsTo, end, engine, group } of segments) {
     // The state already includes this whole segment.
     if (end !== undefined && end - 1 <= machine.appliedLsn) continue;
     if (group === undefined) {
@@ -206,7 +226,7 @@ async function replayShard(
       return { leader, missing: { engine, end: end === undefined ? undefined : lsn(end) } };
     }
     const replay = engine === "local" ? replayLocal : replaySegment;
-    const { term, isWhole } = await replay(wal, { base, end: end ?? Infinity, group }, machine, applyRecord);
+    const { term, isWhole } = await replay(wal, { base, jumpsTo, end: end ?? Infinity, group }, machine, applyRecord);
     leader = { base, term };
     if (!isWhole) break;
   }
@@ -231,7 +251,7 @@ async function votersOf(
 /** Applies this node's records of a group's segment, up to its end or the first gap. */
 async function replaySegment(
   wal: WriteAheadLog,
-  { base, end, group }: KeptSegment,
+  { end, group, ...segment }: KeptSegment,
   machine: CounterMachine,
   applyRecord: ApplyRecord,
 ): Promise<ReplayedSegment> {
@@ -239,7 +259,7 @@ async function replaySegment(
     throw damaged(`${clusterWalDirectory}/ lacks group ${group}, which the chain names`);
   }
   const { start, entries } = await restoreGroup(wal, group);
-  const positionOf = (index: LogIndex): Lsn => lsn(base - 1 + index);
+  const positionOf = (index: number): Lsn => positionInLog(segment, index);
   if (machine.appliedLsn < positionOf(start.index)) throw storeLacks(machine.appliedLsn, positionOf(start.index));
   let term: number = start.term;
   let next = start.index + 1;
@@ -253,23 +273,23 @@ async function replaySegment(
     if (entry.kind === "record" && position > machine.appliedLsn) applyRecord(position, entry.data);
     next += 1;
   }
-  return { term, isWhole: base - 1 + next >= end };
+  return { term, isWhole: positionOf(next - 1) + 1 >= end };
 }
 
 /** Applies the records of a segment of the engine `local`. */
 async function replayLocal(
   wal: WriteAheadLog,
-  { base, group }: KeptSegment,
+  { group, ...segment }: KeptSegment,
   machine: CounterMachine,
   applyRecord: ApplyRecord,
 ): Promise<ReplayedSegment> {
-  const before = base - 1 + wal.firstIndex(group) - 1;
-  if (machine.appliedLsn < before) throw storeLacks(machine.appliedLsn, lsn(before));
-  let next = machine.appliedLsn + 1 - (base - 1);
+  const before = positionInLog(segment, wal.firstIndex(group) - 1);
+  if (machine.appliedLsn < before) throw storeLacks(machine.appliedLsn, before);
+  let next = positionInLoglet(segment, machine.appliedLsn) + 1;
   while (next < wal.nextIndex(group)) {
     const records = await wal.read(group, next);
     if (records === undefined) throw damaged(`${clusterWalDirectory}/ lacks record ${next} of group ${group}`);
-    for (const record of records) applyRecord(lsn(base - 1 + next++), record);
+    for (const record of records) applyRecord(positionInLog(segment, next++), record);
   }
   return { term: 0, isWhole: true };
 }
@@ -293,6 +313,7 @@ function apply(machine: CounterMachine, position: Lsn, record: Uint8Array, state
 /** A segment that is stored in a group of this node's write-ahead log. */
 interface KeptSegment {
   readonly base: number;
+  readonly jumpsTo: number | undefined;
   /** The first position of the next segment, or Infinity. */
   readonly end: number;
   readonly group: number;
@@ -307,6 +328,7 @@ interface ReplayedSegment {
 
 interface RecoverableSegment {
   readonly base: number;
+  readonly jumpsTo: number | undefined;
   readonly end: number | undefined;
   readonly engine: string;
   /** The group that stores the segment. Undefined if this node has none of it. */
@@ -327,9 +349,9 @@ async function readStoredMetadata(metadata: MetadataStore, present: ClusterIdent
   const self = memberOf(present.node, present.generation);
   const segmentsOf = (shard: number): readonly RecoverableSegment[] | undefined =>
     chains.get(shard)?.segments.map((segment) => {
-      const { base, end, engine } = segment;
+      const { base, jumpsTo, end, engine } = segment;
       const isElsewhere = engine === "local" && onlyMemberOf(segment) !== self;
-      return { base, end, engine, group: isElsewhere ? undefined : groupOf(segment) };
+      return { base, jumpsTo, end, engine, group: isElsewhere ? undefined : groupOf(segment) };
     });
   return { state, segmentsOf };
 }

@@ -7,7 +7,7 @@ import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Subscription } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { z } from "zod";
-import { placementKey, registryKey } from "../metadata/register-names.ts";
+import { mapKey, placementKey, registryKey } from "../metadata/register-names.ts";
 import { type RegisterFormat, SharedRegister } from "../metadata/shared-register.ts";
 import { fromStoredMap, type StoredMap, toStoredMap } from "../metadata/stored-map.ts";
 import { type NodeRegistry, noRegistry, registrySchema } from "./node-registry.ts";
@@ -55,7 +55,7 @@ export class Topology {
     this.#metadata = metadata;
     this.#registry = new SharedRegister(metadata, registryKey, registrySchema);
     this.#draining = new SharedRegister<readonly number[]>(metadata, "draining", numbersSchema);
-    this.#map = new SharedRegister(metadata, "shards", mapFormat);
+    this.#map = new SharedRegister(metadata, mapKey, mapFormat);
     this.#replicas = new SharedRegister(metadata, "replicas", numbersSchema.element);
     this.#planning = new SharedRegister(metadata, "planning", planningSchema);
   }

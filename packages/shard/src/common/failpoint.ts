@@ -79,6 +79,10 @@ export type BackupFailpoint =
   | "restore-forgets-late-finishes"
   /** Each shard is restored as its state was stored, without the log up to the cut. */
   | "restore-without-logs"
+  /** A restore leaves out the entries that a merge brings to its target. */
+  | "restore-skips-imports"
+  /** A standby cluster goes on answering reads from the source of a merge. */
+  | "replica-keeps-merged-shard"
   /** A standby cluster assumes that all shards have passed the latest log time of one shard. */
   | "replica-complete-too-early"
   /**

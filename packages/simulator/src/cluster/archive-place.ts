@@ -1,6 +1,7 @@
 /**
  * The archive storage of a simulated cluster. It is slow and sometimes unavailable. At the end it must have every
  * record of every shard, so that any moment can be restored, unless a disk was lost and a node has reported the gap.
+ * A merged shard may lack the end of its log, which nodes delete at a restart.
  */
 import {
   type ArchivedPiece,
@@ -12,6 +13,7 @@ import {
   recordsOf,
 } from "@quipu/backup";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { firstEpoch } from "@quipu/routing";
 import { type Files, placeOn } from "../blobs.ts";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
@@ -109,7 +111,8 @@ export class SimulatedArchive {
   /** True if the nodes report that they have nothing more to store, and have made a base backup. */
   get isSettled(): boolean {
     if (![...this.files.keys()].some((name) => name.startsWith("backups/"))) return false;
-    return this.#options.histories.every(({ lastLsn }, shard) => {
+    return this.#options.histories.every(({ lastLsn, frozenEpoch }, shard) => {
+      if (frozenEpoch !== undefined) return true;
       const said = [...this.#reaches.values()].flatMap((reach) => (reach.shard === shard ? (reach.ranges ?? []) : []));
       return firstMissing(mergeRanges(said), 0).after >= lastLsn;
     });
@@ -126,11 +129,19 @@ export class SimulatedArchive {
       const text = (): string => `the piece ${after}-${end} of shard ${shard} has the records ${positions.join()}`;
       check(positions.join() === expected?.join(), "archive", text);
     }
-    const torn = histories.findIndex(
-      ({ firstLsn, lastLsn }, shard) => firstMissing(this.#rangesOf(shard), firstLsn).after < lastLsn,
-    );
+    const isTorn = ({ firstLsn, lastLsn }: RecordHistory, shard: number): boolean =>
+      firstMissing(this.#rangesOf(shard), firstLsn).after < lastLsn;
+    const torn = histories.findIndex((history, shard) => history.frozenEpoch === undefined && isTorn(history, shard));
     check(torn < 0 || hasLostDisk(), "archive", () => this.#textOf(torn));
-    if (torn < 0) effects.count("archive complete");
+    if (torn < 0 && histories.every((history, shard) => this.#hasLastSlots(history, shard)))
+      effects.count("archive complete");
+  }
+
+  /** False for a merged shard whose archive is not known to have its last split, or the last merge into it. */
+  #hasLastSlots({ frozenEpoch = 0, firstLsn }: RecordHistory, shard: number): boolean {
+    const end = firstMissing(this.#rangesOf(shard), firstLsn).after;
+    const reaches = [...this.#reaches.values()].filter((reach) => reach.shard === shard && reach.position <= end);
+    return Math.max(firstEpoch, ...reaches.map(({ epoch = 0 }) => epoch)) >= frozenEpoch - 1;
   }
 
   #rangesOf(shard: number): readonly ArchivedPiece[] {

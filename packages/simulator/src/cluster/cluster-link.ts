@@ -12,6 +12,7 @@ interface LinkedNode {
   readonly backup: FollowedCluster | undefined;
   readonly promotion: PromotionWatch | undefined;
   serves(shard: number): boolean;
+  hasMerged(shard: number): boolean;
 }
 
 /** The part of a host that a link needs. */
@@ -87,7 +88,9 @@ export class ClusterLink implements PrimaryLink {
 
   async #read<Result>(shard: number, read: (source: FollowedCluster) => Promise<Result>): Promise<Result> {
     const { hosts, random } = this.#options;
-    const serving = hosts.filter((host) => host.isReachable && !host.isPaused && host.process?.serves(shard));
+    const knows = ({ process }: LinkedHost): boolean =>
+      process?.serves(shard) === true || process?.hasMerged(shard) === true;
+    const serving = hosts.filter((host) => host.isReachable && !host.isPaused && knows(host));
     const host = this.#chosen.get(shard) ?? serving[random.below(Math.max(1, serving.length))];
     if (host !== undefined) this.#chosen.set(shard, host);
     try {

@@ -477,6 +477,8 @@ const backups: Readonly<Record<BackupFailpoint, Trap>> = {
     { ...backedUp, protocol: "two", accounts: 20, goes: 150, frameDamaged: 0, tidyMs: 1 },
   ],
   "restore-without-logs": ["transaction-torn", backedUp],
+  "restore-skips-imports": ["transaction-torn", { ...backedUp, backsUp: false, archives: true, merges: 5_000 }],
+  "replica-keeps-merged-shard": ["merge", { ...backedUp, backsUp: false, isFollowed: true, merges: 5_000 }],
   "replica-complete-too-early": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
   "replica-finishes-behind": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
 };

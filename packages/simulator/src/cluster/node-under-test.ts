@@ -40,6 +40,8 @@ export interface NodeUnderTest {
   shardOf(key: Uint8Array): number;
   /** True if this node serves the shard from its own replica. */
   serves(shard: number): boolean;
+  /** True if the node knows that a merge has ended the shard. */
+  hasMerged(shard: number): boolean;
   /** Returns the slots of a shard in this node's map. Undefined before the logs are open. */
   slotsOf(shard: number): SlotSet | undefined;
   /** Executes an operator's request, or passes it to the leader of the cluster. */

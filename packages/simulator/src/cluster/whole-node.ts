@@ -236,6 +236,10 @@ export class WholeNode implements NodeUnderTest {
     return shards?.hasReplica(shard) === true && shards.find(shard)?.isServing === true;
   }
 
+  hasMerged(shard: number): boolean {
+    return this.#node?.openShards?.map.endOf(shard) !== undefined;
+  }
+
   shardOf(key: Uint8Array): number {
     return this.#node?.openShards?.map.shardOf(keySlot(key)) ?? 0;
   }

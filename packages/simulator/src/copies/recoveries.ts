@@ -87,14 +87,15 @@ export class Recoveries {
     });
     if (planned instanceof QuipuError || planned.elsewhere.length > 0) {
       const text = `${name} is refused: ${planned instanceof QuipuError ? planned.message : "shards are missing"}`;
-      // A recovery does not read an external service, which may have the record of a split.
+      // A recovery does not read an external service, which may have the record of a split or a merge.
       const lacksSplit = swarm.engines.includes("external") && text.includes("only a part of a split");
       check(!isHealed || lacksSplit, "recovery", () => text);
       return trace.add(text);
     }
+    this.#checkKept(name, planned, [own, ...others]);
+    for (const shard of planned.shards) shard.machine.abandonMerge();
     const expected = statesOf(planned);
     trace.add(`${name}: ${expected}`);
-    this.#checkKept(name, planned, [own, ...others]);
     for (let cuts = this.#random.below(powerCutsMax + 1); cuts > 0; cuts--) {
       await machine.untilPowerCut(this.#random.below(operationsPerShard * (1 + planned.shards.length)), recover(true));
     }
@@ -109,6 +110,7 @@ export class Recoveries {
     await machine.checkWrite(await machine.startNode({ cluster, node, bootstrap }));
     machine.crash();
     effects.count(isHealed ? "healed cluster recovered" : "lost majority recovered");
+    if (stored.shards.some((shard) => shard.machine.hasImported)) effects.count("recovered across a merge");
   }
 
   /** Checks the positions of the shards, and the states that are known to have only committed records. */

@@ -10,6 +10,8 @@ import {
   recordsOf,
   RestoreChoice,
   type RestoreSelector,
+  type StoredBackup,
+  verifyBackup,
 } from "@quipu/backup";
 import { QuipuError, type Random, SeededRandom, sleep } from "@quipu/core";
 import { check } from "../failure.ts";
@@ -99,7 +101,7 @@ export class Restores {
         const { cutMs } = await createBackup(new ClusterLink({ hosts, random, clock }), writer);
         made.push({ id: writer.id, files, least, most: bank.most, lateFinishes: lateFinishesIn(files, cutMs) });
       } catch (error) {
-        // A node was unavailable, or a shard was split meanwhile.
+        // A node was unavailable, or a shard was split or merged meanwhile.
         if (!(error instanceof QuipuError)) throw error;
       }
     });
@@ -174,12 +176,15 @@ export class Restores {
     mayRefuse: boolean,
     checkNode: (machine: SpareMachine, node: SpareNode, cutMs: number) => Promise<void> | void,
   ): Promise<void> {
-    const { trace } = this.#options;
+    const { trace, effects, swarm } = this.#options;
     const machine = new SpareMachine(this.#options, this.#random);
     const choice = new RestoreChoice(placeOn(files, machine), { from: "the bucket", ...selector });
     let cutMs: number;
+    let restored: StoredBackup | undefined;
     try {
-      ({ cutMs } = await choice.use(({ backup, later }) => machine.restore({ backup, later, skip: 0 })));
+      ({ cutMs } = await choice.use(({ backup, later }) =>
+        machine.restore({ backup: (restored = backup), later, skip: 0 }),
+      ));
     } catch (error) {
       if (!mayRefuse || !(error instanceof QuipuError)) throw error;
       trace.add(`the restore of ${JSON.stringify(selector)} is refused: ${error.code}`);
@@ -193,6 +198,9 @@ export class Restores {
     const node = await machine.startNode();
     await checkNode(machine, node, cutMs);
     await machine.checkWrite(node);
+    if (swarm.merges > 0 && restored !== undefined) await verifyBackup(restored);
+    if (restored?.description.shards.some(({ shard }) => node.machines[shard] === undefined) === true)
+      effects.count("restored across a merge");
     machine.crash();
   }
 }

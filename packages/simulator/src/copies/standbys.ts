@@ -2,8 +2,11 @@
  * Runs one standby after another while clients transfer money. Each follows through all faults, is restarted and cut
  * off, and is then promoted, with power cuts. Its node must have the accounts of one moment, and keep its own changes.
  */
+import type { StandbyFollower } from "@quipu/backup";
 import { QuipuError, type Random, SeededRandom, sleep } from "@quipu/core";
+import { keySlot, type ShardMap } from "@quipu/routing";
 import { check } from "../failure.ts";
+import { type Answer, CallbackCaller } from "../workloads/asker.ts";
 import type { BankWorkload } from "../workloads/bank.ts";
 import { type CopyOptions, copyRepeatedly } from "./restores.ts";
 import type { SpareNode } from "./spare-machine.ts";
@@ -13,6 +16,7 @@ import { StandbyServer } from "./standby-server.ts";
 const lookUsMax = 20_000;
 const looksMax = 200;
 const looksPerRestart = 100;
+const looksPerRead = 8;
 /** The most checks after the clients have stopped, for a standby that has no state yet, or nodes that are down. */
 const lateLooksMax = 600;
 const cutOffUsMax = 1_000_000;
@@ -52,22 +56,47 @@ export class Standbys {
 
   /** Lets the standby follow for a while. Resolves to false if it gets no state in time. */
   async #follow(server: StandbyServer): Promise<boolean> {
-    const { asker, isOver } = this.#options;
+    const { asker, isOver, swarm, effects, fail } = this.#options;
     const random = this.#random;
     let hasFollowed = false;
+    const lastMaps = new WeakMap<StandbyFollower, ShardMap>();
+    // A merge takes longer than most standbys follow.
+    const awaitsMerge = (): boolean => swarm.merges > 0 && effects.get("shards merged") === 0;
+    const staysForMerge = awaitsMerge();
     let lateLooks = lateLooksMax;
     server.restart();
     for (let looks = random.below(looksMax); looks > 0 || !hasFollowed; looks--) {
-      if (isOver() && (hasFollowed || lateLooks-- === 0)) break;
+      if (awaitsMerge()) looks = 2 + random.below(looksMax);
+      if (isOver() && ((hasFollowed && !staysForMerge) || lateLooks-- === 0)) break;
       if (!isOver() && random.chance(1, looksPerRestart)) server.restart();
       await asker.pause(lookUsMax);
       hasFollowed ||= server.standby?.follower !== undefined;
       checkMoment(server);
+      const follower = server.standby?.follower;
+      if (follower === undefined || swarm.merges === 0) continue;
+      if (random.chance(1, looksPerRead)) this.#checkRead(follower).catch(fail);
+      const { map } = follower;
+      if (map.merged.length > (lastMaps.get(follower) ?? map).merged.length) effects.count("standby followed a merge");
+      lastMaps.set(follower, map);
     }
     server.isCutOff = random.chance(1, 2) && !isOver();
     if (server.isCutOff) await asker.pause(cutOffUsMax);
     server.isCutOff = false;
     return hasFollowed;
+  }
+
+  /** Reads an account. The answer must not come from a shard that was frozen before the read. */
+  async #checkRead(follower: StandbyFollower): Promise<void> {
+    const { accounts } = this.#bank;
+    const key = accounts[this.#random.below(accounts.length)] as Uint8Array;
+    const wereFrozen = this.#options.histories.map(({ frozenEpoch }) => frozenEpoch !== undefined);
+    const read = { type: "read", operation: { type: "get", database: 0, key } } as const;
+    const answer = await new Promise<Answer>((resolve) =>
+      follower.clientsHandler.submit(new CallbackCaller(resolve, undefined), 0, read),
+    );
+    const shard = follower.map.shardOf(keySlot(key));
+    const text = (): string => `a standby has answered a read from the frozen shard ${shard}`;
+    check(answer instanceof QuipuError || wereFrozen[shard] !== true, "merge", text);
   }
 
   /** Waits a while for every node, as a switchover needs them. They may still fail during it. */

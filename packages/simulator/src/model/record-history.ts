@@ -146,6 +146,11 @@ export class RecordHistory {
     this.#records.set(lsn, { bytes: bytes.slice(), stateHash: this.reference.stateHash() });
   }
 
+  /** The epoch of a shard that a merge has frozen; otherwise undefined. */
+  get frozenEpoch(): number | undefined {
+    return this.reference.frozenFor?.sourceEpoch;
+  }
+
   protected replay(lsn: number, bytes: Uint8Array, _header: NaiveHeader): void {
     const slots = this.reference.isFrozen ? SlotSet.of([]) : this.reference.slots;
     if (this.reference.apply(toLsn(lsn), bytes) !== "apply") return;

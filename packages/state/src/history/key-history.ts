@@ -16,6 +16,7 @@ import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-lay
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { transactionText } from "@quipu/tables/common/transaction-id";
 import { idOf } from "../holds/known-hold.ts";
+import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
 import { eachKey, isOnDatabase, isRead, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
@@ -66,6 +67,7 @@ export class KeyHistory {
     this.#machine = machine;
     this.#options = options;
     this.#slot = keySlot(options.name.key);
+    if (!options.isWhole) machine.keepOnly(this.#slot);
   }
 
   get machine(): CounterMachine {
@@ -92,11 +94,17 @@ export class KeyHistory {
 
   /** Loads an entry of a state if it is needed. */
   load(entry: EntryCursor): void {
-    if (this.#options.isWhole || this.#machine.needsEntry(this.#slot, entry)) this.#machine.load(entry);
+    if (this.#machine.needsEntry(entry)) this.#machine.load(entry);
   }
 
   finishLoad(): void {
     this.#machine.finishLoad("snapshot");
+    this.#readState();
+  }
+
+  /** Takes note of the key and its holds, which a load or a merge has brought. */
+  #readState(): void {
+    this.#holds.clear();
     if (!this.#options.isWhole && (this.#machine.hasWaiting || this.#hasSharedHolds())) this.#isTied = true;
     const { name } = this.#options;
     for (const { id, owner, counters } of this.#openHolds(name.database, name.key) ?? []) {
@@ -112,6 +120,8 @@ export class KeyHistory {
     const machine = this.#machine;
     this.#position = position;
     const { openHolds } = machine;
+    // Transactions on other slots delay a freeze, and may end differently here. So only a single try is certain.
+    if (machine.isFrozen && !this.#options.isWhole && mergeIn(record)?.step.type === "freeze") this.#isTied = true;
     if (machine.beginRecord(position, record) !== "apply") return;
     this.#reader.reset(record);
     this.#header.read(this.#reader, Infinity);
@@ -129,18 +139,20 @@ export class KeyHistory {
     machine.endRecord();
     this.#compare(ofTime);
     this.#flush();
+    if (!machine.isFrozen && machine.appliedMerge?.sourceSlots.has(this.#slot) === true) this.#readState();
   }
 
   /**
-   * Completes a split; call it after the record that has split the shard. Returns the number of the new shard if the
-   * key has moved there.
+   * Completes a split; call it after the record that has split the shard. Returns the number of the new shard if
+   * `slot` has moved there, and continues with its state.
    */
-  followSplit(): number | undefined {
+  followSplit(slot: number = this.#slot): number | undefined {
     const { stateSplit } = this.#machine;
     if (stateSplit === undefined) return undefined;
     while (stateSplit.next(splitStep));
-    if (!stateSplit.split.leaving.has(this.#slot)) return undefined;
+    if (!stateSplit.split.leaving.has(slot)) return undefined;
     this.#machine = stateSplit.child;
+    if (!this.#options.isWhole) this.#machine.keepOnly(this.#slot);
     return stateSplit.split.child;
   }
 
@@ -200,6 +212,8 @@ export class KeyHistory {
       const cause = this.#takeLater(this.#causeOf(command).transaction ?? "");
       this.#compareNearExpiry(command.commit ? cause : { ...cause, user: null }, expiresAtMs);
     } else if (this.#hasChanged()) this.#compareNearExpiry(this.#causeOf(command), expiresAtMs);
+    const isRefusedFreeze = command.type === "merge" && command.step.type === "freeze" && !machine.isFrozen;
+    if (isRefusedFreeze && !this.#options.isWhole) this.#isTied = true;
   }
 
   /**

@@ -3,6 +3,8 @@
  * within a record, because a cross-shard transaction carries the time of another shard.
  */
 import { type ByteReader, DecodeError } from "@quipu/core";
+import type { MergeCommand } from "@quipu/tables/common/merge-command";
+import { readRecordId } from "@quipu/tables/common/record-header";
 import { readCommand } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import { opcodes } from "../record/opcodes.ts";
@@ -51,6 +53,12 @@ export function readBehindCut(record: Uint8Array, cutMs: number): BehindCut {
 /** True if the record has a command that splits its shard. */
 export function hasSplit(record: Uint8Array): boolean {
   return readableCommandsOf(record).some(({ type }) => type === "split");
+}
+
+/** Returns the step of a merge that the record has, if any. Such a step is alone in its record. */
+export function mergeIn(record: Uint8Array): MergeCommand | undefined {
+  const [command] = readRecordId(record)?.commandCount === 1 ? readableCommandsOf(record) : [];
+  return command?.type === "merge" ? command : undefined;
 }
 
 function hasOnlyUpRule(command: Command): boolean {

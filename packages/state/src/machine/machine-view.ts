@@ -11,7 +11,6 @@ import type { CommandPlace } from "@quipu/tables/common/resumed";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
 import type { Removal } from "@quipu/tables/counters/removals";
-import { idempotencyPrefix } from "@quipu/tables/retained/retained-entry";
 import type { RuleTable } from "@quipu/tables/rules/rule-table";
 import type { State } from "@quipu/tables/state";
 import type { WarningStore } from "@quipu/tables/warnings/warning-store";
@@ -79,6 +78,16 @@ export abstract class MachineView {
   /** True if a merge has ended the shard. Its keys may have changed in the target since, so it must answer no read. */
   get isFrozen(): boolean {
     return this.state.merge.progress.frozen !== undefined;
+  }
+
+  /** The merge for which the shard is frozen, if it is. */
+  get frozenFor(): ShardMerge | undefined {
+    return this.state.merge.progress.frozen;
+  }
+
+  /** True if this shard, or one that it was split from, has ever been the target of a merge. */
+  get hasImported(): boolean {
+    return this.state.merge.progress.hasImported;
   }
 
   /** The merge for which the last record has frozen this shard, or has given it the slots of another one. */
@@ -179,14 +188,9 @@ export abstract class MachineView {
     return this.state.scripts.runner?.stepsOf(hash);
   }
 
-  /**
-   * True if a machine that replays only this slot needs this stored entry. Only the entries of the large
-   * tables are filtered by slot.
-   */
-  needsEntry(slot: number, entry: EntryCursor): boolean {
-    if (entry.slot === slot) return true;
-    if (entry.prefix === this.state.counters.prefix) return entry.bytes[entry.keyStart + 3] === systemDatabase;
-    return entry.prefix !== idempotencyPrefix;
+  /** See {@link State.needsEntry}. */
+  needsEntry(entry: EntryCursor): boolean {
+    return this.state.needsEntry(entry);
   }
 
   get limits(): MachineLimits {

@@ -292,6 +292,11 @@ export class CounterMachine extends MachineView {
     return this.#finishWith(failure("INVALID_ARGUMENT"));
   }
 
+  /** Lets a machine that replays only this slot do without most entries of the others. */
+  keepOnly(slot: number): void {
+    this.state.onlySlot = slot;
+  }
+
   /**
    * Skips the next commands, which end at `end` and have `indexes` operations. A machine that replays only some slots
    * calls this instead of applyNext, for commands whose keys are all in other slots. If the command is a `batch`, its

@@ -34,6 +34,7 @@ export function importEntries(state: State, step: ImportStep): Uint8Array {
   const entry = new EntryCursor();
   let at = 0;
   for (; isWhole(entry, bytes, at); at = entry.end) {
+    if (!state.needsEntry(entry)) continue;
     reader.reset(bytes, entry.valueStart, entry.end);
     if (entry.prefix === state.counters.prefix) importCounter(state, ownedBy(state, entry));
     else if (isRetainedPrefix(entry.prefix)) importRetained(state, ownedBy(state, entry), step);
