@@ -34,7 +34,8 @@ if (protocol !== values.protocol) throw new Error(`--protocol: one of ${commitPr
 const count = Number(values.accounts);
 const accounts = Array.from({ length: count }, (_, index) => `${values.tag}${values.prefix}:${index}`);
 const openingBalance = 1_000_000;
-const warmUpMs = 500;
+/** Node.js compiles the client meanwhile, on the cores that the servers need. */
+const warmUpMs = 1000 * Math.min(4, Number(values.seconds));
 
 const bank = await openBank(kind, values.ports.split(",").map(Number), protocol);
 await bank.open(accounts, openingBalance);

@@ -13,7 +13,7 @@ import { keySlot, slotCount } from "@quipu/routing";
 import type { Batch, Reject, Resolve } from "./batch.ts";
 import type { ClusterNode } from "./discovery.ts";
 import { Dispatcher, OpenOperations } from "./dispatcher.ts";
-import type { Operation } from "./operations.ts";
+import { type Operation, transaction } from "./operations.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
 import { Turns } from "./turns.ts";
@@ -41,6 +41,9 @@ export class Lanes {
   readonly #laneOfSlot: Uint16Array;
   /** The sequence of the batch with the last call on each slot. */
   readonly #lastOfSlot: Float64Array;
+  /** The last transaction on several slots, and whether another one was open when it began. */
+  #lastTransaction: Batch | undefined = undefined;
+  #overlaps = false;
 
   constructor(options: ResolvedOptions, pool: Pool) {
     this.#options = options;
@@ -73,15 +76,17 @@ export class Lanes {
   ): RespWriter | undefined {
     const slots = this.#isDivided ? slotsOf(keys) : undefined;
     const earlier = slots === undefined ? noBatches : this.#openOn(slots);
-    const lane = this.#choose(slots ?? 0, earlier);
+    const isSpread = operation === transaction && typeof slots === "object";
+    const lane = (isSpread ? this.#coordinating() : undefined) ?? this.#choose(slots ?? 0, earlier);
     const awaited = this.#options.ports.failpoint === "lanes-ignore-order" ? noBatches : earlier;
     const batch = lane.batchFor(operation, words, bodyBytes, isCommand, awaited, reject);
     if (batch === undefined) return undefined;
     batch.push(operation, typeof keys === "string" ? keys : "", words, resolve, reject);
     if (batch.operations === 1 && this.#lanes.length > this.#options.sessions) {
-      const turn = this.#turns.join(lane, batch.isAlone);
+      const turn = isSpread ? this.#turns.joinTransactions(batch) : this.#turns.join(lane, batch.isAlone);
       batch.answerLater = (answer) => this.#turns.ended(turn, answer);
     }
+    if (isSpread) this.#lastTransaction = batch;
     if (typeof slots === "number") this.#lastOfSlot[slots] = batch.sequence;
     else if (slots !== undefined) for (const slot of slots) this.#lastOfSlot[slot] = batch.sequence;
     return lane.words;
@@ -115,10 +120,21 @@ export class Lanes {
     return batch === undefined ? noBatches : [batch];
   }
 
+  /**
+   * Returns the one lane of all transactions on several slots, as long as they overlap. Steps share a record only if
+   * the same node coordinates them, and within a lane no transaction is held for another.
+   */
+  #coordinating(): Dispatcher | undefined {
+    const last = this.#lastTransaction;
+    const isBusy = this.#overlaps;
+    this.#overlaps = last?.settled === false;
+    if (!isBusy && !this.#overlaps) return undefined;
+    return this.#lanes.find((lane) => lane === last?.lane && lane.route.leader !== undefined);
+  }
+
   #choose(slots: number | readonly number[], earlier: readonly Batch[]): Dispatcher {
     if (typeof slots === "number") return this.#lanes[this.#laneOfSlot[slots] ?? 0] as Dispatcher;
-    // A call on several slots follows those before it, and so need not wait for their replies. Transactions on a few
-    // busy counters gather in one lane, whose node runs them in parallel where it can.
+    // A call on several slots follows those before it, and so need not wait for their replies.
     const followed = this.#lanes.find(
       (lane) => earlier.some((each) => each.lane === lane) && lane.route.leader !== undefined,
     );

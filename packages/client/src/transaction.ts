@@ -55,11 +55,15 @@ export type StepResults<Steps extends readonly Step<unknown>[]> = {
   readonly [Index in keyof Steps]: Steps[Index] extends Step<infer Result> ? Result : never;
 };
 
+/** Room for a few operations. Node.js takes so small a buffer from its pool. */
+const usualBytes = 192;
+const pooledWriter = (): RespWriter => new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes), usualBytes);
+
 /** Collects the operations of a transaction; nothing is sent until the `build` function returns. */
 export class TransactionBuilder {
-  /** Words in multibulk form. */
-  readonly #requirements = new RespWriter(3);
-  readonly #operations = new RespWriter(3);
+  /** Words in multibulk form. Most transactions have no requirements. */
+  #requirements: RespWriter | undefined = undefined;
+  readonly #operations = pooledWriter();
   readonly #asked: Operation[] = [];
   #words = 0;
   #items = 0;
@@ -73,7 +77,7 @@ export class TransactionBuilder {
     for (const condition of conditionsOf(requirement)) {
       const words = ["IF", key, ...condition];
       this.#begin(key);
-      for (const word of words) this.#requirements.bulkText(word);
+      for (const word of words) (this.#requirements ??= pooledWriter()).bulkText(word);
       this.#words += words.length;
     }
   }
@@ -113,9 +117,9 @@ export class TransactionBuilder {
   /** Returns the encoded transaction, or undefined if it is empty. */
   take(): TransactionWords | undefined {
     if (this.#keys.length === 0) return undefined;
-    const head = this.#requirements.take();
+    const head = this.#requirements?.take();
     const tail = this.#operations.take();
-    const body = Buffer.concat([head, tail]);
+    const body = head === undefined ? tail : Buffer.concat([head, tail]);
     return { keys: this.#keys, words: this.#words, body, asked: this.#asked };
   }
 
@@ -146,7 +150,7 @@ export class TransactionBuilder {
     if (this.#items > transactionOperationsMax) {
       throw new QuipuError("INVALID_ARGUMENT", `a transaction has at most ${transactionOperationsMax} operations`);
     }
-    if (this.#requirements.length + this.#operations.length > transactionBytesMax) {
+    if ((this.#requirements?.length ?? 0) + this.#operations.length > transactionBytesMax) {
       throw new QuipuError("INVALID_ARGUMENT", `a transaction has at most ${transactionBytesMax} bytes`);
     }
     this.#keys.push(key);

@@ -7,6 +7,7 @@ import type { Clock } from "@quipu/core";
 
 /** The batches of one turn of the event loop, at most one of each lane. */
 export interface Turn {
+  /** The lanes. In a turn of transactions, which all have one lane, their batches. */
   readonly lanes: Set<object>;
   /** For each batch that has ended, the function that tells its callers. */
   readonly answers: (() => void)[];
@@ -25,6 +26,7 @@ export class Turns {
   /** The turns whose callers wait, oldest first. */
   readonly #waiting: Turn[] = [];
   #present: Turn | undefined = undefined;
+  #ofTransactions: Turn | undefined = undefined;
   /** The number of answers in `#waiting`. The timer runs while there are any. */
   #held = 0;
   #cancelTimer: (() => void) | undefined = undefined;
@@ -44,6 +46,17 @@ export class Turns {
     turn.lanes.add(lane);
     this.#present = isAlone ? undefined : turn;
     return turn;
+  }
+
+  /** Returns the turn of a transaction on several slots. It shares it with those that were called right before it. */
+  joinTransactions(batch: object): Turn {
+    const turn = this.#ofTransactions;
+    if (turn !== undefined && turn === this.#waiting.at(-1) && turn.answers.length === 0) {
+      turn.lanes.add(batch);
+      return turn;
+    }
+    this.#clock.endOfTurn(() => (this.#ofTransactions = undefined));
+    return (this.#ofTransactions = this.join(batch, true));
   }
 
   /** Called once for each batch. */

@@ -7,6 +7,7 @@ import { type Client, type ClientOptions, connect } from "quipudb-client";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { linksMax } from "../src/endpoints.ts";
 import { slotOf } from "../src/lanes.ts";
+import { Turns } from "../src/turns.ts";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
 import { VirtualClock } from "./virtual-clock.ts";
 
@@ -146,6 +147,28 @@ test("callers that call together stay together, however fast each leader is", as
   });
   await clock.until(Promise.all(callers));
   expect(cluster.servers.map(({ batches }) => batches)).toEqual([10, 10, 10, 0]);
+});
+
+test("transactions that overlap go to one node, and a lone one to the leader of its first key", async () => {
+  await open();
+  const transfer = (from: string): Promise<unknown> =>
+    client.transaction((steps) => [steps.add(from), steps.add(`to ${from}`)]);
+  for (const key of ["b", "d"]) await clock.until(transfer(key));
+  await clock.until(Promise.all(["c", "b", "d"].map(transfer)));
+  await clock.until(Promise.all(["b", "d"].map(transfer)));
+  expect(cluster.servers.map(({ batches }) => batches)).toEqual([1, 5, 1, 0]);
+});
+
+test("the transactions of a turn are answered together, and wait for no later ones", async () => {
+  const turns = new Turns(clock);
+  const [first, second] = [turns.joinTransactions({}), turns.joinTransactions({})];
+  await clock.pass(1);
+  turns.joinTransactions({});
+  let answers = 0;
+  turns.ended(first, () => answers++);
+  expect(answers).toBe(0);
+  turns.ended(second, () => answers++);
+  expect(answers).toBe(2);
 });
 
 test("without followLeaders, all keys share a batch", async () => {

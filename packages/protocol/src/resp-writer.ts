@@ -44,10 +44,14 @@ export class RespWriter {
   readonly #allocate: (bytes: number) => Uint8Array;
 
   /** `allocate` may return memory that is not zeroed (`Buffer.allocUnsafe`): only written bytes are returned. */
-  constructor(version: RespVersion = 2, allocate: (bytes: number) => Uint8Array = (bytes) => new Uint8Array(bytes)) {
+  constructor(
+    version: RespVersion = 2,
+    allocate: (bytes: number) => Uint8Array = (bytes) => new Uint8Array(bytes),
+    capacity: number = initialBytes,
+  ) {
     this.version = version;
     this.#allocate = allocate;
-    this.#buffer = allocate(initialBytes);
+    this.#buffer = allocate(capacity);
   }
 
   /** Bytes written since the last take() or clear(). */

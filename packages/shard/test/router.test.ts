@@ -172,6 +172,10 @@ describe("order on keys", () => {
     await shards.clock.settle();
     expect(runner.runs).toBe(5);
     expect(caller.replies.at(-1)).toBe("5:ok");
+    // Nor does a transfer within one shard hold up the next.
+    router.submit(caller, 6, { type: "write", command: once("three", transfer("b", "f")) });
+    router.submit(caller, 7, { type: "write", command: once("four", transfer("b", "a")) });
+    expect(runner.runs).toBe(6);
   });
 
   test("a waiting command does not depend on the buffer in which it arrived", async () => {

@@ -1,5 +1,5 @@
 /**
- * Group `transfers`: 64 callers move money between two of 1,000 accounts. Twelve shards beside etcd's transactions and
+ * Group `transfers`: 64 callers move money between two of 1,000 accounts. Three shards beside etcd's transactions and
  * PostgreSQL with a synchronous replica; a single process beside redis' MULTI.
  */
 import { interleaved } from "../pairs.ts";
@@ -9,7 +9,7 @@ import { type BenchOptions, heading, row } from "../report.ts";
 import { runTransfers, type TransferLoad } from "../transfers/run-transfers.ts";
 
 const secondsPerRun = 4;
-const shards = 12;
+const shards = 3;
 /** The scale of the warm-up run, which sets its duration. */
 const warmUpScale = 8;
 
@@ -27,7 +27,7 @@ export async function benchmarkTransfers(options: BenchOptions): Promise<void> {
     heading(`Transfers between two of 1,000 accounts on ${cluster.name}, ${shards} shards, 64 callers`, "the other");
     const peers = [
       { client: "etcd", start: startEtcd, target: "≥ 5" },
-      { client: "postgres", start: startPostgresWithReplica, target: "≥ 1.2" },
+      { client: "postgres", start: startPostgresWithReplica, target: "≥ 1.5" },
     ] as const;
     for (const { client, start, target } of peers) {
       const peer = await start();

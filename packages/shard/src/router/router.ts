@@ -197,7 +197,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const only = onlyShard(reach);
     if (only !== undefined) {
       const slot = slotOf(reach);
-      if (slot === slotMany && replyQueue.hasCrossShard)
+      // The next transfer of a pipeline is likely to be over shards, and must not wait for this one.
+      if (slot === slotMany && (replyQueue.hasCrossShard || (this.map.shards.length > 1 && commutes(command))))
         return this.#crossWithin(replyQueue, tag, command, reach.slots);
       this.#writeTo(only, replyQueue, replyQueue.take(tag, slot), slot, command);
     } else if (command.type === "session") {
@@ -564,7 +565,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       // The shard may be split by now.
       this.#askAgain(replyQueue, place)({ type: "write", command: take() }, noSlots, answered);
     };
-    replyQueue.cross(slots, () => replyQueue.sendInTurn(place, begin));
+    replyQueue.cross(slots, () => replyQueue.sendInTurn(place, begin), commutes(command));
     if (!hasBegun) take = this.#parked.keep(command);
   }
 
@@ -697,7 +698,7 @@ function guarded(replyQueue: ReplyQueue, finish: Finish): Finish {
  * the order of its connection, so these transactions do not wait for each other. Without a key they do, because each
  * reply has to include the additions before it.
  */
-function commutes(command: TransactionalCommand): boolean {
+function commutes(command: Command): boolean {
   if (command.type !== "once" || command.command.type !== "transaction") return false;
   const { watches, conditions, operations } = command.command;
   return watches.length === 0 && conditions.length === 0 && operations.every(({ type }) => type === "add");

@@ -110,9 +110,9 @@ export class Attempt {
     // slots.
     const [primary, ...others] = options.branches;
     const ofPrimary = (options.protocol === "two" ? primary?.slots.slice(0, 1) : primary?.slots) ?? [];
-    this.participants = [...ofPrimary, ...others.flatMap(({ slots }) => slots)];
+    this.participants = ofPrimary.concat(...others.map(({ slots }) => slots));
     this.isReadOnly = options.once === null && options.branches.every((branch) => branch.isReadOnly);
-    this.#outcomes = Array.from({ length: options.operationCount });
+    this.#outcomes = new Array<undefined>(options.operationCount).fill(undefined);
     this.#isLarge = options.branches.reduce((sum, branch) => sum + keysOf(branch), 0) > options.steps.keysPerTurn;
   }
 

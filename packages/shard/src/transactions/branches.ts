@@ -21,11 +21,13 @@ interface OpenBranch {
   slot: number;
   readonly slots: Set<number>;
   isReadOnly: boolean;
-  readonly watches: Watch[];
-  readonly conditions: Condition[];
   readonly conditionPlaces: number[];
-  readonly operations: Operation[];
-  readonly places: number[];
+  readonly work: Pick<BranchWork, "atomicity"> & {
+    readonly watches: Watch[];
+    readonly conditions: Condition[];
+    readonly operations: Operation[];
+    readonly places: number[];
+  };
 }
 
 /**
@@ -42,8 +44,8 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
       known.slots.add(slot);
       return known;
     }
-    const work = { watches: [], conditions: [], operations: [], places: [] };
-    const branch = { slot, slots: new Set([slot]), isReadOnly: true, conditionPlaces: [], ...work };
+    const work = { watches: [], conditions: [], atomicity: flat.atomicity, operations: [], places: [] };
+    const branch = { slot, slots: new Set([slot]), isReadOnly: true, conditionPlaces: [], work };
     byShard.set(shard, branch);
     return branch;
   };
@@ -57,14 +59,14 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     // If a split has divided the hold since the coordinator read it, the branch is not sent.
     if (operation.type === "settle") for (const other of others) branch.slots.add(other);
     if (slot < branch.slot) branch.slot = slot;
-    branch.operations.push(operation);
-    branch.places.push(place);
+    branch.work.operations.push(operation);
+    branch.work.places.push(place);
     if (!isRead(operation)) branch.isReadOnly = false;
   });
-  for (const watch of flat.watches) branchAt(keySlot(watch.key)).watches.push(watch);
+  for (const watch of flat.watches) branchAt(keySlot(watch.key)).work.watches.push(watch);
   for (const [index, condition] of flat.conditions.entries()) {
     const branch = branchAt(keySlot(condition.key));
-    branch.conditions.push(condition);
+    branch.work.conditions.push(condition);
     branch.conditionPlaces.push(index - flat.conditions.length);
   }
   // Other keys of a hold may have lower slots.
@@ -73,14 +75,14 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
   const branches = [...byShard.values()].sort(
     (left, right) =>
       Number(right === primary) - Number(left === primary) ||
-      Number(right.operations.length > 0) - Number(left.operations.length > 0) ||
+      Number(right.work.operations.length > 0) - Number(left.work.operations.length > 0) ||
       left.slot - right.slot,
   );
-  return branches.map(({ slot, slots, isReadOnly, conditionPlaces, ...work }) => ({
+  return branches.map(({ slot, slots, isReadOnly, conditionPlaces, work }) => ({
     slot,
-    slots: slots.size === 1 ? [...slots] : [slot, ...[...slots].filter((other) => other !== slot)],
+    slots: slots.size === 1 ? [slot] : [slot, ...[...slots].filter((other) => other !== slot)],
     isReadOnly,
     conditionPlaces,
-    work: { ...work, atomicity: flat.atomicity },
+    work,
   }));
 }

@@ -35,10 +35,10 @@ export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
 async function decide(attempt: Attempt, { slot, slots, work }: Branch): Promise<StepResult | undefined> {
   const { steps, transaction, startedAtMs, deadlineMs, once, untilMs, user } = attempt.options;
   const { participants } = attempt;
-  const times = { startedAtMs, deadlineMs, preparedAtMs: steps.logTimeMs(participants.slice(1)) };
+  const preparedAtMs = steps.logTimeMs(participants.slice(1));
   const first = await steps.sendWork(
     slots,
-    { type: "decide", transaction, ...times, work, participants, once },
+    { type: "decide", transaction, startedAtMs, deadlineMs, preparedAtMs, work, participants, once },
     user,
     attempt.map,
   );

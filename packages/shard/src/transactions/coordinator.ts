@@ -29,6 +29,7 @@ import {
   type OutcomeValue,
   scopeOf,
   type TransactionCommand,
+  type TransactionId,
   type TransactionOnce,
 } from "@quipu/state";
 import type { ControllerMonitor } from "../common/controller.ts";
@@ -142,9 +143,9 @@ export class Coordinator implements TransactionRunner {
     answer: (outcome: OutcomeValue) => void,
     fail: (error: QuipuError) => void,
   ): Promise<void> {
-    const { clock, identity } = this.#options;
+    const { clock } = this.#options;
     const once = onceOf(command);
-    const transaction = { primarySlot: keySlot(once.first.key), ...identity, number: ++this.#lastNumber };
+    const transaction = this.#nextId(keySlot(once.first.key));
     const untilMs = clock.monotonicMs() + this.#limits.requestMs;
     const known = await earlierReplyOr(this.#steps, once, transaction, refusal, untilMs);
     if (known instanceof QuipuError) fail(known);
@@ -167,7 +168,7 @@ export class Coordinator implements TransactionRunner {
         "too many transactions over several shards are in progress; nothing was changed",
       );
     }
-    const { clock, random, protocol, identity } = this.#options;
+    const { clock, random, protocol } = this.#options;
     const inner = command.type === "once" ? command.command : command;
     const request = new Request({
       steps: this.#steps,
@@ -181,7 +182,7 @@ export class Coordinator implements TransactionRunner {
       isLookup: command.type === "once" && command.isLookup === true,
       command: command.type === "once" && command.describes === true ? withDescription(inner) : inner,
       user,
-      nextId: (primarySlot) => ({ primarySlot, ...identity, number: ++this.#lastNumber }),
+      nextId: this.#nextId,
       answer,
       fail,
     });
@@ -194,6 +195,11 @@ export class Coordinator implements TransactionRunner {
       this.#bytes -= request.bytes;
     });
   }
+
+  readonly #nextId = (primarySlot: number): TransactionId => {
+    const { node, incarnation } = this.#options.identity;
+    return { primarySlot, node, incarnation, number: ++this.#lastNumber };
+  };
 
   #oldest(): Request | undefined {
     for (; this.#oldestRequest <= this.#lastRequest; this.#oldestRequest++) {
@@ -276,5 +282,5 @@ function onceOf({ id, retentionMs, bornAtMs, forgetsRefusals, describes, command
   const terms = { ...(forgetsRefusals && { forgetsRefusals }), ...(describes && { describes }) };
   const { database, key } = scopeOf(command) ?? { database: 0, key: new Uint8Array(0) };
   const first = { database, key: key.slice() };
-  return { id: id.slice(), retentionMs, bornAtMs, ...terms, first, fingerprint: fingerprintOf(command) };
+  return { id: id.slice(), retentionMs, bornAtMs, first, fingerprint: fingerprintOf(command), ...terms };
 }

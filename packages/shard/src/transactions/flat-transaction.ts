@@ -139,7 +139,12 @@ export function flatten(
     return { operation, assumption };
   });
   return {
-    ...{ operations, watches, conditions, commands, replies, isArray },
+    operations,
+    watches,
+    conditions,
+    commands,
+    replies,
+    isArray,
     atomicity: isArray ? command.atomicity : "all",
     primarySlot: primarySlotOf(command),
     unmet: absent.length > 0 || command.type === "rename" ? zero : unmetCondition,

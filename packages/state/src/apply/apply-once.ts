@@ -36,6 +36,8 @@ const fingerprintKind = 0x66; // f
 const unstoredCodes: readonly ErrorCode[] = ["OVERLOADED", "FENCED", "NO_SCRIPT"];
 
 const fingerprint = new ContentHash();
+/** The request whose fingerprint is being computed. */
+const encoded = new ByteWriter();
 const innerRun = new RunOutcome();
 
 /**
@@ -353,11 +355,12 @@ function withoutLocks(command: OnceCommand["command"]): OnceCommand["command"] {
  * exception.
  */
 export function fingerprintOf(command: OnceCommand["command"]): TransactionOnce["fingerprint"] {
-  const writer = new ByteWriter();
-  writeCommand(writer, commandAsAsked(withoutLocks(command)));
+  encoded.reset();
+  writeCommand(encoded, commandAsAsked(withoutLocks(command)));
   const hash = new ContentHash();
   hash.start(fingerprintKind);
-  hash.bytes(writer.bytes());
+  hash.bytes(encoded.buffer, 0, encoded.length);
+  encoded.truncate(0);
   hash.finish();
   return { low: hash.low >>> 0, high: hash.high >>> 0 };
 }

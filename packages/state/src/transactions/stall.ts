@@ -70,11 +70,12 @@ export function mustStillWait(state: State, { places, fields }: Waiting): boolea
  */
 function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
   if (state.failpoint === "reservation-refuses-addition") return false;
-  const sums = new Map<KeyIntents, { up: bigint; down: bigint }>();
+  let sums: Map<KeyIntents, { up: bigint; down: bigint }> | undefined;
   return needs.some(({ database, key, mode, delta, count = 1 }) => {
     if (mode !== "add" || delta === undefined) return false;
     const intent = state.intents.find(database, key);
     if (intent?.isOwned !== true) return false;
+    sums ??= new Map();
     const sum = sums.get(intent) ?? { up: 0n, down: 0n };
     sums.set(intent, sum);
     const direction = delta > 0 ? "up" : "down";

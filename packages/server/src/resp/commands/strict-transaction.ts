@@ -130,6 +130,8 @@ export const strictTransactionCommands: readonly CommandEntry[] = commandRows(ow
 
 /** Size of a batch's number, which follows the session in an idempotency key. */
 const numberBytes = 8;
+const encodedNumber = new Uint8Array(numberBytes);
+const numberView = new DataView(encodedNumber.buffer);
 
 /**
  * Wraps a transaction of an SDK session in an idempotency key. It cannot use an entry in the session, because each
@@ -143,7 +145,9 @@ export function underSession(
 ): Parameters<RespConnection["submitCommand"]>[0] {
   const id = new Uint8Array(session.length + numberBytes);
   id.set(session);
-  new DataView(id.buffer).setFloat64(session.length, number);
+  // Asking a small array for its buffer would make V8 allocate one.
+  numberView.setFloat64(0, number);
+  id.set(encodedNumber, session.length);
   const retentionMs = Math.max(1, Math.floor(expiresAtMs - nowMs));
   return { type: "once", id, retentionMs, bornAtMs: Math.max(0, expiresAtMs - retentionMs), command };
 }
