@@ -303,6 +303,54 @@ class Generator {
     return [this.#send(opening), this.#send(requests)];
   }
 
+  /**
+   * Scripts over shards on three keys, among holds, bounds and expiries of the same keys: in pipelines, in MULTI, in
+   * wrappers, and under WATCH. By chance alone, these seldom meet.
+   */
+  #scriptsAmongOthers(): readonly Step[] {
+    const keys = [...new Set([0, 1, 2].map(() => this.#pick(this.#values.keys)))];
+    const key = (): string => this.#pick(keys);
+    const amount = (): string => String(this.#random.below(20) - 6);
+    const [, id = ""] = this.#words(this.#named("q.hold"));
+    const call = (): PlainCommand =>
+      this.#pick([
+        plain(this.#pick(["INCRBY", "SET"]), key(), amount()),
+        plain(this.#pick(["DEL", "DEL", "PERSIST"]), key()),
+        plain(this.#pick(["HINCRBY", "HSET"]), key(), "f", amount()),
+        plain("HDEL", key(), "f", "e"),
+        plain("RENAME", key(), key()),
+        plain("PEXPIREAT", key(), this.#pick(["1", "4000000000000"])),
+        plain("MSET", key(), amount(), key(), amount()),
+      ]);
+    const script = (): Script => {
+      const parts = [plain("EXISTS", ...keys), ...this.#several(4, call)];
+      return {
+        type: "script",
+        name: "EVAL",
+        call: this.#pick(["pcall", "pcall", "call"] as const),
+        parts,
+        ending: "return r",
+      };
+    };
+    const other = (): Request =>
+      this.#pick([
+        call(),
+        plain("Q.HOLD", id, "80000000", "ADD", key(), amount()),
+        plain(this.#pick(["Q.SETTLE", "Q.RELEASE"]), id),
+        plain("Q.BOUND", key(), "MIN", "0", "MAX", "12"),
+      ]);
+    const some = (): Request[] => this.#several(5, () => (this.#random.chance(3, 5) ? script() : other()));
+    const words = this.#words(this.#pick(this.#all.filter(isWrapper)));
+    const asAdmin = (request: Request): Step => ({ type: "send", client: "admin", requests: [request] });
+    return [
+      this.#send([{ type: "multi", parts: some() }]),
+      this.#send([...some(), ...some()]),
+      asAdmin(plain("WATCH", key())),
+      this.#send([{ type: "wrapper", words, inner: script() }]),
+      asAdmin({ type: "multi", parts: some() }),
+    ];
+  }
+
   #steps(): readonly Step[] {
     const dice = this.#random.below(100);
     if (dice < 2) return [{ type: "split", key: this.#pick(this.#values.keys) }];
@@ -328,6 +376,7 @@ class Generator {
       return [this.#send([{ type: "list", words, parts }])];
     }
     if (dice < 23 && !this.#isForRedis) return this.#lifeOfHold();
+    if (dice >= 98 && !this.#isForRedis) return this.#scriptsAmongOthers();
     if (dice < 42) return [this.#nextOfTable()];
     return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
   }
