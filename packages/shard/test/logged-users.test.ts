@@ -2,6 +2,7 @@
  * The name of a caller's user reaches the log on every path: through the router, transactions, splits and remote
  * shards.
  */
+import { createHash } from "node:crypto";
 import { lsn, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { type Command, CounterMachine, KeyHistory, type Operation } from "@quipu/state";
@@ -43,6 +44,21 @@ function told(key: string, logs: readonly (readonly Uint8Array[])[], shard = 0):
   follow(logs[shard]);
   return lines;
 }
+
+test("the changes of a script over shards have their user, and come once", async () => {
+  const shards = await memoryShards(2);
+  const [{ clock }, identity] = [shards, { node: 1, incarnation: 1 }];
+  const transactions = new Coordinator({ shards, clock, random: new SeededRandom(1), identity, protocol: "two" });
+  const router = new Router({ shards, transactions, clock });
+  const source = text("redis.call('INCR', 'a') redis.call('INCR', 'b')");
+  const hash = new Uint8Array(createHash("sha1").update(source).digest());
+  const script: Command = { type: "runScript", database: 0, keys: [text("a"), text("b")], args: [], hash, source };
+  for (const user of ["ann", "bob"])
+    for (const { replies } = send(router, user, [script]); replies.length === 0; clock.advance(1)) await clock.settle();
+  transactions.close();
+  const logs = shards.logs.map(({ records }) => records);
+  for (const [shard, key] of ["b", "a"].entries()) expect(told(key, logs, shard)).toEqual(["1 ann", "2 bob"]);
+});
 
 const session = { type: "session", session: text("app"), expiresAtMs: 0, number: 1, lowestOpen: 1 } as const;
 

@@ -41,6 +41,7 @@ export type Effect =
   | "register written"
   | "plain read beside transactions"
   | "pipelined addition"
+  | "scripts pipelined over shards"
   | "tally raised"
   | "fenced write"
   | "fenced write refused"

@@ -47,6 +47,7 @@ import type { RecordTimes } from "../requests/write-times.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
 import { askHold, isHoldCommand, type KnownHold, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
+import { isSmallScript } from "../transactions/script-batches.ts";
 import { placedSlot, slotMany, slotNone, unordered } from "./cross-shard-order.ts";
 import {
   type AskAgain,
@@ -72,6 +73,7 @@ import {
   type TransactionalCommand,
 } from "./reach.ts";
 import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
+import { ScriptPipeline } from "./script-pipeline.ts";
 import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
 import { type Coverage, type KeyListing, type Spread, spreadCovered } from "./whole-operations.ts";
@@ -103,6 +105,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   readonly #transactions: TransactionRunner;
   readonly #clock: Pick<Clock, "endOfTurn">;
   readonly #parked = new ParkedCommands();
+  /** The last pipeline of scripts of each caller. */
+  readonly #scriptPipelines = new WeakMap<ReplyQueue, ScriptPipeline>();
   deliveringSlot: number = slotNone;
   #unflushed: ReplyQueue[] = [];
   /** The request handlers of the shards in `#map`. */
@@ -195,6 +199,14 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       if (onHolds.length > 0) return this.#writeOnHolds(replyQueue, tag, command, reach, onHolds);
     }
     const only = onlyShard(reach);
+    if (replyQueue.hasCrossShard && command.type === "runScript" && isSmallScript(command)) {
+      const last = this.#scriptPipelines.get(replyQueue);
+      if (last?.isOpen === true || only === undefined) {
+        const pipeline = last?.isOpen === true ? last : new ScriptPipeline(replyQueue, this.#transactions);
+        this.#scriptPipelines.set(replyQueue, pipeline);
+        return pipeline.add(replyQueue.take(tag, slotNone), reach.slots, this.#parked.keep(command));
+      }
+    }
     if (only !== undefined) {
       const slot = slotOf(reach);
       // The next transfer of a pipeline is likely to be over shards, and must not wait for this one.
@@ -348,7 +360,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   get machines(): readonly CounterMachine[] {
     const { shards } = this.#presentMap();
-    return shards.flatMap((shard) => this.#handlers[shard]?.machine ?? []);
+    return shards.map((shard) => this.#handlers[shard]?.machine).filter((machine) => machine !== undefined);
   }
 
   get summaries(): readonly ShardSummary[] {

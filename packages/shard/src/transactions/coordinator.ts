@@ -26,6 +26,7 @@ import {
   firstKeyOf,
   type OnceCommand,
   type Operation,
+  operationsOf,
   type OutcomeValue,
   scopeOf,
   type TransactionCommand,
@@ -41,7 +42,7 @@ import { HoldParts } from "./hold-parts.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
 import { completeAbandoned, findInProgress, type ListedTransaction, listInProgress, Recovery } from "./recovery.ts";
 import { earlierReplyOr, isImpossible, Request, unknownReply } from "./request.ts";
-import { isSmall, ScriptBatches, type Settle } from "./script-batches.ts";
+import { mayShare, ScriptBatches, type Settle } from "./script-batches.ts";
 import { SharedScripts } from "./script-shares.ts";
 import { Steps } from "./steps.ts";
 import { Tidying } from "./tidying.ts";
@@ -118,12 +119,11 @@ export class Coordinator implements TransactionRunner {
     fail: (error: QuipuError) => void,
     user?: string,
   ): void {
-    if (command.type !== "runScript" || !isSmall(command)) return this.#runAlone(command, answer, fail, user);
-    const shards = [...new Set(slotsOf(command).map((slot) => this.#steps.shardOf(slot)))].sort(
-      (left, right) => left - right,
-    );
+    if (command.type === "once" || !mayShare(command)) return this.#runAlone(command, answer, fail, user);
+    const slots = operationsOf(command).flatMap(slotsOf);
+    const shards = [...new Set(slots.map((slot) => this.#steps.shardOf(slot)))].sort((left, right) => left - right);
     const settle: Settle = (result) => (result instanceof QuipuError ? fail(result) : answer(result));
-    this.#batches.add({ script: new Copier().copy(command), user, settle }, shards);
+    this.#batches.add({ command: new Copier().copy(command), user, settle }, shards);
   }
 
   #runAlone(...[command, answer, fail, user]: Parameters<TransactionRunner["run"]>): void {

@@ -3,26 +3,44 @@
  * that many clients share would otherwise take only one script in that time.
  */
 import { type Clock, QuipuError } from "@quipu/core";
-import type { Operation, OutcomeValue, ScriptOperation, TransactionCommand } from "@quipu/state";
+import {
+  type Command,
+  type Operation,
+  operationsOf,
+  type OutcomeValue,
+  spansSlots,
+  type TransactionCommand,
+} from "@quipu/state";
 import { budgetCodes } from "./assumptions.ts";
 import { isImpossible } from "./request.ts";
 
 export type Settle = (result: OutcomeValue | QuipuError) => void;
 
 interface Call {
-  readonly script: Operation;
+  /** A script, or those of a pipeline. */
+  readonly command: Operation | TransactionCommand;
   readonly user: string | undefined;
   readonly settle: Settle;
 }
 
 /** The scripts of a batch share the steps of one request. So many usual ones fit. */
-const scriptsMax = 64;
+export const scriptsMax = 64;
 /** A batch that takes longer is waiting for something, so the next one begins beside it. */
 const waitMsMax = 100;
 
-/** True if a call is small enough for a batch. No other limit counts its bytes while it waits. */
-export function isSmall({ keys, args }: ScriptOperation): boolean {
+/** True for a script on several slots that is small enough for a batch. No other limit counts its bytes while it waits. */
+export function isSmallScript(command: Command): boolean {
+  if (command.type !== "runScript" || !spansSlots(command)) return false;
+  const { keys, args } = command;
   return keys.length <= 16 && [...keys, ...args].reduce((sum, { length }) => sum + 16 + length, 0) <= 4_096;
+}
+
+/** True for a small script, and for the transaction that the router makes of several (`script-pipeline.ts`). */
+export function mayShare(command: Operation | TransactionCommand): boolean {
+  if (command.type !== "transaction") return isSmallScript(command);
+  const { atomicity, watches, conditions, operations } = command;
+  const isPlain = atomicity === "all" && watches.length + conditions.length === 0;
+  return isPlain && operations.length > 1 && operations.length <= scriptsMax && operations.every(isSmallScript);
 }
 
 export class ScriptBatches {
@@ -41,10 +59,11 @@ export class ScriptBatches {
 
   /** Runs a script, which must own its bytes. It shares a batch only with scripts that need the same `shards`. */
   add(call: Call, shards: readonly number[]): void {
-    const name = `${shards.join()} ${call.user ?? ""}`;
+    const name = `${call.command.type} ${shards.join()} ${call.user ?? ""}`;
     const next = this.#next.get(name);
-    if (next === undefined) this.#begin(name, [call]);
-    else if (next.push(call) === scriptsMax) this.#begin(name, next);
+    if (next === undefined) return this.#begin(name, [call]);
+    next.push(call);
+    if (next.reduce((sum, { command }) => sum + countOf(command), 0) >= scriptsMax) this.#begin(name, next);
   }
 
   #begin(name: string, calls: readonly Call[]): void {
@@ -56,22 +75,37 @@ export class ScriptBatches {
       if (this.#next.get(name) === next) this.#begin(name, next);
     };
     const cancel = this.#clock.setTimer(waitMsMax, goOn);
-    const operations = calls.map(({ script }) => script);
-    const batch = { type: "transaction", atomicity: "each", watches: [], conditions: [], operations } as const;
+    const operations = calls.flatMap(({ command }) => operationsOf(command));
+    const atomicity = first.command.type === "transaction" ? "all" : "each";
+    const batch = { type: "transaction", atomicity, watches: [], conditions: [], operations } as const;
     const settle: Settle = (result) => {
       cancel();
       if (calls.length === 1) first.settle(result);
-      else for (const [at, call] of calls.entries()) this.#settleOne(call, result, at);
+      else {
+        let at = 0;
+        for (const call of calls) {
+          this.#settleOne(call, result, at);
+          at += countOf(call.command);
+        }
+      }
       goOn();
     };
-    this.#run(calls.length === 1 ? first.script : batch, settle, first.user);
+    this.#run(calls.length === 1 ? first.command : batch, settle, first.user);
   }
 
   /** A script runs again, alone, if it has changed nothing and the others may have caused its error. */
-  #settleOne({ script, user, settle }: Call, result: OutcomeValue | QuipuError, at: number): void {
-    if (result instanceof QuipuError) return isImpossible(result) ? this.#run(script, settle, user) : settle(result);
+  #settleOne({ command, user, settle }: Call, result: OutcomeValue | QuipuError, at: number): void {
+    if (result instanceof QuipuError) return isImpossible(result) ? this.#run(command, settle, user) : settle(result);
+    if (command.type === "transaction") {
+      if (result.type !== "array") return this.#run(command, settle, user);
+      return settle({ type: "array", items: result.items.slice(at, at + countOf(command)) });
+    }
     const own = result.type === "array" ? result.items[at] : undefined;
-    if (own === undefined || (own.type === "error" && budgetCodes.includes(own.code))) this.#run(script, settle, user);
+    if (own === undefined || (own.type === "error" && budgetCodes.includes(own.code))) this.#run(command, settle, user);
     else settle(own);
   }
+}
+
+function countOf(command: Call["command"]): number {
+  return command.type === "transaction" ? command.operations.length : 1;
 }

@@ -252,7 +252,6 @@ export class Steps {
    * both get the step, because each has a part of the branch.
    */
   async insistAll(slots: readonly number[], step: TransactionStep, untilMs: number): Promise<readonly StepResult[]> {
-    if (slots.length === 1) return [await this.insist(slots[0] as number, step, untilMs)];
     const results = this.byShard(slots).map(async (own): Promise<readonly StepResult[]> => {
       const result = await this.#repeat(own[0], step, untilMs);
       if (!isSentBack(result)) return [result];

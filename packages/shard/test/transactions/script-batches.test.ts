@@ -1,10 +1,11 @@
 /** Scripts of several clients share a transaction, and none gets another reply for that. */
 import { createHash } from "node:crypto";
 import { SeededRandom } from "@quipu/core";
-import type { Operation } from "@quipu/state";
+import type { Operation, OutcomeValue } from "@quipu/state";
 import { replyText } from "@quipu/state/testing";
 import { expect, test } from "vitest";
-import { Coordinator } from "../../src/mod.ts";
+import { Coordinator, Router } from "../../src/mod.ts";
+import { RecordingCaller } from "../../src/testing/recording-caller.ts";
 import { memoryShards } from "../memory-shards.ts";
 import { bytes } from "./random-commands.ts";
 
@@ -15,19 +16,27 @@ function script(text: string, isSent = true): Operation {
 
 const count = script("redis.call('INCR', 'a') return redis.call('INCR', 'b')");
 
-/** Begins all scripts at once. Returns their replies, and the number of branches that a shard has prepared. */
-async function runAll(scripts: readonly Operation[]): Promise<{ replies: readonly string[]; prepared: number }> {
+/**
+ * Begins all scripts at once, `pipelined` of them for each caller. Returns their replies, and the number of branches that
+ * a shard has prepared.
+ */
+async function runAll(
+  scripts: readonly Operation[],
+  pipelined = 1,
+): Promise<{ replies: readonly string[]; prepared: number }> {
   const shards = await memoryShards(2);
   const [{ clock }, random, identity] = [shards, new SeededRandom(1), { node: 1, incarnation: 1 }];
   const coordinator = new Coordinator({ shards, clock, random, identity, protocol: "two" });
+  const router = new Router({ shards, transactions: coordinator, clock });
   const replies = scripts.map(() => "");
-  for (const [at, each] of scripts.entries()) {
-    const note = (text: string): void => void (replies[at] = /[A-Z_]+|\d+/.exec(text)?.[0] ?? text);
-    coordinator.run(
-      each,
-      (outcome) => note(replyText(outcome)),
-      ({ code }) => note(code),
-    );
+  const note = (at: number, text: string): void => void (replies[at] = /[A-Z_]+|\d+/.exec(text)?.[0] ?? text);
+  for (let first = 0; first < scripts.length; first += pipelined) {
+    const caller = Object.assign(new RecordingCaller(), {
+      deliver: (at: number, outcome: OutcomeValue) => note(at, replyText(outcome)),
+      fail: (at: number, error: Error) => note(at, error.message),
+    });
+    for (const [at, command] of scripts.slice(first, first + pipelined).entries())
+      router.submit(caller, first + at, { type: "write", command });
   }
   for (; replies.includes(""); clock.advance(1)) await clock.settle();
   coordinator.close();
@@ -37,6 +46,19 @@ async function runAll(scripts: readonly Operation[]): Promise<{ replies: readonl
 test("fifty scripts on the same keys take two transactions", async () => {
   const replies = Array.from({ length: 50 }, (_, at) => String(at + 1));
   expect(await runAll(replies.map(() => count))).toEqual({ replies, prepared: 4 });
+  expect(
+    await runAll(
+      replies.map(() => count),
+      50,
+    ),
+  ).toEqual({ replies, prepared: 4 });
+});
+
+test("pipelines share transactions with each other, and each keeps its order", async () => {
+  const { replies, prepared } = await runAll(Array<Operation>(40).fill(count), 4);
+  expect(new Set(replies).size).toBe(40);
+  expect(replies.filter((reply, at) => at % 4 > 0 && !(Number(reply) > Number(replies[at - 1])))).toEqual([]);
+  expect(prepared).toBeLessThan(12);
 });
 
 test.each([
@@ -46,4 +68,7 @@ test.each([
 ])("a script that gets %s costs the others nothing", async (code, failing) => {
   const { replies } = await runAll([count, count, failing, count]);
   expect([replies[2], replies.toSpliced(2, 1).sort()]).toEqual([code, ["1", "2", "3"]]);
+  const read: Operation = { type: "get", database: 0, key: bytes("b") };
+  const inOrder = await runAll([count, count, failing, count, read, count], 6);
+  expect(inOrder.replies).toEqual(["1", "2", code, "3", "3", "4"]);
 });

@@ -47,7 +47,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
   users: (options) => new UserWorkload(options),
-  pipelines: (options) => new PipelineWorkload(options),
+  pipelines: (options, { swarm }) => new PipelineWorkload(options, swarm.workloads.includes("scripts")),
   sdk: (options, load) => new SdkWorkload(options, load),
 };
 

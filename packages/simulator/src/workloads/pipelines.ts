@@ -1,11 +1,13 @@
 /**
  * Clients send several plain additions and reads of one counter at once, without idempotency keys, and never repeat
- * them. So the nodes alone must keep their order and apply each at most once, also if they forward them.
+ * them. So the nodes alone must keep their order and apply each at most once, also if they forward them. In runs
+ * with scripts, some additions are scripts that also name another key.
  */
 import { QuipuError } from "@quipu/core";
 import type { HandlerRequest } from "@quipu/shard";
 import { check } from "../failure.ts";
-import { type MixedWorkload, named, numberOf, type ReadState, type WorkloadOptions } from "./workload.ts";
+import { textOf } from "../text.ts";
+import { type MixedWorkload, named, numberOf, type ReadState, scriptCall, type WorkloadOptions } from "./workload.ts";
 
 /** The number of counters: enough that every shard has some. */
 const countersCount = 8;
@@ -28,31 +30,54 @@ export class PipelineWorkload implements MixedWorkload {
     return { name: `pipelined ${number}`, returned: new Set(), least: 0, most: 0 };
   });
 
-  constructor(options: WorkloadOptions) {
+  readonly #hasScripts: boolean;
+
+  constructor(options: WorkloadOptions, hasScripts: boolean) {
+    this.#hasScripts = hasScripts;
     this.#options = options;
   }
 
-  async step(): Promise<void> {
+  step(): Promise<void> {
+    return this.#send(this.#hasScripts && this.#options.random.chance(1, 2));
+  }
+
+  async finish(): Promise<void> {
+    if (this.#hasScripts) await this.#send(true);
+  }
+
+  async #send(usesScripts: boolean): Promise<void> {
     const { asker, random, effects } = this.#options;
     const counter = this.#counters[random.below(countersCount)] as Counter;
     const { database, key } = named(counter.name);
     const add: HandlerRequest = { type: "add", database, bytes: key, start: 0, end: key.length, delta: 1 };
     const read: HandlerRequest = { type: "readInOrder", operation: { type: "get", database, key } };
-    const requests = Array.from({ length: 1 + random.below(requestsMax) }, () => (random.chance(4, 5) ? add : read));
-    counter.most += requests.filter((request) => request === add).length;
+    const script = (): HandlerRequest => {
+      const keys = [counter.name, `beside ${random.below(countersCount)}`];
+      return { type: "write", command: scriptCall("return redis.call('INCR', KEYS[1])", keys) };
+    };
+    const requests = Array.from({ length: usesScripts ? 2 * requestsMax : 1 + random.below(requestsMax) }, () => {
+      if (usesScripts && random.chance(5, 6)) return script();
+      return random.chance(4, 5) ? add : read;
+    });
+    counter.most += requests.filter((request) => request !== read).length;
     let seen = counter.least;
     for (const [at, answer] of (await asker.pipeline(requests)).entries()) {
-      const isAddition = requests[at] === add;
+      const isAddition = requests[at] !== read;
       if (answer instanceof QuipuError || answer.type === "error") {
         if (isAddition && !(answer instanceof QuipuError && answer.outcome === "unknown")) counter.most -= 1;
         continue;
       }
-      const value = numberOf(answer);
+      const value = answer.type === "bytes" ? Number(textOf(answer.value).slice(1)) : numberOf(answer);
       const text = `request ${at} of a pipeline finds ${counter.name} at ${value}, after ${seen}`;
       if (isAddition) {
         check(value > seen && !counter.returned.has(value), "reply-differs", () => text);
         counter.returned.add(value);
         effects.count("pipelined addition");
+        // The second script waits for the first, and the third joins it.
+        const before = requests
+          .slice(Math.max(0, at - 2), at)
+          .filter((each) => each.type === "write" && asker.isOverShards(each.command));
+        if (before.length === 2 && requests[at] !== add) effects.count("scripts pipelined over shards");
       } else check(value >= seen, "read-stale", () => text);
       seen = value;
     }

@@ -1,0 +1,86 @@
+/**
+ * Runs consecutive scripts of one caller as one transaction, if the first has to wait for its keys anyway. Otherwise a
+ * pipeline on a common key would get one script through in four rounds.
+ *
+ * The transaction is all or nothing. If it is refused, the scripts run one by one, so they keep their order.
+ */
+import { QuipuError } from "@quipu/core";
+import type { Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
+import type { TransactionRunner } from "../transactions/coordinator.ts";
+import { isImpossible } from "../transactions/request.ts";
+import { scriptsMax, type Settle } from "../transactions/script-batches.ts";
+import type { ReplyQueue } from "./reply-queue.ts";
+
+interface Member {
+  readonly place: number;
+  /** Its slots that no earlier member has. */
+  readonly slots: readonly number[];
+  readonly take: () => Operation;
+}
+
+export class ScriptPipeline {
+  readonly #replyQueue: ReplyQueue;
+  readonly #transactions: TransactionRunner;
+  readonly #members: Member[] = [];
+  readonly #slots = new Set<number>();
+  /** The number of members whose turn has not come. The scripts begin when it falls to 0. */
+  #waiting = 0;
+
+  constructor(replyQueue: ReplyQueue, transactions: TransactionRunner) {
+    this.#replyQueue = replyQueue;
+    this.#transactions = transactions;
+  }
+
+  /** True if the caller's next request may join. */
+  get isOpen(): boolean {
+    const isLast = this.#members.at(-1)?.place === this.#replyQueue.nextPlace - 1;
+    return isLast && this.#waiting > 0 && this.#members.length < scriptsMax;
+  }
+
+  /** Adds the script at `place`. `take` returns it, and is called once. */
+  add(place: number, named: readonly number[], take: () => Operation): void {
+    const slots = named.filter((slot) => !this.#slots.has(slot));
+    for (const slot of slots) this.#slots.add(slot);
+    this.#members.push({ place, slots, take });
+    this.#waiting += 1;
+    const ready = (): void => {
+      if (--this.#waiting === 0) this.#begin();
+    };
+    this.#replyQueue.cross(slots, () => this.#replyQueue.sendInTurn(place, ready));
+  }
+
+  #begin(): void {
+    const operations = this.#members.map(({ take }) => take());
+    if (operations.length === 1) return this.#runFrom(0, operations);
+    this.#run({ type: "transaction", atomicity: "all", watches: [], conditions: [], operations }, (result) => {
+      if (result instanceof QuipuError) {
+        if (isImpossible(result)) this.#runFrom(0, operations);
+        else for (const at of operations.keys()) this.#answer(at, result);
+      } else if (result.type !== "array") this.#runFrom(0, operations);
+      else for (const [at, outcome] of result.items.entries()) this.#answer(at, outcome);
+    });
+  }
+
+  #runFrom(at: number, scripts: readonly Operation[]): void {
+    const script = scripts[at];
+    if (script === undefined) return;
+    this.#run(script, (result) => {
+      this.#answer(at, result);
+      this.#runFrom(at + 1, scripts);
+    });
+  }
+
+  #run(command: Operation | TransactionCommand, settle: Settle): void {
+    this.#transactions.run(command, settle, settle, this.#replyQueue.user);
+  }
+
+  #answer(at: number, result: OutcomeValue | QuipuError): void {
+    const replyQueue = this.#replyQueue;
+    const { place } = this.#members[at] as Member;
+    // Later members rely on the slots of earlier ones.
+    if (at === this.#members.length - 1) for (const { slots } of this.#members.splice(0)) replyQueue.crossed(slots);
+    if (result instanceof QuipuError) replyQueue.fail(place, result);
+    else replyQueue.deliver(place, result);
+    replyQueue.flush();
+  }
+}
