@@ -1,10 +1,11 @@
-/** Readers of events, while nodes crash, and shards are split and move. */
+/** Readers of events, while nodes crash, and shards are split, merged and moved. */
 import { SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { keySlot, SlotSet } from "@quipu/routing";
-import { type EventReader, KeyEvents, parsePositions, type WatchedShards } from "@quipu/shard";
+import { type EventReader, KeyEvents, parsePositions, submit, type WatchedShards } from "@quipu/shard";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
+import { requestMerge } from "../src/admin/merge-shards.ts";
 import { requestSplit } from "../src/admin/split-shard.ts";
 import { type ClusterNode, watchedShards } from "../src/mod.ts";
 
@@ -43,6 +44,8 @@ class Watching {
   open(number: number): void {
     const events = eventsOf(this.#cluster, number);
     const after = this.#position === undefined ? undefined : parsePositions(this.#position);
+    // After a merge, missed changes may have the positions of another log.
+    if (this.#cluster.host(number).up.shards.map.merged.length > 0) this.#last.clear();
     this.#reader = events.open({ database: 0, key: bytesOf(this.#key), isPrefix: this.#isPrefix }, after);
   }
 
@@ -162,12 +165,62 @@ test("a split is not noticed by readers, nor by one that was away meanwhile", as
   expect(Object.fromEntries(away.values)).toEqual(Object.fromEntries(upTo(8).map((key) => [`key ${key - 1}`, [1, 3]])));
 });
 
+const hasEnded = ({ hosts }: PlacedCluster, shard: number): boolean =>
+  hosts.every(({ node }) => node?.shards.map.endOf(shard) !== undefined);
+
+test("a reader resumes after merges and splits with what it has missed, and a gap only for lost removals", async () => {
+  const cluster = new PlacedCluster(1, { shards: 3 });
+  await cluster.startAll();
+  const node = cluster.host(1).up;
+  const keys = upTo(12).map((number) => cluster.keyOf(number % 3, `key ${number}`));
+  const [early, away, one] = [
+    new Watching(cluster, "key "),
+    new Watching(cluster, "key "),
+    new Watching(cluster, keys[0] as string, false),
+  ];
+  const remove = async (name: string): Promise<void> => {
+    await cluster.count(1, name);
+    const key = bytesOf(name);
+    void submit(node.shards.handler(node.shards.map.shardOf(keySlot(key))), {
+      type: "delete",
+      database: 0,
+      keys: [key],
+    });
+    await cluster.run(100);
+  };
+  for (const client of [early, away, one]) client.open(1);
+  early.notePosition();
+  await remove(cluster.keyOf(2, "other"));
+  for (const key of keys) await cluster.count(1, key);
+  for (const client of [away, one]) client.read();
+  for (const key of keys.slice(0, 6)) await cluster.count(1, key);
+  await remove(keys[11] as string);
+  for (const source of [2, 1]) {
+    void requestMerge(node, source, source - 1);
+    await cluster.until(() => hasEnded(cluster, source));
+    await cluster.run(200);
+  }
+  void requestSplit(node, 0, SlotSet.of([[0, 8_191]]));
+  await cluster.until(() => node.shards.map.shards.length === 2 && node.openShards?.find(1) === undefined, 15_000);
+  // Each position in between is one to resume from.
+  for (const client of [early, one, ...upTo(8).map(() => away)]) {
+    client.open(1);
+    await cluster.run(10);
+    client.read(1);
+  }
+  expect(keys.map((key) => away.values.get(key))).toEqual([
+    ...upTo(11).map((at) => (at <= 6 ? [1, 2] : [1])),
+    [1, null],
+  ]);
+  expect([one.values.get(keys[0] as string)?.slice(-2), away.gaps, early.gaps]).toEqual([[1, 2], 0, 1]);
+});
+
 async function move(cluster: PlacedCluster, shard: number, nodes: readonly number[]): Promise<void> {
   await cluster.place(shard, nodes);
   await cluster.untilMoved(shard, nodes);
 }
 
-test("readers on every node get each single change, while a shard moves, is split, and loses nodes", async () => {
+test("readers on every node get each single change, while a shard moves, is split, loses nodes, and is merged", async () => {
   const cluster = new PlacedCluster(5, { shards: 2 });
   await cluster.startAll();
   await move(cluster, 1, [1, 2, 3]);
@@ -199,6 +252,11 @@ test("readers on every node get each single change, while a shard moves, is spli
     void cluster.start(node);
     await cluster.run(5_000);
   }
+  for (const source of [2, 1]) {
+    void requestMerge(cluster.host(1).up, source, source - 1);
+    await countUntil(() => hasEnded(cluster, source));
+  }
+  await cluster.run(200);
   for (const { client, keys: own } of [...ofPrefix, ...ofKeys]) {
     client.read(10_000);
     const values = own === keys ? upTo(rounds) : [null, ...upTo(rounds)];

@@ -23,23 +23,33 @@ const list: RuleList = {
   rules: [{ database: 0, prefix: bytes("api:"), window: { ...hour, knownUntilMs: 8e15 } }],
 };
 
-/** A shard with api:a, whose split is announced. The new shard has api:b, and is not in the map before `divide`. */
-async function splittingShard(): Promise<{
+/**
+ * A shard with api:a, whose split is announced. The new shard has api:b, and is not in the map before `divide`.
+ * With `merges`, an empty shard ends at the same moment, so that the number of shards stays.
+ */
+async function splittingShard(merges = false): Promise<{
   readonly router: Router;
   readonly clock: NodeClock;
   readonly replicas: readonly Awaited<ReturnType<typeof memoryReplica>>[];
   readonly divide: () => void;
 }> {
   const clock = new NodeClock();
-  const [old, split] = [await memoryReplica(clock), await memoryReplica(clock)];
+  const [old, split, empty] = [await memoryReplica(clock), await memoryReplica(clock), await memoryReplica(clock)];
   // Slots of the keys: api:a has 8,923, api:b has 4,792.
-  const before = ShardMap.even(1).announce(0, SlotSet.of([[0, 8_191]]));
+  const first = merges
+    ? ShardMap.even(1)
+        .announce(0, SlotSet.of([[16_383, 16_383]]))
+        .divide(1)
+    : ShardMap.even(1);
+  const before = first.announce(0, SlotSet.of([[0, 8_191]]));
+  const divided = before.divide(first.nextShard);
+  const after = merges ? divided.announceMerge(1, 0, 1).decideMerge(1, "certain").join(1) : divided;
   let map = before;
   const shards: ShardSet = {
     get map() {
       return map;
     },
-    handler: (shard) => (shard === 0 ? old : split),
+    handler: (shard) => (shard === 0 ? old : shard === first.nextShard ? split : empty),
   };
   const identity = { node: 1, incarnation: 1 };
   const transactions = new Coordinator({ shards, clock, random: new SeededRandom(1), identity, protocol: "two" });
@@ -55,23 +65,27 @@ async function splittingShard(): Promise<{
     transactions.close();
     old.close();
     split.close();
+    empty.close();
   });
-  return { router, clock, replicas: [old, split], divide: () => void (map = before.divide(1)) };
+  return { router, clock, replicas: [old, split], divide: () => void (map = after) };
 }
 
-test("a counter that breaks a new rule is found, also if it leaves its shard during the search", async () => {
-  const { router, clock, replicas, divide } = await splittingShard();
-  const [{ machine }, split] = replicas as [(typeof replicas)[number], (typeof replicas)[number]];
-  await submit(split, { type: "add", database: 0, key: bytes("api:b"), delta: 9 });
-  const search = machine.search.bind(machine);
-  machine.search = (...words): ReturnType<typeof search> => {
-    divide();
-    return search(...words);
-  };
-  const change = (): readonly Rule[] => [{ database: 0, prefix: bytes("api:"), maximum: 5 }];
-  const changed = changeRules({ replica: router, clock }, { database: 0, change, force: false, dryRun: true });
-  await expect(changed).rejects.toThrow("1 counter breaks the rule: api:b");
-});
+test.each([false, true])(
+  "a counter that breaks a new rule is found if it leaves during the search; merge: %s",
+  async (merges) => {
+    const { router, clock, replicas, divide } = await splittingShard(merges);
+    const [{ machine }, split] = replicas as [(typeof replicas)[number], (typeof replicas)[number]];
+    await submit(split, { type: "add", database: 0, key: bytes("api:b"), delta: 9 });
+    const search = machine.search.bind(machine);
+    machine.search = (...words): ReturnType<typeof search> => {
+      divide();
+      return search(...words);
+    };
+    const change = (): readonly Rule[] => [{ database: 0, prefix: bytes("api:"), maximum: 5 }];
+    const changed = changeRules({ replica: router, clock }, { database: 0, change, force: false, dryRun: true });
+    await expect(changed).rejects.toThrow("1 counter breaks the rule: api:b");
+  },
+);
 
 test("counters of a shard that is split off during the search get their windows", async () => {
   const { router, clock, replicas, divide } = await splittingShard();

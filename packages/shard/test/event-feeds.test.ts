@@ -5,6 +5,7 @@ import { ShardMap, SlotSet } from "@quipu/routing";
 import { CounterMachine } from "@quipu/state";
 import { expect, test, vi } from "vitest";
 import { EventLink, type EventQuery, EventService, EventSources, KeyEvents } from "../src/mod.ts";
+import { allSlots, SlotPositions } from "../src/events/slot-positions.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const peer = 1 as MemberId;
@@ -58,7 +59,7 @@ test("a prefix is no longer than a key, and is sent only once", () => {
   expect(() => nodes.events.open(prefix("k".repeat(65_536)))).toThrow("at most 65535 bytes");
 });
 
-test("a new reader does not follow a child while the replica of the parent is before the split", () => {
+test("a new reader does not begin at a replica that is before a split", () => {
   const { events, clock } = new TwoNodes(
     ShardMap.even(1)
       .announce(0, SlotSet.of([[0, 99]]))
@@ -66,20 +67,28 @@ test("a new reader does not follow a child while the replica of the parent is be
   );
   const reader = events.open(prefix("k"));
   clock.advance(100);
-  expect([reader.hasBegun, ...reader.shards]).toEqual([true, 0]);
+  expect(reader.hasBegun).toBe(false);
 });
 
 test.each(["poll", "watched"] as const)("a user's %s messages get only its share, which is freed again", (type) => {
   const { servingLink, sources, clock } = new TwoNodes();
   vi.spyOn(servingLink, "send").mockReturnValue(0);
   const added = vi.spyOn(sources, "add");
-  const poll = { sequence: 1, shard: 0, after: undefined, isLive: false, atLeast: 0 };
+  const start = {
+    leg: { shard: 0, epoch: 1, slots: allSlots },
+    after: SlotPositions.all(Infinity),
+    isLive: false,
+    atLeast: 0,
+  };
   let feed = 0;
   const admitted = (owner: string, count: number): number => {
     added.mockClear();
     for (const end = feed + count; feed < end; feed++) {
       const query = { ...prefix(`${feed}`), isPrefix: false, user: { owner, limits: {} } };
-      servingLink.onRequest(peer, type === "poll" ? { ...poll, type, feed, query } : { type, queries: [query] });
+      servingLink.onRequest(
+        peer,
+        type === "poll" ? { type, feed, sequence: 1, start: { ...start, query } } : { type, queries: [query] },
+      );
     }
     return added.mock.calls.length;
   };

@@ -1,25 +1,31 @@
 /** The queue of an event reader never exceeds its limit, and delivers no event twice. */
 import { lsn, SeededRandom } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
 import type { ChangeEvent, EventPage } from "../src/events/event.ts";
 import { EventReader, SendingTurns } from "../src/events/event-reader.ts";
 import { Interest } from "../src/events/interest.ts";
+import { allSlots, SlotPositions } from "../src/events/slot-positions.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const waitingMax = 10;
 const host = {
   waitingMax: () => waitingMax,
-  followsMore: () => undefined,
+  legEnded: () => undefined,
   closed: () => undefined,
   turns: { run: (send: () => void) => send() },
 };
 const query = { database: 0, key: new Uint8Array(0), isPrefix: true };
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 
+const whole = { shard: 0, epoch: 1, slots: allSlots };
+/** The key "b" is in the lower half, and "a" in the upper. */
+const [lower, upper] = [SlotSet.of([[0, 8_191]]), SlotSet.of([[8_192, 16_383]])];
+
 /** A reader at position 0 of shard 0. */
 function opened(): EventReader {
-  const reader = new EventReader(host, query, undefined);
-  reader.follow(0, 0, true);
+  const reader = new EventReader(host, query, SlotPositions.all(0), true);
+  reader.follow(whole);
   return reader;
 }
 
@@ -28,8 +34,8 @@ function eventOf(shard: number, position: number, key: string): ChangeEvent {
   return { type: "change", shard, position: lsn(position), database: 0, key: bytesOf(key), value: position };
 }
 
-function pageOf(upTo: number, events: EventPage["events"] = [], children: EventPage["children"] = []): EventPage {
-  return { upTo, events, children, gap: undefined };
+function pageOf(upTo: number, events: EventPage["events"] = []): EventPage {
+  return { upTo, events, gap: undefined };
 }
 
 /** One record with one change. */
@@ -62,8 +68,8 @@ test("if too many keys have changed, a slow reader gets a gap, and then later ch
 });
 
 test("a node that is behind the reader tells it nothing twice", () => {
-  const reader = new EventReader(host, query, new Map([[0, lsn(5)]]));
-  reader.follow(0, 0);
+  const reader = new EventReader(host, query, SlotPositions.all(5));
+  reader.follow(whole);
   reader.receive(0, pageOf(3));
   for (let position = 4; position <= 6; position++) change(reader, position, "a");
   expect(taken(reader)).toEqual(["a=6 0:6"]);
@@ -87,9 +93,9 @@ test("a page ends with a record, because nobody can go on in the middle of one",
 
 test("a page is not empty while there are events", () => {
   const reader = opened();
-  reader.handOver(0, [{ child: 1, after: 3 }]);
+  reader.receive(0, pageOf(3));
   record(reader, 9, "a");
-  expect(reader.take(1).map(({ resumeAt }) => resumeAt)).toEqual(["0:9,1:3"]);
+  expect(reader.take(1).map(({ resumeAt }) => resumeAt)).toEqual(["0:9"]);
 });
 
 const values = (reader: EventReader): string =>
@@ -101,7 +107,9 @@ test("the changes of a key stay in order when a split moves it while its earlier
   const reader = opened();
   change(reader, 11, "a");
   // The child has applied a change before the reader joins it, and applies another during the search.
-  reader.handOver(0, [{ child: 1, after: 100 }]);
+  reader.receive(0, { ...pageOf(12), end: { departure: { slots: upper, upTo: 100 } } });
+  reader.unfollow(0);
+  reader.follow({ shard: 1, epoch: 2, slots: upper });
   reader.attach(1, { appliedLsn: 101 });
   reader.changed(1, lsn(102), [eventOf(1, 102, "a")]);
   reader.receive(1, pageOf(101, [eventOf(1, 101, "a")]));
@@ -109,12 +117,20 @@ test("the changes of a key stay in order when a split moves it while its earlier
 });
 
 test("after a search in a shard that was split, each position says where the keys that have left continue", () => {
-  const reader = new EventReader(host, query, new Map([[0, lsn(5)]]));
-  reader.follow(0, 0);
-  reader.receive(0, pageOf(20, [eventOf(0, 8, "a")], [{ child: 1, after: 5 }]));
+  const reader = new EventReader(host, query, SlotPositions.all(5));
+  for (const [shard, slots] of [lower, upper].entries()) reader.follow({ shard, epoch: 2, slots });
+  reader.receive(0, pageOf(20, [eventOf(0, 8, "b")]));
   expect(reader.isSearching).toBe(true);
-  reader.receive(1, pageOf(101, [eventOf(1, 6, "b"), eventOf(1, 101, "a")]));
-  expect(taken(reader)).toEqual(["a=8 0:8,1:5", "b=6 0:20,1:6", "a=101 0:20,1:101"]);
+  reader.receive(1, pageOf(101, [eventOf(1, 6, "a")]));
+  expect(taken(reader)).toEqual(["b=8 0:8,8192:5", "a=6 0:20,8192:6"]);
+});
+
+test("slots keep their own positions in one shard, until it has passed them all", () => {
+  const reader = new EventReader(host, query, SlotPositions.all(5).raised(upper, 50));
+  reader.follow(whole);
+  reader.receive(0, pageOf(20, [eventOf(0, 7, "a"), eventOf(0, 8, "b")]));
+  for (const position of [50, 51]) record(reader, position, "ab");
+  expect(taken(reader)).toEqual(["b=8 0:8,8192:50", "b=1 0:50", "a=1 ", "b=1 0:51"]);
 });
 
 test("empty pages of an idle shard do not fill the queue of a reader that does not read", () => {
@@ -137,7 +153,8 @@ test("a record with many events for many readers wakes a few of them in each tur
   const events = Array.from({ length: 500 }, (_, index) => eventOf(0, 1, `${index}`));
   let woken = 0;
   for (let count = 0; count < 10; count++) {
-    const reader = new EventReader(busy, query, undefined);
+    const reader = new EventReader(busy, query, SlotPositions.all(0));
+    reader.follow(whole);
     reader.onEvents = () => void woken++;
     reader.changed(0, lsn(1), events);
   }
@@ -156,7 +173,7 @@ test("the index of readers finds exactly those that want a key, while they come 
   const interest = new Interest();
   const readers: EventReader[] = [];
   for (let round = 0; round < 2_000; round++) {
-    const added = new EventReader(host, { ...anyName(), isPrefix: random.chance(2, 3) }, undefined);
+    const added = new EventReader(host, { ...anyName(), isPrefix: random.chance(2, 3) }, SlotPositions.all(0));
     for (const gone of readers.splice(random.below(20), 1, added)) interest.delete(gone);
     interest.add(added);
     const name = anyName();

@@ -200,6 +200,16 @@ describe("order on keys", () => {
 });
 
 describe("reads that are not linearizable", () => {
+  test("a position in a shard that was merged makes no read wait", async () => {
+    const { shards, runner } = await world(3);
+    const map = shards.map.announceMerge(2, 1, 1).decideMerge(1, "certain").join(1);
+    const router = new Router({ shards: { ...shards, map }, transactions: runner, clock: shards.clock });
+    const caller = new RecordingCaller();
+    const operation = { type: "exists", database: 0, keys: keyOfEach(shards).map(text) } as const;
+    router.submit(caller, 1, { type: "readAfter", position: new Map([[2, lsn(9)]]), operation });
+    expect(caller.replies).toEqual(["1:0"]);
+  });
+
   test("keys of several shards need no transaction; each shard waits for its own position", async () => {
     const { shards, router, add, runner } = await world(3);
     const [a, b, c] = keyOfEach(shards) as [string, string, string];

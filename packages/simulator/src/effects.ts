@@ -49,6 +49,7 @@ export type Effect =
   | "script called by its hash"
   | "script run over shards"
   | "event read"
+  | "event read after a merge"
   | "event read from another node"
   | "hash changed"
   | "hash changed over shards"

@@ -104,7 +104,7 @@ export {
 export { sharesOfHold } from "@quipu/tables/holds/hold";
 export { holdFingerprint } from "./holds/open-hold.ts";
 export { type CommandPlace, commandPlaceCodec, type Resumed } from "@quipu/tables/common/resumed";
-export type { SplitCommand } from "@quipu/tables/common/split-command";
+export { slotSetCodec, type SplitCommand } from "@quipu/tables/common/split-command";
 export { scriptBytesMax, scriptName } from "@quipu/tables/scripts/script-store";
 export { scanCursor, scanCursorEnd, slotOfCursor } from "@quipu/tables/storage/slot-lists";
 export { decodeStepAnswer, type PlacedOutcome, type StepAnswer } from "@quipu/tables/transactions/answers";

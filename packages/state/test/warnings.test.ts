@@ -215,6 +215,32 @@ test("the last warnings stay, and the position up to which they are delivered on
   expect(warnings.after(warnings.deliveredUpTo)).toHaveLength(warningsMax - 2);
 });
 
+test("a merge keeps the warnings, where they were raised, and which of them a webhook still waits for", () => {
+  const [source, target] = [new Feed(), new Feed()];
+  const sourceSlots = SlotSet.of([[0, 8_191]]);
+  const targetSlots = SlotSet.of([[8_192, slotCount - 1]]);
+  const merge = { id: 1, source: 1, sourceEpoch: 2, sourceSlots, target: 0, targetEpoch: 2, targetSlots, base: 1 };
+  for (const feed of [source, target]) feed.apply([adopt(1, "", { warnBelow: at(10) })], 1_000);
+  target.apply([set("a", "5")], 1_000);
+  for (const key of ["b", "c"]) source.apply([set(key, "5")], 1_000);
+  const raised = source.machine.warnings.afterRecord(0).map(({ position }) => position);
+  const confirm: Command = { type: "deliverWarnings", database: 0, key: bytes("b"), upTo: raised[0] as Position };
+  source.apply([confirm], 1_000);
+  source.apply([{ type: "merge", merge, step: { type: "freeze", flushes: 0 } }], 1_000);
+  const all = source.machine.beginExport(sourceSlots);
+  while (!all.fill(100_000));
+  const last = { ...all.origin, number: 1, isLast: true, timeMs: 1_000, mayRefuse: false, entries: all.take(100_000) };
+  target.apply([{ type: "merge", merge, step: { type: "begin", attempt: 1 } }], 1_000);
+  target.apply([{ type: "merge", merge, step: { type: "import", attempt: 1, ...last } }], 1_000);
+  // A confirmation that was meant for the source.
+  target.apply([confirm], 1_000);
+  for (const { warnings } of [target.machine, restoreFrom(target.machine.snapshot())]) {
+    expect(warnings.after(warnings.deliveredUpTo).map(({ key }) => textOf(key))).toEqual(["a", "c"]);
+    expect(warnings.raisedAfter(0).flatMap(({ raisedAt }) => raisedAt ?? [])).toEqual(raised);
+    expect(warnings.raisedAfter(raised[1]?.lsn as number)).toEqual([]);
+  }
+});
+
 test("after a split, each half has the warnings and marks of its counters, and knows what was delivered", () => {
   const feed = new Feed();
   const keys = Array.from({ length: 20 }, (_, index) => `stock:${index}`);

@@ -197,13 +197,17 @@ class ClusterRuntime implements NodeRuntime {
   status(isHashed: boolean = false): RuntimeStatus {
     const node = this.#node;
     const shard = node?.openShard;
+    // The source of a merge stays for a while, but its keys count for the target.
+    const replicas = [...(node?.openShards?.entries() ?? [])].filter(
+      ([number]) => node?.shards.map.endOf(number) === undefined,
+    );
     const engine = node === undefined || shard === undefined ? "none" : presentEngine(node.log);
     return {
       node: this.#membership?.node ?? shard?.status.identity?.node ?? 0,
       incarnation: shard?.status.identity?.incarnation ?? 0,
       overloaded: node !== undefined && this.isServing && this.handler.overloaded,
       ...{ engine, chain: node === undefined || shard === undefined ? [] : chainOf(node.log) },
-      shards: [...(node?.openShards?.entries() ?? [])].map(([number, { machine, parts, failure, status }]) => {
+      shards: replicas.map(([number, { machine, parts, failure, status }]) => {
         const failures = { isStopped: failure !== undefined, applyFailures: status.applyFailures };
         const { log } = (node as ClusterNode).logOf(number);
         return shardStatus({ shard: number, machine, log, ...parts, failures }, isHashed);

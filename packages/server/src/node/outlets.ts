@@ -179,8 +179,8 @@ export function warningsOf(
       const led = new Map<number, WarnedMachine>();
       for (const shard of runtime.watched?.map.shards ?? []) {
         const machine = runtime.leads(shard) ? runtime.watched?.machineOf(shard) : undefined;
-        // Skip a shard that is being split, since its warnings are moving to the new shard.
-        if (machine?.isSplitting === false) led.set(shard, machine);
+        // Skip a shard that is being split or has frozen, since its warnings are moving to another shard.
+        if (machine?.isSplitting === false && !machine.isFrozen) led.set(shard, machine);
       }
       return led;
     },

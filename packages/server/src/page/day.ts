@@ -102,6 +102,9 @@ function shardEvents({ shards: before }: ClusterStatus, { shards: after }: Clust
     if (was === undefined) events.push(`shard ${shard} is new`);
     else if (leader !== null && leader !== was) gained.set(leader, [...(gained.get(leader) ?? []), shard]);
   }
+  const present = new Set(after.map(({ shard }) => shard));
+  for (const { shard } of before)
+    if (present.size > 0 && !present.has(shard)) events.push(`shard ${shard} was merged into another`);
   for (const [leader, shards] of gained) {
     const what =
       after.length === 1 ? "" : shards.length === 1 ? ` shard ${shards[0]}` : ` ${shards.length} more shards`;

@@ -85,12 +85,13 @@ const hasShare = ({ isAdmin, write }: ListedUser): boolean => !isAdmin && !write
 
 /** Searches all shards, wherever their replicas are. Rejects if one does not answer. */
 export async function searchAllShards(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
+  const { mapEpoch } = port.replica;
   const results = [...(await searchElsewhere(port.replica, search))];
   // This node hears of the split of a remote shard only when it sends it a request.
   if (results.length > 0) await catchUp(port);
   for (const machine of machinesOf(port.replica)) results.push(await searchHere(port, machine, search));
-  if (results.length === summariesOf(port.replica).length) return results;
-  throw new QuipuError("OVERLOADED", "a shard was moved or split while it was searched; retry");
+  if (mapEpoch === port.replica.mapEpoch && results.length === summariesOf(port.replica).length) return results;
+  throw new QuipuError("OVERLOADED", "a shard was moved, split or merged while it was searched; retry");
 }
 
 /**

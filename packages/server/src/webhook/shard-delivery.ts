@@ -21,7 +21,9 @@ interface Attempts {
   nextMs: number;
 }
 
-export type WarnedMachine = Pick<CounterMachine, "warnings" | "logTimeMs">;
+export interface WarnedMachine extends Pick<CounterMachine, "logTimeMs"> {
+  readonly warnings: Omit<CounterMachine["warnings"], "raisedAfter">;
+}
 
 /** A warning that may be sent now. */
 interface Ready {

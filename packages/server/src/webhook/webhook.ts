@@ -199,7 +199,7 @@ export interface WebhookMessage {
 }
 
 export function messageOf(shard: number, warning: Warning): WebhookMessage {
-  const { position, atMs, end, value, limit } = warning;
+  const { position, raisedAt = position, atMs, end, value, limit } = warning;
   const { database, key, field } = warnedName(warning);
   const data = {
     database,
@@ -208,15 +208,15 @@ export function messageOf(shard: number, warning: Warning): WebhookMessage {
     value: value.toString(),
     limit: limit.toString(),
     shard,
-    position: position.lsn.toString(),
+    position: raisedAt.lsn.toString(),
   };
   const body = JSON.stringify({ type: `counter.${end}`, timestamp: new Date(atMs).toISOString(), data });
   return { id: idOf(warning), body };
 }
 
-/** Derives the id of a message. It omits the shard's number, which changes when a split moves the counter. */
-function idOf({ database, key, position, atMs }: Warning): string {
-  const name = `${database} ${position.lsn} ${position.index} ${atMs} `;
+/** Derives the id of a message. It omits the shard's number, which changes when a split or merge moves the counter. */
+function idOf({ database, key, position, raisedAt = position, atMs }: Warning): string {
+  const name = `${database} ${raisedAt.lsn} ${raisedAt.index} ${atMs} `;
   return `warning_${createHash("sha256").update(name).update(key).digest("hex").slice(0, 32)}`;
 }
 

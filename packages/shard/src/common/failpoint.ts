@@ -122,5 +122,7 @@ export type EventFailpoint =
   | "new-source-skips-recent-events"
   /** A reader that was away during a split is not told the earlier changes of the keys that have left. */
   | "child-begins-at-split"
+  /** A reader that was away during a merge resumes in the slots of both shards from the higher of their positions. */
+  | "merged-slots-share-position"
   /** A reader that has received only a part of a record resumes after that record. */
   | "position-inside-record";

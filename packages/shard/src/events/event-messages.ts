@@ -1,23 +1,27 @@
 /** Encodes what nodes send each other about events: the bodies of `EventsMessage` of packages/protocol. */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, ByteWriter, type Codec, codec, DecodeError } from "@quipu/core";
-import { type ChangedBy, lsnCodec } from "@quipu/state";
+import { type ChangedBy, lsnCodec, slotSetCodec } from "@quipu/state";
 import type { SnapshotLink } from "../snapshot/settings.ts";
-import type { ChildPosition, EventPage, EventQuery, ReportedEvent } from "./event.ts";
+import type { Departure, EventPage, EventQuery, Leg, ReportedEvent } from "./event.ts";
+import { SlotPositions, type SlotRun } from "./slot-positions.ts";
 
 /** Asks for the events of one shard. The reply comes when there are some, or after {@link pollMsMax}. */
 export interface Poll {
   readonly type: "poll";
-  /** Names a series of polls with the same shard and query. */
+  /** Names a series of polls with the same leg and query. */
   readonly feed: number;
   /** Counts the polls of the feed. */
   readonly sequence: number;
-  readonly shard: number;
-  /** Only in the first poll, because its key may be long. */
-  readonly query: EventQuery | undefined;
-  /** Undefined to begin now. */
-  readonly after: number | undefined;
-  /** See {@link EventReader.isLive}. */
+  /** Only in the first poll. Each later one continues after the reply to the one before. */
+  readonly start: FeedStart | undefined;
+}
+
+export interface FeedStart {
+  readonly leg: Leg;
+  readonly query: EventQuery;
+  readonly after: SlotPositions;
+  /** See {@link Followed.isLive}. */
   readonly isLive: boolean;
   /** The position that the sender's clients have seen. A replica that is behind it must not say what "now" is. */
   readonly atLeast: number;
@@ -106,16 +110,41 @@ const page = codec.struct<EventPage>({
   upTo: varint,
   events: list(event, itemsMax),
   gap: oneOf([undefined, "removals", "changes"]),
-  children: list(codec.struct<ChildPosition>({ child: varint, after: optional(varint) }), itemsMax),
+  end: optional(
+    codec.struct<NonNullable<EventPage["end"]>>({
+      departure: optional(codec.struct<Departure>({ slots: slotSetCodec, upTo: varint })),
+    }),
+  ),
+});
+
+const runPosition = codec.mapped(
+  optional(varint),
+  (position: number) => (position === Infinity ? undefined : position),
+  (position) => position ?? Infinity,
+);
+
+const slotPositions = codec.mapped(
+  list(codec.struct<SlotRun>({ first: varint, position: runPosition }), itemsMax),
+  ({ runs }: SlotPositions) => runs,
+  (runs) => {
+    const positions = SlotPositions.of(runs);
+    if (positions === undefined) throw new DecodeError("the slots of a position do not ascend from 0");
+    return positions;
+  },
+);
+
+const start = codec.struct<FeedStart>({
+  leg: codec.struct<Leg>({ shard: varint, epoch: varint, slots: slotSetCodec }),
+  query,
+  after: slotPositions,
+  isLive: flag,
+  atLeast: varint,
 });
 
 const pollId = { feed: varint, sequence: varint };
 
 const messageCodec = codec.union<EventMessage>("type", {
-  poll: [
-    0,
-    { ...pollId, shard: varint, query: optional(query), after: optional(varint), isLive: flag, atLeast: varint },
-  ],
+  poll: [0, { ...pollId, start: optional(start) }],
   reply: [1, { ...pollId, page: wordOr(["refused", "searching"], page) }],
   close: [2, { feed: varint }],
   watched: [3, { queries: list(query, itemsMax) }],

@@ -2,44 +2,57 @@
  * One reader of events. The events that it has not taken yet wait in a queue. If the queue gets long, only the last
  * change and the last warning of each key are kept; if there are too many keys, the reader gets a gap instead.
  *
- * A reader follows some shards. Each of them reports to it from a local replica or from another node, and that can change
- * at any time. A split child is followed only after its parent has reported all before the split, which keeps the events
- * of each key in order.
+ * A reader follows legs, at most one for each slot. Each of them reports to it from a local replica or from another node,
+ * and that can change at any time. An event counts only if it is above the reader's position in its slot, which keeps the
+ * events of each key in order.
  */
 import { type Clock, type Lsn, type QuipuError, stringOfBytes } from "@quipu/core";
+import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { digestOf, type KeyName } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
-import type { ShardPositions } from "../requests/caller.ts";
 import {
   type ChangeEvent,
-  type ChildPosition,
   type EventPage,
   type EventQuery,
   type GapReason,
+  type Leg,
   positionsText,
   type ReadEvent,
   type ReportedEvent,
   type WarningEvent,
 } from "./event.ts";
+import { allSlots, SlotPositions } from "./slot-positions.ts";
 
-/** A queue item without an event: all events of the shard up to `position` come before it. */
+/** A queue item without an event: all events of the slots up to `position` come before it. */
 interface Mark {
   readonly type: "mark";
   readonly shard: number;
   readonly position: number;
-  /** True for the first position in a split child. Other marks only save work, and may be dropped. */
+  readonly slots: SlotSet;
+  /** True at the beginning of a leg. Other marks only save work, and may be dropped. */
   readonly isFirst?: true;
 }
 
 type Waiting = ReportedEvent | Mark;
 
-/** The state of a shard that a reader follows. */
-interface Followed {
-  /** See {@link EventReader.isLive}. */
+/** The state of a leg that a reader follows. */
+export interface Followed extends Leg {
+  /**
+   * True if the reader has been up to date with these slots. It is then owed each single change, while one that was away
+   * gets only the present values.
+   */
   isLive: boolean;
+  /** The leg has reported all up to this position. */
+  upTo: number;
+  /** The highest position that one of the slots had at the beginning. Later changes are new for all of them. */
+  readonly newAbove: number;
   /** The local replica that reports the changes, if one does. */
   replica?: { readonly appliedLsn: number } | undefined;
+  /** Set when the leg has nothing more to report. */
+  end?: EventPage["end"];
 }
+
+const noSlots = SlotSet.of([]);
 
 /**
  * The maximum number of events that wait for all readers of a node together: some 60 MB, and at most 512 MB of keys. Each
@@ -58,8 +71,8 @@ export function waitingMaxOf(readers: number): number {
 export interface ReaderHost {
   /** Returns the maximum number of events that may wait for one reader. */
   waitingMax(): number;
-  /** Called when a shard has handed the reader on to a split child. */
-  followsMore(reader: EventReader): void;
+  /** Called when a leg of the reader has ended. */
+  legEnded(reader: EventReader): void;
   closed(reader: EventReader): void;
   readonly turns: Pick<SendingTurns, "run">;
   /** The cluster to which the positions belong. */
@@ -79,20 +92,26 @@ export class EventReader {
   /** The size of the keys in the queue. */
   #keyBytes = 0;
   readonly #wake = (): void => this.onEvents();
-  /** By shard: the position up to which changes are in the queue or were taken. */
-  readonly #seen: Map<number, number>;
-  readonly #taken: Map<number, number>;
-  /** By shard: changes after this position are being searched. */
+  /** The positions up to which changes are in the queue or were taken. */
+  #seen: SlotPositions;
+  #taken: SlotPositions;
+  /** By shard: its slots as of the head of the queue. */
+  readonly #takenSlots = new Map<number, SlotSet>();
+  /** By shard: changes up to this position are being searched. Later ones are queued, but do not count as seen. */
   readonly #catchingUp = new Map<number, number>();
   #gap: GapReason | undefined;
+  /** By shard. */
   readonly #followed = new Map<number, Followed>();
+  /** True once the reader has been up to date with all slots. */
+  #isLive: boolean;
+  #isClosed = false;
 
-  /** `after` is the position to resume from, or undefined to begin now. */
-  constructor(host: ReaderHost, query: EventQuery, after: ShardPositions | undefined) {
+  constructor(host: ReaderHost, query: EventQuery, after: SlotPositions, isLive = false) {
     this.#host = host;
     this.query = query;
-    this.#seen = new Map(after);
-    this.#taken = new Map(after);
+    this.#seen = query.isPrefix ? after : SlotPositions.all(after.ofKey(query.key));
+    this.#taken = this.#seen;
+    this.#isLive = isLive;
   }
 
   /**
@@ -110,7 +129,9 @@ export class EventReader {
     this.#keyBytes -= keyBytesOf(items);
     for (const [at, item] of items.entries()) {
       const isLast = !isSameRecord(item, items[at + 1]) || this.#host.failpoint === "position-inside-record";
-      if (isLast) this.#taken.set(item.shard, item.position);
+      if (item.type === "mark" && item.isFirst) this.#takenSlots.set(item.shard, item.slots);
+      const slots = item.type === "mark" ? item.slots : (this.#takenSlots.get(item.shard) as SlotSet);
+      if (isLast) this.#taken = this.#taken.raised(slots, item.position);
       if (item.type !== "mark") events.push({ event: item, resumeAt: isLast ? this.#takenText : undefined });
     }
     return events;
@@ -118,16 +139,11 @@ export class EventReader {
 
   /** Takes all that waits, for a node that reads only this shard. Returns undefined during a search. */
   takePage(shard: number): EventPage | undefined {
-    const upTo = this.seenOf(shard);
-    if (upTo === undefined || this.#catchingUp.has(shard)) return undefined;
+    const leg = this.#followed.get(shard);
+    if (leg === undefined || this.#catchingUp.has(shard)) return undefined;
+    this.#advance(leg);
     const events = this.#queue.filter((item) => item.type !== "mark");
-    const others = [...this.shards].filter((each) => each !== shard);
-    const page = {
-      upTo,
-      events,
-      gap: this.#gap,
-      children: others.map((child) => ({ child, after: this.seenOf(child) })),
-    };
+    const page = { upTo: leg.upTo, events, gap: this.#gap, end: leg.end };
     this.#gap = undefined;
     this.#replaceQueue([]);
     return page;
@@ -153,12 +169,12 @@ export class EventReader {
 
   /** True while missed changes are being searched, or a shard has not answered yet. Nothing can be taken meanwhile. */
   get isSearching(): boolean {
-    return this.#catchingUp.size > 0 || [...this.#followed.values()].some(({ isLive }) => !isLive);
+    return this.#catchingUp.size > 0 || !(this.#isLive || this.#isClosed);
   }
 
-  /** True once the reader has a position in each shard, so that it gets every change from now on. */
+  /** True once the reader has a position in each slot, so that it gets every change from now on. */
   get hasBegun(): boolean {
-    return [...this.shards].every((shard) => this.#seen.has(shard));
+    return this.#isClosed || this.#seen.highest() < Infinity;
   }
 
   /** Resolves when {@link EventReader.hasBegun}, or the reader is closed. Rejects if it is ended. Uses `onEvents`. */
@@ -170,7 +186,8 @@ export class EventReader {
   /** The position from which to resume after the events taken so far. It also advances while the keys do not change. */
   get position(): string {
     if (this.#queue.length === 0 && this.#catchingUp.size === 0 && this.#gap === undefined) {
-      for (const [shard, seen] of this.#seen) this.#taken.set(shard, this.seenOf(shard) ?? seen);
+      for (const leg of this.legs) this.#advance(leg);
+      this.#taken = this.#seen;
     }
     return this.#takenText;
   }
@@ -204,10 +221,11 @@ export class EventReader {
   }
 
   close(): void {
+    this.#isClosed = true;
     this.#followed.clear();
     this.#catchingUp.clear();
     // The position must not pass the events that are dropped here.
-    this.#seen.clear();
+    this.#seen = this.#taken;
     this.#replaceQueue([]);
     this.#host.closed(this);
     this.onEvents();
@@ -218,109 +236,116 @@ export class EventReader {
     this.close();
   }
 
-  // Shards
+  // Legs
 
-  /** The shards that the reader follows. It also yields those that are added meanwhile. */
-  get shards(): Iterable<number> {
-    return this.#followed.keys();
+  get legs(): Iterable<Readonly<Followed>> {
+    return this.#followed.values();
   }
 
-  follows(shard: number): boolean {
-    return this.#followed.has(shard);
+  legOf(shard: number): Readonly<Followed> | undefined {
+    return this.#followed.get(shard);
   }
 
-  /** Follows the shard from the reader's position in it. If it has none, from `after`, and without that from now on. */
-  follow(shard: number, after: number | undefined, isLive = false): void {
-    if (this.follows(shard)) return;
-    this.#followed.set(shard, { isLive });
-    if (after === undefined || this.#seen.has(shard)) return;
-    this.#seen.set(shard, after);
-    this.#taken.set(shard, after);
+  /** Follows a leg. The reader must follow no other one with the same shard, or with one of the slots. */
+  follow({ shard, epoch, slots }: Leg): void {
+    if (this.#isClosed) return;
+    const newAbove = this.#seen.begun(slots, 0).highest(slots);
+    this.#followed.set(shard, { shard, epoch, slots, isLive: this.#isLive, upTo: 0, newAbove });
+    if (this.#queue.length === 0) this.#takenSlots.set(shard, slots);
+    else this.#queue.push({ type: "mark", shard, slots, position: 0, isFirst: true });
   }
 
-  /**
-   * True if the reader has been up to date with the keys of the shard. It is then owed each single change, while one that
-   * was away gets only the present values.
-   */
-  isLive(shard: number): boolean {
-    return this.#followed.get(shard)?.isLive === true;
+  /** Gives up a leg that no source reports to any more. */
+  unfollow(shard: number): void {
+    this.#followed.delete(shard);
   }
 
-  /** Returns the position after which the reader needs the shard's events, or undefined if it begins now. */
-  seenOf(shard: number): number | undefined {
-    const seen = this.#seen.get(shard);
-    if (seen === undefined) return undefined;
-    return this.#catchingUp.get(shard) ?? Math.max(seen, this.#followed.get(shard)?.replica?.appliedLsn ?? 0);
+  /** Returns the positions after which the reader needs the events of a leg that has no source. */
+  seenIn({ slots }: Leg): SlotPositions {
+    return this.#seen.within(slots);
+  }
+
+  /** Translates slots of the cluster to those of the reader's positions: see {@link Leg.slots}. */
+  shareOf(slots: SlotSet): SlotSet {
+    if (this.query.isPrefix) return slots;
+    return slots.has(keySlot(this.query.key)) ? allSlots : noSlots;
+  }
+
+  /** Notes that the leg has reported all up to the position. */
+  #advance(leg: Followed, position = leg.replica?.appliedLsn ?? 0): void {
+    if (position <= leg.upTo || this.#catchingUp.has(leg.shard)) return;
+    leg.upTo = position;
+    this.#seen = this.#seen.raised(leg.slots, position);
   }
 
   /** Called when a local replica starts to report its changes. It must send the earlier ones to `receive`. */
   attach(shard: number, replica: NonNullable<Followed["replica"]>): void {
-    const after = this.#seen.get(shard);
-    if (after !== undefined) this.#catchingUp.set(shard, after);
-    this.#followed.set(shard, { isLive: this.isLive(shard), replica });
+    const leg = this.#followed.get(shard) as Followed;
+    leg.replica = replica;
+    this.#catchingUp.set(shard, Math.max(replica.appliedLsn, leg.upTo));
   }
 
   /** Called when the local replica reports no more changes. */
   detach(shard: number): void {
-    const [followed, seen] = [this.#followed.get(shard), this.seenOf(shard)];
-    if (followed === undefined || seen === undefined) return;
-    followed.replica = undefined;
-    this.#seen.set(shard, seen);
+    const leg = this.#followed.get(shard);
+    if (leg === undefined) return;
+    this.#advance(leg);
+    leg.replica = undefined;
     // The next source reports again what was queued during a search.
-    if (this.#catchingUp.delete(shard)) this.#takeAbove(shard, seen);
+    this.#endSearch(shard);
   }
 
-  /** Takes the shard's items above a position out of the queue. */
-  #takeAbove(shard: number, position: number): readonly Waiting[] {
-    const isAbove = (item: Waiting): boolean => item.shard === shard && item.position > position;
+  /** Removes and returns the shard's events that were queued during its search, if there is one. */
+  #endSearch(shard: number): readonly Waiting[] {
+    const position = this.#catchingUp.get(shard);
+    if (position === undefined) return [];
+    this.#catchingUp.delete(shard);
+    const isAbove = (item: Waiting): boolean =>
+      item.type !== "mark" && item.shard === shard && item.position > position;
     const above = this.#queue.filter(isAbove);
     if (above.length > 0) this.#replaceQueue(this.#queue.filter((item) => !isAbove(item)));
     return above;
   }
 
   /** Queues a page. It may begin before the reader's position, but not after it. */
-  receive(shard: number, { upTo, events, gap, children }: EventPage): void {
-    const followed = this.#followed.get(shard);
-    if (followed === undefined) return;
-    const seen = this.#catchingUp.get(shard) ?? this.#seen.get(shard);
-    const later = this.#catchingUp.delete(shard) ? this.#takeAbove(shard, Math.max(upTo, seen ?? 0)) : [];
-    if (seen === undefined) this.#taken.set(shard, upTo);
-    const count = this.#queue.length;
-    const keyBytes = this.#keyBytes;
-    // A search does not find the keys that have left. So the position must name their new shard before it moves on.
-    for (const { child, after } of children) {
-      if (after !== undefined && after <= upTo) this.#mark(child, Math.max(after, seen ?? 0));
-    }
-    // A key that has never existed has its present value at position 0.
-    const isNew = ({ position }: ReportedEvent): boolean => seen === undefined || seen === 0 || position > seen;
-    this.#push(events.filter((event) => isNew(event) && (event.type === "warning" || !this.#skipsChanges)));
-    if (upTo > (seen ?? 0)) this.#queue.push({ type: "mark", shard, position: upTo });
+  receive(shard: number, { upTo, events, gap, end }: EventPage): void {
+    const leg = this.#followed.get(shard);
+    if (leg === undefined) return;
+    const { slots } = leg;
+    const later = this.#endSearch(shard);
+    const [count, keyBytes] = [this.#queue.length, this.#keyBytes];
+    const isAhead = upTo > this.#seen.lowest(slots);
+    this.#push(events.filter((event) => this.#isNew(event) && (event.type === "warning" || !this.#skipsChanges)));
+    if (isAhead) this.#queue.push({ type: "mark", shard, slots, position: upTo });
     this.#push(later);
-    this.#seen.set(shard, Math.max(upTo, this.#seen.get(shard) ?? 0));
-    this.handOver(shard, children);
-    followed.isLive = true;
-    if (gap === "changes" && upTo > (seen ?? 0)) return this.lose(gap);
+    if (!leg.isLive && (end === undefined || upTo > 0)) this.#begin(leg, upTo);
+    this.#advance(leg, later.at(-1)?.position ?? upTo);
+    if (end !== undefined) this.#endLeg(leg, end);
+    if (gap === "changes" && isAhead) return this.lose(gap);
     // Unknown removals are no gap for a reader that wants only warnings.
     if (gap === "removals" && !this.#skipsChanges) this.#gap ??= gap;
     this.#queued(this.#queue.length - count, this.#keyBytes - keyBytes);
   }
 
-  /** Follows the children of a shard that has reported all its changes before their splits. */
-  handOver(shard: number, children: readonly ChildPosition[]): void {
-    for (const { child, after } of children) {
-      if (this.follows(child) || !this.follows(shard)) continue;
-      if (after !== undefined) this.#mark(child, after);
-      this.#followed.set(child, { isLive: this.isLive(shard) });
-      if (!this.query.isPrefix) this.#followed.delete(shard);
-      this.#host.followsMore(this);
-    }
+  #isNew({ key, position }: ReportedEvent): boolean {
+    const seen = this.#seen.ofKey(key);
+    // A key that has never existed has its present value at position 0.
+    return position > seen || (seen === 0 && !this.#isLive);
   }
 
-  /** Gives the reader a position in a split child, unless it has one. */
-  #mark(child: number, position: number): void {
-    if (this.#seen.has(child) || this.follows(child)) return;
-    this.#seen.set(child, position);
-    this.#queue.push({ type: "mark", shard: child, position, isFirst: true });
+  /** Called with the first page of a leg, if the reader is new. */
+  #begin(leg: Followed, upTo: number): void {
+    this.#seen = this.#seen.begun(leg.slots, upTo);
+    this.#taken = this.#taken.begun(leg.slots, upTo);
+    leg.isLive = true;
+    this.#isLive = [...this.legs].reduce((sum, { isLive, slots }) => sum + (isLive ? slots.size : 0), 0) === slotCount;
+  }
+
+  #endLeg(leg: Followed, end: NonNullable<EventPage["end"]>): void {
+    leg.end = end;
+    if (end.departure !== undefined)
+      this.#seen = this.#seen.raised(this.shareOf(end.departure.slots), end.departure.upTo);
+    this.#host.legEnded(this);
   }
 
   #push(items: readonly Waiting[]): void {
@@ -330,12 +355,16 @@ export class EventReader {
 
   /** Queues the changes and warnings of one record. */
   changed(shard: number, position: Lsn, changes: readonly ChangeEvent[], warnings: readonly WarningEvent[] = []): void {
+    const leg = this.#followed.get(shard);
     // This node may be behind the node that the reader used before.
-    if (position <= (this.#seen.get(shard) ?? 0)) return;
-    this.#seen.set(shard, position);
+    if (leg === undefined || position <= leg.upTo) return;
+    const fresh = <Event extends ReportedEvent>(all: readonly Event[]): readonly Event[] =>
+      position > leg.newAbove ? all : all.filter((event) => this.#isNew(event));
+    const [newChanges, newWarnings] = [this.#skipsChanges ? [] : fresh(changes), fresh(warnings)];
+    this.#advance(leg, position);
     // The changes of a record all have different keys, so the queue could not be shortened.
-    if (!this.#skipsChanges && changes.length > this.waitingMax) return this.lose("changes");
-    const events = this.#skipsChanges ? warnings : [...changes, ...warnings];
+    if (newChanges.length > this.waitingMax) return this.lose("changes");
+    const events = [...newChanges, ...newWarnings];
     if (events.length === 0) return;
     const keyBytes = this.#keyBytes;
     this.#push(events);
@@ -346,7 +375,8 @@ export class EventReader {
   lose(reason: GapReason): void {
     this.#gap = reason;
     this.#replaceQueue([]);
-    for (const [shard, position] of this.#seen) this.#taken.set(shard, position);
+    this.#taken = this.#seen;
+    for (const { shard, slots } of this.legs) this.#takenSlots.set(shard, slots);
     this.onEvents();
   }
 

@@ -27,12 +27,12 @@ interface Lease extends Watcher {
 
 interface ServedFeed {
   readonly node: MemberId;
+  readonly shard: number;
   readonly reader: EventReader;
   /** The last poll, and its time. */
   poll: Poll;
   heardMs: number;
-  /** The position of the reply to that poll. Undefined while it waits. */
-  sentUpTo: number | undefined;
+  isAnswered: boolean;
 }
 
 export class EventService {
@@ -56,7 +56,7 @@ export class EventService {
     this.#host = {
       waitingMax: () => waitingMaxOf(this.#feeds.size),
       closed: (reader) => sources.delete(reader),
-      followsMore: (reader) => reader.onEvents(),
+      legEnded: (reader) => reader.onEvents(),
       turns: { run: (wake) => wake() },
     };
     link.onRequest = (node, message): void => {
@@ -94,30 +94,32 @@ export class EventService {
     const feed = this.#feeds.get(nameOf(node, poll));
     if (feed === undefined) return this.#open(node, poll);
     if (poll.sequence <= feed.poll.sequence) return;
-    if (feed.sentUpTo !== poll.after || !this.#isServed(feed)) return this.#refuse(node, poll);
+    if (!feed.isAnswered || !this.#isServed(feed)) return this.#refuse(node, poll);
     feed.poll = poll;
     feed.heardMs = this.#clock.monotonicMs();
-    feed.sentUpTo = undefined;
-    if (feed.reader.hasQueued) this.#wake(feed);
+    feed.isAnswered = false;
+    if (feed.reader.hasQueued || hasEnded(feed)) this.#wake(feed);
   }
 
   #open(node: MemberId, poll: Poll): void {
-    const { shard, query, after, isLive, atLeast } = poll;
-    const hasRoom = isWithinShare(this.#ownedFeeds.countOf(query?.user?.owner), this.#feeds.size, feedsMax);
-    if (query === undefined || !hasRoom) return this.#refuse(node, poll);
-    const reader = new EventReader(this.#host, query, undefined);
-    const feed = { node, reader, poll, heardMs: this.#clock.monotonicMs(), sentUpTo: undefined };
+    if (poll.start === undefined) return this.#refuse(node, poll);
+    const { leg, query, after, isLive, atLeast } = poll.start;
+    const { shard } = leg;
+    const hasRoom = isWithinShare(this.#ownedFeeds.countOf(query.user?.owner), this.#feeds.size, feedsMax);
+    if (!hasRoom) return this.#refuse(node, poll);
+    const reader = new EventReader(this.#host, query, after, isLive);
+    const feed = { node, shard, reader, poll, heardMs: this.#clock.monotonicMs(), isAnswered: false };
     this.#feeds.set(nameOf(node, poll), feed);
     this.#ownedFeeds.add(query.user?.owner, 1, 0);
     this.#sources.add(reader);
-    reader.follow(shard, after, isLive);
+    reader.follow(leg);
     reader.onEvents = () => this.#wake(feed);
     const source = this.#sources.serving(shard);
     if (source === undefined || source.machine.appliedLsn < atLeast || !source.join(reader)) this.#refuse(node, poll);
   }
 
-  #isServed({ reader, poll }: ServedFeed): boolean {
-    return this.#sources.serving(poll.shard)?.has(reader) === true;
+  #isServed(feed: ServedFeed): boolean {
+    return hasEnded(feed) || this.#sources.serving(feed.shard)?.has(feed.reader) === true;
   }
 
   #refuse(node: MemberId, poll: Poll): void {
@@ -135,7 +137,7 @@ export class EventService {
   }
 
   #wake(feed: ServedFeed): void {
-    if (feed.sentUpTo !== undefined) return;
+    if (feed.isAnswered) return;
     this.#due.add(feed);
     this.#cancelSending ??= this.#clock.setTimer(0, () => this.#send());
   }
@@ -147,8 +149,8 @@ export class EventService {
       if (bytes >= 4 * bytesPerMs) break;
       this.#due.delete(feed);
       const { node, reader, poll } = feed;
-      const page = reader.takePage(poll.shard);
-      feed.sentUpTo = page?.upTo ?? poll.after;
+      const page = reader.takePage(feed.shard);
+      feed.isAnswered = true;
       bytes += this.#link.send([node], {
         type: "reply",
         feed: poll.feed,
@@ -181,6 +183,10 @@ export class EventService {
       else if (nowMs - feed.heardMs >= pollMsMax) this.#wake(feed);
     }
   }
+}
+
+function hasEnded({ reader, shard }: ServedFeed): boolean {
+  return reader.legOf(shard)?.end !== undefined;
 }
 
 function nameOf(node: MemberId, { feed }: Pick<Poll, "feed">): string {

@@ -47,7 +47,7 @@ export class EventSources {
 
   /** Watches the present machines. If this is called before a new one applies a record, none of its events is missed. */
   refresh(): void {
-    const { clock, map, failpoint } = this.#options;
+    const { clock, failpoint } = this.#options;
     const interest = this.#interest;
     const machines = interest.isEmpty ? undefined : this.#options.machines();
     for (const [shard, source] of this.#shards) {
@@ -58,14 +58,15 @@ export class EventSources {
     const journalRoom = (): number => journaledMax / this.#shards.size;
     for (const [shard, machine] of machines ?? []) {
       if (this.#shards.has(shard)) continue;
-      this.#shards.set(shard, new ShardEvents({ shard, machine, interest, clock, map, journalRoom, failpoint }));
+      this.#shards.set(shard, new ShardEvents({ shard, machine, interest, clock, journalRoom, failpoint }));
     }
   }
 
   /** Returns the source of the shard, if readers can rely on it. Otherwise its readers have to find another. */
   serving(shard: number): ShardEvents | undefined {
     const source = this.#shards.get(shard);
-    if (source === undefined || this.#options.isServing(shard)) return source;
+    // A frozen replica lacks no change, even if its log has no leader any more.
+    if (source === undefined || source.machine.isFrozen || this.#options.isServing(shard)) return source;
     source.dismiss();
     return undefined;
   }

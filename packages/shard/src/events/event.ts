@@ -1,7 +1,8 @@
 /** Types of queries and of the events that readers get: changes of keys, and gaps. */
 import type { Lsn } from "@quipu/core";
+import type { SlotSet } from "@quipu/routing";
 import { type ChangedBy, type WatchedChange, warnedName, type WarnedName, type Warning } from "@quipu/state";
-import type { ShardPositions } from "../requests/caller.ts";
+import { SlotPositions, type SlotRun } from "./slot-positions.ts";
 
 export interface EventQuery {
   readonly database: number;
@@ -38,8 +39,8 @@ export interface WarningEvent extends WarnedName, Pick<Warning, "end" | "limit" 
 }
 
 export function warningEvent(shard: number, warning: Warning): WarningEvent {
-  const { end, limit, value, position } = warning;
-  return { type: "warning", shard, position: position.lsn, ...warnedName(warning), end, limit, value };
+  const { end, limit, value, position, raisedAt = position } = warning;
+  return { type: "warning", shard, position: raisedAt.lsn, ...warnedName(warning), end, limit, value };
 }
 
 /**
@@ -56,20 +57,29 @@ export interface GapEvent {
 
 export type ReportedEvent = ChangeEvent | WarningEvent;
 
-/** A shard that has taken over keys, and reports their changes after this position. Undefined means from now on. */
-export interface ChildPosition {
-  readonly child: number;
-  readonly after: number | undefined;
+/** A shard during one of its epochs, in which its slots do not change. */
+export interface Leg {
+  readonly shard: number;
+  readonly epoch: number;
+  /** All slots for a reader of one key, which has only one position. */
+  readonly slots: SlotSet;
+}
+
+/** Slots that have left a shard. They do not change again up to `upTo`, a position in the log of their next shard. */
+export interface Departure {
+  readonly slots: SlotSet;
+  readonly upTo: number;
 }
 
 /** What one shard has to tell a reader, from the reader's position up to `upTo`. */
 export interface EventPage {
+  /** 0 in a last page if the replica knows nothing about the leg any more. */
   readonly upTo: number;
   /** In the order of their positions. */
   readonly events: readonly ReportedEvent[];
   readonly gap: GapReason | undefined;
-  /** The shards that were split off up to `upTo`, and may have keys of the reader. */
-  readonly children: readonly ChildPosition[];
+  /** Set in the last page of a leg. */
+  readonly end?: { readonly departure: Departure | undefined } | undefined;
 }
 
 export interface ReadEvent {
@@ -80,28 +90,25 @@ export interface ReadEvent {
 
 /** The position up to which a reader has read. */
 export interface EventPosition {
-  readonly shards: ShardPositions;
+  readonly slots: SlotPositions;
   /** The cluster that the positions belong to. Undefined for an external-log node, or if the client left it out. */
   readonly cluster: string | undefined;
 }
 
-/**
- * Formats a position: `shard:position` for each shard, then `@` and the cluster, because another cluster has other
- * records at the same positions.
- */
-export function positionsText(positions: ReadonlyMap<number, number>, cluster: string | undefined): string {
-  const text = [...positions].map(([shard, position]) => `${shard}:${position}`).join(",");
-  return text === "" || cluster === undefined ? text : `${text}@${cluster}`;
+/** Formats a position. It names the cluster, because another cluster has other records at the same positions. */
+export function positionsText({ text }: SlotPositions, cluster: string | undefined): string {
+  return cluster === undefined ? text : `${text}@${cluster}`;
 }
 
 /** Parses the result of {@link positionsText}. Returns undefined if the text is not valid. */
 export function parsePositions(text: string): EventPosition | undefined {
   const [, parts = "", cluster] = /^([^@]*)(?:@([0-9a-f]{1,12}))?$/.exec(text) ?? [];
-  const positions = new Map<number, Lsn>();
+  const runs: SlotRun[] = [];
   for (const part of parts.split(",")) {
-    const match = /^(\d{1,4}):(\d{1,15})$/.exec(part);
+    const match = /^(\d{1,5}):(\d{1,15})$/.exec(part);
     if (match === null) return undefined;
-    positions.set(Number(match[1]), Number(match[2]) as Lsn);
+    runs.push({ first: Number(match[1]), position: Number(match[2]) });
   }
-  return { shards: positions, cluster };
+  const slots = SlotPositions.of(runs);
+  return slots && { slots, cluster };
 }

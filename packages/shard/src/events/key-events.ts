@@ -12,14 +12,16 @@ import { keySlot, type ShardMap } from "@quipu/routing";
 import { type CounterMachine, defaultLimits, isWithinShare, OwnerUsage } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/samplers.ts";
-import type { ShardPositions } from "../requests/caller.ts";
-import type { EventPosition, EventQuery } from "./event.ts";
-import { EventReader, type ReaderHost, SendingTurns, waitingMaxOf } from "./event-reader.ts";
+import type { EventPosition, EventQuery, Leg } from "./event.ts";
+import { EventReader, type Followed, type ReaderHost, SendingTurns, waitingMaxOf } from "./event-reader.ts";
 import { EventSources } from "./event-sources.ts";
-import { type EventPeers, RemoteFeeds } from "./remote-feeds.ts";
+import { type EventPeers, RemoteFeeds, unservedMsMax } from "./remote-feeds.ts";
+import { allSlots, SlotPositions } from "./slot-positions.ts";
 
-/** A node that is behind may lack a split of each shard, and this many more. */
-const unknownShardsMax = 16;
+/** A node that is behind may lack a split of each range of slots, and this many more. */
+const unknownRangesMax = 16;
+/** The time for which a reader waits for the last events before a split or a merge: enough to try three replicas. */
+const lastEventsMsMax = 4_000;
 /** The maximum number of readers on one node. Each has a connection. */
 const readersMax = 1_000;
 /** The interval between checks for the present replicas, while there are readers. */
@@ -58,6 +60,8 @@ export class KeyEvents implements ReaderHost {
   readonly #readers = new Set<EventReader>();
   readonly #owned = new OwnerUsage();
   #cancelCheck: (() => void) | undefined;
+  /** The time since which a leg has been over for its replica or for this node's map, but not for both. */
+  readonly #endingSinceMs = new WeakMap<Leg, number>();
   #isCheckDue = false;
   #supply: Supply | undefined;
 
@@ -91,23 +95,21 @@ export class KeyEvents implements ReaderHost {
     }
     const supply = this.#supplyOf(shards);
     const isForeign = after?.cluster !== undefined && shards.cluster !== undefined && after.cluster !== shards.cluster;
-    // Each event carries the positions of all shards, so a client must not be able to invent thousands.
-    if (!isForeign && (after?.shards.size ?? 0) > 2 * shards.map.shards.length + unknownShardsMax) {
+    // Each event carries the positions of all ranges, so a client must not be able to invent thousands.
+    if (!isForeign && (after?.slots.runs.length ?? 0) > runsMaxOf(shards.map)) {
       throw new QuipuError(
         "NOT_READY",
         "the position names many shards that this node does not know; ask another node",
       );
     }
-    const positions = isForeign ? undefined : after?.shards;
-    const reader = new EventReader(this, query, positions);
+    // A reader of one key gets its present value as a change after position 0.
+    const beginning = SlotPositions.all(query.isPrefix || query.skipsPresentValue === true ? Infinity : 0);
+    const reader = new EventReader(this, query, isForeign || after === undefined ? beginning : after.slots);
     if (isForeign && query.isPrefix) reader.lose("changes");
     this.#readers.add(reader);
     this.#owned.add(owner, 1, 0);
     supply.sources.add(reader);
-    // A reader of one key gets its present value as a change after position 0.
-    const isFromNow = positions === undefined && (query.isPrefix || query.skipsPresentValue === true);
-    for (const shard of firstShards(shards.map, query, positions)) reader.follow(shard, isFromNow ? undefined : 0);
-    connect(reader, supply);
+    this.#connect(reader, supply);
     this.#checkLater();
     return reader;
   }
@@ -145,7 +147,7 @@ export class KeyEvents implements ReaderHost {
     return waitingMaxOf(this.#readers.size);
   }
 
-  followsMore(): void {
+  legEnded(): void {
     if (this.#isCheckDue) return;
     this.#isCheckDue = true;
     // Later, because a replica may be in the middle of a split.
@@ -181,15 +183,45 @@ export class KeyEvents implements ReaderHost {
     if (supply === undefined) return;
     const { sources, feeds } = supply;
     sources.refresh();
-    const roots = rootsOf(sources.map);
-    for (const reader of this.#readers) {
-      // On a standby, a shard can appear whose split the map no longer has.
-      if (reader.query.isPrefix) for (const shard of roots) reader.follow(shard, 0);
-      connect(reader, supply);
-    }
+    for (const reader of this.#readers) this.#connect(reader, supply);
     feeds.check();
     // As long as there is one shard, every node has it.
     if (sources.map.nextShard > 1) feeds.announce(this.#readers);
+  }
+
+  /** Brings the reader's legs in line with the map, and gives each a source: the local replica, or else another node. */
+  #connect(reader: EventReader, { sources, feeds }: Supply): void {
+    const wanted = legsOf(sources.map, reader.query);
+    const outdated: Leg[] = [];
+    for (const leg of reader.legs) {
+      const { shard, epoch, end, isLive } = leg;
+      if (wanted.get(shard)?.epoch === epoch) {
+        if (end !== undefined && this.#endingMs(leg) >= unservedMsMax)
+          reader.end(
+            new QuipuError("NOT_READY", `shard ${shard} is being split or merged; retry, or ask another node`),
+          );
+      } else if (end === undefined && isLive && this.#endingMs(leg) < lastEventsMsMax) outdated.push(leg);
+      else {
+        sources.serving(shard)?.leave(reader);
+        feeds.leave(reader, shard);
+        reader.unfollow(shard);
+      }
+    }
+    for (const leg of wanted.values()) {
+      if (reader.legOf(leg.shard) !== undefined) continue;
+      if (outdated.every(({ slots }) => slots.without(leg.slots).size === slots.size)) reader.follow(leg);
+    }
+    for (const leg of reader.legs) {
+      if (leg.end !== undefined) continue;
+      if (sources.serving(leg.shard)?.join(reader) === true) feeds.leave(reader, leg.shard);
+      else feeds.join(reader, leg);
+    }
+  }
+
+  #endingMs(leg: Readonly<Followed>): number {
+    const nowMs = this.#options.clock.monotonicMs();
+    if (!this.#endingSinceMs.has(leg)) this.#endingSinceMs.set(leg, nowMs);
+    return nowMs - (this.#endingSinceMs.get(leg) as number);
   }
 
   /**
@@ -222,29 +254,29 @@ export class KeyEvents implements ReaderHost {
   }
 }
 
-/** Gives the reader a source for each of its shards: the local replica if it serves, otherwise another node. */
-function connect(reader: EventReader, { sources, feeds }: Supply): void {
-  for (const shard of reader.shards) {
-    if (sources.serving(shard)?.join(reader) === true) feeds.leave(reader, shard);
-    else feeds.join(reader, shard);
-  }
+const legsOfMaps = new WeakMap<ShardMap, ReadonlyMap<number, Leg>>();
+
+/** Returns the legs that have the keys of a query at present, by shard. */
+function legsOf(map: ShardMap, { key, isPrefix }: EventQuery): ReadonlyMap<number, Leg> {
+  const entryOf = (shard: number): readonly [number, Leg] => [
+    shard,
+    { shard, epoch: map.epochOf(shard), slots: isPrefix ? map.slotsOf(shard) : allSlots },
+  ];
+  if (!isPrefix) return new Map([entryOf(map.shardOf(slotOf(key)))]);
+  const legs = legsOfMaps.get(map) ?? new Map(map.shards.map(entryOf));
+  legsOfMaps.set(map, legs);
+  return legs;
 }
 
-/** Returns the shards that a new reader follows at first. They hand it on to those that were split off since `after`. */
-function firstShards(
-  map: ShardMap,
-  { key, isPrefix }: EventQuery,
-  after: ShardPositions | undefined,
-): readonly number[] {
-  // Also without a position: the replica of a parent may still have changes from before its split to report.
-  if (isPrefix) return rootsOf(map);
-  const present = map.shardOf(keySlot(key));
-  let shard: number | undefined = present;
-  while (shard !== undefined && after?.has(shard) !== true) shard = map.originOf(shard)?.shard;
-  return [shard ?? present];
+/** The slots of watched keys are cached, because each check needs them, and keys may be long. */
+const slotsOfKeys = new WeakMap<Uint8Array, number>();
+
+function slotOf(key: Uint8Array): number {
+  if (!slotsOfKeys.has(key)) slotsOfKeys.set(key, keySlot(key));
+  return slotsOfKeys.get(key) as number;
 }
 
-/** Returns the shards that come from no split. */
-function rootsOf(map: ShardMap): readonly number[] {
-  return map.shards.filter((shard) => map.originOf(shard) === undefined);
+/** Returns the most runs that a true position can have. It may be from before all merges. */
+function runsMaxOf({ ranges, merged }: ShardMap): number {
+  return 2 * merged.reduce((sum, { sourceSlots }) => sum + sourceSlots.ranges.length, ranges.length) + unknownRangesMax;
 }

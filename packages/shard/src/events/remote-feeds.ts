@@ -4,16 +4,17 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
-import type { EventQuery } from "./event.ts";
+import type { EventQuery, Leg } from "./event.ts";
 import { type EventLink, pollMsMax, type PollReply } from "./event-messages.ts";
-import type { EventReader } from "./event-reader.ts";
+import type { EventReader, Followed } from "./event-reader.ts";
 import { leaseMs } from "./event-service.ts";
 import { queryName } from "./interest.ts";
+import type { SlotPositions } from "./slot-positions.ts";
 
 /** A poll without a reply for this long goes to another replica. */
 const replyMsMax = pollMsMax + 500;
 /** Readers are ended if no replica has served them for this long: longer than an election or a restart. */
-const unservedMsMax = 6_000;
+export const unservedMsMax = 6_000;
 /** Queries with longer keys are not announced, so that a message has less than 400 KB. */
 const announcedKeyBytesMax = 256;
 
@@ -27,15 +28,14 @@ export interface EventPeers {
   readonly seenOf: (shard: number) => number;
 }
 
-interface Feed {
+interface Feed extends Leg {
   readonly name: string;
-  readonly shard: number;
   readonly query: EventQuery;
   readonly readers: Set<EventReader>;
   /** The position of the next poll. No reader is behind it. */
-  after: number | undefined;
+  after: SlotPositions;
   isLive: boolean;
-  /** See {@link Poll.atLeast}. */
+  /** See {@link FeedStart.atLeast}. */
   readonly atLeast: number;
   /** The time of the last reply. */
   servedMs: number;
@@ -53,7 +53,7 @@ interface Asked {
 export class RemoteFeeds {
   readonly #peers: EventPeers | undefined;
   readonly #clock: Pick<Clock, "monotonicMs">;
-  /** By shard and query, the oldest first. There are several while new readers catch up. */
+  /** By leg and query, the oldest first. There are several while new readers catch up. */
   readonly #feeds = new Map<string, Set<Feed>>();
   readonly #byId = new Map<number, Feed>();
   /** The feeds of each reader, by shard. */
@@ -69,19 +69,32 @@ export class RemoteFeeds {
     if (peers !== undefined) peers.link.onReply = (node, reply): void => this.#onReply(node, reply);
   }
 
-  /** Fetches the shard's events for the reader, unless that is done already. */
-  join(reader: EventReader, shard: number): void {
+  /** Fetches the leg's events for the reader, unless that is done already. */
+  join(reader: EventReader, leg: Readonly<Followed>): void {
+    const { shard, epoch, slots, isLive } = leg;
     if (this.#ofReaders.get(reader)?.has(shard) === true) return;
     const { query } = reader;
-    const name = `${shard} ${queryName(query)}`;
-    const [after, isLive] = [reader.seenOf(shard), reader.isLive(shard)];
+    const name = `${shard} ${epoch} ${queryName(query)}`;
+    const after = reader.seenIn(leg);
     const feeds = this.#feeds.get(name) ?? new Set();
     // A new reader needs a poll of its own: an earlier one may not cover what its client has just written.
-    const same = isLive ? [...feeds].find((feed) => feed.isLive && feed.after === after) : undefined;
+    const same = isLive ? [...feeds].find((feed) => feed.isLive && feed.after.text === after.text) : undefined;
     if (same !== undefined) return this.#add(reader, same);
     const servedMs = this.#clock.monotonicMs();
     const atLeast = isLive ? 0 : (this.#peers?.seenOf(shard) ?? 0);
-    const feed: Feed = { name, shard, query, readers: new Set(), after, isLive, atLeast, servedMs, asked: undefined };
+    const feed: Feed = {
+      name,
+      shard,
+      epoch,
+      slots,
+      query,
+      readers: new Set(),
+      after,
+      isLive,
+      atLeast,
+      servedMs,
+      asked: undefined,
+    };
     this.#feeds.set(name, feeds.add(feed));
     this.#add(reader, feed);
     this.#poll(feed);
@@ -146,8 +159,8 @@ export class RemoteFeeds {
   #poll(feed: Feed): void {
     if (this.#peers === undefined) return;
     const { link, random } = this.#peers;
-    const { shard, after, isLive, atLeast, asked } = feed;
-    const query = asked === undefined ? feed.query : undefined;
+    const { shard, query, after, isLive, atLeast, asked } = feed;
+    const start = asked === undefined ? { leg: feed, query, after, isLive, atLeast } : undefined;
     const node = asked?.node ?? this.#choose(this.#peers, shard);
     if (node === undefined) return;
     // Random, so that a late reply to an earlier process of this node fits no feed.
@@ -155,7 +168,7 @@ export class RemoteFeeds {
     const sequence = (asked?.sequence ?? 0) + 1;
     feed.asked = { node, id, sequence, sentMs: this.#clock.monotonicMs() };
     this.#byId.set(id, feed);
-    link.send([node], { type: "poll", feed: id, sequence, shard, query, after, isLive, atLeast });
+    link.send([node], { type: "poll", feed: id, sequence, start });
   }
 
   #choose({ replicasOf, random }: EventPeers, shard: number): MemberId | undefined {
@@ -187,16 +200,18 @@ export class RemoteFeeds {
     if (page === "refused") return this.#failed(feed);
     feed.servedMs = this.#clock.monotonicMs();
     if (page !== "searching") {
-      feed.after = page.upTo;
+      const { shard, slots, name } = feed;
+      feed.after = feed.after.begun(slots, page.upTo).raised(slots, page.upTo);
       feed.isLive = true;
-      const { shard, name } = feed;
       // The oldest feed takes over the readers of this one, unless it is ahead of them.
       const [oldest = feed] = this.#feeds.get(name) ?? [];
-      const shared = oldest !== feed && oldest.isLive && (oldest.after ?? Infinity) <= page.upTo ? oldest : undefined;
+      const shared =
+        oldest !== feed && oldest.isLive && oldest.after.highest(slots) <= feed.after.lowest() ? oldest : undefined;
       for (const reader of feed.readers) {
         reader.receive(shard, page);
-        if (!reader.follows(shard) || shared !== undefined) this.leave(reader, shard);
-        if (reader.follows(shard) && shared !== undefined) this.#add(reader, shared);
+        const goesOn = page.end === undefined && reader.legOf(shard) !== undefined;
+        if (!goesOn || shared !== undefined) this.leave(reader, shard);
+        if (goesOn && shared !== undefined) this.#add(reader, shared);
       }
     }
     if (feed.readers.size > 0) this.#poll(feed);

@@ -2,27 +2,28 @@
  * Reports to readers the changes that the replica of one shard applies, and the earlier changes that they have missed.
  */
 import type { Clock } from "@quipu/core";
-import { keySlot, type ShardMap } from "@quipu/routing";
+import { firstEpoch } from "@quipu/routing";
 import {
   ChangeSearch,
   type CounterMachine,
   type FoundChange,
   type KeyWatcher,
   lastOperations,
-  type SplitCommand,
   type WatchedRecord,
 } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import {
   type ChangeEvent,
-  type ChildPosition,
+  type Departure,
   type GapReason,
+  type Leg,
   type ReportedEvent,
   warningEvent,
   type WarningEvent,
 } from "./event.ts";
 import { type EventReader, keyBytesOf } from "./event-reader.ts";
 import type { Audience, Interest, Watcher } from "./interest.ts";
+import type { SlotPositions } from "./slot-positions.ts";
 
 /** The pause between two slices of a search, in which the node does other work. */
 const pauseMs = 1;
@@ -30,18 +31,25 @@ const pauseMs = 1;
 /** A reader of a prefix that has missed the changes after `after`, up to `upTo`. */
 interface Absent {
   readonly reader: EventReader;
-  readonly after: number;
+  readonly after: SlotPositions;
   readonly upTo: number;
   readonly found: FoundChange[];
   /** True if `found` is incomplete, because the reader could not queue more. */
   isTooFarBehind?: boolean;
 }
 
+/** The record that has begun an epoch of the shard. */
+interface EpochStart {
+  readonly position: number;
+  readonly departure?: Departure;
+  /** The departure from the source of a merge, if this shard is its target. */
+  readonly arrival?: Departure;
+}
+
 export interface ShardEventsOptions {
   readonly shard: number;
   readonly machine: CounterMachine;
   readonly interest: Interest;
-  readonly map: () => ShardMap;
   /** Returns the number of recent events that this replica may remember. */
   readonly journalRoom: () => number;
   readonly failpoint?: EventFailpoint | undefined;
@@ -54,8 +62,8 @@ export class ShardEvents implements KeyWatcher {
   readonly #shard: number;
   readonly #readers = new Set<Watcher>();
   readonly #journal: Journal;
-  /** The first positions of the children that were split off while this object watched. */
-  readonly #bases = new Map<number, number>();
+  /** By epoch, for those that began while this object watched. */
+  readonly #starts = new Map<number, EpochStart>();
   /** The readers that wait for a search, or are in one. One search serves all that arrived since the last one began. */
   readonly #absent = new Map<Watcher, Absent>();
   #cancelSearch: (() => void) | undefined;
@@ -89,30 +97,63 @@ export class ShardEvents implements KeyWatcher {
     return this.#readers.has(watcher);
   }
 
-  /** Attaches a reader, and finds the changes that it has missed. Returns false if a split makes that impossible for now. */
+  /**
+   * Attaches a reader, and finds the changes that it has missed. If its leg is over, it only gets the rest of that. Returns
+   * false if the replica has not reached the leg yet.
+   */
   join(reader: EventReader): boolean {
     if (this.#readers.has(reader)) return true;
-    const { machine, shard, map, interest, failpoint } = this.#options;
-    if (machine.isSplitting || map().epochOf(shard) < machine.epoch) return false;
-    const [after, upTo] = [reader.seenOf(shard), machine.appliedLsn];
+    const { machine, shard } = this.#options;
+    const leg = reader.legOf(shard);
+    if (leg === undefined || machine.isSplitting || machine.epoch < leg.epoch) return false;
+    const [after, upTo] = [this.#positionsOf(reader, leg), machine.appliedLsn];
+    const recent = leg.isLive ? this.#recentFor(reader, leg, after.lowest()) : undefined;
+    if (machine.epoch > leg.epoch) {
+      this.#endLeg(reader, recent && this.#starts.get(leg.epoch + 1), recent);
+      return true;
+    }
     this.#readers.add(reader);
     reader.attach(shard, this);
-    const recent =
-      after !== undefined && reader.isLive(shard)
-        ? this.#journal.after(after, interest.covering(reader.query))
-        : undefined;
-    if (recent !== undefined) {
-      const events =
-        failpoint === "new-source-skips-recent-events" ? [] : recent.filter((event) => reader.wants(event));
-      const children = this.#childrenFor(reader).map((child) => ({ child, after: this.#bases.get(child) ?? after }));
-      reader.receive(shard, { upTo, events, gap: undefined, children });
-    } else if (after === undefined || after >= upTo || failpoint === "missed-changes-not-told") {
-      this.#report(reader, after, upTo, []);
-    } else if (reader.query.isPrefix) {
+    if (recent !== undefined) this.#report(reader, upTo, recent);
+    else if (after.lowest() >= upTo || this.#skipsSearch) this.#report(reader, upTo, []);
+    else if (reader.query.isPrefix) {
       this.#absent.set(reader, { reader, after, upTo, found: [] });
       this.#searchSoon();
-    } else this.#report(reader, after, upTo, this.#missedOfKey(reader, after, upTo));
+    } else this.#report(reader, upTo, this.#missedOfKey(reader, after, upTo));
     return true;
+  }
+
+  /** Deliberate bugs. */
+  get #skipsSearch(): boolean {
+    const { failpoint, shard, machine } = this.#options;
+    if (failpoint === "child-begins-at-split") return shard > 0 && machine.epoch > firstEpoch;
+    return failpoint === "missed-changes-not-told";
+  }
+
+  /** Returns the positions after which the reader needs events. The slots of a frozen source rest until the takeover. */
+  #positionsOf(reader: EventReader, leg: Leg): SlotPositions {
+    const seen = reader.seenIn(leg);
+    if (this.#options.failpoint === "merged-slots-share-position")
+      return seen.raised(leg.slots, seen.highest(leg.slots));
+    const { arrival, position = 0 } = this.#starts.get(leg.epoch) ?? {};
+    if (arrival === undefined) return seen;
+    return seen.changed(reader.shareOf(arrival.slots), (own) => (own === arrival.upTo ? position : own));
+  }
+
+  /** Returns each single event after the position, or undefined if some may be missing. */
+  #recentFor(reader: EventReader, { epoch }: Leg, after: number): readonly ReportedEvent[] | undefined {
+    const { interest, failpoint } = this.#options;
+    // Before that, some of the slots may have changed in another shard.
+    if (after < (this.#starts.get(epoch)?.position ?? 0)) return undefined;
+    const recent = this.#journal.after(after, interest.covering(reader.query));
+    return recent?.filter((event) => reader.wants(event) && failpoint !== "new-source-skips-recent-events");
+  }
+
+  /** Sends the last page of a leg. Without `next`, the reader gets the rest as present values, from the following legs. */
+  #endLeg(reader: EventReader, next: EpochStart | undefined, recent: readonly ReportedEvent[] = []): void {
+    const upTo = next?.position ?? 0;
+    const events = recent.filter(({ position }) => position <= upTo);
+    reader.receive(this.#shard, { upTo, events, gap: undefined, end: { departure: next?.departure } });
   }
 
   leave(watcher: Watcher): void {
@@ -127,36 +168,15 @@ export class ShardEvents implements KeyWatcher {
     for (const reader of this.#readers) this.leave(reader);
   }
 
-  /** Reports what the state says about the time after `after`. The children do the same for the keys that have left. */
-  #report(
-    reader: EventReader,
-    after: number | undefined,
-    upTo: number,
-    events: readonly ReportedEvent[],
-    gap?: GapReason,
-  ): void {
-    const from = this.#options.failpoint === "child-begins-at-split" ? upTo : after;
-    const children = this.#childrenFor(reader).map((child): ChildPosition => ({ child, after: from }));
-    reader.receive(this.#shard, { upTo, events, gap, children });
+  #report(reader: EventReader, upTo: number, events: readonly ReportedEvent[], gap?: GapReason): void {
+    reader.receive(this.#shard, { upTo, events, gap });
   }
 
-  /** Returns the shards to which keys of the reader have left. */
-  #childrenFor({ query }: EventReader): readonly number[] {
-    const map = this.#options.map();
-    const splits = map.past.filter(({ shard, epoch }) => shard === this.#shard && epoch <= this.machine.epoch);
-    if (query.isPrefix) return splits.map(({ child }) => child);
-    const slot = keySlot(query.key);
-    if (this.machine.slots?.has(slot) !== false) return [];
-    // The map of a standby does not keep all past splits.
-    return [splits.findLast(({ leaving }) => leaving.has(slot))?.child ?? map.shardOf(slot)];
-  }
-
-  #missedOfKey(reader: EventReader, after: number, upTo: number): readonly ReportedEvent[] {
-    if (this.#childrenFor(reader).length > 0) return [];
+  #missedOfKey(reader: EventReader, after: SlotPositions, upTo: number): readonly ReportedEvent[] {
     const change = this.machine.lastChangeOf(reader.query);
     // A reader that begins now gets the present value, and no old warnings.
-    if (after === 0) return [this.#eventOf(change)];
-    const changed = change.position.lsn > after ? [this.#eventOf(change)] : [];
+    if (after.lowest() === 0) return [this.#eventOf(change)];
+    const changed = change.position.lsn > after.lowest() ? [this.#eventOf(change)] : [];
     return inOrder([...changed, ...this.#warningsFor(reader, after, upTo)]);
   }
 
@@ -168,11 +188,11 @@ export class ShardEvents implements KeyWatcher {
    * Returns the warnings that a reader has missed, as far as the state still has them: it keeps only the most recent
    * ones.
    */
-  #warningsFor(reader: EventReader, after: number, upTo: number): readonly WarningEvent[] {
+  #warningsFor(reader: EventReader, after: SlotPositions, upTo: number): readonly WarningEvent[] {
     return this.machine.warnings
-      .afterRecord(after)
+      .raisedAfter(after.lowest())
       .map((warning) => warningEvent(this.#shard, warning))
-      .filter((warning) => warning.position <= upTo && reader.wants(warning));
+      .filter((warning) => reader.wants(warning) && isMissed({ after, upTo }, warning.key, warning.position));
   }
 
   // KeyWatcher
@@ -182,7 +202,7 @@ export class ShardEvents implements KeyWatcher {
   }
 
   applied(record: WatchedRecord): void {
-    const { position, changes, isWhole, bytes, byScripts, split } = record;
+    const { position, changes, isWhole, bytes, byScripts } = record;
     const { interest, journalRoom } = this.#options;
     const raised = record.warnings.map((warning) => warningEvent(this.#shard, warning));
     const warnings = interest.divide(raised);
@@ -200,23 +220,23 @@ export class ShardEvents implements KeyWatcher {
       }
     }
     if (!isWhole) for (const reader of this.#following) this.#reportTruncated(reader, position);
-    if (split !== undefined) this.#reportSplit(split);
+    const start = epochStartOf(record, this.#shard);
+    if (start !== undefined) this.#beginEpoch(start);
   }
 
-  /** The readers whose keys have not all left the shard. */
   get #following(): readonly EventReader[] {
-    return [...this.#readers].filter((watcher) => this.has(watcher)).filter((reader) => reader.follows(this.#shard));
+    return [...this.#readers].filter((watcher) => this.has(watcher));
   }
 
-  #reportSplit({ child, base, leaving }: SplitCommand): void {
-    this.#bases.set(child, base);
-    // A search would not find the keys that leave now. Its readers join again after the split.
-    for (const reader of this.#absent.keys()) this.leave(reader);
+  /** Ends the legs of all readers. Searches are given up, because the shard has other keys now. */
+  #beginEpoch(start: EpochStart): void {
+    this.#starts.set(this.machine.epoch, start);
     this.#cancelSearch?.();
     this.#cancelSearch = undefined;
     for (const reader of this.#following) {
-      const { isPrefix, key } = reader.query;
-      if (isPrefix || leaving.has(keySlot(key))) reader.handOver(this.#shard, [{ child, after: base }]);
+      const isUpToDate = !this.#absent.has(reader);
+      this.leave(reader);
+      this.#endLeg(reader, isUpToDate ? start : undefined);
     }
   }
 
@@ -240,7 +260,7 @@ export class ShardEvents implements KeyWatcher {
     const { interest, clock } = this.#options;
     const slice: FoundChange[] = [];
     const search = new ChangeSearch({
-      after: Math.min(...[...absent.values()].map(({ after }) => after)),
+      after: Math.min(...[...absent.values()].map(({ after }) => after.lowest())),
       wants: (database, key) => this.wants(database, key),
       found: (change) => slice.push(change),
     });
@@ -262,24 +282,35 @@ export class ShardEvents implements KeyWatcher {
 
   #found({ reader, after, upTo, found, isTooFarBehind }: Absent): void {
     this.#absent.delete(reader);
-    if (isTooFarBehind === true || found.length > reader.waitingMax)
-      return this.#report(reader, after, upTo, [], "changes");
-    const removed = this.machine.removedAfter(after);
+    if (isTooFarBehind === true || found.length > reader.waitingMax) return this.#report(reader, upTo, [], "changes");
+    const lacksNames = this.machine.unnamedRemovals.some(({ slots, lastLsn }) => after.lowest(slots) < lastLsn);
+    const removed = lacksNames ? undefined : this.machine.removedAfter(after.lowest());
     const changes = [
       ...found.map((change) => ({ event: this.#eventOf(change), index: change.position.index })),
       ...(removed ?? []).flatMap(({ database, key, lsn }) => {
-        const isWanted = lsn <= upTo && reader.wants({ database, key });
+        const isWanted = reader.wants({ database, key }) && isMissed({ after, upTo }, key, lsn);
         const event = { type: "change", shard: this.#shard, position: lsn, database, key, value: null } as const;
         return isWanted ? [{ event, index: 0 }] : [];
       }),
     ];
     changes.sort((left, right) => left.event.position - right.event.position || left.index - right.index);
     const events = inOrder([...changes.map(({ event }) => event), ...this.#warningsFor(reader, after, upTo)]);
-    this.#report(reader, after, upTo, events, removed === undefined ? "removals" : undefined);
+    this.#report(reader, upTo, events, removed === undefined ? "removals" : undefined);
   }
 }
 
-/** The recent events of a replica, with which it takes over readers from another replica, or from its parent. */
+function epochStartOf({ position, split, merge }: WatchedRecord, shard: number): EpochStart | undefined {
+  if (split !== undefined) return { position, departure: { slots: split.leaving, upTo: split.base } };
+  if (merge === undefined) return undefined;
+  const departure = { slots: merge.sourceSlots, upTo: merge.base - 1 };
+  return shard === merge.source ? { position, departure } : { position, arrival: departure };
+}
+
+function isMissed({ after, upTo }: Pick<Absent, "after" | "upTo">, key: Uint8Array, position: number): boolean {
+  return position <= upTo && position > after.ofKey(key);
+}
+
+/** The recent events of a replica, with which it takes over readers from another replica, or from an earlier leg. */
 class Journal {
   readonly #events: ReportedEvent[] = [];
   #size = 0;
@@ -332,8 +363,8 @@ function inOrder(events: readonly ReportedEvent[]): readonly ReportedEvent[] {
  */
 function note(absent: Absent | undefined, changes: readonly FoundChange[]): void {
   if (absent === undefined || absent.reader.query.only === "warnings") return;
-  const { reader, after, upTo, found } = absent;
+  const { reader, found } = absent;
   absent.isTooFarBehind ||= found.length > reader.waitingMax;
   if (absent.isTooFarBehind) return;
-  for (const change of changes) if (change.position.lsn > after && change.position.lsn <= upTo) found.push(change);
+  for (const change of changes) if (isMissed(absent, change.key, change.position.lsn)) found.push(change);
 }

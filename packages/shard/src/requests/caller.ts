@@ -163,6 +163,8 @@ export interface RequestHandler {
    * With several shards: the summary of each, including those without a replica on this node. See {@link summariesOf}.
    */
   readonly summaries?: readonly ShardSummary[];
+  /** The epoch of the shard map, which grows with each split and merge. Undefined without a router. */
+  readonly mapEpoch?: number | undefined;
   /** Runs a search in the shards without a replica on this node, by asking nodes that have one. */
   searchElsewhere?(search: ShardSearch): Promise<readonly SearchResult[]>;
 }

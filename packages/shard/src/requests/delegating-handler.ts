@@ -35,6 +35,10 @@ export class DelegatingHandler implements RequestHandler {
     return machinesOf(this.#handler);
   }
 
+  get mapEpoch(): number | undefined {
+    return this.#handler.mapEpoch;
+  }
+
   get summaries(): readonly ShardSummary[] {
     return summariesOf(this.#handler);
   }

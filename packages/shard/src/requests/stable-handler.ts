@@ -49,6 +49,10 @@ export class StableHandler<Target extends RequestHandler = ReplicaHandler> imple
     return machinesOf(this.target ?? { machine: this.#machine() });
   }
 
+  get mapEpoch(): number | undefined {
+    return this.target?.mapEpoch;
+  }
+
   get summaries(): readonly ShardSummary[] {
     return summariesOf(this.target ?? { machine: this.#machine() });
   }

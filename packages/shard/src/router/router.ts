@@ -340,12 +340,12 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   #knowsAll(positions: ShardPositions): boolean {
-    const { merges } = this.#presentMap();
-    return [...positions].every(
-      ([shard, position]) =>
-        this.#handlers[shard] !== undefined &&
-        !merges.some(({ target }) => target === shard) &&
-        this.#shards.isBeyondLog?.(shard, position) !== true,
+    const map = this.#presentMap();
+    return [...positions].every(([shard, position]) =>
+      // The target of a merge that this node has seen has all changes of the source.
+      this.#handlers[shard] === undefined
+        ? map.endOf(shard) !== undefined
+        : !map.merges.some(({ target }) => target === shard) && this.#shards.isBeyondLog?.(shard, position) !== true,
     );
   }
 
@@ -361,6 +361,10 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   get machines(): readonly CounterMachine[] {
     const { shards } = this.#presentMap();
     return shards.map((shard) => this.#handlers[shard]?.machine).filter((machine) => machine !== undefined);
+  }
+
+  get mapEpoch(): number {
+    return this.map.epoch;
   }
 
   get summaries(): readonly ShardSummary[] {

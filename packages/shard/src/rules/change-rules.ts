@@ -16,7 +16,7 @@ import {
   rulesMax,
   systemDatabase,
 } from "@quipu/state";
-import { machinesOf, type RequestHandler, summariesOf } from "../requests/caller.ts";
+import { machinesOf, type RequestHandler } from "../requests/caller.ts";
 import { readNow, submit } from "../requests/promise-caller.ts";
 import { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "../requests/shard-search.ts";
 
@@ -93,16 +93,16 @@ function refuseUnusable(list: RuleList): void {
 /** Searches all shards: this node's replicas, after they have caught up, and those on other nodes. */
 async function searchEveryShard(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
   // Every shard answers this read, even one that has just been split off.
-  const countShards = async (): Promise<number> => {
+  const presentEpoch = async (): Promise<number | undefined> => {
     await readNow(port.replica, { type: "databaseSize", database: 0 });
-    return summariesOf(port.replica).length;
+    return port.replica.mapEpoch;
   };
   for (;;) {
-    const shards = await countShards();
+    const epoch = await presentEpoch();
     const here = machinesOf(port.replica).map((machine) => searchHere(port, machine, search));
     const results = [...(await Promise.all(here)), ...(await searchElsewhere(port.replica, search))];
-    // After a split, counters may have left a shard before the search reached them.
-    if ((await countShards()) === shards) return results;
+    // After a split or a merge, counters may have left a shard before the search reached them.
+    if ((await presentEpoch()) === epoch) return results;
   }
 }
 
@@ -164,7 +164,7 @@ export interface RulesPort {
  */
 export async function finishRules(port: RulesPort): Promise<void> {
   for (;;) {
-    const shards = summariesOf(port.replica).length;
+    const epoch = port.replica.mapEpoch;
     const machines = machinesOf(port.replica);
     const list = missingRules(machines);
     if (list === undefined) return;
@@ -177,8 +177,8 @@ export async function finishRules(port: RulesPort): Promise<void> {
     await searchElsewhere(port.replica, { type: "windows" });
     // Every shard answers this read, even one that has just been split off.
     await readNow(port.replica, { type: "databaseSize", database: 0 });
-    // After a split, counters may have left a shard before the search reached them.
-    if (summariesOf(port.replica).length !== shards) continue;
+    // After a split or a merge, counters may have left a shard before the search reached them.
+    if (port.replica.mapEpoch !== epoch) continue;
     await submitToAll(port.replica, { type: "settleWindows", database: null, version });
   }
 }

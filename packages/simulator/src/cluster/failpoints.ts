@@ -571,6 +571,10 @@ const events: Readonly<Record<EventFailpoint, Trap>> = {
   // Few changes for each counter, so that a later one does not make up for one that was missed.
   "position-inside-record": ["events", { ...called, coldKeys: 300, goes: 150, thinkUs: 20_000, kills: 0, tickMs: 50 }],
   "new-source-skips-recent-events": ["events", { ...moves, workloads: ["scripts"], coldKeys: 300, goes: 150 }],
+  "merged-slots-share-position": [
+    "events",
+    { ...called, shards: 3, merges: 5_000, kills: 0, coldKeys: 300, goes: 150, thinkUs: 60_000 },
+  ],
   "child-begins-at-split": ["events", { ...called, splits: 3_000, coldKeys: 300, goes: 150, thinkUs: 20_000 }],
 };
 

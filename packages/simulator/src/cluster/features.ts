@@ -132,6 +132,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "script called by its hash": runs("scripts"),
   "script run over shards": (swarm) => runs("scripts")(swarm) && runs("bank")(swarm) && hasShards(swarm),
   "event read": runs("scripts"),
+  "event read after a merge": (swarm) => runs("scripts")(swarm) && swarm.merges > 0 && swarm.shards > 1,
   "event read from another node": (swarm) => runs("scripts")(swarm) && swarm.placements > 0,
   "hash changed": (swarm) => swarm.usesHashes || runs("hashes")(swarm),
   "hash changed over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),

@@ -38,6 +38,8 @@ export interface NodeUnderTest {
   /** Makes the node find its memory or its disk nearly full, for this long. */
   runShort(resource: "memory" | "disk", ms: number): void;
   shardOf(key: Uint8Array): number;
+  /** True if a merge has brought the key to this shard, as far as the node knows. */
+  wasMergedInto(shard: number, key: Uint8Array): boolean;
   /** True if this node serves the shard from its own replica. */
   serves(shard: number): boolean;
   /** True if the node knows that a merge has ended the shard. */

@@ -231,6 +231,11 @@ export class WholeNode implements NodeUnderTest {
     return machines;
   }
 
+  wasMergedInto(shard: number, key: Uint8Array): boolean {
+    const merged = this.#node?.openShards?.map.merged ?? [];
+    return merged.some(({ target, sourceSlots }) => target === shard && sourceSlots.has(keySlot(key)));
+  }
+
   serves(shard: number): boolean {
     const shards = this.#node?.openShards;
     return shards?.hasReplica(shard) === true && shards.find(shard)?.isServing === true;

@@ -103,7 +103,8 @@ export class MixedLoad implements Load {
       });
       if (workload instanceof BankWorkload) this.#startCopies(workload);
       if (!(workload instanceof ScriptWorkload)) continue;
-      for (let reader = 0; reader < eventReaders; reader++) this.#run("events", () => workload.follow(hosts));
+      for (let reader = 0; reader < eventReaders; reader++)
+        this.#run("events", () => workload.follow(hosts, swarm.merges > 0));
     }
     for (let client = 0; client < swarm.clients; client++) this.#run("client", () => this.#client());
   }

@@ -12,6 +12,7 @@ import { bytesOf, textOf } from "../text.ts";
 
 const readUsMax = 40_000;
 const retryUsMax = 100_000;
+const awayUsMax = 3_000_000;
 /**
  * The time after the last request within which all events must arrive. Nodes may have to elect a leader first, and to
  * copy their state.
@@ -23,6 +24,8 @@ export interface EventFollowerOptions {
   readonly random: Random;
   readonly effects: Effects;
   readonly prefix: string;
+  /** True if the follower sometimes waits so long before it resumes that shards can end meanwhile. */
+  readonly staysAway: boolean;
   readonly nowUs: () => number;
   readonly pause: (usMax: number) => Promise<void>;
   /** Returns the final values of the counters, or undefined if they may still change. */
@@ -80,6 +83,7 @@ export class EventFollower {
       if (random.chance(1, 10)) this.#position = reader.position;
       if (!this.#isComplete() && !random.chance(1, 30)) continue;
       reader.close();
+      if (this.#options.staysAway && this.#finalSinceUs === undefined && random.chance(1, 2)) await pause(awayUsMax);
       return;
     }
   }
@@ -88,6 +92,7 @@ export class EventFollower {
     if (event.type === "change") {
       this.#options.effects.count("event read");
       if (process?.serves(event.shard) === false) this.#options.effects.count("event read from another node");
+      if (process?.wasMergedInto(event.shard, event.key)) this.#options.effects.count("event read after a merge");
       const key = textOf(event.key);
       const value = Number(event.value ?? 0);
       const before = this.#seen.get(key) ?? { value: 0, position: 0 };

@@ -68,14 +68,14 @@ export class ScriptWorkload implements MixedWorkload {
   }
 
   /** Reads events until it has seen the last value of each counter. */
-  follow(hosts: readonly ClusterHost[]): Promise<void> {
+  follow(hosts: readonly ClusterHost[], staysAway: boolean): Promise<void> {
     const { asker, isOver } = this.#options;
     const isFinal = (): boolean =>
       isOver() && !this.#isMoving && this.#counters.every((each) => each.begun === each.acknowledged);
     const values = (): ReadonlyMap<string, number> =>
       new Map(this.#counters.filter(({ begun }) => begun > 0).map(({ key, begun }) => [key, begun]));
     return new EventFollower({
-      ...{ ...this.#options, hosts, prefix: counterPrefix },
+      ...{ ...this.#options, hosts, staysAway, prefix: counterPrefix },
       pause: (usMax) => asker.pause(usMax),
       last: () => (isFinal() ? values() : undefined),
     }).run();
@@ -109,7 +109,7 @@ export class ScriptWorkload implements MixedWorkload {
       await this.#call([counter]);
       this.#isMoving = false;
     };
-    await Promise.all([this.follow([reader]), write()]);
+    await Promise.all([this.follow([reader], false), write()]);
   }
 
   step(): Promise<void> {

@@ -10,7 +10,7 @@ import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { CommandPlace } from "@quipu/tables/common/resumed";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
-import type { Removal } from "@quipu/tables/counters/removals";
+import type { Removal, UnnamedRemovals } from "@quipu/tables/counters/removals";
 import type { RuleTable } from "@quipu/tables/rules/rule-table";
 import type { State } from "@quipu/tables/state";
 import type { WarningStore } from "@quipu/tables/warnings/warning-store";
@@ -231,7 +231,7 @@ export abstract class MachineView {
   }
 
   /** The latest warnings that rules have raised, as this replica has them. */
-  get warnings(): Pick<WarningStore, "after" | "afterRecord" | "deliveredUpTo" | "size"> {
+  get warnings(): Pick<WarningStore, "after" | "afterRecord" | "raisedAfter" | "deliveredUpTo" | "size"> {
     return this.state.warnings;
   }
 
@@ -264,6 +264,11 @@ export abstract class MachineView {
     const { recent } = counters.removals;
     if (lsn < recent.since) return undefined;
     return recent.after(lsn).filter(({ database, key }) => counters.find(database, key) < 0);
+  }
+
+  /** The removals that {@link MachineView.removedAfter} lacks, because they happened in other shards. */
+  get unnamedRemovals(): readonly UnnamedRemovals[] {
+    return [...this.state.counters.removals.recent.unnamed.values()];
   }
 
   /** The number of keys that have intents, or that commands wait for. */

@@ -3,7 +3,7 @@
  * (docs/design/sharding.md#merges).
  */
 import { ByteReader, DecodeError } from "@quipu/core";
-import { keySlot } from "@quipu/routing";
+import { keySlot, type ShardMerge } from "@quipu/routing";
 import { isDatabase, systemDatabase } from "@quipu/tables/common/codec-fields";
 import { type CounterContent, hashValue, readContent } from "@quipu/tables/common/counter-entry";
 import { samePosition } from "@quipu/tables/common/keys";
@@ -101,7 +101,7 @@ function importOther(state: State, entry: EntryCursor): void {
     case counters.rules.prefix:
       return counters.rules.import(reader);
     case counters.removals.prefix:
-      return counters.removals.import(slot, reader);
+      return counters.removals.import(slot, reader, state.merge.progress.importing as ShardMerge);
     case fencingTokens.prefix:
       return failpoint === "merge-forgets-tokens"
         ? undefined

@@ -1,5 +1,6 @@
 /** The operations on rules, and on the windows and warnings that follow from them. */
 import { codec, int64Format } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
 import {
   databaseCodec,
   databaseOrAll,
@@ -207,8 +208,9 @@ export const deliverWarnings: WriteKind<DeliverWarnings> = {
   growsOnly: () => true,
   isFinal: true,
   encoding: { ...keyFields, upTo: positionCodec },
-  apply(state, { upTo }) {
-    state.warnings.delivered(upTo);
+  apply(state, { key, upTo }) {
+    // After a merge, a late confirmation may name a position of the source, which says nothing about these warnings.
+    if (!state.merge.progress.hasImported || state.warnings.has(upTo, keySlot(key))) state.warnings.delivered(upTo);
     return ok;
   },
 };

@@ -119,8 +119,7 @@ export class StateSplit<Child extends NewShard> {
     );
     for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.copy(id, prepared.put));
     this.child.finishLoad("snapshot");
-    // Readers of events learn the earlier removals from this shard, so the child has forgotten none.
-    prepared.childState.counters.removals.recent.since = 0;
+    prepared.childState.counters.removals.recent.inherit(counters.removals.recent);
     for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.cut(id));
     for (let database = 0; database < systemDatabase; database++) counters.slotLists(database)?.clear(leaving);
     prepared.counters.copied.depart();

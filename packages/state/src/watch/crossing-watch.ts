@@ -76,7 +76,10 @@ export class CrossingWatch {
     this.#before.clear();
     // Sort by name: replicas may reuse the ids of deleted counters at different times, so the order of ids differs.
     found.sort((left, right) => left.database - right.database || compareBytes(left.key, right.key));
-    for (const [index, warning] of found.entries()) warnings.add({ ...warning, position: { lsn, index } });
+    if (found.length === 0) return;
+    // A merge may have imported warnings in this record.
+    const first = (warnings.afterRecord(lsn - 1).at(-1)?.position.index ?? -1) + 1;
+    for (const [at, warning] of found.entries()) warnings.add({ ...warning, position: { lsn, index: first + at } });
   }
 
   #check(id: number, found: Omit<Warning, "position">[]): void {

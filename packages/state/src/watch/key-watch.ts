@@ -5,7 +5,7 @@
  * watched, this costs one comparison for each record.
  */
 import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
-import { keySlot } from "@quipu/routing";
+import { keySlot, type ShardMerge } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { hashValue } from "@quipu/tables/common/counter-entry";
 import { featureLevelMax } from "@quipu/tables/common/feature-level";
@@ -50,12 +50,14 @@ export interface WatchedRecord {
   readonly byScripts: ReadonlyMap<string, ChangedBy>;
   /** Set if the record has split the shard. */
   readonly split: SplitCommand | undefined;
+  /** Set if the record has frozen the shard, or has given it the slots of another one. */
+  readonly merge: ShardMerge | undefined;
 }
 
 export interface KeyWatcher {
   /** True if the key is watched. Called before each change of a key. */
   wants(database: number, key: Uint8Array): boolean;
-  /** Called after a record that has changed watched keys, or has split the shard. Must not change the machine. */
+  /** Called after a record that has changed watched keys, or the epoch of the shard. Must not change the machine. */
   applied(record: WatchedRecord): void;
 }
 
@@ -134,18 +136,19 @@ export class KeyWatch {
 
   endRecord(): void {
     this.#isInRecord = false;
-    const { lsn, split, warnings: all } = this.#state;
+    const { lsn, split, appliedMerge: merge, warnings: all } = this.#state;
+    const isNewEpoch = (split ?? merge) !== undefined;
     if (this.#state.counters.removals.allRemovedAt === lsn) this.#isWhole = false;
-    if (this.#noted.size === 0 && this.#isWhole && split === undefined) return;
+    if (this.#noted.size === 0 && this.#isWhole && !isNewEpoch) return;
     const warnings = all.afterRecord(lsn - 1).filter((warning) => {
       const { database, key } = warnedName(warning);
-      return this.#watcher.wants(database, key);
+      return warning.raisedAt === undefined && this.#watcher.wants(database, key);
     });
     const changes = [...this.#noted.values()].flatMap((noted) => this.#changeOf(noted) ?? []);
     const isWhole = this.#isWhole;
     this.#noted.clear();
     this.#isWhole = true;
-    if (changes.length > 0 || !isWhole || split !== undefined) {
+    if (changes.length > 0 || !isWhole || isNewEpoch) {
       this.#watcher.applied({
         position: lsn,
         changes,
@@ -154,6 +157,7 @@ export class KeyWatch {
         bytes: this.#bytes,
         byScripts: this.#byScripts,
         split,
+        merge,
       });
     }
     this.#byScripts.clear();

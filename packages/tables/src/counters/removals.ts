@@ -5,7 +5,7 @@
  * the other look changed, and its watcher has to try again.
  */
 import type { ByteReader, ByteWriter, Lsn } from "@quipu/core";
-import { slotCount } from "@quipu/routing";
+import { type ShardMerge, slotCount, type SlotSet } from "@quipu/routing";
 import { ContentHash, type HashSum } from "../common/hash.ts";
 import type { KeyName, Position } from "../common/keys.ts";
 import { makeStoreKey } from "../common/store-key.ts";
@@ -101,9 +101,10 @@ export class Removals implements StateTable, TrackedEntries {
     this.set(place, reader.varint(), reader.u32());
   }
 
-  /** Takes the removal of another shard at this place, if it is the later one. */
-  import(place: number, reader: ByteReader): void {
+  /** Takes the removal of a merge's source at this place, if it is the later one. */
+  import(place: number, reader: ByteReader, { id, sourceSlots: slots }: ShardMerge): void {
     const [own, lsn, index] = [this.get(place), reader.varint(), reader.u32()];
+    if (lsn > (this.recent.unnamed.get(id)?.lastLsn ?? 0)) this.recent.unnamed.set(id, { slots, lastLsn: lsn });
     if ((lsn - own.lsn || index - own.index) > 0) this.set(place, lsn, index);
   }
 
@@ -115,6 +116,12 @@ export interface Removal extends KeyName {
   readonly lsn: Lsn;
 }
 
+/** The source of a merge has removed keys of these slots up to `lastLsn`. The target does not get their names. */
+export interface UnnamedRemovals {
+  readonly slots: SlotSet;
+  readonly lastLsn: number;
+}
+
 /** The fewest recent removals that are remembered. At most twice as many are. */
 export const removalsRemembered = 4_096;
 
@@ -124,8 +131,17 @@ export const removalsRemembered = 4_096;
  */
 class RecentRemovals {
   #removals: Removal[] = [];
-  /** All removals after this position are remembered. */
+  /** All removals after this position are remembered, except the unnamed ones. */
   since = 0;
+  /** By the id of the merge. */
+  unnamed: Map<number, UnnamedRemovals> = new Map();
+
+  /** Gives a split child what its parent remembers. */
+  inherit(parent: RecentRemovals): void {
+    this.#removals = [...parent.#removals];
+    this.since = parent.since;
+    this.unnamed = new Map(parent.unnamed);
+  }
 
   add(removal: Removal): void {
     if (this.#removals.length === 2 * removalsRemembered) {

@@ -22,6 +22,8 @@ import type { StateTable } from "../storage/state-table.ts";
 export interface Warning extends KeyName {
   /** The record, and a number among the warnings of that record. */
   readonly position: Position;
+  /** The original position, if a merge has given the warning another place in the order of delivery. */
+  readonly raisedAt?: Position;
   /** Log time. */
   readonly atMs: number;
   readonly end: WarningEnd;
@@ -44,8 +46,10 @@ function warningSlot({ key }: Warning): number {
   return keySlot(key);
 }
 
-/** A warning without its position, which is in the store key. */
-const warningCodec: Codec<Omit<Warning, "position">> = codec.struct<Omit<Warning, "position">>({
+/** A warning without its position, which is in the store key. `raisedAt` follows it, if there is one. */
+const warningCodec: Codec<Omit<Warning, "position" | "raisedAt">> = codec.struct<
+  Omit<Warning, "position" | "raisedAt">
+>({
   ...copiedKeyFields,
   atMs: codec.varint,
   end: codec.oneOf(["below", "above"]),
@@ -59,6 +63,8 @@ function comparePositions(left: Position, right: Position): number {
 }
 
 const noPosition: Position = { lsn: 0 as Lsn, index: 0 };
+/** The warnings that the source of a merge has delivered are filed below this position. */
+const beforeRecords: Position = { lsn: 0 as Lsn, index: 2 ** 31 };
 
 /** First byte of its keys in the store. */
 const prefix = 0x61; // a
@@ -90,8 +96,9 @@ const kind: EntryKind<Entry> = {
   },
   storeKeyTie: (entry) => bytesTie(kind.storeKey(entry)),
   encode(writer, entry) {
-    if ("deliveredUpTo" in entry) positionCodec.write(writer, entry.deliveredUpTo);
-    else warningCodec.write(writer, entry);
+    if ("deliveredUpTo" in entry) return positionCodec.write(writer, entry.deliveredUpTo);
+    warningCodec.write(writer, entry);
+    if (entry.raisedAt !== undefined) positionCodec.write(writer, entry.raisedAt);
   },
 };
 
@@ -150,6 +157,18 @@ export class WarningStore implements StateTable {
     return this.after({ lsn: lsn as Lsn, index: Number.POSITIVE_INFINITY });
   }
 
+  /** Like {@link WarningStore.afterRecord}, but by the original positions, and not in their order. */
+  raisedAfter(lsn: number): readonly Warning[] {
+    const candidates = [...this.after(noPosition, this.#countUpTo(beforeRecords)), ...this.afterRecord(lsn)];
+    return candidates.filter(({ position, raisedAt = position }) => raisedAt.lsn > lsn);
+  }
+
+  /** True if the warning at this position is one of the slot. */
+  has(position: Position, slot: number): boolean {
+    const [found] = this.after({ lsn: position.lsn, index: position.index - 1 }, 1);
+    return found !== undefined && comparePositions(found.position, position) === 0 && warningSlot(found) === slot;
+  }
+
   #at(index: number): Warning {
     return this.entries.item(this.#ids[index] as number) as Warning;
   }
@@ -166,31 +185,27 @@ export class WarningStore implements StateTable {
     return "deliveredUpTo" in entry ? undefined : warningSlot(entry);
   }
 
-  /** Yields the warnings for the target of a merge. Each value ends with the position up to which they were delivered. */
+  /** Yields the warnings for the target of a merge. Each value begins with the position up to which they were delivered. */
   *export(): Generator<{ readonly key: Uint8Array; readonly value: Uint8Array }> {
     for (const id of this.#ids) {
       const value = new ByteWriter();
-      value.raw(this.entries.storeValue(id));
       positionCodec.write(value, this.deliveredUpTo);
+      value.raw(this.entries.storeValue(id));
       yield { key: this.entries.storeKey(id), value: value.bytes() };
     }
   }
 
-  /** Takes an exported warning. One that a webhook still waits for moves to the record `lsn`, or it would be passed. */
-  import(slot: number, storeKey: Uint8Array, reader: ByteReader, lsn: Lsn): void {
+  /** Takes an exported warning. It comes before all others if it was delivered, and otherwise in the record `now`. */
+  import(slot: number, storeKey: Uint8Array, reader: ByteReader, now: Lsn): void {
+    const deliveredThere = positionCodec.read(reader);
     const warning = readWarning(slot, storeKey, reader);
-    const [there, here] = [positionCodec.read(reader), this.deliveredUpTo];
-    const isDelivered = comparePositions(warning.position, there) <= 0;
-    if (isDelivered && comparePositions(warning.position, here) > 0) return;
-    const keeps = isDelivered || there.lsn + here.lsn === 0;
-    // Both logs may have a record with this position.
-    const at = this.#countUpTo({ lsn: keeps ? warning.position.lsn : lsn, index: Infinity });
-    const [own, before] = [
-      keeps ? warning.position : { lsn, index: 0 },
-      at > 0 ? this.#at(at - 1).position : noPosition,
-    ];
-    const position = comparePositions(own, before) > 0 ? own : { lsn: own.lsn, index: before.index + 1 };
-    this.#ids.splice(at, 0, this.entries.add({ ...warning, position }));
+    const isDelivered = comparePositions(warning.position, deliveredThere) <= 0;
+    if (isDelivered) this.delivered(beforeRecords);
+    const lsn = isDelivered ? beforeRecords.lsn : now;
+    const at = this.#countUpTo({ lsn, index: Infinity });
+    const before = at > 0 ? this.#at(at - 1).position : noPosition;
+    const position = { lsn, index: before.lsn === lsn ? before.index + 1 : 0 };
+    this.#ids.splice(at, 0, this.entries.add({ raisedAt: warning.position, ...warning, position }));
     if (this.#ids.length > warningsMax) this.entries.remove(this.#ids.shift() as number);
   }
 
@@ -220,5 +235,5 @@ function readWarning(slot: number, storeKey: Uint8Array, reader: ByteReader): Wa
   const warning = { position, ...warningCodec.read(reader) };
   if (warningSlot(warning) !== slot)
     throw new DecodeError(`warning of slot ${warningSlot(warning)} filed under ${slot}`);
-  return warning;
+  return reader.remaining > 0 ? { ...warning, raisedAt: positionCodec.read(reader) } : warning;
 }
