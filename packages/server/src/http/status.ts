@@ -50,7 +50,7 @@ const shardSchema = z
   .meta({ id: "ShardStatus" });
 
 const planningSchema = z.object({
-  isPaused: z.boolean().describe("An operator has paused the planner: it moves and splits nothing"),
+  isPaused: z.boolean().describe("An operator has paused the planner: it moves, splits and merges nothing"),
   remarks: z.array(z.string()).describe("What the planner cannot do now, or not as well as asked for, and why"),
   draining: z.array(z.string()).describe("Nodes that are drained, because they are to be switched off"),
   machines: z
