@@ -65,7 +65,8 @@ export async function runGrow(options: GrowOptions, resources: DemoResources): P
     directory: resources.directory,
     nodes: 1,
     startTimeoutMs,
-    extraArguments: ["--log-level", "error"],
+    // Five nodes on one small machine may stay below the usual threshold.
+    extraArguments: ["--log-level", "error", "--split-load", "200"],
   });
   resources.cluster = cluster;
   await cluster.startAll();

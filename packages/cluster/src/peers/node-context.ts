@@ -59,7 +59,6 @@ export interface SharedSettingsPort {
 export interface ControlPaces {
   readonly reportMs: number;
   readonly planner: {
-    readonly settings?: PlannerSettings;
     readonly listenMs?: number;
     readonly checkIntervalMs?: number;
   };
@@ -83,6 +82,7 @@ export interface NodeContext {
   readonly onWaiting: (text: string) => void;
   /** Called when an invariant is broken or the disk has failed. */
   readonly onFatal: (error: unknown) => void;
+  readonly plannerSettings?: PlannerSettings;
   readonly paces?: ControlPaces;
   /** Tests only. */
   readonly failpoints?: ClusterFailpoints;

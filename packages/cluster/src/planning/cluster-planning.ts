@@ -59,6 +59,7 @@ export class ClusterPlanning {
       onFailure: ({ shard, reason }, error) =>
         log.warn({ shard, error: error.message }, `the planner tries this later: ${reason}`),
       ...{ clock, random, onFatal, monitor: node.monitor },
+      settings: options.plannerSettings,
       ...options.paces?.planner,
     });
   }

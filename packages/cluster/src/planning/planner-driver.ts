@@ -38,7 +38,7 @@ export interface PlannerDriverOptions extends ControllerContext {
   readonly split: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
   readonly merge: (shard: number, into: number) => Promise<unknown>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
-  readonly settings?: PlannerSettings;
+  readonly settings?: PlannerSettings | undefined;
   /** The time for which a new leader collects reports from the other nodes before it plans. */
   readonly listenMs?: number;
   /** The interval between two plans. */

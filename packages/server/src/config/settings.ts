@@ -294,6 +294,13 @@ class SettingTable {
     details:
       "It [does so](../operate/operations.md#split-a-shard-by-hand) once it has more than three nodes. Until the first split, a node does not start with another number.",
   };
+  readonly "split-load": Setting<number> = {
+    type: integer(1, 1_000_000_000),
+    default: 2_000,
+    argument: "N",
+    help: "cluster: commands per second below which the planner does not split a shard for its load",
+    details: "Give every node the same number. See [the planner](../design/sharding.md#planner).",
+  };
   readonly "replicas": Setting<number | undefined> = {
     type: replicaCount,
     defaultText: "3",

@@ -59,6 +59,7 @@ export class WholeNode implements NodeUnderTest {
       machine: { openLinks, ownHosts: () => [], measure: () => usage },
       node: () => this.#node,
       shards: swarm.shards,
+      plannerSettings,
       paces: pacesOf(swarm),
       version: "simulated",
       isExternalLog: swarm.isExternalLog,
@@ -293,14 +294,18 @@ export class WholeNode implements NodeUnderTest {
   }
 }
 
+const plannerSettings = {
+  ...defaultPlannerSettings,
+  ...{ lostMs: 2_000, healthyMs: 200, moveCooldownMs: 500, leaderCooldownMs: 300 },
+  // Only operators split shards: a simulated node has room for few groups.
+  shardsPerNodeMax: 0,
+};
+
 /** Returns waits that are short enough for nodes to join, and for the planner to act, during the faults. */
 function pacesOf({ plans, placements, nodes, initialMembers }: ClusterSwarm): ControlPaces {
-  const waits = { lostMs: 2_000, healthyMs: 200, moveCooldownMs: 500, leaderCooldownMs: 300 };
-  // Only operators split shards: a simulated node has room for few groups.
-  const settings = { ...defaultPlannerSettings, ...waits, shardsPerNodeMax: 0 };
   return {
     reportMs: placements > 0 || nodes > initialMembers ? 250 : 500,
-    planner: plans ? { settings, listenMs: 100, checkIntervalMs: 100 } : { listenMs: Infinity },
+    planner: plans ? { listenMs: 100, checkIntervalMs: 100 } : { listenMs: Infinity },
   };
 }
 
