@@ -1,9 +1,12 @@
 /** Shards of a cluster are merged while clients write. */
 import { lsn } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
-import { expect, test } from "vitest";
+import { StateStore } from "@quipu/store";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { requestMerge } from "../src/admin/merge-shards.ts";
+import { requestSplit } from "../src/admin/split-shard.ts";
 import { bytesOf, Counting, expectOneState } from "./counting.ts";
 
 async function started(nodes: number, shards: number, initialEngine = "raft"): Promise<PlacedCluster> {
@@ -84,6 +87,46 @@ test("if the sender dies when the source has just frozen, another node sends eve
   await untilMerged(cluster, 1, [client]);
   await expectOneState(cluster);
   cluster.allFine();
+});
+
+test("a shard ends only when most replicas of its split child have a checkpoint", async () => {
+  const cluster = await started(3, 2);
+  const stalled: (() => void)[] = [];
+  const update = Reflect.get(StateStore.prototype, "update");
+  const spy = vi.spyOn(StateStore.prototype, "update").mockImplementation(async function (this: StateStore, ...all) {
+    if (all[0] === 2) await new Promise<void>((resolve) => stalled.push(resolve));
+    return update.apply(this, all);
+  });
+  onTestFinished(() => spy.mockRestore());
+  await cluster.result(requestSplit(cluster.host(1).up, 1, SlotSet.of([[9_000, 16_383]])));
+  await cluster.until(() => stalled.length === 3 && cluster.host(1).up.topology?.map?.splits.length === 0);
+  spy.mockRestore();
+  stalled[0]?.();
+  await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
+  await cluster.run(5_000);
+  expect(cluster.host(1).up.shards.map.shards).toEqual([0, 1, 2]);
+  stalled[1]?.();
+  await untilMerged(cluster, 1, [new Counting(cluster, 1, "")]);
+});
+
+test("a flush does not reach the target while the source is frozen", async () => {
+  const cluster = await started(1, 2, "local");
+  const [client, caller] = [new Counting(cluster, 1, ""), new RecordingCaller()];
+  const shards = cluster.host(1).up.openShards;
+  if (shards === undefined) throw new Error("no shards");
+  const { handler } = shards.of(0);
+  const submit = handler.submit.bind(handler);
+  const held: Parameters<typeof submit>[] = [];
+  handler.submit = (...request): void => (shards.of(1).machine.isFrozen ? void held.push(request) : submit(...request));
+  await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
+  await cluster.until(() => held.length > 0);
+  client.handler.submit(caller, 0, { type: "write", command: { type: "flush", database: 5 } });
+  await cluster.run(100);
+  expect(held.filter(([, , each]) => each.type === "write" && each.command.type === "flush")).toEqual([]);
+  handler.submit = submit;
+  for (const request of held) submit(...request);
+  await cluster.until(() => caller.replies.length === 1);
+  expect([caller.replies, shards.map.shards]).toEqual([["0:ok"], [0]]);
 });
 
 test("a node that was down until the source was deleted starts, and deletes it too", async () => {

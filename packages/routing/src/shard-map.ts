@@ -48,6 +48,8 @@ export interface ShardMerge {
 /** A merge in progress. While it is "copying", it may be cancelled. Once it is "certain", it is always completed. */
 export interface AnnouncedMerge extends ShardMerge {
   readonly phase: "copying" | "certain" | "cancelled";
+  /** The shards that were split from the source, each with a node that has a checkpoint of it. */
+  readonly storedChildren?: readonly (readonly [child: number, node: number])[] | undefined;
 }
 
 /** The parts of a map besides its ranges: epochs, splits and merges. */
@@ -275,7 +277,7 @@ export class ShardMap implements ShardHistory {
   join(id: number): ShardMap {
     const announced = this.merges.find((merge) => merge.id === id);
     if (announced === undefined) return this;
-    const { phase, ...merge } = announced;
+    const { phase, storedChildren: _, ...merge } = announced;
     const { source, target } = merge;
     invariant(phase === "certain", `merge ${id} is completed, although it is ${phase}`);
     const joined = this.slotsOf(source).with(this.slotsOf(target));

@@ -3,14 +3,17 @@
  * its work from the metadata, so another node continues if this one fails.
  *
  *   leader of the target   lets its log jump above that of the source; cleans up after a cancelled merge
+ *   every node             confirms its checkpoints of the shards that were split from the source
  *   leader of the source   sends its entries to the target, and freezes it (merge-attempt.ts)
  *   both                   update the shard map
  *   every node             deletes the source a little later
  */
+import { nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError, type Random } from "@quipu/core";
 import type { AnnouncedMerge } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
+import { storedUpTo } from "../logs/stored-positions.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 import { MergeAttempt, MergeRefused } from "./merge-attempt.ts";
 
@@ -70,8 +73,39 @@ export class MergeController {
       this.#lead(merge.target, () => this.#asTarget(merge));
       if (merge.phase !== "cancelled") this.#lead(merge.source, () => this.#asSource(merge));
     }
+    for (const merge of merges) if (merge.phase === "copying") await this.#confirmChildren(merge);
     for (const { source } of merged)
       if (!this.#loop.isClosed && this.#mayDelete(source)) await (this.#deleting = this.#delete(source));
+  }
+
+  /**
+   * Returns the shards that still need the source. Until a split child has a checkpoint, its state is on disk only as the
+   * files and the log of its parent. So a majority of its replicas must have one before the parent ends.
+   */
+  #dependentsOf({ source, phase, storedChildren = [] }: AnnouncedMerge): readonly number[] {
+    const { topology } = this.#options;
+    return (topology.map?.shards ?? []).filter((shard) => {
+      if (phase !== "copying" || topology.map?.originOf(shard)?.shard !== source) return false;
+      const confirmed = storedChildren.filter(([child]) => child === shard);
+      return 2 * confirmed.length <= topology.placementOf(shard).nodes.length;
+    });
+  }
+
+  async #confirmChildren(announced: AnnouncedMerge): Promise<void> {
+    const { shards, topology, member } = this.#options;
+    const node = nodeOf(member);
+    const newsOf = (merge: AnnouncedMerge): readonly (readonly [number, number])[] =>
+      this.#dependentsOf(merge).flatMap((child) => {
+        const replica = shards.find(child);
+        const isKnown = merge.storedChildren?.some((each) => each[0] === child && each[1] === node) === true;
+        return isKnown || replica === undefined || storedUpTo(replica) === 0 ? [] : [[child, node] as const];
+      });
+    if (newsOf(announced).length === 0) return;
+    const confirm = (merge: AnnouncedMerge): AnnouncedMerge => ({
+      ...merge,
+      storedChildren: [...(merge.storedChildren ?? []), ...newsOf(merge)],
+    });
+    await topology.changeMap((map) => map.with({ merges: map.merges.map(confirm) }));
   }
 
   /** Starts `work` if this node leads the shard. It goes on if the leadership ends, until another node takes over. */
@@ -112,6 +146,7 @@ export class MergeController {
     // This node may still be applying earlier splits and merges of the two shards.
     const isReady = source.machine.epoch >= merge.sourceEpoch - 1 && !source.machine.isSplitting;
     if (!isReady || shards.map.epochOf(merge.target) !== merge.targetEpoch - 1 || !this.#hasJumped(merge)) return;
+    if (this.#dependentsOf(merge).length > 0) return;
     const isClosed = (): boolean => this.#loop.isClosed;
     const attempt = random.uint32() * 2 ** 20 + random.below(2 ** 20);
     try {

@@ -19,7 +19,8 @@ const stateFormat = 1;
  * Exceeding it means a bug in the caller.
  */
 const registersMax = 4 * shardsMax + 64;
-const stateBytesMax = 512 * 1024;
+/** A KiB for each shard, also for one that has ended, and as much again for the shard map and the rest. */
+const stateBytesMax = 2 * 1024 * shardsMax;
 
 export interface MetadataCommand {
   /** A random id, by which the caller recognizes its command, even if it is in the log twice. */

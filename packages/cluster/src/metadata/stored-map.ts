@@ -59,7 +59,7 @@ export function fromStoredMap(stored: StoredMap): ShardMap {
       ...(nextShard === undefined ? {} : { nextShard }),
       splits: splits.map(fromStored),
       past: past.map(fromStored),
-      merges: merges.map((merge) => ({ ...fromStoredMerge(merge), phase: merge.phase })),
+      merges: merges.map((merge) => ({ ...merge, ...fromStoredMerge(merge) })),
       merged: merged.map(fromStoredMerge),
       lastMergeId,
     },

@@ -23,6 +23,9 @@ const replicasDefault = 3;
 /** The largest node registry. It leaves most of the metadata to the shards, and 768 bytes to each of 128 nodes. */
 const registryBytesMax = 96 * 1024;
 
+/** No split or merge begins in a larger map, so that it cannot fill the metadata. The planner uses half of it. */
+const mapBytesMax = 512 * 1024;
+
 const mapFormat: RegisterFormat<ShardMap> = { parse: (json) => fromStoredMap(json as StoredMap), toJson: toStoredMap };
 const numbersSchema = z.array(z.number());
 
@@ -122,7 +125,14 @@ export class Topology {
   }
 
   changeMap(step: (present: ShardMap) => ShardMap): Promise<ShardMap> {
-    return this.#map.change((present) => step(present ?? ShardMap.even(1)));
+    return this.#map.change((present = ShardMap.even(1)) => {
+      const next = step(present);
+      const isAnnouncement = next.nextShard > present.nextShard || next.lastMergeId > present.lastMergeId;
+      if (!isAnnouncement || JSON.stringify(toStoredMap(next)).length <= mapBytesMax) return next;
+      const text =
+        "the shard map and its history have too many ranges of slots, so shards are no longer split or merged";
+      throw new QuipuError("INVALID_ARGUMENT", text);
+    });
   }
 
   /**

@@ -15,7 +15,7 @@ const magic = 0x31444d51;
 const headerBytes = 8;
 
 /** Chains and maps take kilobytes. This is not a database for larger data. */
-const fileBytesMax = 1024 * 1024;
+const fileBytesMax = 4 * 1024 * 1024;
 
 interface Register {
   readonly version: number;

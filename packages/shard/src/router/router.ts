@@ -549,11 +549,31 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       },
       asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, answered, replyQueue.user),
     };
-    runDivided(divided, routes, (outcome) => {
+    const answer = (outcome: OutcomeValue | QuipuError): void => {
       if (outcome instanceof QuipuError) replyQueue.fail(place, outcome);
       else replyQueue.deliver(place, outcome);
       replyQueue.flush();
+    };
+    this.#afterFreezes(replyQueue, place, () => runDivided(divided, routes, answer));
+  }
+
+  /**
+   * Begins a command on all shards once no source of a merge is frozen. A flush of the target makes the merge begin again,
+   * so a client that repeats its flush would otherwise keep the source frozen for ever.
+   */
+  #afterFreezes(replyQueue: ReplyQueue, place: number, begin: () => void): void {
+    const { merges, shards } = this.#presentMap();
+    const request = { type: "databaseSize", database: 0 } as const;
+    const requests = merges.flatMap(({ source }) => (shards.includes(source) ? [{ shard: source, request }] : []));
+    if (requests.length === 0) return begin();
+    const finish = guarded(replyQueue, (answers) => {
+      const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
+      if (failure === undefined || failure instanceof SentBack) replyQueue.sendInTurn(place, begin);
+      else replyQueue.fail(place, failure);
     });
+    new Gathering(requests, finish, () => replyQueue.flush()).ask(replyQueue.user, (shard, from, read) =>
+      this.#read(shard, from, 0, read),
+    );
   }
 
   #refuse(replyQueue: ReplyQueue, place: number, why: string): void {
@@ -612,7 +632,10 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     // A merge makes a shard run the command again, which must not come after the caller's next one.
     if (operation.type === "flush" || this.map.merges.length > 0) {
       const [take, alone] = [this.#parked.keep(operation), replyQueue.take(tag, slotNone)];
-      return replyQueue.sendAlone(alone, () => this.#spread(replyQueue, alone, take(), this.#inOrder));
+      return replyQueue.sendAlone(alone, () => {
+        const copy = take();
+        this.#afterFreezes(replyQueue, alone, () => this.#spread(replyQueue, alone, copy, this.#inOrder));
+      });
     }
     const place = replyQueue.take(tag, slotMany);
     if (replyQueue.admits(slotMany)) this.#spread(replyQueue, place, operation, this.#inOrder);
