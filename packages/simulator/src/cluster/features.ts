@@ -107,9 +107,9 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "whole archive restored": ({ archives }) => archives,
   "earlier moment restored": (swarm) => swarm.archives && runs("bank")(swarm),
   "spooled log read": ({ isFollowed, standbyLoadMs }) => isFollowed && standbyLoadMs > 0,
-  "restored across a merge": ({ archives, merges, shards }) => archives && merges > 0 && shards > 1,
-  "standby followed a merge": ({ isFollowed, merges, shards }) => isFollowed && merges > 0 && shards > 1,
-  "recovered across a merge": ({ recovers, merges, shards }) => recovers && merges > 0 && shards > 1,
+  "restored across a merge": (swarm) => swarm.archives && mergesEarly(swarm),
+  "standby followed a merge": (swarm) => swarm.isFollowed && mergesEarly(swarm),
+  "recovered across a merge": (swarm) => swarm.recovers && mergesEarly(swarm),
   "standby took over": ({ isFollowed }) => isFollowed,
   "standby switched over": ({ isFollowed }) => isFollowed,
   "lost majority recovered": ({ recovers }) => recovers,
@@ -191,4 +191,9 @@ export class EffectSummary {
 /** Only a node that the others can do without gets damage, and only after a checkpoint. Calmer runs get there. */
 function hasBadBlocks({ badBlocks, nodes, checkpointIntervalMs, opportunism }: ClusterSwarm): boolean {
   return badBlocks > 0 && opportunism === 0 && nodes >= 3 && checkpointIntervalMs <= 1_000;
+}
+
+/** Splits keep their shards from merging for much of a run. */
+function mergesEarly({ merges, shards, splits }: ClusterSwarm): boolean {
+  return merges > 0 && shards > 1 && splits === 0;
 }
