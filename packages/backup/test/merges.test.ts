@@ -105,7 +105,7 @@ async function start(nodes = 1) {
     },
     /** Restores into a new cluster, and adds 1 to the key there. */
     restore: async (selector: Omit<RestoreSelector, "from"> = {}) => {
-      const other = new PlacedCluster(1, { shards: undefined });
+      const other = new PlacedCluster(1, { shards: 2 });
       other.isAlone = true;
       const choice = new RestoreChoice(place, { from: "the place", ...selector });
       const { keys } = await choice.use(({ backup, later }) => restoreInto(other, backup, { later, keepsLocks: true }));

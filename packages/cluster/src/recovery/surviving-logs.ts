@@ -117,63 +117,15 @@ export async function replaySurvivingLogs(
 ): Promise<SurvivingLogs> {
   if (!(await isUsed(options.disk, clusterWalDirectory))) throw damaged(`${clusterWalDirectory}/ is gone`);
   const { state, segmentsOf } = await readStoredMetadata(metadata, present);
-  const [topology, voided] = [topologyOf(state.registers), new VoidedCommands(readOnly(state.registers))];
   const wal = await WriteAheadLog.open(clusterWal(options));
   try {
     const { voters, isMember, isAlone } = await votersOf(wal, present);
     if (!isMember) throw notAMember(voters);
-    let map = topology.map ?? ShardMap.even(1);
-    const planned = interrupted && fromStoredMap(interrupted.map);
-    const merges = [...map.merged, ...map.merges.filter(({ phase }) => phase === "certain")];
-    const splitChildren = new Map<number, CounterMachine>();
-    const shards: ShardCopy[] = [];
-    const elsewhere: ShardElsewhere[] = [];
-    const replay = async (shard: number): Promise<ShardCopy> => {
-      const segments = options.failpoint === "recovery-without-log" ? [] : segmentsOf(shard);
-      if (segments === undefined) throw damaged(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
-      const { store } = options;
-      let machine = new CounterMachine({ seed: options.random.uint32() });
-      await loadMachine(store, shard, machine);
-      const storedPosition = machine.appliedLsn;
-      if (storedPosition === 0) machine = splitChildren.get(shard) ?? machine;
-      const stateSplits: StateSplit[] = [];
-      const hashes = new Map<Lsn, string>();
-      const replayed = await replayShard(wal, segments, machine, (position, record) => {
-        apply(machine, position, voided.mark(shard, position, record), stateSplits);
-        hashes.set(position, machine.stateHash());
-        if (machine.appliedMerge !== undefined) merges.push(machine.appliedMerge);
-      });
-      for (const { split, child } of stateSplits) splitChildren.set(split.child, child);
-      const splits = stateSplits.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving }));
-      map = map.learn({ past: [], splits });
-      const claim = claimIn(map, shard, machine);
-      const kept = { keptRecords: hashes.size, position: machine.appliedLsn, hashes };
-      return { shard, storedPosition, ...replayed, ...kept, claim, machine, store, isOwn: true };
-    };
-    // Go in ascending order: the replay may reveal a split that the stored map lacks, and its child has a higher number.
-    for (let shard = 0; shard < Math.max(map.nextShard, planned?.nextShard ?? 0); shard++) {
-      const split = map.splits.find(({ child }) => child === shard);
-      const isBorn = shards.some(({ claim }) => claim.shard === split?.shard && claim.epoch >= split.epoch);
-      const isPresent = isBorn || map.shards.includes(shard);
-      // The copy of a merged shard is needed if that of its target is from before the takeover.
-      if (!isPresent && map.endOf(shard) === undefined && planned?.shards.includes(shard) !== true) continue;
-      const placement = topology.placementOf(shard);
-      const nodes = placement.isEverywhere ? voters.map(nodeOf) : replicaNodes(placement);
-      const isOverwritten = interrupted?.copied.includes(shard) === true;
-      const isHere = !isOverwritten && hasCopy(placement, present.node);
-      if (isPresent && !isHere) elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
-      // If the shard was moving here and its data has arrived, this node has served it and may be ahead of all others.
-      if (!isHere && (isOverwritten || !isPresent || !nodes.includes(present.node))) continue;
-      const mayBeDeleted =
-        !isPresent || map.mergeOf(shard)?.source === shard || planned?.shards.includes(shard) === false;
-      try {
-        const copy = await replay(shard);
-        if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
-      } catch (error) {
-        const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
-        if (!isDamage || (isHere && !mayBeDeleted)) throw error;
-      }
-    }
+    const { map, merges, shards, elsewhere } = await replayShards(
+      options,
+      { state, segmentsOf, wal, present, voters },
+      interrupted,
+    );
     // If this node is the only voter, the cluster can have lost only a log in an external service.
     if (isAlone && elsewhere.length === 0 && shards.every(({ missing }) => missing === undefined)) {
       throw nothingToRecover("is that of its cluster's only voter, which needs no other node: start it as usual");
@@ -185,6 +137,73 @@ export async function replaySurvivingLogs(
   } finally {
     await wal.close();
   }
+}
+
+interface OpenedDirectory extends StoredMetadata {
+  readonly wal: WriteAheadLog;
+  readonly present: ClusterIdentity;
+  readonly voters: readonly MemberId[];
+}
+
+async function replayShards(
+  options: SurvivingLogsOptions,
+  { state, segmentsOf, wal, present, voters }: OpenedDirectory,
+  interrupted: Recovery | undefined,
+): Promise<Pick<SurvivingLogs, "map" | "merges" | "shards" | "elsewhere">> {
+  const [topology, voided] = [topologyOf(state.registers), new VoidedCommands(readOnly(state.registers))];
+  let map = topology.map ?? ShardMap.even(1);
+  const planned = interrupted && fromStoredMap(interrupted.map);
+  const merges = [...map.merged, ...map.merges.filter(({ phase }) => phase === "certain")];
+  const splitChildren = new Map<number, CounterMachine>();
+  const shards: ShardCopy[] = [];
+  const elsewhere: ShardElsewhere[] = [];
+  const replay = async (shard: number): Promise<ShardCopy> => {
+    const segments = options.failpoint === "recovery-without-log" ? [] : segmentsOf(shard);
+    if (segments === undefined) throw damaged(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
+    const { store } = options;
+    let machine = new CounterMachine({ seed: options.random.uint32() });
+    await loadMachine(store, shard, machine);
+    const storedPosition = machine.appliedLsn;
+    if (storedPosition === 0) machine = splitChildren.get(shard) ?? machine;
+    const stateSplits: StateSplit[] = [];
+    const hashes = new Map<Lsn, string>();
+    const replayed = await replayShard(wal, segments, machine, (position, record) => {
+      apply(machine, position, voided.mark(shard, position, record), stateSplits);
+      hashes.set(position, machine.stateHash());
+      if (machine.appliedMerge !== undefined) merges.push(machine.appliedMerge);
+    });
+    for (const { split, child } of stateSplits) splitChildren.set(split.child, child);
+    const splits = stateSplits.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving }));
+    map = map.learn({ past: [], splits });
+    const claim = claimIn(map, shard, machine);
+    const kept = { keptRecords: hashes.size, position: machine.appliedLsn, hashes };
+    return { shard, storedPosition, ...replayed, ...kept, claim, machine, store, isOwn: true };
+  };
+  // Go in ascending order: the replay may reveal a split that the stored map lacks, and its child has a higher number.
+  for (let shard = 0; shard < Math.max(map.nextShard, planned?.nextShard ?? 0); shard++) {
+    const split = map.splits.find(({ child }) => child === shard);
+    const isBorn = shards.some(({ claim }) => claim.shard === split?.shard && claim.epoch >= split.epoch);
+    const isPresent = isBorn || map.shards.includes(shard);
+    // The copy of a merged shard is needed if that of its target is from before the takeover.
+    if (!isPresent && map.endOf(shard) === undefined && planned?.shards.includes(shard) !== true) continue;
+    const placement = topology.placementOf(shard);
+    const nodes = placement.isEverywhere ? voters.map(nodeOf) : replicaNodes(placement);
+    const isOverwritten = interrupted?.copied.includes(shard) === true;
+    const isHere = !isOverwritten && hasCopy(placement, present.node);
+    if (isPresent && !isHere) elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
+    // If the shard was moving here and its data has arrived, this node has served it and may be ahead of all others.
+    if (!isHere && (isOverwritten || !isPresent || !nodes.includes(present.node))) continue;
+    const mayBeDeleted =
+      !isPresent || map.mergeOf(shard)?.source === shard || planned?.shards.includes(shard) === false;
+    try {
+      const copy = await replay(shard);
+      if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
+    } catch (error) {
+      const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
+      if (!isDamage || (isHere && !mayBeDeleted)) throw error;
+    }
+  }
+  return { map, merges, shards, elsewhere };
 }
 
 /** Returns the slots of a replayed shard. Throws LOG_CORRUPT if its state lacks a split that the map has. */
