@@ -9,6 +9,8 @@ import type { Peer } from "./services.ts";
 
 const wholeTimeoutMs = 60_000;
 const lookPauseMs = 50;
+/** No more nodes can bootstrap a cluster. The others join it. */
+const initialMembersMax = 7;
 
 /** The engine that stores a cluster's log. */
 export interface Engine {
@@ -48,7 +50,9 @@ export async function startCluster(
   if (nodes === 1) {
     servers.set("n1", await ChildServer.prepare({ dataDirectory: path.join(directory.path, "n1"), extraArguments }));
   } else {
-    const cluster = await LocalCluster.prepare({ directory: directory.path, nodes, extraArguments });
+    const initial = Math.min(nodes, initialMembersMax);
+    const cluster = await LocalCluster.prepare({ directory: directory.path, nodes: initial, extraArguments });
+    while (cluster.nodes.length < nodes) await cluster.prepareJoiner();
     for (const { name, server } of cluster.nodes) servers.set(name, server);
   }
   const on = engine === undefined ? "" : ` on ${engine.name}`;
@@ -56,7 +60,9 @@ export async function startCluster(
   const cluster = new QuipuCluster(name, directory, servers);
   try {
     // Start them together: a cluster is bootstrapped only when all its listed nodes run.
-    await Promise.all([...servers.values()].map((server) => server.restart()));
+    const all = [...servers.values()];
+    await Promise.all(all.slice(0, initialMembersMax).map((server) => server.restart()));
+    for (const server of all.slice(initialMembersMax)) await server.restart();
     await cluster.untilWhole();
   } catch (error) {
     await cluster.stop();
