@@ -19,7 +19,6 @@ const goal = 0.9;
 const series = [
   { shards: undefined, colour: "#000" },
   { shards: 10, colour: "#999" },
-  { shards: 100, colour: "#1a7" },
   { shards: 1_000, colour: "#27c" },
 ] as const;
 
