@@ -19,7 +19,7 @@ const keyCount = 100_000;
 const secondsPerRun = 5;
 const pairsMax = 3;
 /** Each node compiles its code for about ten seconds of processor time. Until then, an addition costs several times more. */
-const warmUpSecondsPerNode = 8;
+const warmUpSecondsPerNode = 15;
 /** The planner measures for ten seconds after a split. A layout that lasts longer under load is its last. */
 const steadySeconds = 12;
 const planningSecondsMax = 240;
@@ -35,7 +35,7 @@ export async function benchmarkGrowth(options: BenchOptions): Promise<void> {
     await withCluster(6, "one each", options, async (six) => {
       await compare("SDK", [six], three, 1.2, options);
       // Only the code that forwards is still cold.
-      for (const each of [six, three]) await warmUp("ioredis on any node", each, options.scale / 3);
+      for (const each of [six, three]) await warmUp("ioredis on any node", each, options.scale / 2);
       await compare("ioredis on any node", [six], three, 1.5, options);
     });
   });
