@@ -12,6 +12,9 @@ import { type MixedWorkload, named, numberOf, type ReadState, scriptCall, type W
 /** The number of counters: enough that every shard has some. */
 const countersCount = 8;
 const requestsMax = 6;
+/** The pipelines of scripts at the end of a run that had none, and by how much the pauses between them grow. */
+const lastTriesMax = 4;
+const lastPauseUs = 500_000;
 
 /** What all clients together know of a counter. */
 interface Counter {
@@ -42,7 +45,13 @@ export class PipelineWorkload implements MixedWorkload {
   }
 
   async finish(): Promise<void> {
-    if (this.#hasScripts) await this.#send(true);
+    const { asker, effects } = this.#options;
+    // A node may still refuse writes, after a switchover or a shortage.
+    for (let tries = 0; this.#hasScripts && tries < lastTriesMax; tries++) {
+      if (effects.get("scripts pipelined over shards") > 0) return;
+      await asker.pause(tries * lastPauseUs + 1);
+      await this.#send(true);
+    }
   }
 
   async #send(usesScripts: boolean): Promise<void> {
@@ -52,7 +61,10 @@ export class PipelineWorkload implements MixedWorkload {
     const add: HandlerRequest = { type: "add", database, bytes: key, start: 0, end: key.length, delta: 1 };
     const read: HandlerRequest = { type: "readInOrder", operation: { type: "get", database, key } };
     const script = (): HandlerRequest => {
-      const keys = [counter.name, `beside ${random.below(countersCount)}`];
+      // Mostly a key of another shard, even if that shard has few slots.
+      const others = Array.from({ length: random.chance(1, 8) ? 1 : 32 }, () => `beside ${random.below(64)}`);
+      const other = others.find((each) => asker.shardOf(named(each).key) !== asker.shardOf(key));
+      const keys = [counter.name, other ?? "beside"];
       return { type: "write", command: scriptCall("return redis.call('INCR', KEYS[1])", keys) };
     };
     const requests = Array.from({ length: usesScripts ? 2 * requestsMax : 1 + random.below(requestsMax) }, () => {
