@@ -46,7 +46,12 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     const leaving = SlotSet.of((slots ?? half()).map(({ first, last }) => [first, last]));
     const split = await requestSplit(admin.node, shard, leaving);
     const wait = { timeoutMs: untilMs - admin.clock.monotonicMs(), pollMs };
-    if (!(await waitUntil(admin.clock, wait, () => admin.node.shards.map.shards.includes(split.child)))) {
+    // The next split or merge is checked against the cluster's map, which follows that of the node.
+    const isDone = (): boolean =>
+      [admin.node.shards.map, admin.node.topology?.map].every((map) =>
+        map?.past.some(({ child }) => child === split.child),
+      );
+    if (!(await waitUntil(admin.clock, wait, isDone))) {
       const isLeaderless = admin.node.shards.isLeaderless?.(shard) === true;
       const why = isLeaderless ? "it has no leader at present" : "its replicas do not have the new shard yet";
       throw new QuipuError("INDOUBT", `shard ${shard} is being split: ${why}; quipu shards shows when it is done`);
