@@ -91,8 +91,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
   "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
   "shard split": ({ splits }) => splits > 0,
-  "merge announced": ({ merges, shards }) => merges > 0 && shards > 1,
-  "shards merged": ({ merges, shards }) => merges > 0 && shards > 1,
+  "merge announced": hasMerges,
+  "shards merged": hasMerges,
   "shard moved": ({ placements }) => placements > 0,
   "planner changed a placement": ({ plans }) => plans,
   "node left the cluster": ({ grows }) => grows,
@@ -107,9 +107,9 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "whole archive restored": ({ archives }) => archives,
   "earlier moment restored": (swarm) => swarm.archives && runs("bank")(swarm),
   "spooled log read": ({ isFollowed, standbyLoadMs }) => isFollowed && standbyLoadMs > 0,
-  "restored across a merge": (swarm) => swarm.archives && mergesEarly(swarm),
-  "standby followed a merge": (swarm) => swarm.isFollowed && mergesEarly(swarm),
-  "recovered across a merge": (swarm) => swarm.recovers && mergesEarly(swarm),
+  "restored across a merge": (swarm) => swarm.archives && hasMerges(swarm),
+  "standby followed a merge": (swarm) => swarm.isFollowed && hasMerges(swarm),
+  "recovered across a merge": (swarm) => swarm.recovers && hasMerges(swarm),
   "standby took over": ({ isFollowed }) => isFollowed,
   "standby switched over": ({ isFollowed }) => isFollowed,
   "lost majority recovered": ({ recovers }) => recovers,
@@ -132,7 +132,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "script called by its hash": runs("scripts"),
   "script run over shards": (swarm) => runs("scripts")(swarm) && runs("bank")(swarm) && hasShards(swarm),
   "event read": runs("scripts"),
-  "event read after a merge": (swarm) => runs("scripts")(swarm) && swarm.merges > 0 && swarm.shards > 1,
+  "event read after a merge": (swarm) => runs("scripts")(swarm) && hasMerges(swarm),
   "event read from another node": (swarm) => runs("scripts")(swarm) && swarm.placements > 0,
   "hash changed": (swarm) => swarm.usesHashes || runs("hashes")(swarm),
   "hash changed over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),
@@ -142,7 +142,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "key renamed over shards": (swarm) => runs("renames")(swarm) && hasShards(swarm),
   "request repeated": runs("repeats"),
   "request repeated after a split": (swarm) => runs("repeats")(swarm) && swarm.splits > 0,
-  "request repeated after a merge": (swarm) => runs("repeats")(swarm) && swarm.merges > 0 && swarm.shards > 1,
+  "request repeated after a merge": (swarm) => runs("repeats")(swarm) && hasMerges(swarm),
   "idempotency key of two users": runs("users"),
   "user refused at its limit": runs("users"),
   "refused for lack of memory": hasShortages,
@@ -193,7 +193,6 @@ function hasBadBlocks({ badBlocks, nodes, checkpointIntervalMs, opportunism }: C
   return badBlocks > 0 && opportunism === 0 && nodes >= 3 && checkpointIntervalMs <= 1_000;
 }
 
-/** Splits keep their shards from merging for much of a run. */
-function mergesEarly({ merges, shards, splits }: ClusterSwarm): boolean {
-  return merges > 0 && shards > 1 && splits === 0;
+function hasMerges({ merges, shards }: ClusterSwarm): boolean {
+  return merges > 0 && shards > 1;
 }

@@ -163,6 +163,7 @@ export class Healing {
         if (swarm.memberChanges > 0) chaos.letIn(living);
         if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
         if (!load.isResolved || !this.#isConverged()) return;
+        if (!this.#mergeOnce()) return;
         this.#damageOnce();
         load.finish?.();
         if (!load.isResolved) return;
@@ -185,6 +186,15 @@ export class Healing {
         return;
       default:
     }
+  }
+
+  /** Asks for a merge if the faults have let none through, so that the last requests meet one. Returns true if none is due. */
+  #mergeOnce(): boolean {
+    const { swarm, chains, histories, random } = this.#options;
+    if (swarm.merges === 0 || swarm.shards === 1) return true;
+    if (histories.some((_, shard) => chains.placements.hasEnded(shard))) return true;
+    shuffled(this.#living, random)[0]?.operate("merge of shards", { type: "mergeShards", shard: 1, into: 0 });
+    return false;
   }
 
   /** Damages a state file before the last requests. During the faults, the other nodes are seldom sound enough for that. */

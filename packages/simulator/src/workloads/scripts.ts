@@ -81,13 +81,23 @@ export class ScriptWorkload implements MixedWorkload {
     }).run();
   }
 
+  async finish(): Promise<void> {
+    const { merges, placements } = this.#load.swarm;
+    if (merges > 0) await this.#readAfterMerge();
+    if (placements > 0) await this.#readDuringMove();
+  }
+
+  /** Reads the events of one more change of each counter. Many merges end only after the clients. */
+  async #readAfterMerge(): Promise<void> {
+    await Promise.all([this.#call(this.#counters), this.follow(this.#load.hosts, false)]);
+  }
+
   /**
    * Reads events on a node that lacks a shard, or loses it meanwhile. During the faults, few moves get that far before the
    * clients end.
    */
-  async finish(): Promise<void> {
+  async #readDuringMove(): Promise<void> {
     const { asker } = this.#options;
-    if (this.#load.swarm.placements === 0) return;
     // Shard 0 is on every node.
     const keys = Array.from({ length: 64 }, (_, number) => `${counterPrefix}moved ${number}`);
     const key = keys.find((each) => asker.shardOf(bytesOf(each)) !== 0);
