@@ -162,8 +162,7 @@ export class Healing {
         // Only nodes that an operator removed are added again; the others must come back by themselves.
         if (swarm.memberChanges > 0) chaos.letIn(living);
         if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
-        if (!load.isResolved || !this.#isConverged()) return;
-        if (!this.#mergeOnce()) return;
+        if (!this.#mergeOnce() || !load.isResolved || !this.#isConverged()) return;
         this.#damageOnce();
         load.finish?.();
         if (!load.isResolved) return;
@@ -193,7 +192,7 @@ export class Healing {
     const { swarm, chains, histories, random } = this.#options;
     if (swarm.merges === 0 || swarm.shards === 1) return true;
     if (histories.some((_, shard) => chains.placements.hasEnded(shard))) return true;
-    shuffled(this.#living, random)[0]?.operate("merge of shards", { type: "mergeShards", shard: 1, into: 0 });
+    if (!chains.isMerging) shuffled(this.#living, random)[0]?.operate("merge of shards", { type: "mergeShards", shard: 1, into: 0 });
     return false;
   }
 

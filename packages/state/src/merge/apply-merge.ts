@@ -89,7 +89,7 @@ function takeOver(state: State, merge: ShardMerge): void {
 /** Voids the records that are on their way, and returns waiting commands to their senders, as a split does. */
 function beginEpoch(state: State, merge: ShardMerge): void {
   state.waitQueue.returnAll();
-  state.locks.answerAll();
+  state.locks.answerAll(state);
   state.epoch++;
   state.appliedMerge = merge;
 }

@@ -25,7 +25,7 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
   const isMerging = state.merge.progress.importing !== undefined;
   if (!isPresent || isMerging || isHoldInTransaction(state, new SplitRange(leaving))) return failure("CONFLICT");
   state.waitQueue.returnAll();
-  state.locks.answerAll();
+  state.locks.answerAll(state);
   state.epoch = epoch;
   state.slots = staying;
   state.split = command;

@@ -152,15 +152,22 @@ export class LockStore implements EndingTable {
   }
 
   /**
-   * Answers all waiting commands with "not yet" when the shard is split, so that each is sent again to the shard that
+   * Answers all waiting commands with "not yet" at a split or a merge, so that each is sent again to the shard that
    * then has the lock.
    */
-  answerAll(): void {
+  answerAll(now: Now): void {
     for (const lock of this.entries.items()) {
       if (lock.waiters.every(({ answerTo }) => answerTo === null)) continue;
       this.entries.beforeChange(lock.entry);
-      for (const waiter of lock.waiters) this.#answer(waiter, zero);
+      for (const waiter of lock.waiters) if (waiter.answerTo !== null) this.#answerNotYet(waiter, now);
+      this.#schedule(lock);
     }
+  }
+
+  /** The waiter keeps its place while its client's node has time to ask again. */
+  #answerNotYet(waiter: Waiter, now: Now): void {
+    this.#answer(waiter, zero);
+    waiter.due = deadlineIn(this.#options.limits.lockAbsenceMs, now);
   }
 
   /**
@@ -224,11 +231,7 @@ export class LockStore implements EndingTable {
         this.#answer(waiter, nil);
         this.#count(waiter, -1);
         gone.add(waiter);
-      } else {
-        // Its client's node asks again, if it still exists.
-        this.#answer(waiter, zero);
-        waiter.due = deadlineIn(lockAbsenceMs, now);
-      }
+      } else this.#answerNotYet(waiter, now);
     }
     if (gone.size > 0) lock.waiters = lock.waiters.filter((waiter) => !gone.has(waiter));
   }
