@@ -192,7 +192,8 @@ export class Healing {
     const { swarm, chains, histories, random } = this.#options;
     if (swarm.merges === 0 || swarm.shards === 1) return true;
     if (histories.some((_, shard) => chains.placements.hasEnded(shard))) return true;
-    if (!chains.isMerging) shuffled(this.#living, random)[0]?.operate("merge of shards", { type: "mergeShards", shard: 1, into: 0 });
+    if (!chains.isMerging)
+      shuffled(this.#living, random)[0]?.operate("merge of shards", { type: "mergeShards", shard: 1, into: 0 });
     return false;
   }
 
