@@ -277,7 +277,8 @@ export class ShardMap implements ShardHistory {
   join(id: number): ShardMap {
     const announced = this.merges.find((merge) => merge.id === id);
     if (announced === undefined) return this;
-    const { phase, storedChildren: _, ...merge } = announced;
+    const { phase, ...merge } = announced;
+    delete merge.storedChildren;
     const { source, target } = merge;
     invariant(phase === "certain", `merge ${id} is completed, although it is ${phase}`);
     const joined = this.slotsOf(source).with(this.slotsOf(target));

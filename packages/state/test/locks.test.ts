@@ -206,6 +206,13 @@ describe("a split", () => {
     expect(half.run(lock("job", { waitMs: 1 }))).toEqual(["3"]);
   });
 
+  test("gives a waiter its whole time to ask again", () => {
+    const bench = twoClients({ leaseMs: 60_000 });
+    bench.tick(1_999);
+    splitOff(bench, "other").tick(2_999);
+    expect(placesOf(bench)).toEqual(["1 held", "2 waiting"]);
+  });
+
   test("leaves the other locks as they are", () => {
     const bench = splitOff(twoClients(), "other");
     expect(placesOf(bench)).toEqual(["1 held", "2 waiting"]);

@@ -196,7 +196,7 @@ export class RemoteShard implements ShardHandler {
 
   /** The number of commands of this node's clients that were answered. */
   get commandsAnswered(): number {
-    return this.#batches.finishedItems + this.#reads.answered;
+    return this.#batches.finishedCalls + this.#reads.answered;
   }
 
   // RequestHandler

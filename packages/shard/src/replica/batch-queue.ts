@@ -33,7 +33,7 @@ export class BatchQueue {
   #costMax = recordCostMax;
   #queuedBytes = 0;
   #queuedItems = 0;
-  #finishedItems = 0;
+  #finishedCalls = 0;
 
   /** `seed` is the seed for the hash tables of the batches. */
   constructor(limits: ReplicaLimits, seed: number, sharing: LogSharing) {
@@ -65,9 +65,9 @@ export class BatchQueue {
     return this.#queuedItems;
   }
 
-  /** The number of items finished since the start. */
-  get finishedItems(): number {
-    return this.#finishedItems;
+  /** The sum of {@link Batch.callCount} of the batches finished since the start. */
+  get finishedCalls(): number {
+    return this.#finishedCalls;
   }
 
   get hasTooManyItems(): boolean {
@@ -165,7 +165,7 @@ export class BatchQueue {
    */
   finished(batch: Batch): void {
     this.#queuedItems -= batch.itemCount;
-    this.#finishedItems += batch.itemCount;
+    this.#finishedCalls += batch.callCount;
   }
 
   /** Finishes a batch whose callers were answered while its record is still in flight. */

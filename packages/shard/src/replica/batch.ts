@@ -33,6 +33,8 @@ export class Batch {
   #tags: Int32Array = new Int32Array(firstItems);
   #places: Int32Array = new Int32Array(firstItems);
   #itemCount = 0;
+  /** The operations of SDK batches, less one for each batch. */
+  #batchedCount = 0;
   /** The requests of the items at `placeRead`, in item order. `failures` does the same for `placeFailure`. */
   readonly reads: ReadRequest[] = [];
   readonly failures: QuipuError[] = [];
@@ -80,6 +82,11 @@ export class Batch {
 
   get itemCount(): number {
     return this.#itemCount;
+  }
+
+  /** The number of commands as clients count them: each operation of an SDK batch is one. */
+  get callCount(): number {
+    return this.#itemCount + this.#batchedCount;
   }
 
   get isEmpty(): boolean {
@@ -160,6 +167,7 @@ export class Batch {
     const place = this.builder.command(command, bytesMax, caller.user);
     if (place < 0) return false;
     this.cost += costOf(command);
+    if (command.type === "session") this.#batchedCount += command.operations.length - 1;
     if (isStep(command)) this.#steps.add(place);
     this.push(caller, tag, place);
     return true;
@@ -218,6 +226,7 @@ export class Batch {
     // A connection that is gone must not be kept alive by a spare batch.
     this.#callers.fill(undefined, 0, this.#itemCount);
     this.#itemCount = 0;
+    this.#batchedCount = 0;
     this.reads.length = 0;
     this.#readBytes = 0;
     this.failures.length = 0;

@@ -289,7 +289,7 @@ export class Replica implements ReplicaHandler {
     return {
       queuedBytes: this.#batches.queuedBytes,
       queuedItems: this.#batches.queuedItems,
-      commandsAnswered: this.#batches.finishedItems + this.#reads.answered,
+      commandsAnswered: this.#batches.finishedCalls + this.#reads.answered,
       recordsApplied: this.#recordsApplied,
       recordBytesApplied: this.#recordBytesApplied,
       clockDoubt: this.#logClock.doubt,
