@@ -53,6 +53,7 @@ test("by default, the server listens on the fixed ports of this machine only", (
     adminSecrets: [],
     cluster: undefined,
     shards: undefined,
+    splitLoad: 2_000,
     replicas: undefined,
     commitProtocol: "two",
     engine: undefined,

@@ -21,6 +21,8 @@ test("every two features meet in some seed, except that a service loses batches 
   expect(apart).toEqual([
     "operator switched the engine / lost batches refused",
     "operator chose the leader / lost batches refused",
+    "merge announced / lost batches refused",
+    "shards merged / lost batches refused",
     "shard moved / lost batches refused",
     "planner changed a placement / lost batches refused",
     "node left the cluster / lost batches refused",
@@ -28,7 +30,12 @@ test("every two features meet in some seed, except that a service loses batches 
     "archive complete / lost batches refused",
     "whole archive restored / lost batches refused",
     "earlier moment restored / lost batches refused",
+    "restored across a merge / lost batches refused",
+    "standby followed a merge / lost batches refused",
+    "recovered across a merge / lost batches refused",
+    "lost batches refused / event read after a merge",
     "lost batches refused / event read from another node",
+    "lost batches refused / request repeated after a merge",
   ]);
 });
 

@@ -42,7 +42,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     badBlocks: hasBadBlocks && fixed.isExternalLog !== true && fixed.nodes !== 1 ? 5_000 : 0,
     standbyLoadMs: new SeededRandom((seed ^ standbyLoadSeed) >>> 0).chance(1, 2) ? 1_100 : 0,
     portsRefuse: new SeededRandom((seed ^ refusalSeed) >>> 0).chance(1, 2),
-    merges: new SeededRandom((seed ^ mergeSeed) >>> 0).chance(1, 3) && mayArchive ? 5_000 : 0,
+    merges: new SeededRandom((seed ^ mergeSeed) >>> 0).chance(2, 5) && mayArchive ? 5_000 : 0,
     separatesHashes: later.chance(9, 10),
     disturbsBootstrap: later.chance(1, 4),
     adminRequests: later.chance(1, 3) ? 2_000 : 0,

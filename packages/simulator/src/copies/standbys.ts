@@ -61,13 +61,13 @@ export class Standbys {
     let hasFollowed = false;
     const lastMaps = new WeakMap<StandbyFollower, ShardMap>();
     // A merge takes longer than most standbys follow.
-    const awaitsMerge = (): boolean => swarm.merges > 0 && effects.get("shards merged") === 0;
+    const awaitsMerge = (): boolean => swarm.merges > 0 && swarm.shards > 1 && effects.get("shards merged") === 0;
     const staysForMerge = awaitsMerge();
     let lateLooks = lateLooksMax;
     server.restart();
     for (let looks = random.below(looksMax); looks > 0 || !hasFollowed; looks--) {
       if (awaitsMerge()) looks = 2 + random.below(looksMax);
-      if (isOver() && ((hasFollowed && !staysForMerge) || lateLooks-- === 0)) break;
+      else if (isOver() && ((hasFollowed && !staysForMerge) || lateLooks-- === 0)) break;
       if (!isOver() && random.chance(1, looksPerRestart)) server.restart();
       await asker.pause(lookUsMax);
       hasFollowed ||= server.standby?.follower !== undefined;
