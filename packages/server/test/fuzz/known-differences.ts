@@ -104,7 +104,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Refused",
-    text: "A standby cluster refuses `EVAL_RO` with keys on several shards, because it cannot show one moment of them.",
+    text: "A standby cluster refuses `EVAL_RO` and linearizable reads with keys on several shards, because it cannot show one moment of them.",
   },
   {
     from: "shards",
