@@ -58,6 +58,7 @@ export class ClusterHost {
   #snapshotUntilUs = 0;
   /** The member that ran on the disk when it lost or changed data. Undefined once that member is replaced. */
   #damagedMember: number | undefined;
+  #hadBadBlock = false;
   /** Members of this node, the present one last. */
   readonly #members: number[] = [];
   /** The logs that the replicas of this incarnation read, indexed by shard. */
@@ -167,9 +168,13 @@ export class ClusterHost {
     return this.#damagedMember !== undefined;
   }
 
-  /** True if the node may be unable to give its state to another one. */
+  /**
+   * True if the node may be unable to give its state to another one. After a bad block that lasts until it serves
+   * again, because the first snapshot that replaces its files may be older than the state that it has lost.
+   */
   get isUnsound(): boolean {
-    return this.isDamaged || this.disks.hasBadBlock;
+    if (this.#hadBadBlock && !this.disks.hasBadBlock && this.isReachable) this.#hadBadBlock = false;
+    return this.isDamaged || this.#hadBadBlock;
   }
 
   get isInstalling(): boolean {
@@ -532,6 +537,7 @@ export class ClusterHost {
   damageBlock(shard?: number): boolean {
     const text = this.isReachable ? this.disks.damageBlock(this.#random, shard) : undefined;
     if (text === undefined) return false;
+    this.#hadBadBlock = true;
     this.met("bad block");
     this.#around.note(`node ${this.node}: ${text}`);
     return true;
