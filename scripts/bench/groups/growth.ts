@@ -4,6 +4,7 @@
  */
 import { SeededRandom } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
+import { withBareCluster } from "../bare-cluster.ts";
 import type { CountingClient } from "../clients/counting-client.ts";
 import { openQuipu } from "../clients/quipu.ts";
 import { openRedis } from "../clients/redis.ts";
@@ -29,13 +30,20 @@ type Kind = "SDK" | "ioredis on any node";
 export async function benchmarkGrowth(options: BenchOptions): Promise<void> {
   printHead();
   await withCluster(3, "one each", options, async (three) => {
-    // Two clusters that share only the machine grow perfectly. So their ratio is the floor of those of six nodes.
-    await withCluster(3, "one each", options, (twin) => compare("SDK", [three, twin], three, undefined, options));
+    // Clusters that share only the machine grow perfectly. So their ratios are the floors of those of six and nine nodes.
+    await withCluster(3, "one each", options, async (second) => {
+      await compare("SDK", [three, second], three, undefined, options);
+      await withCluster(3, "one each", options, (third) =>
+        compare("SDK", [three, second, third], three, undefined, options),
+      );
+      // Only the code that forwards is still cold.
+      for (const each of [three, second]) await warmUp("ioredis on any node", each, options.scale / 2);
+      await compare("ioredis on any node", [three, second], three, undefined, options);
+    });
     await withCluster(9, "one each", options, (nine) => compare("SDK", [nine], three, 1.3, options));
     await withCluster(6, "one each", options, async (six) => {
       await compare("SDK", [six], three, 1.2, options);
-      // Only the code that forwards is still cold.
-      for (const each of [six, three]) await warmUp("ioredis on any node", each, options.scale / 2);
+      await warmUp("ioredis on any node", six, options.scale / 2);
       await compare("ioredis on any node", [six], three, 1.5, options);
     });
   });
@@ -112,22 +120,29 @@ function verdict(ratio: number, target: number): string {
 
 async function compareOneCaller(three: QuipuCluster, { pairs, scale }: BenchOptions): Promise<void> {
   const redis = await startRedisWithReplicas(0);
-  try {
+  const row = async (what: string, open: () => Promise<OneCaller> | OneCaller, target?: number): Promise<void> => {
     const { ours, theirs, ratio } = await interleaved(
       pairs,
-      async () => medianMs(await openQuipu(three.ports), 2 * scale),
+      async () => medianMs(await open(), 2 * scale),
       () => medianMs(openRedis(redis.ports), scale / 2),
     );
+    const figures = [ours, theirs, ratio].map((each) => withRange(each, 2)).join(" | ");
+    print(`| ${what} | ${figures} | ${target === undefined ? "–" : verdict(ratio.median, target)} |`);
+  };
+  try {
     print("\n### One caller, p50 in ms: median (range)\n");
-    print("| three nodes | one Redis with fsync | ratio | target |\n|--:|--:|--:|--:|");
-    print(`| ${[ours, theirs, ratio].map((each) => withRange(each, 2)).join(" | ")} | ${verdict(ratio.median, 2.5)} |`);
+    print("| three processes | ms | one Redis with fsync | ratio | target |\n|---|--:|--:|--:|--:|");
+    await row("Quipu", () => openQuipu(three.ports), 2.5);
+    await withBareCluster((open) => row("the floor: they only pass bytes on and sync them", open));
   } finally {
     await redis.stop();
   }
 }
 
+type OneCaller = Pick<CountingClient, "increment" | "close">;
+
 /** Closes the client afterwards. */
-async function medianMs(client: CountingClient, seconds: number): Promise<number> {
+async function medianMs(client: OneCaller, seconds: number): Promise<number> {
   const timesMs: number[] = [];
   try {
     for (const endMs = performance.now() + seconds * 1000; performance.now() < endMs;) {
