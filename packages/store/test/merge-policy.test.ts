@@ -1,8 +1,11 @@
 /** The room that a merge asks for, and when it gets it. */
+import { keySlot, slotCount, SlotSet } from "@quipu/routing";
+import { CounterMachine, type MergeStep } from "@quipu/state";
+import { bytesOf as bytesOfText } from "@quipu/state/testing";
 import { expect, test, vi } from "vitest";
 import { mergedBytesOf } from "../src/checkpoint/merge-policy.ts";
-import { bytesOf, StateStore } from "../src/mod.ts";
-import { add, disksIdle, newDisk, remove, requests, smallFiles, StoredShard } from "./stored-shard.ts";
+import { bytesOf, entriesIn, StateStore } from "../src/mod.ts";
+import { add, apply, disksIdle, newDisk, once, remove, requests, smallFiles, StoredShard } from "./stored-shard.ts";
 
 const file = (entries: number, entryBytes: number) => ({ name: "", entries, bytes: entries * entryBytes });
 
@@ -70,4 +73,33 @@ test("files of ended entries are deleted although no merge fits", async () => {
   await one.write([], 10_000);
   await one.merge();
   expect((await one.manifest()).retained).toEqual([]);
+});
+
+test("a cancelled merge of shards gives back the room of the idempotency keys that it has copied, also on a full disk", async () => {
+  const { room, one: target } = await tight(0);
+  const slot = keySlot(bytesOfText("moving"));
+  const sourceSlots = SlotSet.of([[slot, slot]]);
+  const targetSlots = SlotSet.of([[0, slotCount - 1]]).without(sourceSlots);
+  const merge = { id: 1, source: 1, sourceEpoch: 2, sourceSlots, target: 0, targetEpoch: 2, targetSlots, base: 0 };
+  const take = (step: MergeStep): Promise<unknown> => target.write([{ type: "merge", merge, step }]);
+  const retained = async (): Promise<number> => {
+    await target.merge();
+    return entriesIn((await target.manifest()).retained);
+  };
+  const source = new CounterMachine();
+  apply(
+    source,
+    keys("id").map((id) => once(id, add("moving"))),
+  );
+  const all = source.beginExport(sourceSlots);
+  while (!all.fill(100_000));
+  const step = { attempt: 1, number: 1, timeMs: 0, isLast: false, mayRefuse: true, entries: all.take(100_000) };
+  await take({ type: "begin", attempt: 1 });
+  const own = await target.write(requests("own", 5));
+  await take({ type: "import", ...all.origin, ...step });
+  expect(await retained()).toBe(105);
+  room.freeDiskBytes = 1_000;
+  await take({ type: "cancel" });
+  expect(await retained()).toBe(5);
+  expect(await target.write(requests("own", 5))).toEqual(own);
 });

@@ -118,7 +118,8 @@ export abstract class MachineView {
 
   /** Estimates the memory for the retained entries that are on disk. */
   get filterBytes(): number {
-    return 3.3 * this.state.retained.files.reduce((sum, file) => sum + file.entries * file.shareOf(this.state), 0);
+    const { retained, storedSlots } = this.state;
+    return 3.3 * retained.files.reduce((sum, file) => sum + file.entries * file.shareOf(storedSlots), 0);
   }
 
   /** Statistics of the databases that have keys, except the system database. */

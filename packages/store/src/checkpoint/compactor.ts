@@ -3,6 +3,7 @@
  * all of them from time to time, so that damage is found before a client or a start needs the block, and repairs them.
  */
 import { type Clock, QuipuError, sleep } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
 import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
@@ -213,10 +214,10 @@ export class Compactor {
   async #mergeRetained(pins: Pins): Promise<boolean> {
     const { store, machine } = this.#options;
     const horizon = this.#safeHorizon;
-    const files = retainedFilesOf(machine);
+    const [files, slots] = [retainedFilesOf(machine), horizon.slots && SlotSet.of(horizon.slots)];
     const merge = this.#firstThatFits(retainedMerges(files, horizon, store.settings), (span) => {
       const live = files.slice(...span).filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
-      const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(machine), 0);
+      const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(slots), 0);
       const from = live.map(({ file }) => file).slice(Number(store.failpoint === "merge-loses-retained-entries"));
       const outputBytes = (bytesOf(from) * expected) / Math.max(1, entriesIn(from));
       const content = { from, dropsDeletions: true, retained: { ...horizon, expected } };

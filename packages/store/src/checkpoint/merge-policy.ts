@@ -1,4 +1,5 @@
 /** Chooses the files that are merged next (docs/design/storage.md#merges). A merge always takes adjacent files. */
+import { SlotSet } from "@quipu/routing";
 import { allClosedHolds, allIdempotencyKeys } from "@quipu/tables/retained/retained-entry";
 import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { StoreSettings } from "../files/settings.ts";
@@ -61,10 +62,13 @@ export function liveEntriesOf({ counts }: OpenRetainedFile, { nowMs }: Horizon):
   return counts.sum(allIdempotencyKeys, "entries", nowMs) + counts.sum(allClosedHolds, "entries", nowMs);
 }
 
-/** True if the file is from before a split, or most of its entries have ended while the others stay for long. */
+/**
+ * True if the file is from before a split, or has the copies of a cancelled merge of shards, or most of its entries have
+ * ended while the others stay for long.
+ */
 function isWasteful(open: OpenRetainedFile, horizon: Horizon): boolean {
-  const [{ file, counts }, { nowMs, epoch }] = [open, horizon];
-  if ((file.index?.epoch ?? epoch) < epoch) return true;
+  const [{ file, counts }, { nowMs, epoch, slots }] = [open, horizon];
+  if ((file.index?.epoch ?? epoch) < epoch || open.shareOf(slots && SlotSet.of(slots)) < 1) return true;
   return (
     2 * liveEntriesOf(open, horizon) < file.entries && counts.lastEndMs - nowMs > 2 * (nowMs - counts.nextEndMs(0))
   );

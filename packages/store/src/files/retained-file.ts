@@ -1,10 +1,11 @@
 /** An open file of retained entries, in which the state machine looks up keys. */
 import { crc32 } from "node:zlib";
 import { DecodeError, type Disk, type DiskFile, invariant, type QuipuError } from "@quipu/core";
+import type { SlotSet } from "@quipu/routing";
 import { EntryCursor } from "@quipu/tables/common/store-entry";
 import type { RetainedCounts, RetainedKey } from "@quipu/tables/retained/retained-entry";
-import type { RetainedFile, RetainingShard } from "@quipu/tables/retained/retained-table";
-import { FileIndex, headOf, slotOfHead } from "../format/file-index.ts";
+import type { RetainedFile } from "@quipu/tables/retained/retained-table";
+import { FileIndex, headOf } from "../format/file-index.ts";
 import {
   blockChecksum,
   blockHeadBytes,
@@ -129,10 +130,9 @@ export class OpenRetainedFile implements RetainedFile {
     }
   }
 
-  shareOf({ epoch, slots }: Pick<RetainingShard, "epoch" | "slots">): number {
-    if (epoch === this.#place.epoch || slots === undefined) return 1;
-    const { heads } = this.#index;
-    const share = this.#shares.get(slots) ?? heads.filter((head) => slots.has(slotOfHead(head))).length / heads.length;
+  shareOf(slots: SlotSet | undefined): number {
+    if (slots === undefined) return 1;
+    const share = this.#shares.get(slots) ?? this.#index.blocksIn(slots) / this.#index.heads.length;
     this.#shares.set(slots, share);
     return share;
   }

@@ -7,8 +7,15 @@
  * The filter is a split block Bloom filter (Putze, Sanders and Singler, 2007): a key has one bit in each of eight
  * adjacent words, so a lookup costs one cache miss. The counts are JSON.
  */
+import type { SlotSet } from "@quipu/routing";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
-import { keyHashOffset, type Period, RetainedCounts } from "@quipu/tables/retained/retained-entry";
+import {
+  closedHoldPrefix,
+  idempotencyPrefix,
+  keyHashOffset,
+  type Period,
+  RetainedCounts,
+} from "@quipu/tables/retained/retained-entry";
 import { u32At } from "./state-file.ts";
 
 /** Gives about one false "maybe" in 5,000 lookups of a file. */
@@ -31,10 +38,6 @@ export function headOf(bytes: Uint8Array, start: number): number {
   let head = 0;
   for (let at = start; at < start + 6; at++) head = head * 256 + (bytes[at] as number);
   return head;
-}
-
-export function slotOfHead(head: number): number {
-  return Math.floor(head / 2 ** 24) & 0xffff;
 }
 
 type StoredCounts = readonly (readonly [group: string, periods: readonly Period[]])[];
@@ -110,6 +113,16 @@ export class FileIndex {
       if ((((filter[at] as number) >>> (bits >>> 27)) & 1) === 0) return false;
     }
     return true;
+  }
+
+  /** Returns the number of blocks whose first key is in one of the slots. */
+  blocksIn({ ranges }: SlotSet): number {
+    let blocks = 0;
+    for (const prefix of [closedHoldPrefix, idempotencyPrefix]) {
+      const below = (slot: number): number => this.blocksBelow(prefix * 2 ** 40 + slot * 2 ** 24);
+      for (const [first, last] of ranges) blocks += below(last + 1) - below(first);
+    }
+    return blocks;
   }
 
   /** Returns the number of blocks whose first key has a lower head. */

@@ -19,15 +19,16 @@ export interface RetainedFile {
   find(key: RetainedKey): EntryCursor | undefined;
   readonly entries: number;
   readonly counts: RetainedCounts;
-  /** Estimates the fraction of the entries that belongs to a shard: less than 1 if the file is from before a split. */
-  shareOf(shard: RetainingShard): number;
+  /** Estimates the fraction of the entries that is in these slots: less than 1 after a split or a cancelled merge. */
+  shareOf(slots: SlotSet | undefined): number;
 }
 
 /** The fields of the state that the table reads. */
 export interface RetainingShard {
   readonly logTimeMs: number;
-  readonly epoch: number;
   readonly slots: SlotSet | undefined;
+  /** With the slots that a merge imports. */
+  readonly storedSlots: SlotSet | undefined;
   isImporting(slot: number): boolean;
 }
 
@@ -228,10 +229,10 @@ export class RetainedTable {
 
   /** Estimates the number or the reply bytes of a group's entries: see {@link RetainedCounts}. */
   sum(group: string, what: "entries" | "replyBytes"): number {
-    const { nowMs } = this;
+    const [{ nowMs }, { storedSlots }] = [this, this.#shard];
     let sum = 0;
     for (const { counts } of [...this.#sealed, this.#open]) sum += counts.sum(group, what, nowMs);
-    for (const file of this.#files) sum += file.counts.sum(group, what, nowMs) * file.shareOf(this.#shard);
+    for (const file of this.#files) sum += file.counts.sum(group, what, nowMs) * file.shareOf(storedSlots);
     return Math.round(sum);
   }
 
