@@ -394,6 +394,22 @@ describe("damage to the store of a running shard", () => {
     await one.expectSoundStore();
   });
 
+  test("a retry that needs a damaged block right after a start is refused, and does not stop the only copy", async () => {
+    const world = new World();
+    const before = await world.node(1).start();
+    await before.addOnce("a");
+    const report = await before.damage("retained");
+    // The scrub waits until this record is in a checkpoint.
+    await before.add("key");
+    const store = storeOn(before.disk.clone());
+    const nextIdentity = () => Promise.resolve({ node: 1, incarnation: 2 });
+    before.log.connected = false;
+    const one = await world.node(1, { store, nextIdentity }).start();
+    expect([await one.addOnce("a"), await one.addOnce("b")]).toEqual([["1:!OVERLOADED/definite"], ["1:2"]]);
+    expect(one.shard.damage).toContain(report);
+    expect(one.shard.status).toMatchObject({ phase: "serving", applyFailures: 0 });
+  });
+
   test("the only voter keeps its state despite a damaged block, because a learner may have none", async () => {
     const { world, one } = await pair();
     const both = one.log.configuration();

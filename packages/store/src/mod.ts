@@ -1,5 +1,5 @@
 /** The state store: the states of shards as immutable files of blocks (docs/design/storage.md). */
-export { Compactor, type CompactorOptions, damagedFilesOf } from "./checkpoint/compactor.ts";
+export { Compactor, type CompactorOptions, damagedFilesOf, mayHaveDamage } from "./checkpoint/compactor.ts";
 export { loadCheckpoint, loadIntoMemory, loadMachine, readCheckpoint, readRetained } from "./checkpoint/load.ts";
 export { verifyCheckpoint } from "./checkpoint/verify.ts";
 export { Workspace } from "./checkpoint/workspace.ts";

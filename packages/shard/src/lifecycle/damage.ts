@@ -23,8 +23,7 @@ export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string
 
 /** Returns a definite error if the request needs a damaged block. In the log, it would stop the replica. */
 export function refusalOfDamaged(machine: CounterMachine, request: HandlerRequest): QuipuError | undefined {
-  if ((request.type !== "write" && request.type !== "onceAdd") || damagedFilesOf(machine).length === 0)
-    return undefined;
+  if (request.type !== "write" && request.type !== "onceAdd") return undefined;
   try {
     machine.readRetainedOf(request.type === "write" ? request.command : commandOf(request));
     return undefined;

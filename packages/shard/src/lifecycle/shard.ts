@@ -15,7 +15,7 @@ import { type MemberId, membersOf } from "@quipu/consensus";
 import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
-import { type Checkpoint, damagedFilesOf, loadMachine, type Pins } from "@quipu/store";
+import { type Checkpoint, damagedFilesOf, loadMachine, mayHaveDamage, type Pins } from "@quipu/store";
 import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
 import { Checkpointer } from "../checkpoint/checkpointer.ts";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
@@ -514,12 +514,18 @@ export class Shard {
     }
   }
 
-  /** If stored entries that are not in memory are damaged, reports that, and keeps their requests out of the log. */
+  /**
+   * If stored entries that are not in memory are damaged, reports that, and keeps their requests out of the log. It also
+   * looks ahead until the scrub has read the files after a start, because that is when clients retry.
+   */
   #noteDamage(): void {
-    const { damage, machine } = this;
-    if (damage === undefined) return;
-    this.#replica?.screenWith((request) => refusalOfDamaged(machine, request));
-    this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", damage));
+    const [{ damage, machine }, replica] = [this, this.#replica];
+    replica?.screenWith((request) => {
+      if (mayHaveDamage(machine)) return refusalOfDamaged(machine, request);
+      replica.screenWith(undefined);
+      return undefined;
+    });
+    if (damage !== undefined) this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", damage));
   }
 
   /** Fetches the files of another replica for a repair, while this one serves. The end of the incarnation aborts it. */

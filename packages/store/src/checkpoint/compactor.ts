@@ -99,6 +99,7 @@ export class Compactor {
     ];
     // The load has read the other files.
     this.#toVerify = new Set(retainedFilesOf(options.machine).map(({ file }) => file.name));
+    for (const open of retainedFilesOf(options.machine)) open.isUnchecked = true;
     this.#nextScrubMs = options.clock.monotonicMs() + options.store.settings.scrubIntervalMs;
   }
 
@@ -312,7 +313,7 @@ export class Compactor {
   }
 
   async #scrub(manifest: Manifest, pins: Pins): Promise<boolean> {
-    const { store, clock, onDamage } = this.#options;
+    const { store, machine, clock, onDamage } = this.#options;
     const [files, nowMs] = [filesOf(manifest), clock.monotonicMs()];
     if (nowMs >= this.#nextScrubMs) {
       this.#toVerify = new Set(files.map(({ name }) => name));
@@ -328,6 +329,7 @@ export class Compactor {
       else if (!this.#abort.signal.aborted) onDamage(file, error);
     });
     this.#toVerify.delete(file.name);
+    for (const open of retainedFilesOf(machine)) if (open.file.name === file.name) open.isUnchecked = false;
     return true;
   }
 }
@@ -335,6 +337,11 @@ export class Compactor {
 /** Returns the machine's files of retained entries that are known to be damaged. */
 export function damagedFilesOf(machine: CounterMachine): readonly OpenRetainedFile[] {
   return retainedFilesOf(machine).filter(({ damage }) => damage !== undefined);
+}
+
+/** True if a file of retained entries is damaged, or has not been read since the start. */
+export function mayHaveDamage(machine: CounterMachine): boolean {
+  return retainedFilesOf(machine).some(({ damage, isUnchecked }) => isUnchecked || damage !== undefined);
 }
 
 function replaced<Item>(items: readonly Item[], [from, to]: Span, by: readonly Item[]): readonly Item[] {

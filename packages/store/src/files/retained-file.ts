@@ -30,6 +30,8 @@ export class OpenRetainedFile implements RetainedFile {
   readonly counts: RetainedCounts;
   /** Set once a lookup or a check has found the file damaged. Its other blocks can still be read. */
   damage: QuipuError | undefined;
+  /** True from the start of a replica until the scrub has read the file. Damage that was known before is forgotten. */
+  isUnchecked = false;
   readonly #place: IndexPlace;
   readonly #index: FileIndex;
   #opened: DiskFile | undefined;
