@@ -6,7 +6,8 @@ import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { placeOn, SimulatedDisk, storeOn } from "@quipu/simulator";
 import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
-import type { Operation, ReadOperation } from "@quipu/state";
+import type { CounterMachine, Operation, ReadOperation } from "@quipu/state";
+import type { StateFile } from "@quipu/store";
 import { describe, expect, test } from "vitest";
 import { recordsOf } from "../src/format/backup.ts";
 import {
@@ -288,6 +289,46 @@ describe("a standby cluster", () => {
       }
     },
   );
+
+  test("copies the state again if a retry needs a damaged block of its working files", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    const retry = async (): Promise<void> => {
+      const caller = new RecordingCaller();
+      const add = { type: "add", database: 0, key: bytes("a"), delta: 1 } as const;
+      const command = { type: "once", id: bytes("id"), retentionMs: 3_600_000, bornAtMs: null, command: add } as const;
+      cluster.host(1).up.shard.handler.submit(caller, 1, { type: "write", command });
+      await cluster.until(() => caller.replies.length > 0);
+    };
+    await retry();
+    await cluster.run(500);
+    await during(cluster, cluster.host(2).up.checkpoint());
+    const [source, disk] = [
+      sourceOf(cluster, 2),
+      new SimulatedDisk({ random: new SeededRandom(6), complete: queueMicrotask }),
+    ];
+    const [place, store] = [placeOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) }), storeOn(disk)];
+    const [fatal, ignore] = [[] as unknown[], (): void => undefined];
+    const standby = new Standby({
+      directory: { place, exists: () => false, scratchStore: () => store },
+      link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
+      ...{ log: { info: ignore, warn: ignore }, serve: ignore, notReady: () => new QuipuError("NOT_READY", "") },
+      onFatal: (error: unknown) => fatal.push(error),
+    } as unknown as StandbyOptions);
+    standby.open();
+    await cluster.until(() => standby.follower !== undefined);
+    const machine = (): CounterMachine => standby.follower?.shards[0]?.machine as CounterMachine;
+    const [{ file }] = machine().retained.files as unknown as [{ file: StateFile }];
+    disk.flipBit(`store/${file.name}`, 8 * 20);
+    await retry();
+    await cluster.run(5_000);
+    expect(fatal).toEqual([]);
+    await retry();
+    await cluster.add(1, "b");
+    await cluster.run(2_000);
+    expect(machine().stateHash()).toBe(cluster.host(2).up.shard.machine.stateHash());
+    await during(cluster, standby.close());
+  });
 
   test("counts as behind while its node is cut off, and after a restart", async () => {
     const cluster = new PlacedCluster(3, { shards: 1 });

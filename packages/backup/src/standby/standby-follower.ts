@@ -23,7 +23,7 @@ import {
   type ShardSet,
   type TakenBack,
 } from "@quipu/shard";
-import { type CounterMachine, isRead, mergeIn } from "@quipu/state";
+import { ApplyFailure, type CounterMachine, isRead, mergeIn } from "@quipu/state";
 import { type StateStore, Workspace } from "@quipu/store";
 import type { ArchivedPiece, ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import {
@@ -106,6 +106,8 @@ export class StandbyFollower implements ShardSet {
   /** All shards have everything up to this log time. */
   #completeMs: number;
   #isStopped = false;
+  /** True if a machine has applied a part of a chunk that is not stored, so that its position must not be stored either. */
+  #hasFailedInChunk = false;
 
   private constructor(options: StandbyFollowerOptions, { description }: StoredBackup) {
     this.#options = options;
@@ -393,6 +395,7 @@ export class StandbyFollower implements ShardSet {
         }
         await this.#workspace?.maintain(shard.machine);
       } catch (error) {
+        this.#hasFailedInChunk ||= error instanceof ApplyFailure;
         // Unlike an error of the source, this one would come again at each attempt.
         this.#fail(error);
         throw error;
@@ -460,7 +463,7 @@ export class StandbyFollower implements ShardSet {
   }
 
   #store(): Promise<void> {
-    return this.#fetched.store(() => this.#reaches());
+    return this.#fetched.store(() => (this.#hasFailedInChunk ? undefined : this.#reaches()));
   }
 
   #reaches(): readonly ArchiveReach[] {
@@ -569,7 +572,7 @@ class FetchedLogs {
    * could replace a newer one, or a moment could be stored before its records. Rejects with the errors of the sink; the
    * next call tries again.
    */
-  store(reaches: () => readonly ArchiveReach[]): Promise<void> {
+  store(reaches: () => readonly ArchiveReach[] | undefined): Promise<void> {
     const store = (): Promise<void> => this.#store(reaches());
     this.#storing = this.#storing.then(store, store);
     return this.#storing;
@@ -581,7 +584,7 @@ class FetchedLogs {
     this.#pieces = new Map();
   }
 
-  async #store(reaches: readonly ArchiveReach[]): Promise<void> {
+  async #store(reaches: readonly ArchiveReach[] | undefined): Promise<void> {
     this.closePieces();
     this.storedBytes += this.bytes;
     this.bytes = 0;
@@ -592,7 +595,7 @@ class FetchedLogs {
     }
     // The moment can change without a new record.
     const text = JSON.stringify(reaches);
-    if (text === this.#storedReaches) return;
+    if (reaches === undefined || text === this.#storedReaches) return;
     await this.#sink.reaches(reaches);
     this.#storedReaches = text;
   }

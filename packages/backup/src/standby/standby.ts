@@ -4,6 +4,7 @@
  */
 import { type ErrorCode, QuipuError, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
+import { ApplyFailure } from "@quipu/state";
 import { type BackupLog, timeText } from "../common/context.ts";
 import { type FollowedCluster, serviceIdPrefix, type StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
@@ -108,9 +109,7 @@ export class Standby {
   #copiedAtBytes = 0;
   #renewing: Controller | undefined;
   #notifying: Controller | undefined;
-  /**
-   * Set while the state is being copied again, because the primary cluster has trimmed records that this standby needs.
-   */
+  /** Set while the state is being copied again, because the follower cannot go on. */
   #copyingAgain: Promise<void> | undefined;
   #isClosed = false;
   /** True while a promotion request is being handled. */
@@ -248,15 +247,14 @@ export class Standby {
   }
 
   /**
-   * Copies the state again after the primary cluster has trimmed records that this standby needs. Clients keep reading
-   * the old state meanwhile.
+   * Copies the state again after the primary cluster has trimmed records that this standby needs, or after a record has
+   * needed a damaged block of the working files. Clients keep reading the old state meanwhile.
    */
   async #copyAgain(follower: StandbyFollower, cluster: string, error: unknown): Promise<void> {
-    if (!(error instanceof QuipuError) || error.code !== "NOT_FOUND") throw error;
-    this.#options.log.warn(
-      { error: error.message },
-      "this server was away for too long: it copies the whole state again",
-    );
+    const isDamage = error instanceof ApplyFailure && error.damage !== undefined;
+    if (!isDamage && !(error instanceof QuipuError && error.code === "NOT_FOUND")) throw error;
+    const why = isDamage ? "a file of this server is damaged" : "this server was away for too long";
+    this.#options.log.warn({ error: error.message }, `${why}: it copies the whole state again`);
     await this.#renewing?.close();
     await follower.stop();
     if ((await this.#copy(this.#options.link.ofCluster(cluster))) !== undefined) await this.#follow();
