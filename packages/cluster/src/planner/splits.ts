@@ -60,8 +60,21 @@ function isWorthIt({ settings }: Draft, { slots, commandsPerSecond, bytes }: Dra
   );
 }
 
-/** Returns the shards that are too large or too busy. */
+/** Returns a node on which a split would not fit. Each replica copies the keys that leave, and cannot refuse to. */
+function fullNodeOf(draft: Draft, { shard, nodes, bytes }: DraftShard): number | undefined {
+  const copyBytes = shard === systemShard ? bytes : bytes / 2;
+  return nodes.find((number) => {
+    const node = draft.find(number);
+    return node?.bytesMax !== undefined && node.bytes + copyBytes > node.bytesMax * draft.settings.memoryShareMax;
+  });
+}
+
+/** Returns the shards that are too large or too busy, and that their nodes can split. */
 export function shardsToSplit(draft: Draft): readonly DraftShard[] {
+  return overloadedShards(draft).filter((shard) => fullNodeOf(draft, shard) === undefined);
+}
+
+function overloadedShards(draft: Draft): readonly DraftShard[] {
   const { nodes, replicas, shards, settings } = draft;
   if (!maySplit(draft)) return [];
   const shareOf = sharesOf(draft);
@@ -78,6 +91,12 @@ function isFree(draft: Draft, shard: DraftShard): boolean {
 
 /** Plans at most one split, because the resulting load is known only afterwards. */
 export function planSplit(draft: Draft): void {
+  for (const each of overloadedShards(draft)) {
+    const full = fullNodeOf(draft, each);
+    if (full === undefined) continue;
+    const why = `${draft.nameOf(full)} has no memory for a copy of the keys that would leave it: give that node more memory`;
+    draft.remarks.push(`shard ${each.shard} is not split, because ${why}`);
+  }
   const shard = smallest(
     shardsToSplit(draft).filter((each) => isFree(draft, each)),
     (each) => [-replicaWork(each)],
@@ -111,7 +130,7 @@ export function planSplitForBalance(draft: Draft): void {
     of === "work" ? shard.nodes.includes(busiest.node) : shard.leader === busiest.node,
   );
   const shard = smallest(
-    own.filter((each) => each.shard !== systemShard && isWorthIt(draft, each)),
+    own.filter((each) => each.shard !== systemShard && isWorthIt(draft, each) && fullNodeOf(draft, each) === undefined),
     (each) => [-replicaWork(each)],
   );
   if (shard !== undefined)

@@ -301,6 +301,21 @@ test("a node whose memory is nearly full gets nothing", () => {
 });
 
 test.each([
+  [700, 0],
+  [350, 1],
+])(
+  "when a node joins three with 1,000 MiB of memory, a shard of %i MiB gets %i splits: each needs a copy",
+  (size, count) => {
+    const cluster = new ToyCluster(4, 1);
+    cluster.fill(size * mebibyte, 50_000);
+    for (const at of [0, 1, 2]) cluster.nodes[at] = { ...cluster.node(at + 1), bytesMax: 1_000 * mebibyte };
+    const { steps, remarks } = cluster.advance(1_000);
+    expect(steps.filter(({ type }) => type === "split")).toHaveLength(count);
+    expect(remarks.filter((remark) => remark.includes("n1 has no memory for a copy"))).toHaveLength(1 - count);
+  },
+);
+
+test.each([
   [0, 0, 0],
   [1_000, 1_400, 0],
   [1_000, 2_000, 1],
