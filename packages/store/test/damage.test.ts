@@ -1,4 +1,5 @@
 /** Missing, foreign, shortened and changed files and manifests: each is named, and none gives a wrong answer. */
+import { crc32 } from "node:zlib";
 import { stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
@@ -158,6 +159,13 @@ describe("a manifest", () => {
     for (let size = 0; size < bytes.length - 1; size++) {
       expect(() => decodeManifest(bytes.subarray(0, size), "it")).toThrow("it is damaged");
     }
+  });
+
+  test("of a later version is not taken for damage, which a cluster would replace", () => {
+    const text = JSON.stringify({ format: 2 });
+    expect(() => decodeManifest(new TextEncoder().encode(`${text}\n${crc32(text)}\n`), "it")).toThrow(
+      expect.objectContaining({ code: "VERSION_TOO_OLD" }),
+    );
   });
 
   const file = manifest.files[0] as StateFile;

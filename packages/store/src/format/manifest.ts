@@ -94,17 +94,23 @@ export function encodeManifest(manifest: Manifest): Uint8Array {
   return new TextEncoder().encode(`${text}\n${crc32(text)}\n`);
 }
 
-/** Throws STORE_CORRUPT. `name` is for its message. */
+/** Throws STORE_CORRUPT, or VERSION_TOO_OLD. `name` is for its message. */
 export function decodeManifest(bytes: Uint8Array, name: string): Manifest {
   const damaged = (what: string): QuipuError => new QuipuError("STORE_CORRUPT", `${name} is damaged: ${what}`);
   const [text = "", checksum] = new TextDecoder().decode(bytes).split("\n");
   if (checksum !== String(crc32(text))) throw damaged("it does not have its checksum");
-  let parsed: ReturnType<typeof manifestSchema.safeParse>;
+  let json: unknown;
   try {
-    parsed = manifestSchema.safeParse(JSON.parse(text));
+    json = JSON.parse(text);
   } catch {
     throw damaged("it is not JSON");
   }
+  const written = z.object({ format: count }).safeParse(json).data?.format ?? format;
+  if (written > format) {
+    const why = `${name} has format ${written}, and this version of Quipu reads ${format}. Install the later version that has written it`;
+    throw new QuipuError("VERSION_TOO_OLD", why);
+  }
+  const parsed = manifestSchema.safeParse(json);
   if (parsed.success) return parsed.data;
   const [issue] = parsed.error.issues;
   throw damaged(`${issue?.path.join(".")}: ${issue?.message}`);
