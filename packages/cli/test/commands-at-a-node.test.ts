@@ -1,4 +1,5 @@
 /** Runs `quipu` commands against a node, both in this process. */
+import { ControllerMonitor } from "@quipu/shard";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
@@ -8,7 +9,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { printedBy } from "@quipu/testkit/fixtures/written-cluster";
 import type { QuipuServer } from "quipudb/node/node";
 import { ServerArchive } from "quipudb/node/outlets";
-import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { exportCommand } from "../src/commands/export.ts";
 import { statusCommand } from "../src/commands/status.ts";
 
@@ -53,4 +54,13 @@ test("status names a lag of the archive of more than a minute", async () => {
   expect(await printed()).toMatch(/^The server is healthy/);
   archive.mockReturnValue({ ...restorable, lagMs: 61_000 });
   await expect(printed()).rejects.toThrow("needs attention. The archive is 61 s behind");
+  archive.mockRestore();
+});
+
+test("status fails while the node refuses requests for full memory or damage", async () => {
+  const alarm = { name: "capacity", failures: 1, lastError: "the memory is full", failingMs: 0, needsAttention: true };
+  const controllers = vi.spyOn(ControllerMonitor.prototype, "status", "get").mockReturnValue([alarm]);
+  onTestFinished(() => controllers.mockRestore());
+  const printed = printedBy(() => statusCommand().parseAsync(endpoint, { from: "user" }));
+  await expect(printed).rejects.toThrow("the memory is full");
 });

@@ -16,7 +16,8 @@ export function statusCommand(): Command {
       `
 The first line summarizes the health, and says what to do if there is a problem.
 If the server requires a token, set QUIPU_TOKEN.
-Exit codes: 0 the server accepts changes, 1 it rejects some, does not answer, or its archive is more than a minute behind, 2 wrong usage.
+Exit codes: 0 the server accepts changes, 1 it rejects some, does not answer, or needs an operator, 2 wrong usage.
+An operator is needed for full memory or disk, damage, background work that keeps failing, and an archive that is a minute behind.
 
 Examples:
   quipu status
@@ -26,7 +27,8 @@ Examples:
       const status = await fetchStatus(options.endpoint, process.env);
       const { sentence, acceptsChanges } = healthOf(status);
       printResult(options.output, status, () => `${sentence}\n\n${describe(status, options.endpoint)}`);
-      if (!acceptsChanges || isArchiveBehind(status)) throw new AlreadyReported(sentence);
+      const needsOperator = isArchiveBehind(status) || status.controllers?.some((each) => each.needsAttention) === true;
+      if (!acceptsChanges || needsOperator) throw new AlreadyReported(sentence);
     });
 }
 
