@@ -5,9 +5,10 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { StateStore } from "@quipu/store";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { requestMerge } from "../src/admin/merge-shards.ts";
+import { mergeShards, requestMerge } from "../src/admin/merge-shards.ts";
 import { requestSplit } from "../src/admin/split-shard.ts";
 import { bytesOf, Counting, expectOneState } from "./counting.ts";
+import { leaderAdmin } from "./leader-admin.ts";
 
 async function started(nodes: number, shards: number, initialEngine = "raft"): Promise<PlacedCluster> {
   const cluster = new PlacedCluster(nodes, { shards, initialEngine });
@@ -178,6 +179,19 @@ test("commands on whole databases keep their place in a pipeline, and count each
   });
   await cluster.until(() => caller.replies.length === expected.length);
   expect(caller.replies).toEqual(expected);
+});
+
+function askForMerge(cluster: PlacedCluster, shard: number, into: number): Promise<unknown> {
+  return cluster.result(Promise.resolve(mergeShards.run({ type: "mergeShards", shard, into }, leaderAdmin(cluster))));
+}
+
+test("an operator who repeats the request waits for the same merge, and is told when it is done", async () => {
+  const cluster = await started(1, 3, "local");
+  await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
+  await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 is being merged already");
+  for (let times = 0; times < 2; times++)
+    expect(await askForMerge(cluster, 1, 0)).toEqual({ text: "shard 0 has the slots of shard 1, which has ended" });
+  await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 was merged into shard 0");
 });
 
 test.each([

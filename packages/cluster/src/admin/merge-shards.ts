@@ -19,17 +19,21 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
   type: "mergeShards",
   fields: { shard: shardField, into: shardField },
   runsOn: ["cluster", "single"],
+  isResumable: true,
   async run({ shard, into }, admin) {
     const { node, clock } = admin;
     const untilMs = admin.deadlineMs();
-    const { id } = await requestMerge(node, shard, into);
+    // A large merge takes longer than a request may wait, so the operator repeats the request.
+    const { merges = [], merged = [] } = node.topology?.map ?? {};
+    const earlier = [...merges, ...merged].find(({ source, target }) => source === shard && target === into);
+    const { id } = earlier ?? (await requestMerge(node, shard, into));
     const isOver = (): boolean => {
       const map = node.topology?.map;
       if (map === undefined || map.lastMergeId < id || map.merges.some((merge) => merge.id === id)) return false;
       return map.endOf(shard) === undefined || node.shards.map.endOf(shard) !== undefined;
     };
     if (!(await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isOver))) {
-      throw new QuipuError("INDOUBT", `shard ${shard} is still being merged; quipu shards shows when it is done`);
+      throw new QuipuError("INDOUBT", `shard ${shard} is still being merged; repeat the command to wait for the end`);
     }
     if (node.shards.map.endOf(shard) !== undefined)
       return { text: `shard ${into} has the slots of shard ${shard}, which has ended` };
