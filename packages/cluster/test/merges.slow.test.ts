@@ -194,6 +194,19 @@ test("an operator who repeats the request waits for the same merge, and is told 
   await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 was merged into shard 0");
 });
 
+test("the operator is told why a merge was cancelled", async () => {
+  const cluster = await started(3, 2);
+  for (const { up } of cluster.hosts) {
+    const machine = up.openShards?.of(1).machine;
+    if (machine === undefined) throw new Error("no source");
+    vi.spyOn(machine, "statistics", "get").mockReturnValue({ ...machine.statistics, openHolds: 200_001 });
+  }
+  await expect(askForMerge(cluster, 1, 0)).rejects.toThrow(
+    "the merge was cancelled, and nothing has changed: shard 1 has more than 200000 open holds and locks; try again when it has fewer",
+  );
+  expect(cluster.host(1).up.shards.map.shards).toEqual([0, 1]);
+});
+
 test.each([
   [0, 1, "shard 0 has the system database and never ends: merge shard 1 into it"],
   [1, 1, "shard 1 cannot be merged into itself"],

@@ -48,6 +48,8 @@ export interface ShardMerge {
 /** A merge in progress. While it is "copying", it may be cancelled. Once it is "certain", it is always completed. */
 export interface AnnouncedMerge extends ShardMerge {
   readonly phase: "copying" | "certain" | "cancelled";
+  /** Why it was cancelled, for the operator. The node that knows it is seldom the one that was asked. */
+  readonly reason?: string;
   /** The shards that were split from the source, each with a node that has a checkpoint of it. */
   readonly storedChildren?: readonly (readonly [child: number, node: number])[] | undefined;
 }
@@ -231,9 +233,10 @@ export class ShardMap implements ShardHistory {
   }
 
   /** Returns the map in which a merge that is copying has become certain or cancelled; otherwise this map. */
-  decideMerge(id: number, phase: "certain" | "cancelled"): ShardMap {
+  decideMerge(id: number, phase: "certain" | "cancelled", reason?: string): ShardMap {
     if (!this.merges.some((merge) => merge.id === id && merge.phase === "copying")) return this;
-    return this.with({ merges: this.merges.map((merge) => (merge.id === id ? { ...merge, phase } : merge)) });
+    const decision = { phase, ...(reason !== undefined && { reason }) };
+    return this.with({ merges: this.merges.map((merge) => (merge.id === id ? { ...merge, ...decision } : merge)) });
   }
 
   /** Returns a map with the same ranges and another history. */

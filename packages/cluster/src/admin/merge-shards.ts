@@ -32,13 +32,19 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
       if (map === undefined || map.lastMergeId < id || map.merges.some((merge) => merge.id === id)) return false;
       return map.endOf(shard) === undefined || node.shards.map.endOf(shard) !== undefined;
     };
-    if (!(await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isOver))) {
+    // The map has a cancelled merge only for a moment, which polling would miss.
+    let reason: string | undefined;
+    const noteReason = (): void =>
+      void (reason ??= admin.topology.map?.merges.find((merge) => merge.id === id)?.reason);
+    const watch = admin.topology.watch(noteReason);
+    noteReason();
+    const wait = { timeoutMs: untilMs - clock.monotonicMs(), pollMs };
+    if (!(await waitUntil(clock, wait, isOver).finally(() => watch.close()))) {
       throw new QuipuError("INDOUBT", `shard ${shard} is still being merged; repeat the command to wait for the end`);
     }
     if (node.shards.map.endOf(shard) !== undefined)
       return { text: `shard ${into} has the slots of shard ${shard}, which has ended` };
-    const why = `a node of shard ${into} is short of memory or disk, shard ${shard} has too many open holds and locks, or flushes and failures kept interrupting the copy`;
-    throw new QuipuError("CONFLICT", `the merge was cancelled, and nothing has changed: ${why}; see quipu status`);
+    throw new QuipuError("CONFLICT", `the merge was cancelled, and nothing has changed: ${reason ?? "try again"}`);
   },
 };
 

@@ -100,7 +100,8 @@ export class MergeAttempt {
   #refuseIfTooLarge(): void {
     const { openHolds, lockPlaces } = this.#machine.statistics;
     if (openHolds + lockPlaces <= lateEntriesMax || this.#isCertain) return;
-    throw new MergeRefused(`it has more than ${lateEntriesMax} open holds and locks; try again when it has fewer`);
+    const what = `shard ${this.#options.merge.source} has more than ${lateEntriesMax} open holds and locks`;
+    throw new MergeRefused(`${what}; try again when it has fewer`);
   }
 
   /** Sends entries until the target lacks only the latest changes. Resolves to true if that has completed the merge. */
@@ -147,7 +148,7 @@ export class MergeAttempt {
       if (outcome === undefined) await sleep(this.#options.clock, tries * repeatMs);
       else if (outcome.type !== "error") return outcome.type === "ok";
       else if (outcome.code === "OVERLOADED")
-        throw new MergeRefused(`shard ${merge.target} is short of memory or disk`);
+        throw new MergeRefused(`shard ${merge.target} is short of memory or disk; see quipu status`);
       else throw ended(`its step "${step.type}" got ${outcome.code}`);
     }
   }

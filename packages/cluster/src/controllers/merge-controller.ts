@@ -154,8 +154,10 @@ export class MergeController {
     } catch (error) {
       const failures = (this.#failures.get(merge.id) ?? 0) + 1;
       this.#failures.set(merge.id, failures);
-      if (error instanceof MergeRefused || (error instanceof QuipuError && failures >= attemptsMax))
-        await topology.changeMap((map) => map.decideMerge(merge.id, "cancelled"));
+      if (error instanceof MergeRefused || (error instanceof QuipuError && failures >= attemptsMax)) {
+        const reason = error instanceof MergeRefused ? error.message : `it failed ${failures} times: ${error.message}`;
+        await topology.changeMap((map) => map.decideMerge(merge.id, "cancelled", reason));
+      }
       throw error;
     }
     await this.#complete(merge);
