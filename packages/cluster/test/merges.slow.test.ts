@@ -1,5 +1,6 @@
 /** Shards of a cluster are merged while clients write. */
 import { lsn } from "@quipu/core";
+import { type LogDelivery, memoryEngine } from "@quipu/log";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
@@ -179,6 +180,30 @@ test("commands on whole databases keep their place in a pipeline, and count each
   });
   await cluster.until(() => caller.replies.length === expected.length);
   expect(caller.replies).toEqual(expected);
+});
+
+test("an external service does not keep the records of a merged shard, and a node that was down still starts", async () => {
+  const service = memoryEngine();
+  const cluster = new PlacedCluster(3, { shards: 2, engines: { service } });
+  await cluster.startAll();
+  const chain = await cluster.result(cluster.host(1).up.logOf(1).log.reconfigure("service"));
+  await cluster.run(1_000);
+  cluster.crash(3);
+  await cluster.run(3_000);
+  await merge(cluster, 1, 0, [new Counting(cluster, 1, "")]);
+  await cluster.until(() => cluster.remains(1).length === 0);
+  await cluster.run(1_000);
+  const loglet = await cluster.result(service.open(chain?.segments.at(-1)?.parameters ?? ""));
+  if (loglet === undefined) throw new Error("no loglet");
+  const delivered: LogDelivery[] = [];
+  const reading = loglet.read(lsn(1), (delivery) => void delivered.push(delivery));
+  await cluster.until(() => delivered.length > 0);
+  reading.close();
+  const end = await cluster.result(loglet.tail());
+  expect(delivered).toMatchObject([{ trimmedUpTo: Number(end?.tail) - 1 }]);
+  await cluster.result(cluster.start(3));
+  await untilMerged(cluster, 1, [new Counting(cluster, 3, "late")]);
+  cluster.allFine();
 });
 
 function askForMerge(cluster: PlacedCluster, shard: number, into: number): Promise<unknown> {

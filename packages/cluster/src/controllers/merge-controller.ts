@@ -13,6 +13,7 @@ import { lsn, QuipuError, type Random } from "@quipu/core";
 import type { AnnouncedMerge } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
+import type { SnapshotPlaces } from "../backends/log-backend.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 import { MergeAttempt, MergeRefused } from "./merge-attempt.ts";
@@ -30,6 +31,8 @@ export interface MergeControllerOptions extends ClusterControllerContext {
   readonly settings?: MergeSettings | undefined;
   /** Closes the log of a merged shard, and deletes this node's part of it. */
   readonly dropLog: (shard: number) => Promise<void>;
+  /** Undefined if the node can use no external service. */
+  readonly snapshots: SnapshotPlaces | undefined;
 }
 
 const checkIntervalMs = 100;
@@ -183,10 +186,20 @@ export class MergeController {
   }
 
   async #delete(shard: number): Promise<void> {
-    const { shards, dropLog } = this.#options;
+    const { shards, logs, chainOf, dropLog, snapshots } = this.#options;
+    // All nodes share a service. Only a replica that has waited for them and for the archive may delete anything there.
+    const hasWaited = shards.map.endOf(shard) !== undefined && shards.find(shard)?.machine.isFrozen === true;
+    const segments = (hasWaited ? logs.get(shard)?.log.chain().segments : undefined) ?? [];
     await shards.end(shard);
     await dropLog(shard);
     if (await shards.hasState(shard).catch(() => true)) await shards.removeState(shard);
     this.#endedMs.set(shard, Infinity);
+    // Nothing waits for the service, which may be away.
+    void this.#loop.attempt(async () => {
+      for (const segment of segments) {
+        await chainOf(shard).emptyInService(segment);
+        await (await snapshots?.repositoryOf(shard, segment))?.clear();
+      }
+    }, shard);
   }
 }

@@ -6,7 +6,7 @@
  * replica "renounces" the shard's groups: it records durably that it will never take part in them again.
  */
 import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, lsn, QuipuError } from "@quipu/core";
 import {
   type Chain,
   decodeChain,
@@ -303,6 +303,19 @@ export class ShardChain {
     await this.close();
     for (const group of this.groupsMade) onlyVoter.onConfiguration(identity.present, emptyConfiguration, group);
     await this.discardRenounced();
+  }
+
+  /**
+   * Removes all records of a merged shard's segment from its external service. The empty loglet stays, because a node that
+   * has not heard of the merge yet would take a missing one for damage.
+   */
+  async emptyInService({ engine, parameters }: LogletName): Promise<void> {
+    const loglet = await this.#options.services[engine]?.open(parameters);
+    try {
+      await loglet?.trim(lsn((await loglet.tail()).tail - 1));
+    } finally {
+      await loglet?.close();
+    }
   }
 
   /** Deletes the renounced groups from the disk. */

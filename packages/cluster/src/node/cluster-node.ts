@@ -287,7 +287,8 @@ export class ClusterNode {
       this.#snapshots.delete(shard);
       await opening.dropLog(shard);
     };
-    return new MergeController({ ...context, random, store, settings: settings?.merges, dropLog });
+    const snapshots = this.#backend?.snapshots;
+    return new MergeController({ ...context, random, store, settings: settings?.merges, dropLog, snapshots });
   }
 
   #followSplits(opening: OpeningChain, context: ClusterControllerContext): SplitController {
