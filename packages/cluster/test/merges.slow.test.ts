@@ -182,6 +182,30 @@ test("commands on whole databases keep their place in a pipeline, and count each
   expect(caller.replies).toEqual(expected);
 });
 
+test.each(["memory", "a file"])("an idempotency key that is imported into %s counts once for users", async (place) => {
+  const cluster = await started(1, 2, "local");
+  const shards = cluster.host(1).up.openShards;
+  if (shards === undefined) throw new Error("no shards");
+  const [target, source, caller] = [shards.of(0), shards.of(1), new RecordingCaller()];
+  const command = { type: "add", database: 0, key: bytesOf(cluster.keyOf(1)), delta: 1 } as const;
+  const once = { type: "once", retentionMs: 3_600_000, bornAtMs: null, forgetsRefusals: true, command } as const;
+  for (let tag = 0; tag < 50; tag++)
+    source.handler.submit(caller, tag, { type: "write", command: { ...once, id: bytesOf(`${tag}`) } });
+  await cluster.until(() => caller.replies.length === 50);
+  const counts = (): number[] => [target, source].map(({ machine }) => machine.statistics.idempotencyEntries);
+  const freeze = vi.spyOn(source.handler, "submit").mockReturnValue();
+  await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
+  await cluster.until(() => cluster.host(1).up.topology?.map?.merges[0]?.phase === "certain");
+  if (place === "a file") await cluster.result(target.checkpoint());
+  expect(counts()).toEqual([0, 50]);
+  await cluster.until(() => freeze.mock.calls.some(([, , request]) => request.type === "write"));
+  const held = [...freeze.mock.calls];
+  freeze.mockRestore();
+  for (const request of held) source.handler.submit(...request);
+  await untilMerged(cluster, 1, []);
+  expect(counts()[0]).toBe(50);
+});
+
 test("an external service does not keep the records of a merged shard, and a node that was down still starts", async () => {
   const service = memoryEngine();
   const cluster = new PlacedCluster(3, { shards: 2, engines: { service } });

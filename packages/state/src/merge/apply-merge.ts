@@ -73,6 +73,7 @@ function takeOver(state: State, merge: ShardMerge): void {
   const { sourceSlots, targetSlots } = merge;
   state.merge.change({ importing: undefined });
   state.slots = targetSlots.with(sourceSlots);
+  state.retained.takeOver();
   state.counters.expiry.putBack(state.counters.idLimit);
   beginEpoch(state, merge);
   // From now on, a vote of this shard also counts for the slots of the source. That has no branch, so it has aborted

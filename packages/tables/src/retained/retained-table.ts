@@ -27,8 +27,6 @@ export interface RetainedFile {
 export interface RetainingShard {
   readonly logTimeMs: number;
   readonly slots: SlotSet | undefined;
-  /** With the slots that a merge imports. */
-  readonly storedSlots: SlotSet | undefined;
   isImporting(slot: number): boolean;
 }
 
@@ -49,6 +47,8 @@ export interface RetainedMeta {
 interface Counted {
   readonly memtable: Memtable;
   readonly counts: RetainedCounts;
+  /** Those that a merge has imported. Its source still counts them, and a user must not reach its limit by their copies. */
+  imported?: RetainedCounts | undefined;
 }
 
 /** A memtable of this size takes no more entries. Copying it takes a few milliseconds. */
@@ -187,6 +187,11 @@ export class RetainedTable {
     this.add(prefix, slot, bytes, start, keyEnd, endMs, replyBytes, payload);
   }
 
+  /** Counts the imported entries in memory as the shard's own, because it has got their slots. */
+  takeOver(): void {
+    for (const counted of [...this.#sealed, this.#open]) counted.imported = undefined;
+  }
+
   /** Calls `listener` with each new entry. Returns a function that removes the listener. */
   listen(listener: (entry: EntryCursor) => void): () => void {
     this.#listeners = [...this.#listeners, listener];
@@ -218,6 +223,7 @@ export class RetainedTable {
     const { memtable, counts } = this.#open;
     const entry = memtable.add(this.#keyHash, this.#key.writer, this.#value);
     if (this.#isOwn(entry)) counts.add(entry, this.nowMs);
+    if (this.#shard.isImporting(entry.slot)) (this.#open.imported ??= new RetainedCounts()).add(entry, this.nowMs);
     for (const listener of this.#listeners) listener(entry);
     this.#nextEndMs = Math.min(this.#nextEndMs, endOf(entry));
     if (memtable.byteLength >= memtableBytesMax) this.#seal();
@@ -229,10 +235,11 @@ export class RetainedTable {
 
   /** Estimates the number or the reply bytes of a group's entries: see {@link RetainedCounts}. */
   sum(group: string, what: "entries" | "replyBytes"): number {
-    const [{ nowMs }, { storedSlots }] = [this, this.#shard];
+    const [{ nowMs }, { slots }] = [this, this.#shard];
     let sum = 0;
-    for (const { counts } of [...this.#sealed, this.#open]) sum += counts.sum(group, what, nowMs);
-    for (const file of this.#files) sum += file.counts.sum(group, what, nowMs) * file.shareOf(storedSlots);
+    for (const { counts, imported } of [...this.#sealed, this.#open])
+      sum += Math.max(0, counts.sum(group, what, nowMs) - (imported?.sum(group, what, nowMs) ?? 0));
+    for (const file of this.#files) sum += file.counts.sum(group, what, nowMs) * file.shareOf(slots);
     return Math.round(sum);
   }
 
