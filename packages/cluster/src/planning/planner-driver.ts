@@ -52,6 +52,8 @@ const listenMsDefault = 5_000;
 /** The first pause after a failed step on a shard. It doubles with each further failure. */
 const pauseMsMin = 5_000;
 const pauseMsMax = 300_000;
+/** The pause after a cancelled merge doubles up to this. Each attempt uses 2³⁶ of the 2⁵³ positions of the target's log. */
+const mergePauseMsMax = 86_400_000;
 
 interface ShardMemory {
   movedMs: number;
@@ -61,6 +63,7 @@ interface ShardMemory {
   pauseMs: number;
   /** The time before which no other merge of the shard is planned. */
   mergesFromMs?: number;
+  mergePauseMs?: number;
 }
 
 /** The background task that runs the planner and executes its steps, while this node leads the cluster. */
@@ -165,7 +168,10 @@ export class PlannerDriver {
       else await this.#place(step);
       memory.pauseMs = 0;
       // If the shard is still there by then, the merge was cancelled.
-      if (step.type === "merge") memory.mergesFromMs = clock.monotonicMs() + pauseMsMax;
+      if (step.type === "merge") {
+        memory.mergePauseMs = Math.min(mergePauseMsMax, Math.max(pauseMsMax, 2 * (memory.mergePauseMs ?? 0)));
+        memory.mergesFromMs = clock.monotonicMs() + memory.mergePauseMs;
+      }
       if (step.type === "lead") memory.ledMs = clock.monotonicMs();
       if (step.type === "place" && step.isForBalance) memory.movedMs = clock.monotonicMs();
     } catch (error) {
