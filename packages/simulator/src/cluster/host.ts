@@ -305,7 +305,8 @@ export class ClusterHost {
       chain: chains.of(shard),
       appends: chains.appends,
       stateUpTo: () => durablePosition(this.disks.disk, shard),
-      wouldLose: (child) => swarm.nodes === 1 && durablePosition(this.disks.disk, child) === 0,
+      wouldLose: (child) =>
+        swarm.nodes === 1 && histories[child]?.isMerged !== true && durablePosition(this.disks.disk, child) === 0,
       checkpointed: (upTo) => this.#stores.checkpointed(shard, upTo),
       guard,
     });

@@ -42,6 +42,7 @@ export class RecordHistory {
   #firstHash: string;
   #firstLsn = 0;
   #lastLsn = 0;
+  #isMerged = false;
   /** Shards that were split off, with the position of the record that did it. */
   readonly #children: { readonly child: number; readonly at: number }[] = [];
 
@@ -65,6 +66,11 @@ export class RecordHistory {
   /** Returns the shards that records up to `position` have split off. */
   childrenUpTo(position: number): readonly number[] {
     return this.#children.filter(({ at }) => at <= position).map(({ child }) => child);
+  }
+
+  /** True once the log of another shard has taken over the slots of this one, with all its entries. */
+  get isMerged(): boolean {
+    return this.#isMerged;
   }
 
   /** The highest position ever delivered: all below it is acknowledged, by the loglet's contract. */
@@ -136,8 +142,11 @@ export class RecordHistory {
     );
     this.replay(lsn, bytes, header);
     const { stateSplit, appliedMerge, isFrozen } = this.reference;
-    if (appliedMerge !== undefined && !isFrozen && this.#onMerge !== undefined)
-      checkMergedEntries(appliedMerge, this.#onMerge(appliedMerge.source).reference, this.reference);
+    if (appliedMerge !== undefined && !isFrozen && this.#onMerge !== undefined) {
+      const source = this.#onMerge(appliedMerge.source);
+      checkMergedEntries(appliedMerge, source.reference, this.reference);
+      source.#isMerged = true;
+    }
     if (stateSplit !== undefined) {
       while (stateSplit.next(Infinity));
       this.#children.push({ child: stateSplit.split.child, at: lsn });
