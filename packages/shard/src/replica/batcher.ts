@@ -35,6 +35,8 @@ type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
 const sharingBytesMax = 384 * 1024;
 
 export interface BatcherOptions {
+  /** While it returns false, batches wait. They are written after the next record, which the owner submits itself. */
+  readonly mayWrite?: () => boolean;
   readonly log: ProposerLog;
   readonly clock: Clock;
   readonly identity: WriterIdentity;
@@ -201,7 +203,8 @@ export class Batcher implements Admitted {
         this.#refuse(this.#batches.take(), this.#stoppedBecause);
         continue;
       }
-      if (this.#holds > 0 || (batch.logs && !this.proposer.hasRoom)) return;
+      const mayWrite = this.proposer.hasRoom && this.#options.mayWrite?.() !== false;
+      if (this.#holds > 0 || (batch.logs && !mayWrite)) return;
       // A batch that logs nothing still waits behind those in flight, to keep its callers' replies in order.
       if (!batch.logs && this.proposer.inFlight > 0) return;
       this.#batches.take();
