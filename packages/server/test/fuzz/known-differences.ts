@@ -511,6 +511,11 @@ const scripts = about("Scripts", [
   { text: "`next` returns nil for a key that the table does not have.", example: lua("return next({}, 1)") },
   { text: "An error that is a function has another text.", example: lua("error(type)") },
   { text: "An error that is only a line break becomes a space.", example: lua("return {err = '\\n'}") },
+  {
+    text: "If the keys of a script are in several slots, they may have [512 KiB together](resp.md#scripts). Otherwise it gets `CROSSSLOT`, and changes nothing.",
+    matches: ({ reply }) => fails(reply, /^CROSSSLOT the keys of this script are in several slots/),
+    changesState: true,
+  },
 ]);
 
 const server = about("Server", [
