@@ -105,6 +105,8 @@ export class Healing {
     const { scheduler, hosts, load, standing, chains, histories, growth } = this.#options;
     const msMax = healingMsMax + this.#quietMs;
     if (scheduler.nowUs - this.#sinceUs <= msMax * 1000) return;
+    // No other node has what was in that file, so some retries can never be answered.
+    if (hosts.some((host) => host.servesDamagedOnlyCopy)) return this.end();
     const nodes = hosts.map((host) => {
       const positions = host.process?.machines.map((machine) => machine?.appliedLsn ?? "none").join();
       const at = host.isReachable ? ` at ${positions}` : "";

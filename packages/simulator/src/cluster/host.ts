@@ -7,6 +7,7 @@ import type { MemberId } from "@quipu/consensus";
 import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/core";
 import { isDamage } from "@quipu/shard";
 import type { Chain, VirtualLog } from "@quipu/log";
+import { damagedFilesOf } from "@quipu/store";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import type { Effect } from "../effects.ts";
 import { check, SimulationFailure } from "../failure.ts";
@@ -175,6 +176,12 @@ export class ClusterHost {
   get isUnsound(): boolean {
     if (this.#hadBadBlock && !this.disks.hasBadBlock && this.isReachable) this.#hadBadBlock = false;
     return this.isDamaged || this.#hadBadBlock;
+  }
+
+  /** True if a single node serves with a damaged file that its start has accepted. It refuses what needs that file. */
+  get servesDamagedOnlyCopy(): boolean {
+    const machines = this.#loneDisk?.isDamageAccepted === true ? (this.process?.machines ?? []) : [];
+    return machines.some((machine) => machine !== undefined && damagedFilesOf(machine).length > 0);
   }
 
   get isInstalling(): boolean {
