@@ -37,6 +37,10 @@ const fencedOnce: Request = {
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
   {
+    name: "both values of a key that MSET names twice are checked against its old value",
+    steps: [send("SET c -5", "Q.BOUND c MIN 0 FORCE", "MSET c 10 c -1 b 1", "MGET c b")],
+  },
+  {
     name: "a hold on one shard that is repeated in a transaction over shards holds nothing more",
     steps: [
       send("MSET a 3 e 5", "Q.HOLD a 60000 ADD e -2 ADD a -1"),
