@@ -42,7 +42,9 @@ export function isLearner(configuration: Configuration, member: MemberId): boole
 
 /** All members that receive the log. */
 export function membersOf(configuration: Configuration): readonly MemberId[] {
-  return ascending([...new Set([...configuration.voters, ...configuration.outgoing, ...configuration.learners])]);
+  const { voters, outgoing, learners } = configuration;
+  if (outgoing.length === 0 && learners.length === 0) return voters;
+  return ascending([...new Set([...voters, ...outgoing, ...learners])]);
 }
 
 /**

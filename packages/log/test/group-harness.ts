@@ -76,6 +76,7 @@ export class TestCluster {
   readonly #handlers: Map<number, (from: number, frame: Uint8Array) => void> = new Map();
   /** Pairs that do not hear each other, as "from>to". */
   readonly #cuts: Set<string> = new Set();
+  onSent: ((frame: Uint8Array) => void) | undefined;
   readonly #time = new EventClock();
   /** Numbers of groups that were given out. */
   planned = 1;
@@ -303,6 +304,7 @@ export class TestCluster {
       send: (to, frame) => {
         if (!incarnation.alive) return;
         this.framesSent++;
+        this.onSent?.(frame);
         const copies = this.random.chance(this.#options.repeatPercent ?? 0, 100) ? 2 : 1;
         for (let copy = 0; copy < copies; copy++) this.#deliver(self, to, frame.slice());
       },

@@ -40,6 +40,9 @@ export class Progress {
    */
   #triedIndex: LogIndex | undefined;
   #triedTerm: Term | undefined;
+  /** `next` and `match` when the last heartbeat was due. */
+  #nextAtHeartbeat = Infinity;
+  #matchAtHeartbeat = Infinity;
   /** In state `replicate`: unanswered messages, ascending. */
   readonly #inFlight: InFlight = new InFlight();
 
@@ -51,6 +54,17 @@ export class Progress {
   /** True if the member was heard from lately. Unlike `active`, it stays true right after a check of the quorum. */
   get heardLately(): boolean {
     return this.active || this.wasActive;
+  }
+
+  /**
+   * Call this whenever a heartbeat is due. Returns false if entries were sent and acknowledged since the last call: they
+   * have done all that a heartbeat does (Raft §5.2).
+   */
+  needsHeartbeat(): boolean {
+    const isBusy = this.next > this.#nextAtHeartbeat && this.match > this.#matchAtHeartbeat;
+    this.#nextAtHeartbeat = this.next;
+    this.#matchAtHeartbeat = this.match;
+    return !isBusy || this.state !== "replicate";
   }
 
   mayAppend(messagesMax: number, bytesMax: number): boolean {

@@ -91,6 +91,7 @@ function sendAppend(state: RaftState, leader: Leader, to: MemberId, progress: Pr
 /** Sent periodically. Also tells members that they need a snapshot, and detects lost messages. */
 export function broadcastHeartbeat(state: RaftState, leader: Leader): void {
   for (const [member, progress] of leader.progress) {
+    if (!progress.needsHeartbeat()) continue;
     progress.probesForLoss = true;
     if (progress.state === "snapshot") sendSnapshotNeeded(state, leader, member, progress);
     else sendHeartbeat(state, leader, member, progress);

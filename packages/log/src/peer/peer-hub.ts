@@ -132,7 +132,7 @@ class FramingPeerHub implements PeerHub {
       void Promise.resolve().then(() => this.#dispatch(to, message));
       return;
     }
-    if (message.type === "nodeHeartbeat") this.#routes.nodeHeartbeats(to);
+    this.#routes.sentTo(to);
     const relay = this.#routes.relayTo(to);
     const frame = encodePeerFrame({ cluster: this.#cluster, from: this.member, to, message });
     // Send on both routes: a link that was silent recently may only be slow. Receivers handle duplicates.
@@ -169,7 +169,7 @@ class FramingPeerHub implements PeerHub {
     else if (frame.from !== from && !this.#routes.mayPassOn(from as MemberId, frame.from)) this.#counts.otherSender++;
     else if (frame.message.type === "links") this.#heardLinks(from, frame.from, frame.message);
     else {
-      if (frame.message.type === "nodeHeartbeat" && frame.from === from) this.#routes.onNodeHeartbeat(frame.from);
+      if (frame.from === from) this.#routes.heardFrom(frame.from);
       this.#dispatch(frame.from, frame.message);
     }
     return true;

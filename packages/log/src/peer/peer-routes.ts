@@ -5,7 +5,7 @@
  * Several times per second, each node tells every other one directly which nodes it hears. A node can reach exactly
  * those that report hearing it. A frame takes at most one relay, so frames cannot loop.
  *
- * While nothing changes, the periodic node heartbeat confirms the last report, and full reports are rare.
+ * While nothing changes, any other message confirms the last report, and full reports are rare.
  *
  * In a large cluster, a node exchanges reports only with its near members. It sends to the others directly.
  */
@@ -43,8 +43,8 @@ export class PeerRoutes {
   #newsLeft = reportsPerSilence;
   /** Counts down to the next report that is sent without a change. */
   #quiet = 0;
-  /** Members that were sent a node heartbeat since the last report was due. */
-  readonly #heartbeatReceivers: Set<MemberId> = new Set();
+  /** Members that were sent a message since the last report was due. */
+  readonly #receivers: Set<MemberId> = new Set();
 
   constructor(options: PeerRoutesOptions) {
     this.#options = options;
@@ -109,13 +109,13 @@ export class PeerRoutes {
     this.#findRelays();
   }
 
-  /** Records that this member sends a node heartbeat to `to`. */
-  nodeHeartbeats(to: MemberId): void {
-    this.#heartbeatReceivers.add(to);
+  /** Records that this member sends a message to `to`. */
+  sentTo(to: MemberId): void {
+    this.#receivers.add(to);
   }
 
-  /** Handles a node heartbeat that arrived directly. It confirms that the last report of its sender is still valid. */
-  onNodeHeartbeat(from: MemberId): void {
+  /** Handles a message that arrived directly. It confirms that the last report of its sender is still valid. */
+  heardFrom(from: MemberId): void {
     const heard = this.#heard.get(from);
     if (heard !== undefined) heard.atTicks = this.#nowTicks;
   }
@@ -138,10 +138,9 @@ export class PeerRoutes {
     this.#newsLeft = Math.max(0, this.#newsLeft - 1);
     for (const peer of this.#options.network.peers() as readonly MemberId[]) {
       if (!this.#isNear(peer)) continue;
-      if (isForAll || !this.#heartbeatReceivers.has(peer) || !this.reaches(peer))
-        this.#options.sendDirectly(peer, links);
+      if (isForAll || !this.#receivers.has(peer) || !this.reaches(peer)) this.#options.sendDirectly(peer, links);
     }
-    this.#heartbeatReceivers.clear();
+    this.#receivers.clear();
   }
 
   #own(): Links {

@@ -100,14 +100,18 @@ export class SyncedEndFile {
   }
 
   #writeLater(): void {
-    this.#cancelTimer = this.#clock.setTimer(writeMs, () => {
-      const isPause = this.#number === this.#writtenNumber;
-      this.#writing = this.#write(isPause || this.#unsynced >= unsyncedMax).then(() => {
-        this.#writing = undefined;
-        if (isPause && this.#number === this.#writtenNumber) this.#cancelTimer = undefined;
-        else if (!this.#isOver) this.#writeLater();
-      });
-    });
+    this.#cancelTimer = this.#clock.setTimer(
+      writeMs,
+      () => {
+        const isPause = this.#number === this.#writtenNumber;
+        this.#writing = this.#write(isPause || this.#unsynced >= unsyncedMax).then(() => {
+          this.#writing = undefined;
+          if (isPause && this.#number === this.#writtenNumber) this.#cancelTimer = undefined;
+          else if (!this.#isOver) this.#writeLater();
+        });
+      },
+      "periodic",
+    );
   }
 
   async #write(sync: boolean): Promise<void> {

@@ -50,6 +50,8 @@ export class PeerConnection {
   #silentBeats = 0;
   /** True if a datagram or control message was sent or received since the last heartbeat. */
   #isUsed = true;
+  /** True if a datagram was sent since the last heartbeat. The other side then needs no ping. */
+  #hasSent = false;
   #beatsUnused = 0;
   #isClosed = false;
   /** The monotonic time at which this node closed its sending side. It sends nothing afterwards. */
@@ -103,6 +105,7 @@ export class PeerConnection {
   post(kind: number, payload: Uint8Array = nothing): void {
     if (this.#isClosed || this.#endedMs !== undefined) return;
     this.#use(kind);
+    this.#hasSent ||= kind === linkKind.datagram;
     this.#batch.add(kind, payload);
     this.traffic.framesSent++;
     this.traffic.bytesSent += linkHeaderBytes(this.#batch.isChecked) + payload.length;
@@ -167,8 +170,11 @@ export class PeerConnection {
       this.destroy(`received nothing for ${Math.round(nowMs - this.heardMs)} ms`);
       return;
     }
-    const payload = new Uint8Array(8);
-    new DataView(payload.buffer).setFloat64(0, nowMs, true);
+    const hasSent = this.#hasSent;
+    this.#hasSent = false;
+    if (hasSent) return;
+    const payload = Buffer.allocUnsafe(8);
+    payload.writeDoubleLE(nowMs);
     this.post(linkKind.ping, payload);
   }
 

@@ -59,6 +59,7 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
   const preparations = new Preparations(options, settings, groups);
   for (const type of groupMessageTypes) {
     hub.handle(type, (from, message) => {
+      groups.nodeHeartbeats.heardFrom(from);
       const group = groups.get(message.group);
       if (group === undefined) preparations.onStray(from, message.group);
       else group.receive(from, message);

@@ -76,7 +76,7 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly restored: RestoredState;
   readonly writer: GroupWriter;
   readonly hub: PeerHub;
-  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "isDown" | "silentTicks">;
+  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "isDown" | "sentTo" | "silentTicks">;
   readonly clock: Pick<Clock, "endOfTurn" | "setTimer">;
   readonly random: Random;
   readonly settings: GroupSettings;
@@ -173,6 +173,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.barriers = new Barriers(this, this.delivery);
     this.#forwards = new ForwardReceiver(this);
     this.#notices = new CommitNotices(adapter, options.clock, ({ to, message }) => {
+      this.#nodeHeartbeats.sentTo(to);
       this.hub.send(to, adapter.toPeer(this.group, message));
     });
     this.#repeated = new RepeatedAnswers(adapter);

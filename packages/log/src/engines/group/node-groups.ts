@@ -71,6 +71,10 @@ export class NodeGroups {
     } else for (const group of this.#wakeful) group.tick();
   }
 
+  get nodeHeartbeats(): NodeHeartbeats {
+    return this.#quiescedGroups.nodeHeartbeats;
+  }
+
   #addWakeful(group: number): void {
     const driven = this.#groups.get(group);
     if (driven !== undefined) this.#wakeful.add(driven);

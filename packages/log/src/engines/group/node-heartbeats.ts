@@ -1,6 +1,7 @@
 /**
  * Detects live processes. Each pair of near nodes exchanges one small message periodically, in place of the heartbeats
  * of all quiesced groups. It says nothing about any group; a quiesced group only learns that it may stay quiesced.
+ * Between nodes that share a busy group, its messages replace most of these heartbeats.
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
@@ -25,6 +26,9 @@ interface Heard {
   atTicks: number;
 }
 
+/** Every so many heartbeats are sent on a busy link too, because only they tell that the process is a new one. */
+const busyLinkEvery = 4;
+
 export class NodeHeartbeats {
   readonly #options: NodeHeartbeatOptions;
   /**
@@ -36,6 +40,8 @@ export class NodeHeartbeats {
   /** The tick since which each silent member has been silent. */
   readonly #silentSince: Map<MemberId, number> = new Map();
   readonly #down = new Set<MemberId>();
+  /** The tick in which a group last sent each member a message. */
+  readonly #sentTicks: Map<MemberId, number> = new Map();
   #nowTicks = 0;
 
   constructor(options: NodeHeartbeatOptions) {
@@ -62,6 +68,17 @@ export class NodeHeartbeats {
     return this.#down.has(member);
   }
 
+  /** Records that the core of a group has sent the member a message. */
+  sentTo(member: MemberId): void {
+    this.#sentTicks.set(member, this.#nowTicks);
+  }
+
+  /** Records that a message for a group has come from the member, whether this node has the group or not. */
+  heardFrom(member: MemberId): void {
+    const heard = this.#heard.get(member);
+    if (heard !== undefined) heard.atTicks = this.#nowTicks;
+  }
+
   markDown(member: MemberId): void {
     this.#down.add(member);
     if (this.#heard.has(member)) this.#lose(member, this.#nowTicks);
@@ -77,7 +94,11 @@ export class NodeHeartbeats {
     const { hub, everyTicks, silenceTicks } = this.#options;
     this.#nowTicks++;
     if (this.#nowTicks % everyTicks === 0) {
-      for (const peer of hub.near()) hub.send(peer, { type: "nodeHeartbeat", incarnation: this.#incarnation });
+      if (this.#nowTicks % (everyTicks * busyLinkEvery) === 0) this.#sentTicks.clear();
+      for (const peer of hub.near()) {
+        const isBusy = this.#nowTicks - (this.#sentTicks.get(peer) ?? -Infinity) <= everyTicks;
+        if (!isBusy) hub.send(peer, { type: "nodeHeartbeat", incarnation: this.#incarnation });
+      }
     }
     for (const [member, { atTicks }] of this.#heard) {
       if (this.#nowTicks - atTicks > silenceTicks) this.#lose(member, atTicks);

@@ -44,7 +44,7 @@ export class Trimming {
   checkpointed(upTo: LogIndex): void {
     if (upTo <= this.#own) return;
     this.#own = upTo;
-    this.#report();
+    this.#report(this.#host.hub.near());
     this.#trim();
   }
 
@@ -83,15 +83,18 @@ export class Trimming {
   /** Repeats this member's report for members that missed it, and trims entries that followers no longer need. */
   tick(): void {
     if (this.#host.nowTicks - this.#reportedTicks < this.#host.settings.checkpointRepeatTicks) return;
+    const { hub, configuration } = this.#host;
+    const members = membersOf(configuration);
     // For a sealed log, report even 0: before the other members discard the log they wait for every live member.
-    if (this.#own > 0 || this.#delivery.sealedAt !== undefined) this.#report();
+    if (this.#delivery.sealedAt !== undefined) this.#report(hub.near());
+    else if (this.#own > 0) this.#report(hub.near().filter((peer) => members.includes(peer)));
     this.#trim();
   }
 
-  #report(): void {
+  #report(peers: readonly MemberId[]): void {
     this.#reportedTicks = this.#host.nowTicks;
     const { hub, group } = this.#host;
-    for (const peer of hub.near()) hub.send(peer, { type: "checkpointed", group, upTo: this.#own });
+    for (const peer of peers) hub.send(peer, { type: "checkpointed", group, upTo: this.#own });
   }
 
   #trim(): void {
