@@ -152,11 +152,14 @@ export function list<Item>(item: Codec<Item>, itemsMax: number): Codec<readonly 
 export function struct<Value>(fields: Fields<Value>): Codec<Value> {
   // Compiled at the first use, because most processes use few codecs, and the SDK none.
   let compiled: Omit<Codec<Value>, "bytesMin"> | undefined;
-  return {
+  // The compiled functions replace the two below, which all structs share, and which V8 therefore cannot inline.
+  const ready = (): Omit<Codec<Value>, "bytesMin"> => (compiled ??= Object.assign(whole, compile(fields)));
+  const whole: Codec<Value> = {
     bytesMin: Object.values<{ readonly bytesMin: number }>(fields).reduce((sum, { bytesMin }) => sum + bytesMin, 0),
-    write: (writer, value) => (compiled ??= compile(fields)).write(writer, value),
-    read: (reader) => (compiled ??= compile(fields)).read(reader),
+    write: (writer, value) => ready().write(writer, value),
+    read: (reader) => ready().read(reader),
   };
+  return whole;
 }
 
 /**

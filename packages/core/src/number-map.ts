@@ -11,6 +11,8 @@ const capacityMin = 16;
  * each time.
  */
 const shrinksBelow = 1 / 16;
+/** A map of up to 8 KiB does not shrink. Many are filled and emptied with every batch of requests. */
+const capacityKept = 512;
 
 // A shared empty slot that is never written: an empty map takes no memory of its own.
 const noKeys = new Float64Array(1);
@@ -60,7 +62,7 @@ export class NumberMap<Value extends {}> {
     this.#values[hole] = undefined;
     this.#size--;
     const capacity = this.#mask + 1;
-    if (capacity > capacityMin && this.#size < capacity * shrinksBelow) this.#resize(capacity / 2);
+    if (capacity > capacityKept && this.#size < capacity * shrinksBelow) this.#resize(capacity / 2);
     return true;
   }
 

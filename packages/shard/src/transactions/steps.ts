@@ -252,13 +252,12 @@ export class Steps {
    * both get the step, because each has a part of the branch.
    */
   async insistAll(slots: readonly number[], step: TransactionStep, untilMs: number): Promise<readonly StepResult[]> {
-    const results = this.byShard(slots).map(async (own): Promise<readonly StepResult[]> => {
-      const result = await this.#repeat(own[0], step, untilMs);
-      if (!isSentBack(result)) return [result];
-      await this.pause(0);
-      return await this.insistAll(own, step, untilMs);
-    });
-    return (await Promise.all(results)).flat();
+    const groups = slots.length === 1 ? [slots] : this.byShard(slots);
+    if (groups.length !== 1) return (await Promise.all(groups.map((own) => this.insistAll(own, step, untilMs)))).flat();
+    const result = await this.#repeat(slots[0] as number, step, untilMs);
+    if (!isSentBack(result)) return [result];
+    await this.pause(0);
+    return await this.insistAll(slots, step, untilMs);
   }
 
   /** Repeats a step until it is answered, the time is up, or the shard was split. */

@@ -157,5 +157,7 @@ export function applyForget(state: State, { transactions }: ForgetCommand): Step
 
 function forget(state: State, branch: Branch): void {
   state.branches.remove(branch);
+  // With two phases, no step can follow a commit: only the primary shard is asked, and a prepare is never sent again.
+  if (branch.state === "committed" && branch.head.protocol === "two") return;
   fence(state, branch.transaction, branch.head.deadlineMs, branch.state === "aborted" ? "aborted" : "complete");
 }

@@ -105,6 +105,18 @@ describe("a participant", () => {
     expect([...shard.machine.transactions]).toEqual([]);
     expect(shard.get("a")).toBe("5");
   });
+
+  test("keeps no more of a commit that it has forgotten than of one that it never remembered", () => {
+    const [remembered, other] = [true, false].map((remembers) => {
+      const shard = new ShardBench();
+      shard.step(prepare(1, [add("a", 5)], { remembers }));
+      shard.step(finish(1, true));
+      shard.step({ type: "forget", transactions: [id(1)] });
+      expect(shard.step(finish(1, true))).toEqual({ type: "unknown" });
+      return shard.machine.stateHash();
+    });
+    expect(remembered).toEqual(other);
+  });
 });
 
 describe("the primary", () => {
