@@ -36,7 +36,7 @@ import { benchmarkSteps } from "./bench/groups/steps.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
 import { benchmarkTransactionCosts } from "./bench/groups/transaction-costs.ts";
-import { benchmarkTransfers } from "./bench/groups/transfers.ts";
+import { benchmarkOtherTransfers, benchmarkTransfers } from "./bench/groups/transfers.ts";
 import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
 import { refusalOfPage, untilQuiet, writePage } from "./bench/page.ts";
@@ -84,7 +84,8 @@ const groups = {
     "logs in etcd and ZooKeeper, beside a lock per key there (a target was missed when last measured)",
   ],
   "engine-switch": [benchmarkEngineSwitch, "time without a write while the log switches its engine"],
-  transfers: [benchmarkTransfers, "transactions, beside etcd, PostgreSQL and Redis' MULTI"],
+  transfers: [benchmarkTransfers, "transactions, beside PostgreSQL"],
+  "transfers-others": [benchmarkOtherTransfers, "transactions, beside etcd and Redis' MULTI"],
   holds: [
     benchmarkHolds,
     "hold and settle, beside Lua in Redis and statements in PostgreSQL (a target was missed when last measured)",
@@ -116,7 +117,7 @@ const sections: Readonly<Record<string, readonly GroupName[]>> = {
   PostgreSQL: ["cluster-postgres"],
   Failover: ["cluster-failover"],
   Engines: ["engine-paxos", "engine-postgresql"],
-  Transactions: ["transfers"],
+  Transactions: ["transfers", "transfers-others"],
 };
 
 const described = Object.entries(groups).map(([name, [, what]]) => [name, what] as const);

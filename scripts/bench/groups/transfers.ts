@@ -1,9 +1,9 @@
 /**
- * Group `transfers`: 64 callers move money between two of 1,000 accounts. Three shards beside etcd's transactions and
+ * Groups `transfers` and `transfers-others`: 64 callers move money between two of 1,000 accounts. Three shards beside etcd's transactions and
  * PostgreSQL with a synchronous replica; a single process beside redis' MULTI.
  */
 import { interleaved } from "../pairs.ts";
-import { startCluster } from "../peers/quipu-cluster.ts";
+import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { startEtcd, startRedisWithReplicas, startPostgresWithReplica } from "../peers/services.ts";
 import { type BenchOptions, heading, row } from "../report.ts";
 import { runTransfers, type TransferLoad } from "../transfers/run-transfers.ts";
@@ -17,42 +17,47 @@ async function perSecond(load: TransferLoad, { scale }: Pick<BenchOptions, "scal
   return (await runTransfers(load, secondsPerRun * scale)).perSecond;
 }
 
+/** A row of the table, with what its load changes of the usual one. */
+type Variant = readonly [what: string, load: Partial<TransferLoad>, target: string];
+
 export async function benchmarkTransfers(options: BenchOptions): Promise<void> {
-  const cluster = await startCluster(options.nodes, undefined, shards);
-  const ours: TransferLoad = { client: "sdk", peer: cluster };
+  await compare({ client: "postgres", peer: await startPostgresWithReplica() }, options, [
+    ["accounts on all shards", {}, "≥ 1.5"],
+    ["the limit of sharing: one transaction for all 64", { client: "sdk-combined" }, "–"],
+    ["all accounts on one shard", { tag: "{one}" }, "≥ 30k/s"],
+  ]);
+}
+
+export async function benchmarkOtherTransfers(options: BenchOptions): Promise<void> {
+  await compare({ client: "etcd", peer: await startEtcd() }, options, [["accounts on all shards", {}, "≥ 5"]]);
+  await besideMulti(options);
+}
+
+/** Stops the other store afterwards. */
+async function compare(theirs: TransferLoad, options: BenchOptions, variants: readonly Variant[]): Promise<void> {
+  let cluster: QuipuCluster | undefined;
   try {
+    cluster = await startCluster(options.nodes, undefined, shards);
+    const ours: TransferLoad = { client: "sdk", peer: cluster };
     // Only Quipu needs this warm-up: a cross-shard transfer runs much code on three nodes, which Node.js has to compile
     // first.
     await perSecond(ours, { scale: warmUpScale });
-    heading(`Transfers between two of 1,000 accounts on ${cluster.name}, ${shards} shards, 64 callers`, "the other");
-    const peers = [
-      { client: "etcd", start: startEtcd, target: "≥ 5" },
-      { client: "postgres", start: startPostgresWithReplica, target: "≥ 1.5" },
-    ] as const;
-    for (const { client, start, target } of peers) {
-      const peer = await start();
-      try {
-        const theirs = { client, peer };
-        const summary = await interleaved(
-          options.pairs,
-          () => perSecond(ours, options),
-          () => perSecond(theirs, options),
-        );
-        row(`beside ${peer.name}`, summary, target);
-      } finally {
-        await peer.stop();
-      }
-    }
-    const summary = await interleaved(
-      options.pairs,
-      () => perSecond({ ...ours, tag: "{one}" }, options),
-      () => perSecond(ours, options),
+    heading(
+      `Transfers between two of 1,000 accounts on ${cluster.name}, ${shards} shards, 64 callers`,
+      theirs.peer.name,
     );
-    row("all accounts on one shard, beside all shards", summary, "≥ 30k/s");
+    for (const [what, load, target] of variants) {
+      const summary = await interleaved(
+        options.pairs,
+        () => perSecond({ ...ours, ...load }, options),
+        () => perSecond(theirs, options),
+      );
+      row(what, summary, target);
+    }
   } finally {
-    await cluster.stop();
+    await cluster?.stop();
+    await theirs.peer.stop();
   }
-  await besideMulti(options);
 }
 
 async function besideMulti(options: BenchOptions): Promise<void> {
