@@ -1,10 +1,12 @@
 /** Tests requests between nodes when the receiver may die before it answers. */
 import { type PeerStatus, QuipuError, SeededRandom } from "@quipu/core";
-import { encodeControl } from "@quipu/protocol";
+import { decodeControl } from "@quipu/protocol";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
 import { ControlChannel } from "../src/peers/control-channel.ts";
 import type { NodeReport } from "../src/peers/node-report.ts";
+
+const messageOf = (payload: Uint8Array): unknown => (decodeControl(payload) as { message: unknown }).message;
 
 const idleClock = {
   monotonicMs: () => 0,
@@ -86,9 +88,9 @@ test("nodes without a direct link send requests, answers and reports through a t
     const others = names.filter((other) => other !== name);
     channel.attach({
       peers: () => others.map((other) => ({ name: other, reachable: hasLink(name, other) }) as PeerStatus),
-      sendControl: (to, message) => {
+      sendControl: (to, payload) => {
         if (!hasLink(name, to)) return;
-        queueMicrotask(() => channels.get(to)?.receive(name, JSON.parse(JSON.stringify(message))));
+        queueMicrotask(() => channels.get(to)?.receive(name, messageOf(payload)));
       },
     });
     channel.onRequest = (from, request) => Promise.resolve(`${name} has heard ${String(request)} from ${from}`);
@@ -99,11 +101,11 @@ test("nodes without a direct link send requests, answers and reports through a t
   expect(isThroughN3(n1)).toBe(false);
   const reported: string[] = [];
   if (n2 !== undefined) n2.onReport = (from) => reported.push(from);
-  for (const name of ["n1", "n2"]) n3?.sendReport(name, { ...report, links: ["n1", "n2"] });
+  n3?.sendReport(["n1", "n2"], { ...report, links: ["n1", "n2"] });
   await new Promise((resolve) => setImmediate(resolve));
   expect([isThroughN3(n1), isThroughN3(n2)]).toEqual([true, true]);
   expect(await n1?.request("n2", "a question")).toBe("n2 has heard a question from n1");
-  n1?.sendReport("n2", { ...report, links: ["n3"] });
+  n1?.sendReport(["n2"], { ...report, links: ["n3"] });
   await new Promise((resolve) => setImmediate(resolve));
   expect(reported).toEqual(["n3", "n1"]);
 });
@@ -116,7 +118,8 @@ function pair(isLost: (kind: string) => boolean) {
     const channel = new ControlChannel(name, { clock, random });
     channel.attach({
       peers: () => [{ name: name === "n1" ? "n2" : "n1", reachable: true } as PeerStatus],
-      sendControl: (to, message) => {
+      sendControl: (to, payload) => {
+        const message = messageOf(payload);
         if (!isLost((message as { rpc: { kind: string } }).rpc.kind)) channels.get(to)?.receive(name, message);
       },
     });
@@ -157,9 +160,8 @@ test("a request or an answer of any size ends with a result or an error, and nev
   const channels = ["n1", "n2"].map((name) => new ControlChannel(name, { clock: idleClock, random }));
   const [one, two] = channels as [ControlChannel, ControlChannel];
   for (const [at, channel] of channels.entries()) {
-    const sendControl = (_to: string, message: unknown): void => {
-      expect(encodeControl(message)).toBeDefined();
-      channels[1 - at]?.receive(`n${at + 1}`, message);
+    const sendControl = (_to: string, payload: Uint8Array): void => {
+      channels[1 - at]?.receive(`n${at + 1}`, messageOf(payload));
     };
     channel.attach({ peers: () => [], sendControl });
   }

@@ -70,8 +70,8 @@ export interface PeerLinks {
   setSelf(self: PeerSelf): void;
   /** Connects to exactly these nodes, by name. */
   setPeers(peers: ReadonlyMap<string, PeerAddress>): void;
-  /** Sends a JSON value of at most 16 KiB, which may be lost. A link in either direction suffices. */
-  sendControl(name: string, message: unknown): void;
+  /** Sends a result of `encodeControl`, which may be lost. A link in either direction suffices. */
+  sendControl(name: string, payload: Uint8Array): void;
   /** Returns the host from which a node has connected to this one, or undefined if it is not connected. */
   hostOf(name: string): string | undefined;
   close(): Promise<void>;

@@ -1,5 +1,6 @@
 /** The transport between nodes, on real sockets: frames arrive, and refused nodes get a reason. */
 import net from "node:net";
+import { encodeControl } from "@quipu/protocol";
 import { addressOf, introduce, secret, someBytes, startNode, type TestNode } from "@quipu/testkit/fixtures/peer-nodes";
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
@@ -55,10 +56,10 @@ describe("frames and messages", () => {
     const n2 = await startNode("n2");
     n2.transport.setPeers(new Map([["n1", addressOf(n1)]]));
     await until(() => n2.reachable.get("n1") === true);
-    n2.transport.sendControl("n1", { ask: ["join", 1] });
+    n2.transport.sendControl("n1", encodeControl({ ask: ["join", 1] }) as Uint8Array);
     await until(() => n1.controls.length === 1);
     expect(n1.controls).toEqual([{ from: "n2", message: { ask: ["join", 1] } }]);
-    n1.transport.sendControl("n2", "welcome");
+    n1.transport.sendControl("n2", encodeControl("welcome") as Uint8Array);
     await until(() => n2.controls.length === 1);
     expect(n2.controls).toEqual([{ from: "n1", message: "welcome" }]);
   });

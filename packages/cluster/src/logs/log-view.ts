@@ -5,7 +5,13 @@
 import { isJoint, type MemberId, membersOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { type ConsensusGroup, type GroupEngines, positionInLog, type VirtualLog } from "@quipu/log";
-import { groupOf, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
+import {
+  groupOf,
+  isClusterEngine,
+  onlyMemberOf,
+  staticLearnersOf,
+  staticMembersOf,
+} from "../metadata/group-numbers.ts";
 
 type Segment = ReturnType<VirtualLog["chain"]>["segments"][number];
 
@@ -72,7 +78,7 @@ export class LogView {
   get segmentMembers(): SegmentMembers | "service" | undefined {
     const { segment, group } = this;
     if (segment === undefined) return undefined;
-    if (groupOf(segment) === undefined) return "service";
+    if (!isClusterEngine(segment.engine)) return "service";
     // The engines `local` and Multi-Paxos have fixed members, which the chain names.
     const only = onlyMemberOf(segment);
     const fixed = only === undefined ? staticMembersOf(segment) : [only];

@@ -102,11 +102,22 @@ export async function hasOnlyCopy(
   const key = metadataKey(identity);
   const stored = await file.get(key);
   if (stored === undefined) return false;
-  const { registers } = decodeState(`the register ${key}`, stored.value);
+  let known = soleMembers.get(file);
+  if (known?.key !== key || known.version !== stored.version)
+    soleMembers.set(file, (known = { key, version: stored.version, members: soleMembersIn(key, stored.value) }));
+  return known.members.includes(member);
+}
+
+/** The last result for each file. Every peer asks once a second, and the metadata grows with the cluster. */
+const soleMembers = new WeakMap<MetadataStore, { key: string; version: number; members: readonly MemberId[] }>();
+
+/** Returns the members that store a segment alone. */
+function soleMembersIn(key: string, state: Uint8Array): readonly MemberId[] {
+  const { registers } = decodeState(`the register ${key}`, state);
   const map = registers.get(mapKey);
   const { merged = [] } = map === undefined ? {} : (JSON.parse(new TextDecoder().decode(map.value)) as StoredMap);
   // The chain of a merged shard stays in the metadata, although its log is deleted.
   return [...chainsIn(registers)]
     .filter(([shard]) => !merged.some(({ source }) => source === shard))
-    .some(([, { segments }]) => segments.some((segment) => onlyMemberOf(segment) === member));
+    .flatMap(([, { segments }]) => segments.flatMap((segment) => onlyMemberOf(segment) ?? []));
 }

@@ -127,10 +127,14 @@ export class StoredPositions {
   }
 
   #later(): void {
-    this.#cancelTimer = this.#options.clock.setTimer(reportMs, () => {
-      // Report even a position of 0: it shows that this replica is alive and must be waited for.
-      if (this.#options.isNeeded()) this.report();
-      this.#later();
-    });
+    this.#cancelTimer = this.#options.clock.setTimer(
+      reportMs,
+      () => {
+        // Report even a position of 0: it shows that this replica is alive and must be waited for.
+        if (this.#options.isNeeded()) this.report();
+        this.#later();
+      },
+      "periodic",
+    );
   }
 }

@@ -15,6 +15,8 @@ export class SystemEntry<T> {
   readonly #name: string;
   readonly #key: Uint8Array;
   readonly #schema: z.ZodType<T>;
+  /** The last document that was read. Controllers look for changes several times a second, and it may have a mebibyte. */
+  #known: { readonly bytes: Uint8Array; readonly value: T | undefined } | undefined;
 
   constructor(name: string, schema: z.ZodType<T>) {
     this.#name = name;
@@ -22,9 +24,16 @@ export class SystemEntry<T> {
     this.#schema = schema;
   }
 
-  /** Reads the document from this replica's state, which may be stale. Returns undefined if there is none yet. */
+  /**
+   * Reads the document from this replica's state, which may be stale. Returns undefined if there is none yet, and the same
+   * object as before if it has not changed.
+   */
   knownTo(machine: CounterMachine): T | undefined {
-    return this.#decode(machine.read({ type: "get", database: systemDatabase, key: this.#key }));
+    const outcome = machine.read({ type: "get", database: systemDatabase, key: this.#key });
+    if (outcome.type !== "bytes") return undefined;
+    if (this.#known === undefined || Buffer.compare(this.#known.bytes, outcome.value) !== 0)
+      this.#known = { bytes: new Uint8Array(outcome.value), value: this.#decode(outcome) };
+    return this.#known.value;
   }
 
   /**

@@ -384,8 +384,10 @@ export class ClusterNode {
    * of the metadata group. The leader is unknown if the shard's replicas are on other nodes.
    */
   leadershipOf(shard: number): Pick<CoreView, "role" | "term" | "leader"> {
-    const { group: ofLog, segmentMembers } = this.logOf(shard);
-    const isElsewhere = ofLog === undefined && segmentMembers !== "service" && !this.placementOf(shard).isEverywhere;
+    const log = this.logOf(shard);
+    const ofLog = log.group;
+    const isElsewhere =
+      ofLog === undefined && log.segmentMembers !== "service" && !this.placementOf(shard).isEverywhere;
     if (isElsewhere) return { role: "follower", term: term(0), leader: undefined };
     const group = ofLog ?? this.metadataGroup;
     invariant(group !== undefined, "a node with open logs has a metadata group");

@@ -79,7 +79,7 @@ interface OpenRequest {
 /** The status of a peer, including the relay that reaches it. */
 export interface ReachedPeer extends PeerStatus {
   /** The node that relays messages to this peer. Undefined if there is a direct link, or if no relay is available. */
-  readonly through: string | undefined;
+  readonly through?: string | undefined;
 }
 
 export class ControlChannel {
@@ -113,7 +113,7 @@ export class ControlChannel {
   peers(): readonly ReachedPeer[] {
     const peers = this.#transport?.peers() ?? [];
     return peers.map((peer) => {
-      if (peer.reachable) return { ...peer, through: undefined };
+      if (peer.reachable) return peer;
       const isLinked = (other: PeerStatus): boolean =>
         other.reachable && this.#linksOf.get(other.name)?.includes(peer.name) === true;
       const through = peers.find(isLinked)?.name;
@@ -132,10 +132,15 @@ export class ControlChannel {
     this.#send(to, { kind: "bootstrap", message });
   }
 
-  sendReport(to: string, report: NodeReport): void {
+  sendReport(to: readonly string[], report: NodeReport): void {
     // With very many shards and nodes the report may be too large. It fits without loads and links.
-    if (this.#send(to, { kind: "report", report })) return;
-    this.#send(to, { kind: "report", report: { ...report, loads: [], links: [] } });
+    const message = { kind: "report", report: fits(report) ? report : { ...report, loads: [], links: [] } } as const;
+    const payload = encodeControl(message);
+    const relayed = this.peers().flatMap(({ name, through }) => (through === undefined ? [] : [name]));
+    for (const name of to) {
+      if (relayed.includes(name)) this.#send(name, message);
+      else if (payload !== undefined) this.#transport?.sendControl(name, payload);
+    }
   }
 
   /**
@@ -236,19 +241,15 @@ export class ControlChannel {
     }
   }
 
-  /** Returns false, and sends nothing, if the message is too large. */
-  #send(to: string, message: ControlMessage): boolean {
+  /** Sends nothing if the message is too large. */
+  #send(to: string, message: ControlMessage): void {
     const { through } = this.#peer(to) ?? {};
-    return this.#transmit(
-      through ?? to,
-      through === undefined ? message : { kind: "onward", from: this.#name, to, message },
-    );
+    this.#transmit(through ?? to, through === undefined ? message : { kind: "onward", from: this.#name, to, message });
   }
 
-  #transmit(to: string, message: ControlMessage): boolean {
-    if (encodeControl(message) === undefined) return false;
-    this.#transport?.sendControl(to, message);
-    return true;
+  #transmit(to: string, message: ControlMessage): void {
+    const payload = encodeControl(message);
+    if (payload !== undefined) this.#transport?.sendControl(to, payload);
   }
 
   /**

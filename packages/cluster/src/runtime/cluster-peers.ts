@@ -170,7 +170,7 @@ export class ClusterPeers {
     const others = this.peers.flatMap(({ name, reachable }) => (reachable ? [name] : []));
     const leader = own.leader === null ? undefined : this.nameOf(own.leader);
     const audience = hasChanged ? others : reportAudience(others, leader, this.#turn++);
-    for (const name of audience) this.#control.sendReport(name, own);
+    this.#control.sendReport(audience, own);
   }
 
   /**
@@ -207,6 +207,6 @@ export class ClusterPeers {
 
   #onReachable(name: string, isReachable: boolean): void {
     const own = isReachable ? this.#options.ownReport() : undefined;
-    if (own !== undefined) this.#control.sendReport(name, own);
+    if (own !== undefined) this.#control.sendReport([name], own);
   }
 }

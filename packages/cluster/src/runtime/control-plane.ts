@@ -147,6 +147,12 @@ export class ControlPlane {
 
   /** This node's report. Undefined until its log is open and it has announced its addresses. */
   get report(): NodeReport | undefined {
+    const report = this.reportWithoutWork;
+    return report && Object.assign(report, { work: this.peers?.work });
+  }
+
+  /** The part of {@link report} that is enough to route clients, and much cheaper. */
+  get reportWithoutWork(): NodeReport | undefined {
     const { version, settings, monitor, cluster } = this.#options;
     const [node, endpoints, isReady, peer] = [
       this.#options.node(),
@@ -190,7 +196,6 @@ export class ControlPlane {
       failing: failing.length === 0 ? undefined : failing,
       labels: cluster?.labels ?? [],
       scanAgeMs: this.#options.scanAgeMs?.(),
-      work: this.peers?.work,
       resp: reachableAt(endpoints.resp),
       http: reachableAt(endpoints.http),
       peer,

@@ -5,7 +5,6 @@
 import type { AddressInfo, Server, Socket } from "node:net";
 import {
   type Clock,
-  invariant,
   type Network,
   type PeerAddress,
   type PeerLinks,
@@ -19,7 +18,6 @@ import {
 import { startTicks } from "@quipu/log";
 import {
   decodeControl,
-  encodeControl,
   helloNonceBytes,
   isNodeName,
   type LinkHello,
@@ -180,9 +178,7 @@ export class PeerTransport implements PeerLinks {
   }
 
   /** Sends a control message; it may be lost. Without an own link to the node, uses the one that the node opened. */
-  sendControl(name: string, message: unknown): void {
-    const payload = encodeControl(message);
-    invariant(payload !== undefined, `a control message to ${name} is too large`);
+  sendControl(name: string, payload: Uint8Array): void {
     const connection = this.#outgoing.get(name)?.connection ?? this.#incoming.get(name)?.connection;
     connection?.offer(linkKind.control, payload, this.#settings.queuedBytesMax + controlHeadroomBytes);
   }
@@ -361,7 +357,8 @@ export class PeerTransport implements PeerLinks {
       member: hello?.member,
       cluster: hello?.cluster,
       queuedBytes: connection?.queuedBytes ?? 0,
-      roundTripMs: connection?.roundTripMs,
+      // A busy connection has pings only from the side that has accepted it.
+      roundTripMs: connection && (accepted?.connection.roundTripMs ?? connection.roundTripMs),
       lastHeardMsAgo: heardMs === -Infinity ? undefined : this.#options.clock.monotonicMs() - heardMs,
       problem,
       ...this.#trafficOf(name),

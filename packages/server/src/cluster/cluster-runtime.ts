@@ -250,7 +250,7 @@ class ClusterRuntime implements NodeRuntime {
   nodeAddresses(): readonly NodeAddress[] | undefined {
     if (this.#clusterPeers === undefined) return undefined;
     const { peers, reports } = this.#clusterPeers;
-    const own = this.isServing ? this.#control.report : undefined;
+    const own = this.isServing ? this.#control.reportWithoutWork : undefined;
     const led = this.#node === undefined ? undefined : slotsByLeader(this.#node, [...reports.values()]);
     const addressOf = (name: string, { resp, member }: NodeReport): NodeAddress => {
       return { name, ...resp, isSelf: name === this.#name, leads: led?.get(nodeOf(member as MemberId)) ?? [] };
@@ -272,7 +272,7 @@ class ClusterRuntime implements NodeRuntime {
     return redisClusterOf({
       name: this.#name,
       cluster: this.#membership?.cluster ?? 0,
-      own: this.#control.report,
+      own: this.#control.reportWithoutWork,
       peers: this.#clusterPeers.peers,
       reports: this.#clusterPeers.reports,
       shards:

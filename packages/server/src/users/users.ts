@@ -123,6 +123,7 @@ export class Users {
   #reload(): void {
     const [first] = this.#handler === undefined ? [] : machinesOf(this.#handler);
     const stored = first === undefined ? undefined : (entry.knownTo(first) ?? []);
+    if (stored === this.#stored) return;
     const text = JSON.stringify(stored);
     if (stored === undefined || text === this.#storedText) return;
     const present = new Map(stored.map((user) => [user.name, user]));

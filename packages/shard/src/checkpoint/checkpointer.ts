@@ -191,12 +191,16 @@ export class Checkpointer {
 
   start(): void {
     const isIdle = this.#machine.dirtyCount === 0 && !this.#machine.hasBacklog;
-    this.#cancelTimer = this.#options.clock.setTimer(isIdle ? idleCheckIntervalMs : checkIntervalMs, () => {
-      if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerSlice);
-      if (this.#isDue()) this.#run().catch((error: unknown) => this.#failed(error));
-      if (this.#options.isStoreMissing?.() !== true) this.#compactor.poll();
-      if (!this.#stopped) this.start();
-    });
+    this.#cancelTimer = this.#options.clock.setTimer(
+      isIdle ? idleCheckIntervalMs : checkIntervalMs,
+      () => {
+        if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerSlice);
+        if (this.#isDue()) this.#run().catch((error: unknown) => this.#failed(error));
+        if (this.#options.isStoreMissing?.() !== true) this.#compactor.poll();
+        if (!this.#stopped) this.start();
+      },
+      "periodic",
+    );
   }
 
   /**

@@ -34,6 +34,7 @@ export class KeySampler {
     const weight = this.#weights.next();
     if (weight === 0) return;
     eachKeyIn(record, operationsMax, (key, times, database, isCounter) => {
+      this.#weights.countKey();
       if (!isCounter) return;
       this.#total += weight * times;
       const name = String.fromCharCode(database) + stringOfBytes(key);
@@ -97,6 +98,7 @@ export class SlotSampler {
     if (epoch > (this.#shards.get(shard)?.epoch ?? 0)) this.#shards.delete(shard);
     const sampled = this.#shards.get(shard) ?? { epoch, slots: new Map<number, number>(), total: 0, samples: 0 };
     eachKeyIn(record, operationsMax, (key, times) => {
+      this.#weights.countKey();
       const slot = keySlot(key);
       sampled.slots.set(slot, (sampled.slots.get(slot) ?? 0) + weight * times);
       sampled.total += weight * times;
@@ -128,6 +130,8 @@ function forgetQuiet<Name>(weights: Map<Name, number>, kept: number): void {
 
 /** The maximum number of operations sampled from one record. The first ones are as representative as the rest. */
 const operationsMax = 64;
+/** A sample with more keys uses up several intervals, so that large records do not make sampling dearer. */
+const keysPerInterval = 8;
 /** The weight of a sample halves in this time. */
 const halfLifeMs = 30_000;
 /** Above this weight, sampling starts over. */
@@ -139,6 +143,8 @@ class SampleWeights {
   readonly #intervalMs: number;
   readonly #forgetAll: () => void;
   #sampledMs = Number.NEGATIVE_INFINITY;
+  /** The number of keys in the last sample. */
+  #keys = 0;
   /** The time at which a sample has weight 1. */
   #originMs: number;
 
@@ -149,10 +155,15 @@ class SampleWeights {
     this.#originMs = clock.monotonicMs();
   }
 
+  countKey(): void {
+    this.#keys = Math.min(this.#keys + 1, operationsMax);
+  }
+
   /** Returns the weight of a sample that is taken now, or 0 if none is due. */
   next(): number {
     const nowMs = this.#clock.monotonicMs();
-    if (nowMs - this.#sampledMs < this.#intervalMs) return 0;
+    if (nowMs - this.#sampledMs < this.#intervalMs * Math.max(1, this.#keys / keysPerInterval)) return 0;
+    this.#keys = 0;
     this.#sampledMs = nowMs;
     const weight = 2 ** ((nowMs - this.#originMs) / halfLifeMs);
     if (weight <= weightMax) return weight;

@@ -56,7 +56,7 @@ export class HoldParts {
       const parts = overdueOf(steps, shard);
       const seen = parts.length === 0 ? 0 : (this.#seen.get(shard) ?? 0) + 1;
       this.#seen.set(shard, seen);
-      if (seen > rankOf(shard) * checksPerRank) asked.push(this.#follow(parts));
+      if (seen > 0 && seen > rankOf(shard) * checksPerRank) asked.push(this.#follow(parts));
     }
     await Promise.all(asked);
   }

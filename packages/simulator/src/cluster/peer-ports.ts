@@ -16,7 +16,7 @@ import {
   type PeerSelf,
   type PeerStatus,
 } from "@quipu/core";
-import { controlBytesMax } from "@quipu/protocol";
+import { decodeControl } from "@quipu/protocol";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { SimulatedNetwork } from "./network.ts";
 
@@ -141,9 +141,9 @@ class PeerPort implements PeerLinks {
     this.#all.changed();
   }
 
-  sendControl(name: string, message: unknown): void {
-    const text = JSON.stringify(message);
-    invariant(text.length <= controlBytesMax, `a control message to ${name} has ${text.length} bytes`);
+  sendControl(name: string, payload: Uint8Array): void {
+    const decoded = decodeControl(payload);
+    invariant(decoded.fault === undefined, `sent ${decoded.fault} to ${name}`);
     const target = this.#links.get(name)?.target ?? this.#caller(name);
     if (target === undefined || !this.isOpen) return;
     this.#owner.beforeSend();
@@ -151,7 +151,7 @@ class PeerPort implements PeerLinks {
     const { node, incarnation } = target.#owner;
     for (const delayUs of this.#all.network.controlDelaysUs(this.#owner.node, node)) {
       this.#all.scheduler.schedule(delayUs, incarnation, () => {
-        if (target.isOpen) target.#options.onControl(this.#self.name, JSON.parse(text));
+        if (target.isOpen) target.#options.onControl(this.#self.name, decoded.message);
       });
     }
   }
