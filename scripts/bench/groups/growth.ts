@@ -38,7 +38,8 @@ export async function benchmarkGrowth(options: BenchOptions): Promise<void> {
       );
       // Only the code that forwards is still cold.
       for (const each of [three, second]) await warmUp("ioredis on any node", each, options.scale / 2);
-      await compare("ioredis on any node", [three, second], three, undefined, options);
+      // With six shards, a node's record for each has half the commands. So it has with half the callers.
+      await compare("ioredis on any node", [three, second], three, undefined, options, callersPerNode / 2);
     });
     await withCluster(9, "one each", options, (nine) => compare("SDK", [nine], three, 1.3, options));
     await withCluster(6, "one each", options, async (six) => {
@@ -53,6 +54,8 @@ export async function benchmarkPlannedGrowth(options: BenchOptions): Promise<voi
   await withCluster(3, "one", options, async (three) => {
     await compareOneCaller(three, options);
     printHead();
+    // If no node of six leads more than a quarter, its records have at most half the commands of these three nodes.
+    await compare("SDK", [three], three, undefined, options, callersPerNode / 2);
     await withCluster(6, "planned", options, (six) => compare("SDK", [six], three, 1.7, options));
   });
 }
@@ -98,18 +101,21 @@ async function loadUntilSteady(cluster: QuipuCluster): Promise<void> {
   throw new Error(`the planner still changes the shards after ${planningSecondsMax} s`);
 }
 
-/** The clusters of `large` are loaded at the same time. */
+/** The clusters of `large` are loaded at the same time, with `callers` for each node. */
 async function compare(
   kind: Kind,
   large: readonly [QuipuCluster, ...QuipuCluster[]],
   small: QuipuCluster,
   target: number | undefined,
   { pairs, scale }: BenchOptions,
+  callers: number = callersPerNode,
 ): Promise<void> {
-  const runOn = (clusters: readonly QuipuCluster[]) => async () =>
-    spread(await Promise.all(clusters.map((each) => microsecondsEach(kind, each, secondsPerRun * scale)))).median;
-  const { ours, theirs, ratio } = await interleaved(Math.min(pairs, pairsMax), runOn(large), runOn([small]));
-  const name = large.length > 1 ? `${large.length} separate clusters at once` : await describe(large[0]);
+  const runOn = (clusters: readonly QuipuCluster[], count?: number) => async () =>
+    spread(await Promise.all(clusters.map((each) => microsecondsEach(kind, each, secondsPerRun * scale, count))))
+      .median;
+  const { ours, theirs, ratio } = await interleaved(Math.min(pairs, pairsMax), runOn(large, callers), runOn([small]));
+  const what = large.length > 1 ? `${large.length} separate clusters at once` : await describe(large[0]);
+  const name = callers === callersPerNode ? what : `${what}, ${callers} callers for each node`;
   const figures = [name, withRange(ours, 1), await describe(small), withRange(theirs, 1), withRange(ratio, 2)];
   print(`| ${kind} | ${figures.join(" | ")} | ${target === undefined ? "–" : verdict(ratio.median, target)} |`);
 }
@@ -170,14 +176,19 @@ async function describe(cluster: QuipuCluster): Promise<string> {
 const random = new SeededRandom(7);
 
 /** The callers run in this process, so that they stay warm from run to run. */
-async function microsecondsEach(kind: Kind, cluster: QuipuCluster, seconds: number): Promise<number> {
+async function microsecondsEach(
+  kind: Kind,
+  cluster: QuipuCluster,
+  seconds: number,
+  callersEach: number = callersPerNode,
+): Promise<number> {
   const { ports } = cluster;
   const clients = kind === "SDK" ? [await openQuipu(ports)] : ports.map((port) => openRedis([port]));
   const cpuSecondsBefore = await cpuSecondsOf(cluster.pids());
   const endMs = performance.now() + seconds * 1000;
   let additions = 0;
   const callers = clients.flatMap((client) =>
-    Array.from({ length: (callersPerNode * ports.length) / clients.length }, async () => {
+    Array.from({ length: (callersEach * ports.length) / clients.length }, async () => {
       for (; performance.now() < endMs; additions++) await client.increment(`c:${random.below(keyCount)}`);
     }),
   );
