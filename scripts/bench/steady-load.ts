@@ -5,6 +5,7 @@ const callers = 16;
 
 export interface Latencies {
   readonly perSecond: number;
+  /** Read it after the load has stopped: it sorts all latencies, and the open calls would count that time as a wait. */
   readonly p99Ms: number;
   readonly longestMs: number;
 }
@@ -12,6 +13,7 @@ export interface Latencies {
 /** Callers that add to one counter, or to several in turn, without a pause. */
 export class SteadyLoad {
   #ms: number[] = [];
+  #longestMs = 0;
   #sinceMs = performance.now();
   #isStopping = false;
   readonly #callers: Promise<unknown>;
@@ -22,7 +24,9 @@ export class SteadyLoad {
       while (!this.#isStopping) {
         const startMs = performance.now();
         await client.counter(keys === 1 ? key : `${key} ${next++ % keys}`).add(1);
-        this.#ms.push(performance.now() - startMs);
+        const ms = performance.now() - startMs;
+        this.#ms.push(ms);
+        this.#longestMs = Math.max(this.#longestMs, ms);
       }
     };
     this.#callers = Promise.all(Array.from({ length: callers }, call));
@@ -32,14 +36,17 @@ export class SteadyLoad {
 
   /** Returns the throughput and latency since the last call. */
   take(): Latencies {
-    const sorted = this.#ms.toSorted((left, right) => left - right);
+    const [ms, longestMs] = [this.#ms, this.#longestMs];
     const seconds = (performance.now() - this.#sinceMs) / 1000;
     this.#ms = [];
+    this.#longestMs = 0;
     this.#sinceMs = performance.now();
     return {
-      perSecond: sorted.length / seconds,
-      p99Ms: sorted[Math.floor(sorted.length * 0.99)] ?? Number.NaN,
-      longestMs: sorted.at(-1) ?? Number.NaN,
+      perSecond: ms.length / seconds,
+      get p99Ms() {
+        return ms.toSorted((left, right) => left - right)[Math.floor(ms.length * 0.99)] ?? Number.NaN;
+      },
+      longestMs: ms.length === 0 ? Number.NaN : longestMs,
     };
   }
 

@@ -10,10 +10,10 @@ import { fill } from "./moves.ts";
 const countersOfShard = 1_000_000;
 /** The time for the checkpoints after a fill or a split. */
 const settleMs = 15_000;
-/** About as long as a merge, because a longer time has longer waits by chance. */
+/** About as long as a merge and the time after it, because a longer time has longer waits by chance. */
 const calmMs = 25_000;
-/** The time after a merge that counts as part of it. */
-const afterMs = 2_000;
+/** The time after a merge that counts as part of it. The nodes delete the source after ten seconds. */
+const afterMs = 12_000;
 const waitMsGoal = 100;
 
 export async function benchmarkLargeMerge({ pairs, scale }: BenchOptions): Promise<void> {
@@ -34,10 +34,11 @@ export async function benchmarkLargeMerge({ pairs, scale }: BenchOptions): Promi
       const [calm, startMs] = [load.take(), performance.now()];
       await cluster.mergeShards(source, 0);
       const seconds = (performance.now() - startMs) / 1000;
+      const merging = load.take();
       await pause(afterMs);
-      const { longestMs, perSecond } = load.take();
+      const longestMs = Math.max(merging.longestMs, load.take().longestMs);
       const waits = { calmMs: calm.longestMs, mergingMs: longestMs, aboveMs: longestMs - calm.longestMs };
-      rounds.push({ seconds, ...waits, rate: perSecond / calm.perSecond });
+      rounds.push({ seconds, ...waits, rate: merging.perSecond / calm.perSecond });
     }
     await load.stop();
     const of = (field: keyof (typeof rounds)[number], digits: number): string =>
