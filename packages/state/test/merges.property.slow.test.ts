@@ -7,6 +7,8 @@ import type { MergeStep } from "@quipu/tables/common/merge-command";
 import { expect, test } from "vitest";
 import type { MergeExport } from "../src/merge/merge-export.ts";
 import { type Command, operationsOf } from "../src/record/command.ts";
+import { HoldSearch } from "../src/searches/hold-search.ts";
+import { OldestHoldsSearch } from "../src/searches/oldest-holds.ts";
 import { bytesOf, epochMs, keyNames, tameCommand, tameFlush, tameHashes, tameOnce } from "./support/arbitraries.ts";
 import { Feed, readsOfKeys, runs, schedule, type Step } from "./support/harness.ts";
 import { holdOperation } from "./support/hold-operations.ts";
@@ -75,6 +77,7 @@ class Merging {
       each.apply([{ type: "merge", merge: this.merge, step }], this.nowMs),
     );
     expect(restarted.machine.stateHash()).toBe(feed.machine.stateHash());
+    expect(restarted.machine.openHolds).toBe(feed.machine.openHolds);
     return reply?.map(replyText).join() ?? "";
   }
 
@@ -108,6 +111,14 @@ function needsPositions(command: Command): boolean {
   return operationsOf(command).some((operation) => "version" in operation || /script/i.test(operation.type));
 }
 
+/** Returns the open holds as listings, searches and statistics show them. */
+function holdsOf({ machine }: Feed): unknown {
+  const list = machine.read({ type: "holdsList", database: 0, counter: null, owner: null, olderMs: 0, count: 9 });
+  const searches = [new OldestHoldsSearch(9), new HoldSearch([bytesOf("")], Infinity)];
+  for (const search of searches) while (machine.search(search));
+  return [replyText(list), machine.statistics.openHolds, ...searches.map(({ found }) => found.length)];
+}
+
 const plan = fc.record({
   ofTarget: fc.subarray(usedSlots, { maxLength: 2 }),
   bytes: fc.constantFrom(40, 200, 100_000),
@@ -138,6 +149,7 @@ test.each([
             .filter((_, read) => [0, 4, 5, 6].includes(read % 9));
         twins[1].apply([], shards.nowMs);
         expect(listings(target)).toEqual(listings(twins[1]));
+        expect(holdsOf(target)).toEqual(holdsOf(twins[1]));
       }
       shards.freeze();
       shards.copy(bytes);
@@ -179,6 +191,40 @@ test("a merge that is cancelled or abandoned leaves no key in the target, and it
     }
     expect([source.machine.epoch, target.machine.statistics.takenKeys]).toEqual([1, 0]);
   }
+});
+
+const stock = { database: 0, key: bytesOf("stock") };
+
+function holdOf(name: string, lifetimeMs: number): Command {
+  const amounts = [{ key: stock.key, delta: -1 }];
+  return { type: "hold", database: 0, key: bytesOf(name), lifetimeMs, owner: null, upTo: false, amounts, spread: null };
+}
+
+test("open holds travel before the freeze, and end in the target only after the takeover", () => {
+  const shards = new Merging(SlotSet.of([[1, slotCount - 1]]));
+  const { source, target } = shards;
+  const holds = Array.from({ length: 50 }, (_, at) => holdOf(`h${at}`, 50));
+  source.apply([{ type: "add", ...stock, delta: 100 }, ...holds], epochMs);
+  shards.copy(1_000_000);
+  shards.freeze();
+  target.apply([], (shards.nowMs += 60));
+  shards.copy(500);
+  expect([shards.isDone, target.machine.openHolds, target.machine.heldOf(stock)]).toEqual([true, 50, 50n]);
+  target.apply([], shards.nowMs);
+  expect([target.machine.openHolds, target.machine.heldOf(stock)]).toEqual([0, 0n]);
+});
+
+test("a hold that was sent takes nothing from a later counter of the same name", () => {
+  const shards = new Merging(SlotSet.of([[1, slotCount - 1]]));
+  const add = { type: "add", ...stock, delta: 9 } as const;
+  const conditions = { ifNone: false, ifSome: false, ifLater: false, ifEarlier: false };
+  const expire = { type: "expire", ...stock, expiry: { type: "in", ms: 5 }, conditions } as const;
+  shards.apply({ afterMs: 0, commands: [add, expire, holdOf("old", 9_000)] });
+  shards.copy(1_000_000);
+  shards.apply({ afterMs: 10, commands: [add, holdOf("h1", 9_000), holdOf("h2", 9_000)] });
+  shards.freeze();
+  shards.copy(1_000_000);
+  expect([shards.target.machine.openHolds, shards.target.machine.heldOf(stock)]).toEqual([3, 2n]);
 });
 
 test("a repeated batch applies exactly the shares that neither shard has applied", () => {

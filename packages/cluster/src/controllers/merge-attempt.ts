@@ -41,8 +41,11 @@ const noticeMs = 300;
 /** Transactions are kept away from the source for this long. If one is stuck, the others run for `restMs`. */
 const drainMsMax = 400;
 const restMs = 2_000;
-/** Holds and locks travel while the source is frozen, at about 10 µs each. More would make its clients time out. */
-const lateEntriesMax = 200_000;
+/**
+ * Locks travel while the source is frozen, at about 10 µs each. And after a failed attempt, one record of the target
+ * discards all holds and locks. More would make clients time out.
+ */
+const holdsAndLocksMax = 200_000;
 
 /** The reason why a merge should be cancelled, if it still can be. */
 export class MergeRefused extends QuipuError {
@@ -99,8 +102,8 @@ export class MergeAttempt {
 
   #refuseIfTooLarge(): void {
     const { openHolds, lockPlaces } = this.#machine.statistics;
-    if (openHolds + lockPlaces <= lateEntriesMax || this.#isCertain) return;
-    const what = `shard ${this.#options.merge.source} has more than ${lateEntriesMax} open holds and locks`;
+    if (openHolds + lockPlaces <= holdsAndLocksMax || this.#isCertain) return;
+    const what = `shard ${this.#options.merge.source} has more than ${holdsAndLocksMax} open holds and locks`;
     throw new MergeRefused(`${what}; try again when it has fewer`);
   }
 

@@ -15,7 +15,7 @@ import {
   type SharedRequest,
   sharesOfHold,
 } from "@quipu/tables/holds/hold";
-import { endIn } from "@quipu/tables/holds/hold-store";
+import { endIn } from "@quipu/tables/holds/hold-ends";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { effectiveBound } from "../access/bounds.ts";

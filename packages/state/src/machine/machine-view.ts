@@ -199,7 +199,7 @@ export abstract class MachineView {
   }
 
   get openHolds(): number {
-    return this.state.holds.size;
+    return this.state.holds.ownSize;
   }
 
   /** True if more was due than the last record could end. */
@@ -429,7 +429,7 @@ function statisticsOf(state: State): MachineStatistics {
     expiredKeys,
     sessions: sessions.size,
     idempotencyEntries: idempotency.sizeOf(),
-    openHolds: holds.size,
+    openHolds: holds.ownSize,
     locks: locks.size,
     lockPlaces: locks.places,
     writers: writers.size,

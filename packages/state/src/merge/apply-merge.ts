@@ -74,6 +74,7 @@ function takeOver(state: State, merge: ShardMerge): void {
   state.merge.change({ importing: undefined });
   state.slots = targetSlots.with(sourceSlots);
   state.retained.takeOver();
+  state.holds.takeOver();
   state.counters.expiry.putBack(state.counters.idLimit);
   beginEpoch(state, merge);
   // From now on, a vote of this shard also counts for the slots of the source. That has no branch, so it has aborted

@@ -38,6 +38,7 @@ export function importEntries(state: State, step: ImportStep): Uint8Array {
     reader.reset(bytes, entry.valueStart, entry.end);
     if (entry.prefix === state.counters.prefix) importCounter(state, ownedBy(state, entry));
     else if (isRetainedPrefix(entry.prefix)) importRetained(state, ownedBy(state, entry), step);
+    else if (entry.prefix === state.holds.prefix) importHold(state, ownedBy(state, entry));
     else importOther(state, entry);
   }
   if (step.isLast && at < bytes.length) throw new DecodeError("the last entry is incomplete");
@@ -66,7 +67,7 @@ function importCounter({ counters }: State, { bytes, keyStart, keyEnd, isDeletio
   const content = isDeletion ? undefined : readContent(reader);
   const { fields } = counters;
   let id = counters.lookup(database, bytes, start, keyEnd);
-  if (id >= 0 && counters.isPresent(id) && (content === undefined || !isSameKind(counters, id, content))) {
+  if (id >= 0 && counters.isPresent(id) && (content === undefined || !isSameKey(counters, id, content))) {
     if (fields.isHash(id)) for (const field of fields.lists.idsOf(fields.listOf(id))) counters.dropAlone(field);
     counters.dropAlone(id);
     id = counters.lookup(database, bytes, start, keyEnd);
@@ -76,11 +77,17 @@ function importCounter({ counters }: State, { bytes, keyStart, keyEnd, isDeletio
   counters.restore(id, { content, link: null });
 }
 
-/** True unless a hash replaces the entry, or is replaced. */
-function isSameKind({ fields }: State["counters"], id: number, { value, heldMark }: CounterContent): boolean {
-  const birth = fields.birth(id);
-  if (value !== hashValue) return birth === null;
-  return birth !== null && heldMark !== null && samePosition(birth, heldMark);
+/** False if the source has made the key anew, so that the fields or holds of the entry do not belong to the content. */
+function isSameKey(counters: State["counters"], id: number, { value, heldMark }: CounterContent): boolean {
+  if (counters.fields.isHash(id) !== (value === hashValue)) return false;
+  const mark = counters.heldMark(id);
+  return mark === null || (heldMark !== null && samePosition(mark, heldMark));
+}
+
+function importHold({ holds, failpoint }: State, entry: EntryCursor): void {
+  const [database, name] = [entry.key[3] as number, entry.key.slice(storeKeyHeadBytes)];
+  holds.drop(database, name);
+  if (!entry.isDeletion && failpoint !== "merge-forgets-holds") holds.putImage(database, name, entry.value.slice());
 }
 
 function importRetained({ retained, holds, failpoint }: State, entry: EntryCursor, step: ImportStep): void {
@@ -91,7 +98,7 @@ function importRetained({ retained, holds, failpoint }: State, entry: EntryCurso
 }
 
 function importOther(state: State, entry: EntryCursor): void {
-  const { counters, holds, locks, sessions, decisions, fencingTokens, warnings, failpoint } = state;
+  const { counters, locks, sessions, decisions, fencingTokens, warnings, failpoint } = state;
   const { slot, key } = entry;
   // Tables may keep views of their entries, which must not keep the whole step in memory.
   reader.reset(entry.value.slice());
@@ -114,9 +121,6 @@ function importOther(state: State, entry: EntryCursor): void {
       return warnings.import(ownedBy(state, entry).slot, key, reader, state.lsn);
     case locks.prefix:
       return locks.load(ownedBy(state, entry).slot, key, reader);
-    case holds.prefix:
-      if (failpoint === "merge-forgets-holds") return;
-      return holds.putImage(key[3] as number, key.slice(storeKeyHeadBytes), ownedBy(state, entry).value.slice());
     default:
       throw new DecodeError(`entries with prefix ${entry.prefix} are not imported`);
   }
@@ -131,7 +135,7 @@ export function discardImported(state: State): boolean {
   const { importing } = state.merge.progress;
   if (importing === undefined) return true;
   for (let id = 0; id < holds.idLimit; id++) {
-    if (holds.isPresent(id) && state.isImporting(keySlot(holds.name(id)))) holds.dropEntry(id);
+    if (holds.isPresent(id) && holds.isImported(id)) holds.dropEntry(id);
   }
   for (let id = 0; id < locks.entries.idLimit; id++) {
     if (locks.entries.isPresent(id) && state.isImporting(keySlot(locks.entries.item(id).name.key))) locks.drop(id);

@@ -42,6 +42,10 @@ export class MergeExport {
   readonly #counters: EarlyCopy;
   /** The store keys of counters that have changed since they were sent. They may be deleted by now. */
   readonly #changedKeys: Uint8Array[] = [];
+  /** The ids of the holds that were never looked at. Holds beyond the end count as changed, so it is always reached. */
+  readonly #unseenHolds = { next: 0, end: Infinity };
+  /** The other ids whose holds have changed, each with the store key under which it was sent, if it was. */
+  readonly #changedHolds = new Map<number, Uint8Array | undefined>();
   readonly #facts: readonly FactTable[];
   /** Retained entries that were in no file at the beginning, oldest first. `#retainedAt` is in the first buffer. */
   readonly #retained: Uint8Array[];
@@ -70,6 +74,7 @@ export class MergeExport {
       this.#follow(fencingTokens, (slot) => slots.has(slot)),
       this.#follow(decisions, (id) => decisions.commitments.get(id) === undefined),
     ];
+    this.#stops.push(state.holds.tracker.listen((id) => this.#beforeChangeOfHold(id)));
     this.#retained = retained.bytesInMemory();
     this.#stops.push(retained.listen(({ bytes, start, end }) => this.#newRetained.raw(bytes, start, end)));
   }
@@ -78,6 +83,12 @@ export class MergeExport {
     const facts = { table, isWanted, next: 0, changed: new Set<number>() };
     this.#stops.push(table.entries.tracker.listen((id) => void (id < facts.next && facts.changed.add(id))));
     return facts;
+  }
+
+  #beforeChangeOfHold(id: number): void {
+    const [{ holds }, { next, end }] = [this.#state, this.#unseenHolds];
+    if ((id >= next && id < end) || this.#changedHolds.has(id)) return;
+    this.#changedHolds.set(id, holds.isPresent(id) ? holds.storeKey(id) : undefined);
   }
 
   close(): void {
@@ -129,7 +140,7 @@ export class MergeExport {
     // Entries that are not sent take time too.
     for (let left = end; left > 0 && this.byteLength < end; left -= entriesAtOnce) {
       if (this.#nextRetained() || this.#counters.advance(entriesAtOnce) <= 0) continue;
-      if (this.#facts.some((facts) => this.#nextFacts(facts, end))) continue;
+      if (this.#facts.some((facts) => this.#nextFacts(facts, end)) || this.#nextHolds(end)) continue;
       if (!isFrozen || this.#ofFrozen.next().done === true) return true;
     }
     return false;
@@ -145,6 +156,9 @@ export class MergeExport {
       for (const id of facts.changed) this.#writeFact(facts, id);
       facts.changed.clear();
     }
+    for (const key of this.#changedHolds.values()) if (key !== undefined) writeEntry(this.#out, key, undefined);
+    for (const id of this.#changedHolds.keys()) this.#writeHold(id);
+    this.#changedHolds.clear();
   }
 
   /** Returns false if there was nothing to do. */
@@ -175,6 +189,27 @@ export class MergeExport {
     if (table.entries.isPresent(id) && isWanted(id)) this.#write(table, id);
   }
 
+  /** Returns false if there was nothing to do. */
+  #nextHolds(endBytes: number): boolean {
+    const unseen = this.#unseenHolds;
+    unseen.end = Math.min(unseen.end, this.#state.holds.idLimit);
+    const hasWork = unseen.next < unseen.end;
+    while (unseen.next < unseen.end && this.byteLength < endBytes) this.#writeHold(unseen.next++);
+    return hasWork;
+  }
+
+  /** A hold comes after its counters, because it takes its amounts from them when it arrives. */
+  #writeHold(id: number): void {
+    const { holds } = this.#state;
+    const image = holds.image(id);
+    if (image === null) return;
+    for (const amount of holds.content(id).amounts) {
+      const counter = holds.counterOf(holds.database(id), amount);
+      if (counter >= 0) this.#counters.copyNow(counter);
+    }
+    writeEntry(this.#out, holds.storeKey(id), image);
+  }
+
   /** False for the remains of a deleted hash, and for the shard's own notes in the system database. */
   #isLive(id: number): boolean {
     const { counters } = this.#state;
@@ -197,13 +232,8 @@ export class MergeExport {
   /** Writes the entries that would take effect in the target, so that it may have them only once the source is frozen. */
   *#writeOfFrozen(): Generator<void> {
     const state = this.#state;
-    const { holds, locks, warnings, counters } = state;
-    while (holds.lostNames.sweep(entriesAtOnce) <= 0) yield;
-    for (const table of [holds, locks]) {
-      for (let id = 0; id < table.entries.idLimit; id++) {
-        if (table.entries.isPresent(id)) yield this.#write(table, id);
-      }
-    }
+    const { locks, warnings, counters } = state;
+    for (let id = 0; id < locks.entries.idLimit; id++) if (locks.entries.isPresent(id)) yield this.#write(locks, id);
     for (const { key, value } of warnings.export()) yield writeEntry(this.#out, key, value);
     if (counters.rules.isPresent()) this.#write(counters.rules, 0);
     const { key, value } = metaEntry(state, state.lsn);

@@ -35,7 +35,8 @@ import {
   partsOf,
   spreadCodec,
 } from "@quipu/tables/holds/hold";
-import { endAt, endIn, type HoldStore } from "@quipu/tables/holds/hold-store";
+import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
+import type { HoldStore } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
 import { FirstOf } from "../common/first-of.ts";
 import { type Hold, type LimitedToWritable, mayChangeAll, type Settle, writableFields } from "../holds/commands.ts";
@@ -393,7 +394,7 @@ function oldestCandidates(state: State, operation: HoldsList, nowMs: number, mos
   let latestMs = nowMs - olderMs;
   for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
     if (holds.openedAtMs(id) > latestMs || !holds.isOpen(id) || !mayBeWanted(id)) continue;
-    if (holds.database(id) !== database || holds.endsAtMs(id) <= state.logTimeMs) continue;
+    if (holds.database(id) !== database || holds.endsAtMs(id) <= state.logTimeMs || holds.isImported(id)) continue;
     first.add(id);
     if (first.last !== undefined) latestMs = holds.openedAtMs(first.last);
   }

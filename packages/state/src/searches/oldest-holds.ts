@@ -49,6 +49,7 @@ export class OldestHoldsSearch {
     const openedAtMs = state.holds.openedAtMs(id);
     const last = this.found.at(-1);
     if (this.found.length >= this.#countMax && last !== undefined && openedAtMs >= last.openedAtMs) return;
+    if (state.holds.isImported(id)) return;
     if (this.#isWanted !== undefined && !keysOf(state, id).every(this.#isWanted)) return;
     // Holds are often in the order of their age.
     const at = this.found.findLastIndex((each) => each.openedAtMs <= openedAtMs) + 1;

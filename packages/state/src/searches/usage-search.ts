@@ -3,6 +3,7 @@
  * have no owner, so they count for every user who may write their names. This means visiting each of them, which is
  * done in slices, outside the log.
  */
+import { keySlot } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import { resourceBits, type StateResource } from "@quipu/tables/common/owners";
@@ -135,7 +136,7 @@ export class UsageSearch {
       // Each hold on a missing key has reserved room for that key.
       const held = heldNames.keys === 0 || heldNames.hasLost(id) ? 0 : heldNames.amounts.holds(id);
       const isPresent = state.owns(id);
-      if (!isPresent && held === 0) continue;
+      if (!isPresent && (held === 0 || state.isImporting(keySlot(counters.key(id))))) continue;
       const [database, length] = [counters.database(id), counters.keyLength(id)];
       if (database === systemDatabase || isLeftoverDatabase(database)) continue;
       if (length > this.#scratch.length) this.#scratch = new Uint8Array(2 * length);
@@ -152,7 +153,7 @@ export class UsageSearch {
     const end = Math.min(this.#hold + slice, holds.idLimit);
     for (; this.#hold < end; this.#hold++) {
       const id = this.#hold;
-      if (!holds.isPresent(id)) continue;
+      if (!holds.isPresent(id) || holds.isImported(id)) continue;
       const name = holds.name(id);
       const given = idOfPart(name) ?? name;
       this.#tree.count(given, given.length, "holds", 1, name.length + holds.contentBytes(id));
@@ -199,7 +200,7 @@ function totalOf({ takenKeys, takenBytes, holds, locks, sessions, idempotency, s
   return {
     keys: takenKeys,
     bytes: takenBytes,
-    holds: holds.size,
+    holds: holds.ownSize,
     locks: locks.places,
     sessions: sessions.size,
     idempotencyKeys: idempotency.sizeOf(),

@@ -8,6 +8,7 @@
 import { ByteReader, ByteWriter, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { readOwnerPrefix } from "../common/owners.ts";
+import type { MergeTable } from "../merge/merge-table.ts";
 import { closedHoldPrefix } from "../retained/retained-entry.ts";
 import type { RetainedTable, RetainingShard } from "../retained/retained-table.ts";
 import {
@@ -25,6 +26,7 @@ import {
 export interface ShardOfHolds extends Pick<RetainingShard, "slots"> {
   readonly retained: RetainedTable;
   readonly flushes: readonly number[];
+  readonly merge: MergeTable;
 }
 
 /** A longer content is an entry of its own, `state | content`, so that a command reads it only after it has paid the steps. */

@@ -8,21 +8,22 @@
 import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount } from "../common/codec-fields.ts";
-import { adjusted, type Deadline, deadlineIn, isReached, laterOf, type Now } from "../common/deadline.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
 import type { ContentHash, HashSum } from "../common/hash.ts";
 import { type KeyName, samePosition } from "../common/keys.ts";
 import { ownerPrefix, readOwnerPrefix } from "../common/owners.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import type { CounterStore } from "../counters/counter-store.ts";
+import { keepImported } from "../merge/merge-table.ts";
 import { ByteColumn, fromSlab } from "../storage/byte-column.ts";
 import { ByteTable, type EntryChunks, ownerField, shapeField } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { Int32Column } from "../storage/columns.ts";
 import { skipCost } from "../storage/copied-entries.ts";
-import { ExpiryHeap, type KeyOrder } from "../storage/expiry-heap.ts";
+import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import type { EndContext, Ending, EndingTable } from "../storage/state-table.ts";
 import { ClosedHolds, type ShardOfHolds } from "./closed-holds.ts";
+import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
 import {
   type FoundHold,
   type HeldAmount,
@@ -75,6 +76,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly prefix: number = prefix;
   readonly entries: this = this;
   readonly #counters: CounterStore;
+  readonly #shard: ShardOfHolds;
   readonly #retentionMs: number;
   readonly #failpoint: CounterFailpoint | undefined;
   readonly #table: ByteTable;
@@ -98,6 +100,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** The ids of the entries that were closed since the last move. */
   readonly #justClosed: number[] = [];
   #size = 0;
+  #importedCount = 0;
   #storedBytes = 0;
 
   /** `retentionMs` is the time for which an ended hold is remembered. */
@@ -109,6 +112,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   ) {
     this.#table = new ByteTable(seed, entryWords, 0);
     this.#counters = counters;
+    this.#shard = shard;
     this.closed = new ClosedHolds(shard, retentionMs);
     this.#retentionMs = retentionMs;
     this.#failpoint = failpoint;
@@ -123,6 +127,22 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** Open holds, and those that the last command has ended. */
   get size(): number {
     return this.#size;
+  }
+
+  /** The size without imported holds. */
+  get ownSize(): number {
+    return this.#size - this.#importedCount;
+  }
+
+  /** True if the hold is a copy for a merge. No client may see it yet, and only its source may end it. */
+  isImported(id: number): boolean {
+    return this.#shard.merge.progress.importing?.sourceSlots.has(keySlot(this.name(id))) === true;
+  }
+
+  /** Lets the imported holds count and end, because the shard has got their slots. */
+  takeOver(): void {
+    this.#importedCount = 0;
+    this.expiry.putBack(this.idLimit);
   }
 
   /** Bytes of ids and contents. */
@@ -190,7 +210,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   *overdueParts(): Generator<{ readonly name: KeyName; readonly primary: KeyName }, void> {
     for (const id of this.#overdueParts) {
       const { spread } = this.content(id);
-      if (spread?.type !== "part") continue;
+      if (spread?.type !== "part" || this.isImported(id)) continue;
       const database = this.database(id);
       yield { name: { database, key: this.name(id) }, primary: { database, key: spread.primary } };
     }
@@ -286,6 +306,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#words.setWord(id, fieldState, state);
     if (user.length > 0) this.#users.set(id, user);
     this.#size++;
+    if (this.isImported(id)) this.#importedCount++;
     this.#storedBytes += name.length;
     return id;
   }
@@ -418,6 +439,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
    */
   end(id: number, context: EndContext): void {
     if (!this.isOpen(id)) return this.#remove(id);
+    if (this.isImported(id)) return keepImported(this.expiry, id, context, this);
     if (this.#ends.hasTwoTimes(id)) {
       this.tracker.beforeChange(id);
       this.#setEnd(id, this.#ends.revised(id, context));
@@ -460,6 +482,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#ends.remove(id);
     if (this.#users.lengthOf(id) > 0) this.#users.delete(id);
     this.#size--;
+    if (this.isImported(id)) this.#importedCount--;
     this.#storedBytes -= this.#table.keyLength(id);
     this.tracker.afterRemoval(id);
   }
@@ -566,7 +589,12 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Rebuilds the sums at the counters, which are not stored. */
   finishLoad(): void {
-    for (let id = 0; id < this.idLimit; id++) if (this.isOpen(id)) this.take(id, this.content(id).amounts);
+    this.#importedCount = 0;
+    for (let id = 0; id < this.idLimit; id++) {
+      if (!this.isOpen(id)) continue;
+      this.take(id, this.content(id).amounts);
+      if (this.isImported(id)) this.#importedCount++;
+    }
   }
 
   forget(id: number): void {
@@ -686,108 +714,4 @@ class LostNames {
     }
     return Math.max(0, left);
   }
-}
-
-// The times at which holds end, or are forgotten. Nearly always that is one moment in log time. A hold that is opened
-// or extended while log time is behind the clock has a {@link Deadline} of two times instead, so that it ends on time
-// whether that clock is right or wrong (docs/design/state-machine.md#clocks).
-
-interface HoldEnd extends Deadline {
-  /**
-   * The longest lifetime that the hold was given. If the clock says that more is left, the clock has gone backwards.
-   */
-  readonly lifetimeMs: number;
-}
-
-/** Returns the end of a hold that lasts `lifetimeMs` from `now`. */
-export function endIn(lifetimeMs: number, now: Now): HoldEnd {
-  return { lifetimeMs, ...deadlineIn(lifetimeMs, now) };
-}
-
-/** Returns an end at one moment in log time. */
-export function endAt(logTimeMs: number): HoldEnd {
-  return { logTimeMs, clockMs: logTimeMs, lifetimeMs: 0 };
-}
-
-class HoldEnds {
-  /** The log time of each end, except those in `ofParts`. */
-  readonly expiry: ExpiryHeap;
-  /** The open parts with one time. They only wait for their primary entry when it has come. */
-  readonly ofParts: ExpiryHeap;
-  readonly #isPart: (id: number) => boolean;
-  /** The ends that have two times. */
-  readonly #byClock = new Map<number, HoldEnd>();
-
-  constructor(order: KeyOrder, isPart: (id: number) => boolean) {
-    this.expiry = new ExpiryHeap(order);
-    this.ofParts = new ExpiryHeap(order);
-    this.#isPart = isPart;
-  }
-
-  timeOf(id: number): number {
-    return Math.max(this.expiry.timeOf(id), this.ofParts.timeOf(id));
-  }
-
-  hasTwoTimes(id: number): boolean {
-    return this.#byClock.size > 0 && this.#byClock.has(id);
-  }
-
-  of(id: number): HoldEnd {
-    return this.#byClock.get(id) ?? endAt(this.timeOf(id));
-  }
-
-  /** Returns the end that is reported to clients. */
-  clockMs(id: number): number {
-    return this.hasTwoTimes(id) ? this.of(id).clockMs : this.timeOf(id);
-  }
-
-  /** Returns the later of the current end and `wanted`. */
-  extended(id: number, wanted: HoldEnd): HoldEnd {
-    const present = this.of(id);
-    return { ...laterOf(present, wanted), lifetimeMs: Math.max(present.lifetimeMs, wanted.lifetimeMs) };
-  }
-
-  /**
-   * Revises an end with two times whose log time has come. Returns an end in the past if it is reached, otherwise the
-   * next time to check it.
-   */
-  revised(id: number, now: Now): HoldEnd {
-    const end = this.of(id);
-    if (isReached(end, now)) return endAt(Math.min(end.clockMs, now.logTimeMs));
-    return { ...end, ...adjusted(end, end.lifetimeMs, now) };
-  }
-
-  set(id: number, end: HoldEnd): void {
-    if (end.clockMs > end.logTimeMs) this.#byClock.set(id, end);
-    else if (this.#byClock.size > 0) this.#byClock.delete(id);
-    const waits = this.#isPart(id) && !this.hasTwoTimes(id);
-    (waits ? this.expiry : this.ofParts).remove(id);
-    (waits ? this.ofParts : this.expiry).set(id, end.logTimeMs);
-  }
-
-  remove(id: number): void {
-    if (this.#byClock.size > 0) this.#byClock.delete(id);
-    this.expiry.remove(id);
-    this.ofParts.remove(id);
-  }
-
-  hash(id: number, hash: ContentHash): void {
-    hash.double(this.timeOf(id));
-    if (!this.hasTwoTimes(id)) return;
-    hash.double(this.of(id).clockMs);
-    hash.double(this.of(id).lifetimeMs);
-  }
-
-  write(id: number, writer: ByteWriter): void {
-    writer.varint(this.timeOf(id));
-    if (!this.hasTwoTimes(id)) return;
-    writer.varint(this.of(id).clockMs);
-    writer.varint(this.of(id).lifetimeMs);
-  }
-}
-
-/** Reads what {@link HoldEnds.write} has written. */
-function readHoldEnd(reader: ByteReader, hasTwoTimes: boolean): HoldEnd {
-  const logTimeMs = reader.varint();
-  return hasTwoTimes ? { logTimeMs, clockMs: reader.varint(), lifetimeMs: reader.varint() } : endAt(logTimeMs);
 }

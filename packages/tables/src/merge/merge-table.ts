@@ -84,10 +84,15 @@ export class MergeTable implements StateTable {
 /** With this many entries set aside, one pass over the heap is cheaper. All counters of a window are due together. */
 const asideMax = 10_000;
 
-/** Keeps an imported counter that is due, because its source may still change it. It ends after the merge. */
-export function keepImported(expiry: ExpiryHeap, id: number, context: EndContext): void {
+/** Keeps an imported counter or hold that is due, because its source may still change it. It ends after the merge. */
+export function keepImported(
+  expiry: ExpiryHeap,
+  id: number,
+  context: EndContext,
+  table: Pick<EndContext, "isImported"> = context,
+): void {
   context.stayed++;
   expiry.setAside(id);
   if (expiry.asideCount % asideMax === 0)
-    expiry.retire((each) => context.isImported(each) && expiry.timeOf(each) <= context.logTimeMs);
+    expiry.retire((each) => table.isImported(each) && expiry.timeOf(each) <= context.logTimeMs);
 }
