@@ -32,6 +32,8 @@ export interface MergeAttemptOptions {
 const stepBytesDefault = 16 * 1024;
 /** A step is up to this much larger if clients have changed much, or wait for the frozen source. */
 const stepFactorMax = 8;
+/** The longest time for which the copy gives way after a step. Changes pile up meanwhile, and make the next one larger. */
+const giveWayMsMax = 25;
 /** The pause before a step is sent again. */
 const repeatMs = 10;
 /** An attempt ends if a step gets no answer in this many tries. */
@@ -76,7 +78,8 @@ export class MergeAttempt {
     const entries = machine.beginExport(merge.sourceSlots);
     try {
       const sendFull = async (): Promise<void> => {
-        while (entries.byteLength >= this.#stepBytes) await this.#import(entries, false);
+        for (let left = entries.byteLength; left >= this.#stepBytes; left -= stepFactorMax * this.#stepBytes)
+          await this.#giveWayAfter(this.#import(entries, false));
       };
       await readRetained(store, machine, (entry) => entries.addRetained(entry), sendFull);
       if (await this.#catchUp(entries)) return;
@@ -114,13 +117,25 @@ export class MergeAttempt {
       if (entries.isOutdated) throw ended("the shard was flushed");
       const { isFrozen } = this.#machine;
       const isUpToDate = entries.fill((isFrozen ? stepFactorMax / 2 : 1) * this.#stepBytes);
-      // The steps of one round go together. They are several if the clients change much, who then have to wait for them.
-      const steps: Promise<void>[] = [];
-      while (entries.byteLength > stepFactorMax * this.#stepBytes) steps.push(this.#import(entries, false));
-      if (!isUpToDate || isFrozen || entries.byteLength > 0) steps.push(this.#import(entries, isUpToDate && isFrozen));
-      await Promise.all(steps);
+      if (!isUpToDate) await this.#giveWayAfter(this.#importAll(entries, false));
+      else if (isFrozen || entries.byteLength > 0) await this.#importAll(entries, isFrozen);
       if (isUpToDate) return isFrozen;
     }
+  }
+
+  /** Waits for the steps, and then as long again. So the copy slows down when the nodes are busy, instead of their clients. */
+  async #giveWayAfter(steps: Promise<unknown>): Promise<void> {
+    const { clock } = this.#options;
+    const startMs = clock.monotonicMs();
+    await steps;
+    if (!this.#machine.isFrozen) await sleep(clock, Math.min(giveWayMsMax, clock.monotonicMs() - startMs));
+  }
+
+  /** The steps of one round go together. They are several if the clients change much, who then have to wait for them. */
+  #importAll(entries: MergeExport, isLast: boolean): Promise<unknown> {
+    const steps: Promise<void>[] = [];
+    while (entries.byteLength > stepFactorMax * this.#stepBytes) steps.push(this.#import(entries, false));
+    return Promise.all([...steps, this.#import(entries, isLast)]);
   }
 
   async #import(entries: MergeExport, isLast: boolean): Promise<void> {
