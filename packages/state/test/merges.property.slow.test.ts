@@ -227,6 +227,19 @@ test("a hold that was sent takes nothing from a later counter of the same name",
   expect([shards.target.machine.openHolds, shards.target.machine.heldOf(stock)]).toEqual([3, 2n]);
 });
 
+test("while the files are sent, new idempotency keys can follow at once, and ended holds wait up to a limit", () => {
+  const source = new Feed();
+  const entries = source.machine.beginExport(everySlot, 2_000);
+  const once = { type: "once", retentionMs: 9_000, bornAtMs: null, forgetsRefusals: true } as const;
+  for (let at = 0; at < 100; at++) {
+    source.apply([{ ...once, id: bytesOf(`${at}`), command: { type: "add", ...stock, delta: 1 } }], epochMs);
+    expect(entries.take(1_000).length).toBeGreaterThan(0);
+  }
+  expect(entries.isOverrun).toBe(false);
+  for (let at = 0; at < 100; at++) source.apply([holdOf(`h${at}`, 5)], epochMs + 10 * at);
+  expect([entries.byteLength, entries.isOverrun]).toEqual([0, true]);
+});
+
 test("a repeated batch applies exactly the shares that neither shard has applied", () => {
   const [a, b] = ["a", "b"].map((name) => ({ type: "add", database: 0, key: bytesOf(name), delta: 1 }) as const);
   if (a === undefined || b === undefined) throw new Error("two additions are missing");

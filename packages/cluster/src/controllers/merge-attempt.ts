@@ -78,6 +78,7 @@ export class MergeAttempt {
     const entries = machine.beginExport(merge.sourceSlots);
     try {
       const sendFull = async (): Promise<void> => {
+        this.#refuseIfOverrun(entries);
         for (let left = entries.byteLength; left >= this.#stepBytes; left -= stepFactorMax * this.#stepBytes)
           await this.#giveWayAfter(this.#import(entries, false));
       };
@@ -110,11 +111,18 @@ export class MergeAttempt {
     throw new MergeRefused(`${what}; try again when it has fewer`);
   }
 
+  #refuseIfOverrun({ isOverrun }: MergeExport): void {
+    if (!isOverrun) return;
+    const what = `shard ${this.#options.merge.source} got too many ended holds or idempotency keys during the copy`;
+    throw new MergeRefused(`${what}; try again when it is less busy`);
+  }
+
   /** Sends entries until the target lacks only the latest changes. Resolves to true if that has completed the merge. */
   async #catchUp(entries: MergeExport): Promise<boolean> {
     for (;;) {
       this.#requireSource();
       if (entries.isOutdated) throw ended("the shard was flushed");
+      this.#refuseIfOverrun(entries);
       const { isFrozen } = this.#machine;
       const isUpToDate = entries.fill((isFrozen ? stepFactorMax / 2 : 1) * this.#stepBytes);
       if (!isUpToDate) await this.#giveWayAfter(this.#importAll(entries, false));

@@ -526,8 +526,8 @@ export class CounterMachine extends MachineView {
   }
 
   /** Begins to export this shard, which has these slots, for a merge. The caller must close the export. */
-  beginExport(slots: SlotSet): MergeExport {
-    return new MergeExport(this.state, slots);
+  beginExport(slots: SlotSet, waitingBytesMax?: number): MergeExport {
+    return new MergeExport(this.state, slots, waitingBytesMax);
   }
 
   /**

@@ -10,7 +10,7 @@ import type { EntryOrigin } from "@quipu/tables/common/merge-command";
 import { EntryCursor, writeEntry } from "@quipu/tables/common/store-entry";
 import { storeKeyHeadBytes } from "@quipu/tables/common/store-key";
 import { metaEntry } from "@quipu/tables/meta-entry";
-import { endOf } from "@quipu/tables/retained/retained-entry";
+import { endOf, idempotencyPrefix } from "@quipu/tables/retained/retained-entry";
 import type { State } from "@quipu/tables/state";
 import type { StateTable } from "@quipu/tables/storage/state-table";
 import { EarlyCopy } from "../split/early-copy.ts";
@@ -20,6 +20,8 @@ import { flushCountOf } from "./apply-merge.ts";
 const entriesAtOnce = 64;
 /** The most bytes of new retained entries by which a slice grows. */
 const newBytesMax = 1024 * 1024;
+/** The most bytes that may wait to be sent when a retained entry comes: about two million ended holds. */
+const waitingBytesMaxDefault = 128 * 1024 * 1024;
 
 /** A table whose entries only state facts, so that the target needs no deletions. */
 interface FactTable {
@@ -35,6 +37,8 @@ export class MergeExport {
   /** The number of the source's flushes at the beginning. */
   readonly flushes: number;
   readonly origin: EntryOrigin;
+  /** True if new retained entries have exceeded the limit and were dropped, so that the export is of no use. */
+  isOverrun = false;
   readonly #state: State;
   readonly #out = new ByteWriter(1024);
   #taken = 0;
@@ -54,7 +58,7 @@ export class MergeExport {
   readonly #ofFrozen: Iterator<void> = this.#writeOfFrozen();
   readonly #stops: (() => void)[] = [];
 
-  constructor(state: State, slots: SlotSet) {
+  constructor(state: State, slots: SlotSet, waitingBytesMax: number = waitingBytesMaxDefault) {
     const { counters, retained, sessions, decisions, fencingTokens } = state;
     this.#state = state;
     this.#slots = slots;
@@ -76,7 +80,15 @@ export class MergeExport {
     ];
     this.#stops.push(state.holds.tracker.listen((id) => this.#beforeChangeOfHold(id)));
     this.#retained = retained.bytesInMemory();
-    this.#stops.push(retained.listen(({ bytes, start, end }) => this.#newRetained.raw(bytes, start, end)));
+    this.#stops.push(retained.listen((entry) => this.#addNewRetained(entry, waitingBytesMax)));
+  }
+
+  #addNewRetained(entry: EntryCursor, waitingBytesMax: number): void {
+    this.isOverrun ||= this.byteLength + this.#newRetained.length > waitingBytesMax;
+    if (this.isOverrun) return;
+    // An idempotency key never replaces a live entry, so it may pass the older ones. An ended hold may replace one.
+    if (entry.prefix === idempotencyPrefix) this.addRetained(entry);
+    else this.#newRetained.raw(entry.bytes, entry.start, entry.end);
   }
 
   #follow(table: StateTable, isWanted: FactTable["isWanted"]): FactTable {
