@@ -80,9 +80,9 @@ async function start(nodes = 1) {
       await during(cluster, requestMerge(node, shard, into));
       await cluster.until(() => [node.shards, node.topology].every((each) => each?.map?.endOf(shard) !== undefined));
     },
-    split: async (shard: number, slot: number): Promise<void> => {
+    split: async (shard: number, slot: number, isPlanned = false): Promise<void> => {
       const child = node.shards.map.nextShard;
-      await during(cluster, requestSplit(node, shard, SlotSet.of([[slot, slot]])));
+      await during(cluster, requestSplit(node, shard, SlotSet.of([[slot, slot]]), isPlanned));
       await cluster.until(() => node.topology?.map?.shards.includes(child) === true);
     },
     /** Starts to archive all shards but `lost`. The returned function makes the present moment restorable. */
@@ -109,9 +109,10 @@ async function start(nodes = 1) {
       other.isAlone = true;
       const choice = new RestoreChoice(place, { from: "the place", ...selector });
       const { keys } = await choice.use(({ backup, later }) => restoreInto(other, backup, { later, keepsLocks: true }));
-      const { shards, merges, lastMergeId } = other.host(1).up.shards.map;
+      const { shards, merges, lastMergeId, past } = other.host(1).up.shards.map;
       expect([keys, merges]).toEqual([1, []]);
-      return { shards, lastMergeId, next: await count(other, key) };
+      const planned = past.filter(({ isPlanned }) => isPlanned).map(({ child }) => child);
+      return { shards, lastMergeId, ...(planned.length > 0 && { planned }), next: await count(other, key) };
     },
     /** Loads a standby from the place. It fetches records only when it is asked for something. */
     follow: async () => {
@@ -148,6 +149,15 @@ test("a restore takes back a merge before its takeover, and has only the target 
   await settle();
   expect(await restore({ backup: ofFrozen })).toMatchObject({ shards: [0, 1], next: 3 });
   expect(await restore()).toEqual({ shards: [0], lastMergeId: 1, next: 4 });
+});
+
+test("a restored cluster knows which of the shards since its backup the planner has made, and may merge", async () => {
+  const { archive, restore, split } = await start();
+  const settle = archive();
+  await split(0, 7, true);
+  await split(0, 8);
+  await settle();
+  expect(await restore()).toMatchObject({ shards: [0, 1, 2, 3], planned: [2] });
 });
 
 test("restores and histories follow a key through splits and merges in any order", async () => {

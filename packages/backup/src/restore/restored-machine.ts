@@ -109,7 +109,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     skip > 0 && shards.some(({ hasOnlyUp }) => hasOnlyUp === true) ? await numbersGiven(options) : undefined;
   for await (const { shard, split, machine, late, mayHaveLateNumbers, lateByClock } of replayed(options, upToMs)) {
     if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
-    const claim = claimIn(backup, shard, machine);
+    const claim = { ...claimIn(backup, shard, machine), origin: split };
     machine.abandonMerge();
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
     if (options.failpoint !== "restore-forgets-late-finishes") writer.write(late);
@@ -322,10 +322,14 @@ export async function divided(
   machine: CounterMachine,
   { clock, workspace }: ReplayOptions,
 ): Promise<ReplayedShard & { readonly split: ShardSplit }> {
-  const { child, epoch, leaving } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
+  const { child, epoch, leaving, isPlanned } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
   const state = (await splitState(machine, clock, () => false)) as CounterMachine;
   workspace?.add(state);
-  return { shard: child, split: { shard, child, epoch, leaving }, machine: state };
+  return {
+    shard: child,
+    split: { shard, child, epoch, leaving, ...(isPlanned === true && { isPlanned }) },
+    machine: state,
+  };
 }
 
 /** Decodes the header of a record. Throws VERSION_TOO_OLD or LOG_CORRUPT. */

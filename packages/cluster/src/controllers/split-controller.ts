@@ -160,7 +160,7 @@ export class SplitController {
     const { base } = await createLog(child, engine, firstPositionAbove(replica.machine.appliedLsn));
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
     if (openedMsAgo < openedMs || !this.#prepare(split)) return;
-    const { leaving } = split;
+    const { leaving, isPlanned } = split;
     const staying = register.slotsOf(shard).without(leaving);
     const { outcome } = await submit(replica.handler, {
       type: "split",
@@ -169,6 +169,7 @@ export class SplitController {
       base: base - 1,
       leaving,
       staying,
+      isPlanned,
     });
     // CONFLICT means that a transaction is changing a hold that the split would divide. It ends soon, and the next pass
     // retries.

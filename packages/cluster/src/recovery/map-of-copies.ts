@@ -2,7 +2,7 @@
  * Derives a shard map from copies of shards that were replayed one by one: in a restore, on a standby, or in a recovery.
  * A frozen source does not know whether its merge was completed, and a copy may even end before the freeze.
  */
-import { ShardMap, slotCount, SlotSet } from "@quipu/routing";
+import { ShardMap, type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
 
 /** The slots that a copy has by its own account. */
@@ -13,6 +13,8 @@ export interface SlotClaim {
   readonly epoch: number;
   readonly position: number;
   readonly hasImported: boolean;
+  /** The split that has made the shard, if the replay has passed it. */
+  readonly origin?: ShardSplit | undefined;
 }
 
 /** `firstSlots` count if the shard has never changed its slots, since its state then does not name them. */
@@ -39,11 +41,13 @@ export function mapOfCopies(known: ShardMap, claims: readonly SlotClaim[]): Shar
   ranges.sort((left, right) => left.first - right.first);
   const epochs = new Map(owners.map(({ shard, epoch }) => [shard, epoch]));
   const isChanged = owners.some(({ shard, epoch }) => epoch !== known.epochOf(shard));
+  const past = known.past.filter(({ child }) => epochs.has(child));
+  const origins = owners.flatMap(({ origin }) => origin ?? []);
   return new ShardMap(known.epoch + Number(isChanged), ranges, {
     epochs,
     nextShard: Math.max(known.nextShard, ...claims.map(({ shard }) => shard + 1)),
     splits: known.splits.filter(({ shard, epoch }) => epochs.get(shard) === epoch - 1),
-    past: known.past.filter(({ child }) => epochs.has(child)),
+    past: [...past, ...origins.filter(({ child }) => !past.some((split) => split.child === child))],
     merged: known.merged.filter(({ source }) => !epochs.has(source)),
     // A cluster that has merged needs its router, even with one shard.
     lastMergeId: Math.max(known.lastMergeId, Number(owners.some(({ hasImported }) => hasImported))),

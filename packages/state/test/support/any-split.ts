@@ -17,4 +17,5 @@ export const anySplit: fc.Arbitrary<SplitCommand> = fc.record({
   base: anyCount,
   leaving: slotSet,
   staying: slotSet,
+  isPlanned: fc.constantFrom(undefined, true),
 });

@@ -18,6 +18,8 @@ export interface SplitCommand {
   readonly base: number;
   readonly leaving: SlotSet;
   readonly staying: SlotSet;
+  /** True if the planner has asked for the split. Only a restore reads it, because it has no later shard map. */
+  readonly isPlanned?: boolean | undefined;
 }
 
 const rangeCodec: Codec<Slots> = {
@@ -48,4 +50,5 @@ export const splitCodec: Codec<SplitCommand> = codec.variant<SplitCommand, "type
   base: codec.varint,
   leaving: slotSetCodec,
   staying: slotSetCodec,
+  isPlanned: codec.optional(codec.flag),
 });
