@@ -7,7 +7,9 @@ import { PlacedCluster } from "@quipu/simulator/testing";
 import { StateStore } from "@quipu/store";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { mergeShards, requestMerge } from "../src/admin/merge-shards.ts";
-import { requestSplit } from "../src/admin/split-shard.ts";
+import { requestSplit, splitShard } from "../src/admin/split-shard.ts";
+import { Draft } from "../src/planner/draft.ts";
+import { defaultPlannerSettings } from "../src/planner/planner-settings.ts";
 import { bytesOf, Counting, expectOneState } from "./counting.ts";
 import { leaderAdmin } from "./leader-admin.ts";
 
@@ -241,6 +243,26 @@ test("an operator who repeats the request waits for the same merge, and is told 
   for (let times = 0; times < 2; times++)
     expect(await askForMerge(cluster, 1, 0)).toEqual({ text: "shard 0 has the slots of shard 1, which has ended" });
   await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 was merged into shard 0");
+});
+
+test("a merge or a split by hand is refused if a node has no room for the copy", async () => {
+  const cluster = await started(1, 2, "local");
+  const node = { node: 1, name: "n1", labels: {}, isAlive: true, sinceMs: 0, isDraining: false, cpuShare: 0 };
+  const shards = [0, 1].map((shard) => ({
+    ...{ shard, slots: cluster.host(1).up.shards.map.rangesOf(shard), bytes: 350, diskBytes: 0, commandsPerSecond: 0 },
+    ...{ placement: undefined, replicas: [], leader: 1, busiestSlots: [], isBusy: false, movedAgoMs: 0, ledAgoMs: 0 },
+  }));
+  const nodes = [{ ...node, bytesMax: 1_000, diskRoomBytes: Infinity }];
+  const admin = leaderAdmin(cluster, new Draft({ nodes, shards, replicas: 1 }, defaultPlannerSettings));
+  const split = (last: number): Promise<unknown> =>
+    cluster.result(
+      Promise.resolve(splitShard.run({ type: "splitShard", shard: 0, slots: [{ first: 0, last }] }, admin)),
+    );
+  const merged = Promise.resolve(mergeShards.run({ type: "mergeShards", shard: 1, into: 0 }, admin));
+  await expect.soft(cluster.result(merged)).rejects.toThrow("n1 has no room for a copy");
+  await expect(split(4_000)).rejects.toThrow("n1 has no memory for a copy");
+  await split(1_000);
+  expect(cluster.host(1).up.shards.map.shards).toEqual([0, 1, 2]);
 });
 
 test("the operator is told why a merge was cancelled", async () => {

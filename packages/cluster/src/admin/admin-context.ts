@@ -5,6 +5,7 @@ import type { ConsensusGroup } from "@quipu/log";
 import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeReport } from "../peers/node-report.ts";
+import type { Draft } from "../planner/draft.ts";
 import { nodeNamed, noRegistry, type RegisteredNode, unknownNodeText } from "../topology/node-registry.ts";
 import { ascending } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
@@ -20,6 +21,8 @@ export interface AdminOptions {
   readonly clock: Clock;
   /** Returns the latest reports of the other nodes. */
   readonly reports: () => Iterable<Pick<NodeReport, "member" | "chainVersionsReached">>;
+  /** Returns the planner's model of the cluster. Undefined on a single node, and until all nodes have reported. */
+  readonly draft: () => Draft | undefined;
   /** Sends a request to the current leader. */
   readonly askLeader: (request: { readonly type: string }) => Promise<ClusterAnswer>;
   readonly peers: AdminPeers;
@@ -57,6 +60,7 @@ export class AdminContext {
   readonly node: ClusterNode;
   readonly kind: NodeKind;
   readonly clock: Clock;
+  readonly draft: AdminOptions["draft"];
   readonly askLeader: AdminOptions["askLeader"];
   readonly waitingFor: AdminOptions["waitingFor"];
   readonly peers: AdminPeers;
@@ -69,10 +73,11 @@ export class AdminContext {
   /** True while a change of members or of the engine is in progress. */
   #isChanging = false;
 
-  constructor({ node, kind, clock, reports, askLeader, waitingFor, peers, failpoint }: AdminOptions) {
+  constructor({ node, kind, clock, reports, draft, askLeader, waitingFor, peers, failpoint }: AdminOptions) {
     this.node = node;
     this.kind = kind;
     this.clock = clock;
+    this.draft = draft;
     this.askLeader = askLeader;
     this.waitingFor = waitingFor;
     this.peers = peers;

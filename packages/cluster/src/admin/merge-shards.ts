@@ -4,6 +4,8 @@ import type { ShardMap, ShardMerge } from "@quipu/routing";
 import { readNow } from "@quipu/shard";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
+import type { Draft } from "../planner/draft.ts";
+import { lackOfRoomToMerge } from "../planner/merges.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
 const pollMs = 20;
@@ -26,7 +28,7 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
     // A large merge takes longer than a request may wait, so the operator repeats the request.
     const { merges = [], merged = [] } = node.topology?.map ?? {};
     const earlier = [...merges, ...merged].find(({ source, target }) => source === shard && target === into);
-    const { id } = earlier ?? (await requestMerge(node, shard, into));
+    const { id } = earlier ?? (await requestMerge(node, shard, into, admin.draft()));
     const isOver = (): boolean => {
       const map = node.topology?.map;
       if (map === undefined || map.lastMergeId < id || map.merges.some((merge) => merge.id === id)) return false;
@@ -50,13 +52,21 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
 
 /**
  * Requests a merge of `source` into `target`, and resolves when it is announced. Rejects with INVALID_ARGUMENT if the two
- * cannot be merged now, and with a temporary error if one of them or the metadata store has no quorum.
+ * cannot be merged now, and with a temporary error if one of them or the metadata store has no quorum. With a
+ * `draft`, it also refuses a merge for which a node has no room.
  */
-export async function requestMerge(node: ClusterNode, source: number, target: number): Promise<ShardMerge> {
+export async function requestMerge(
+  node: ClusterNode,
+  source: number,
+  target: number,
+  draft?: Draft,
+): Promise<ShardMerge> {
   const { topology, shards } = node;
   if (topology === undefined) throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have only one shard");
+  const [from, into] = [source, target].map((number) => draft?.shards.find(({ shard }) => shard === number));
   const check = (map: ShardMap): void => {
-    const refusal = map.refusalOfMerge(source, target);
+    const refusal =
+      map.refusalOfMerge(source, target) ?? (draft && from && into && lackOfRoomToMerge(draft, from, into));
     if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
   };
   const before = topology.map ?? shards.map;

@@ -4,8 +4,9 @@ import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { SlotSpan } from "../planner/planner-input.ts";
-import { upperPart } from "../planner/splits.ts";
+import { lackOfRoomToSplit, upperPart } from "../planner/splits.ts";
 import { isMoving } from "../topology/placement.ts";
+import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
 const pollMs = 20;
@@ -44,6 +45,7 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     const half = (): readonly SlotSpan[] =>
       own.length === 0 ? [] : upperPart({ slots: own, busiestSlots: [], commandsPerSecond: 0 }, "keys");
     const leaving = SlotSet.of((slots ?? half()).map(({ first, last }) => [first, last]));
+    requireRoom(admin, shard, leaving);
     const split = await requestSplit(admin.node, shard, leaving);
     const wait = { timeoutMs: untilMs - admin.clock.monotonicMs(), pollMs };
     // The next split or merge is checked against the cluster's map, which follows that of the node.
@@ -60,6 +62,14 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     return { text: `shard ${split.child} is new: it has the slots ${names} of shard ${shard}` };
   },
 };
+
+/** Throws if a node has no memory for the split. It assumes that the keys are spread evenly over the slots. */
+function requireRoom(admin: AdminContext, shard: number, leaving: SlotSet): void {
+  const [draft, own] = [admin.draft(), admin.node.shards.map.slotsOf(shard)];
+  const parent = draft?.shards.find((each) => each.shard === shard);
+  const lack = draft && parent && lackOfRoomToSplit(draft, parent, 1 - own.without(leaving).size / own.size);
+  if (lack !== undefined) throw new QuipuError("INVALID_ARGUMENT", lack);
+}
 
 /**
  * Requests a split that gives the slots `leaving` a new shard on the same nodes. Resolves when the split is announced,

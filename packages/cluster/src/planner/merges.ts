@@ -36,14 +36,8 @@ export function planMerge(draft: Draft, calmMs: number): void {
   };
   const target = smallest(shards.filter(isTarget), (shard) => [shareOf(shard)]);
   if (target === undefined) return;
-  // Until the source is deleted, a node with both shards has its keys twice.
-  const full = target.nodes.find((node) => !hasRoomFor(draft, draft.node(node), source));
-  if (full !== undefined) {
-    draft.remarks.push(
-      `shard ${source.shard} is not merged into shard ${target.shard}, because ${draft.nameOf(full)} has no room for a copy`,
-    );
-    return;
-  }
+  const lack = lackOfRoomToMerge(draft, source, target);
+  if (lack !== undefined) return void draft.remarks.push(lack);
   const why = isSmall
     ? "every node has all keys, and one log is faster than several"
     : `${nodes.length} nodes need fewer than ${shards.length} shards`;
@@ -53,4 +47,12 @@ export function planMerge(draft: Draft, calmMs: number): void {
     into: target.shard,
     reason: `${why}; shard ${target.shard} gets its slots`,
   });
+}
+
+/** Says which node has no room for a merge, if any. Until the source is deleted, a node with both has its keys twice. */
+export function lackOfRoomToMerge(draft: Draft, source: DraftShard, target: DraftShard): string | undefined {
+  const full = draft.nodes.find((node) => target.nodes.includes(node.node) && !hasRoomFor(draft, node, source));
+  if (full === undefined) return undefined;
+  const why = `${full.name} has no room for a copy: give that node more memory or disk`;
+  return `shard ${source.shard} is not merged into shard ${target.shard}, because ${why}`;
 }

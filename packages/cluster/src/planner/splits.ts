@@ -60,18 +60,24 @@ function isWorthIt({ settings }: Draft, { slots, commandsPerSecond, bytes }: Dra
   );
 }
 
-/** Returns a node on which a split would not fit. Each replica copies the keys that leave, and cannot refuse to. */
-function fullNodeOf(draft: Draft, { shard, nodes, bytes }: DraftShard): number | undefined {
-  const copyBytes = shard === systemShard ? bytes : bytes / 2;
-  return nodes.find((number) => {
+/** Says on which node a split would not fit, if any. Each replica copies the `share` that leaves, and cannot refuse to. */
+export function lackOfRoomToSplit(
+  draft: Draft,
+  { shard, nodes, bytes }: DraftShard,
+  share: number = shard === systemShard ? 1 : 0.5,
+): string | undefined {
+  const full = nodes.find((number) => {
     const node = draft.find(number);
-    return node?.bytesMax !== undefined && node.bytes + copyBytes > node.bytesMax * draft.settings.memoryShareMax;
+    return node?.bytesMax !== undefined && node.bytes + share * bytes > node.bytesMax * draft.settings.memoryShareMax;
   });
+  if (full === undefined) return undefined;
+  const why = `${draft.nameOf(full)} has no memory for a copy of the keys that would leave it: give that node more memory`;
+  return `shard ${shard} is not split, because ${why}`;
 }
 
 /** Returns the shards that are too large or too busy, and that their nodes can split. */
 export function shardsToSplit(draft: Draft): readonly DraftShard[] {
-  return overloadedShards(draft).filter((shard) => fullNodeOf(draft, shard) === undefined);
+  return overloadedShards(draft).filter((shard) => lackOfRoomToSplit(draft, shard) === undefined);
 }
 
 function overloadedShards(draft: Draft): readonly DraftShard[] {
@@ -91,12 +97,7 @@ function isFree(draft: Draft, shard: DraftShard): boolean {
 
 /** Plans at most one split, because the resulting load is known only afterwards. */
 export function planSplit(draft: Draft): void {
-  for (const each of overloadedShards(draft)) {
-    const full = fullNodeOf(draft, each);
-    if (full === undefined) continue;
-    const why = `${draft.nameOf(full)} has no memory for a copy of the keys that would leave it: give that node more memory`;
-    draft.remarks.push(`shard ${each.shard} is not split, because ${why}`);
-  }
+  draft.remarks.push(...overloadedShards(draft).flatMap((each) => lackOfRoomToSplit(draft, each) ?? []));
   const shard = smallest(
     shardsToSplit(draft).filter((each) => isFree(draft, each)),
     (each) => [-replicaWork(each)],
@@ -130,7 +131,9 @@ export function planSplitForBalance(draft: Draft): void {
     of === "work" ? shard.nodes.includes(busiest.node) : shard.leader === busiest.node,
   );
   const shard = smallest(
-    own.filter((each) => each.shard !== systemShard && isWorthIt(draft, each) && fullNodeOf(draft, each) === undefined),
+    own.filter(
+      (each) => each.shard !== systemShard && isWorthIt(draft, each) && lackOfRoomToSplit(draft, each) === undefined,
+    ),
     (each) => [-replicaWork(each)],
   );
   if (shard !== undefined)

@@ -13,6 +13,7 @@ import { usefulNodes } from "../autoscaler/autoscaler.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeContext } from "../peers/node-context.ts";
 import { cutRemarks, type NodeReport, type ProcessUsage, type WorkReport } from "../peers/node-report.ts";
+import type { Draft } from "../planner/draft.ts";
 import type { Topology } from "../topology/topology.ts";
 import { AutoscaleController } from "./autoscale-controller.ts";
 import { type ClusterObservation, ClusterWatch } from "./cluster-watch.ts";
@@ -98,6 +99,11 @@ export class ClusterPlanning {
       remarks: cutRemarks(this.#driver.remarks),
       recommendation: this.#autoscaler.recommendation,
     };
+  }
+
+  /** See {@link PlannerDriver.draft}. */
+  draft(): Draft | undefined {
+    return this.#driver.draft();
   }
 
   /** Stops planning. It does not wait for a step in progress, which fails when the node stops. */

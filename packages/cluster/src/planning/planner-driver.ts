@@ -6,7 +6,7 @@ import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import { type ShardMap, shardsMax } from "@quipu/routing";
 import { Controller, type ControllerContext } from "@quipu/shard";
-import type { PlannerStep } from "../planner/draft.ts";
+import { Draft, type PlannerStep } from "../planner/draft.ts";
 import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../planner/planner-input.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
 import { planCluster } from "../planner/planner.ts";
@@ -63,6 +63,7 @@ interface ShardMemory {
   pauseMs: number;
   /** The time before which no other merge of the shard is planned. */
   mergesFromMs?: number;
+  /** It needs no reset, because a merge that succeeds ends the shard. */
   mergePauseMs?: number;
 }
 
@@ -95,6 +96,12 @@ export class PlannerDriver {
   /** The planner's notes on what it cannot do at present, and why. Empty on nodes that do not run the planner. */
   get remarks(): readonly string[] {
     return this.#remarks;
+  }
+
+  /** Returns the planner's model of the cluster, also while it is paused. Undefined until all nodes have reported. */
+  draft(): Draft | undefined {
+    const input = this.#input();
+    return input && new Draft(input, this.#options.settings ?? defaultPlannerSettings);
   }
 
   async #reconcile(): Promise<void> {

@@ -12,7 +12,7 @@ import { BootstrapResponder } from "../bootstrap/responder.ts";
 import type { BootstrapLink } from "../metadata/bootstrap-messages.ts";
 import { ControlChannel, type ReachedPeer } from "../peers/control-channel.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
-import { type NodeReport, reportAudience, type WorkReport } from "../peers/node-report.ts";
+import { type NodeReport, reportAudience } from "../peers/node-report.ts";
 import { ClusterPlanning } from "../planning/cluster-planning.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";
 import { Admissions } from "./admissions.ts";
@@ -104,9 +104,9 @@ export class ClusterPeers {
     return this.#control.peers();
   }
 
-  /** This node's load, for its report to the other nodes. */
-  get work(): WorkReport | undefined {
-    return this.#planning?.report;
+  /** Undefined until the node serves. */
+  get planning(): Pick<ClusterPlanning, "report" | "draft"> | undefined {
+    return this.#planning;
   }
 
   /** The reports of this node and of all reachable peers, by name. */

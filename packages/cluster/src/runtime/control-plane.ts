@@ -148,7 +148,7 @@ export class ControlPlane {
   /** This node's report. Undefined until its log is open and it has announced its addresses. */
   get report(): NodeReport | undefined {
     const report = this.reportWithoutWork;
-    return report && Object.assign(report, { work: this.peers?.work });
+    return report && Object.assign(report, { work: this.peers?.planning?.report });
   }
 
   /** The part of {@link report} that is enough to route clients, and much cheaper. */
@@ -234,6 +234,7 @@ export class ControlPlane {
       ...{ node, clock, waitingFor, failpoint: failpoints?.cluster },
       kind: isExternalLog ? "external-log" : cluster === undefined ? "single" : "cluster",
       reports: () => this.peers?.reports.values() ?? [],
+      draft: () => this.peers?.planning?.draft(),
       // Operations pass on only the request that they were given.
       askLeader: (each) => this.#askLeader(each as LeaderRequest),
       peers: {
