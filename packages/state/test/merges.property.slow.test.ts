@@ -10,10 +10,10 @@ import { type Command, operationsOf } from "../src/record/command.ts";
 import { HoldSearch } from "../src/searches/hold-search.ts";
 import { OldestHoldsSearch } from "../src/searches/oldest-holds.ts";
 import { bytesOf, epochMs, keyNames, tameCommand, tameFlush, tameHashes, tameOnce } from "./support/arbitraries.ts";
-import { Feed, readsOfKeys, runs, schedule, type Step } from "./support/harness.ts";
+import { everyRead, Feed, readsOfKeys, runs, schedule, type Step } from "./support/harness.ts";
 import { holdOperation } from "./support/hold-operations.ts";
 import { restoreFrom } from "./support/memory-store.ts";
-import { isOn, view, withoutPositions } from "./support/views.ts";
+import { isOn, withoutPositions } from "./support/views.ts";
 
 const usedSlots = [...new Set([...keyNames, "h1", "h2", "h4", "z", ""].map((name): number => keySlot(bytesOf(name))))];
 const everySlot = SlotSet.of([[0, slotCount - 1]]);
@@ -111,12 +111,11 @@ function needsPositions(command: Command): boolean {
   return operationsOf(command).some((operation) => "version" in operation || /script/i.test(operation.type));
 }
 
-/** Returns the open holds as listings, searches and statistics show them. */
+/** Returns the open holds as searches and statistics show them. */
 function holdsOf({ machine }: Feed): unknown {
-  const list = machine.read({ type: "holdsList", database: 0, counter: null, owner: null, olderMs: 0, count: 9 });
   const searches = [new OldestHoldsSearch(9), new HoldSearch([bytesOf("")], Infinity)];
   for (const search of searches) while (machine.search(search));
-  return [replyText(list), machine.statistics.openHolds, ...searches.map(({ found }) => found.length)];
+  return [machine.statistics.openHolds, ...searches.map(({ found }) => found.length)];
 }
 
 const plan = fc.record({
@@ -143,10 +142,12 @@ test.each([
         shards.apply(step);
         if (at === restartAt) shards.restart();
         shards.copy(bytes);
+        // No client reads the imported keys themselves, which may be incomplete: a hash may lack its first field.
         const listings = (feed: Feed): string[] =>
-          view(feed.machine)
+          everyRead
             .slice(readsOfKeys.length)
-            .filter((_, read) => [0, 4, 5, 6].includes(read % 9));
+            .filter((_, read) => [0, 1, 4, 5, 6].includes(read % 9))
+            .map((read) => replyText(feed.machine.read(read)));
         twins[1].apply([], shards.nowMs);
         expect(listings(target)).toEqual(listings(twins[1]));
         expect(holdsOf(target)).toEqual(holdsOf(twins[1]));
