@@ -54,6 +54,7 @@ const pauseMsMin = 5_000;
 const pauseMsMax = 300_000;
 /** The pause after a cancelled merge doubles up to this. Each attempt uses 2³⁶ of the 2⁵³ positions of the target's log. */
 const mergePauseMsMax = 86_400_000;
+const lackOfNumbers = `shards are no longer merged, because the cluster has made most of the ${shardsMax} that it can make in its life`;
 
 interface ShardMemory {
   movedMs: number;
@@ -117,11 +118,16 @@ export class PlannerDriver {
     const input = this.#input();
     if (input === undefined) return;
     const { steps, remarks } = planCluster(input, settings);
-    this.#remarks = remarks;
+    this.#remarks = this.#lacksNumbers ? [...remarks, lackOfNumbers] : remarks;
     for (const step of steps) {
       if (this.#loop.isClosed || !isInCharge()) return;
       await this.#execute(step);
     }
+  }
+
+  /** Numbers of shards are not reused, so the last ones are kept for growth. */
+  get #lacksNumbers(): boolean {
+    return (this.#options.topology.map ?? this.#options.map()).nextShard > 0.75 * shardsMax;
   }
 
   #input(): PlannerInput | undefined {
@@ -160,8 +166,7 @@ export class PlannerDriver {
         },
       ];
     });
-    // Numbers of shards are not reused, so the last ones are kept for growth.
-    const calmMs = register.nextShard > 0.75 * shardsMax ? 0 : nowMs - this.#nodes.sinceMs;
+    const calmMs = this.#lacksNumbers ? 0 : nowMs - this.#nodes.sinceMs;
     return { nodes, shards, replicas: topology.replicas, calmMs };
   }
 

@@ -5,12 +5,14 @@ import { expect, test } from "vitest";
 import { PlannerDriver } from "../../src/planning/planner-driver.ts";
 import type { Topology } from "../../src/topology/topology.ts";
 
-test("the pause after a cancelled merge doubles, up to a day", async () => {
+/** Runs the planner for 100 hours. Resolves to the hours of its merges, and to its last remarks. */
+async function plan(nextShard: number): Promise<{ hours: number[]; remarks: readonly string[] }> {
   const clock = new ManualClock();
   const nodes = [1, 2, 3];
   const map = ShardMap.even(1)
     .announce(0, SlotSet.of([[1, 100]]), true)
-    .divide(1);
+    .divide(1)
+    .with({ nextShard });
   const placement = { isEverywhere: true, nodes, leaving: [], drained: [], pinnedFor: 0 };
   const members = { voters: nodes, outgoing: [], learners: [], learnersNext: [] };
   const node = { labels: {}, isAlive: true, sinceMs: 1e9, isDraining: false, cpuShare: 0, diskRoomBytes: Infinity };
@@ -35,6 +37,15 @@ test("the pause after a cancelled merge doubles, up to a day", async () => {
     await clock.settle();
   }
   await driver.close();
+  return { hours, remarks: driver.remarks };
+}
+
+test("the planner says so when it stops merging to save numbers of shards", async () => {
+  expect(await plan(769)).toEqual({ hours: [], remarks: [expect.stringContaining("no longer merged")] });
+});
+
+test("the pause after a cancelled merge doubles, up to a day", async () => {
+  const { hours } = await plan(2);
   const pauses = hours.slice(1).map((hour, at) => Math.round(hour - (hours[at] as number)));
   expect(pauses).toEqual([1, 1, 1, 1, 2, 3, 6, 11, 22, 24, 24]);
 });
