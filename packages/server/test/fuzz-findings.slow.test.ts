@@ -41,6 +41,10 @@ test.each([
     steps: [send("SET c -5", "Q.BOUND c MIN 0 FORCE", "MSET c 10 c -1 b 1", "MGET c b")],
   },
   {
+    name: "if MSET names a key twice and two keys are refused, the error is that of the key that it names first",
+    steps: [send("MSET b 1 c 1", "Q.BOUND b MIN 0", "Q.BOUND c MIN 0", "MSET c 2 b text c -1")],
+  },
+  {
     name: "a hold on one shard that is repeated in a transaction over shards holds nothing more",
     steps: [
       send("MSET a 3 e 5", "Q.HOLD a 60000 ADD e -2 ADD a -1"),

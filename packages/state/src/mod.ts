@@ -70,6 +70,7 @@ export {
   isRefusedOperation,
 } from "./operations/operations.ts";
 export type { ExpireConditions } from "./operations/keys.ts";
+export { pairsByKey } from "./operations/strings.ts";
 export { type ThrottleRate } from "./operations/counters.ts";
 export { outcomeBytes, type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 export { commandOf, commandsOf, eachKeyIn, featureLevelOf, RecordBuilder } from "./record/record.ts";

@@ -5,8 +5,8 @@
  * Q.EXTEND. Their shares begin with *probes*, operations that change nothing and return that data. The other operations
  * are built for the outcomes that the probes are assumed to have (see `revise`).
  */
-import { type Int64, stringOfBytes } from "@quipu/core";
-import { eachKey, type Operation, type OutcomeValue } from "@quipu/state";
+import type { Int64 } from "@quipu/core";
+import { eachKey, type Operation, type OutcomeValue, pairsByKey } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import {
   askHold,
@@ -90,13 +90,8 @@ function shareSetMany({ database, pairs, ifNoneExists }: Variant<"setMany">, pro
   const reply = { type: ifNoneExists ? "setIfNone" : "set" } as const;
   if (probed.some((type) => numberOf(type) !== 0)) return { operations: [], reply };
   const expiry = { type: "clear" } as const;
-  const byKey = new Map<string, (typeof pairs)[number][]>();
-  for (const pair of pairs) {
-    const text = stringOfBytes(pair.key);
-    if (byKey.get(text)?.push(pair) === undefined) byKey.set(text, [pair]);
-  }
   // All values of one key are checked against its old value, as on one shard. So they stay in one operation.
-  const operations = [...byKey.values()].map((ofKey): Operation => {
+  const operations = pairsByKey(pairs).map((ofKey): Operation => {
     if (ofKey.length > 1) return { type: "setMany", database, pairs: ofKey, ifNoneExists: false };
     const { key, value } = ofKey[0] as (typeof pairs)[number];
     return { type: "set", database, key, value, condition: "always", returnPrevious: false, expiry };

@@ -1,5 +1,5 @@
 /** The operations that read and write whole values. */
-import { codec } from "@quipu/core";
+import { codec, stringOfBytes } from "@quipu/core";
 import { databaseCodec, type ExpiryChange, expiryCodec, keyFields, listOf } from "@quipu/tables/common/codec-fields";
 import { hashValue, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
@@ -229,7 +229,8 @@ export const setMany: WriteKind<SetMany> = {
     if (ifNoneExists && pairs.some(({ key }) => counters.find(database, key) >= 0)) return zero;
     if (ifNoneExists && pairs.some(({ key }) => counters.rules.find(database, key).onlyUp)) return failure("ONLY_UP");
     const refusal = refusalOf(state, operation);
-    if (refusal !== null) return refusal;
+    // Several shards check key by key, so the error is that of the refused key that is named first.
+    if (refusal !== null) return refusalOf(state, { ...operation, pairs: pairsByKey(pairs).flat() }) ?? refusal;
     // Each pair was checked against the key's old value. If a key appears twice, the last value counts.
     for (const { key, value } of pairs) {
       const id = ensureCounter(state, database, key);
@@ -240,6 +241,16 @@ export const setMany: WriteKind<SetMany> = {
   },
   isRefusal: ({ ifNoneExists }, outcome) => ifNoneExists && isZero(outcome),
 };
+
+/** Groups the pairs by their key, in the order in which the keys first appear. */
+export function pairsByKey(pairs: SetMany["pairs"]): readonly SetMany["pairs"][] {
+  const byKey = new Map<string, SetMany["pairs"][number][]>();
+  for (const pair of pairs) {
+    const text = stringOfBytes(pair.key);
+    if (byKey.get(text)?.push(pair) === undefined) byKey.set(text, [pair]);
+  }
+  return [...byKey.values()];
+}
 
 /** Checks each pair separately. Memory that other pairs free is not counted. */
 function refusalOf(state: State, { database, pairs }: SetMany): OutcomeValue | null {

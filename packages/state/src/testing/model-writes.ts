@@ -298,8 +298,9 @@ function set(state: ModelState, operation: Variant<"set">): Expected {
 function setMany(state: ModelState, { database, pairs, ifNoneExists }: Variant<"setMany">): Expected {
   if (ifNoneExists && pairs.some(({ key }) => state.get(database, textOf(key)) !== undefined)) return integer(0);
   // Each pair is checked against the key's old value. If a key appears twice, its last value counts, but neither may be
-  // refused.
-  for (const { key, value } of pairs) {
+  // refused. The error is that of the refused key that is named first.
+  const placeOf = (key: Uint8Array): number => pairs.findIndex((pair) => textOf(pair.key) === textOf(key));
+  for (const { key, value } of pairs.toSorted((left, right) => placeOf(left.key) - placeOf(right.key))) {
     const refused = state.refusal(database, textOf(key), valueOf(textOf(value)));
     if (refused !== undefined) return error(refused);
   }
