@@ -513,6 +513,10 @@ const scripts = about("Scripts", [
   { text: "An error that is only a line break becomes a space.", example: lua("return {err = '\\n'}") },
   {
     text: "If the keys of a script are in several slots, they may have [512 KiB together](resp.md#scripts). Otherwise it gets `CROSSSLOT`, and changes nothing.",
+    example: [
+      plain("EVAL", "redis.call('SET', KEYS[1], string.rep('x', 600000))", "1", "a"),
+      plain("EVAL", "return 1", "2", "a", "b"),
+    ],
     matches: ({ reply }) => fails(reply, /^CROSSSLOT the keys of this script are in several slots/),
     changesState: true,
   },
