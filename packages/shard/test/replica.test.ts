@@ -1,4 +1,5 @@
 import { InvariantViolation, lsn } from "@quipu/core";
+import { slotCount, SlotSet } from "@quipu/routing";
 import { type Command, CounterMachine, featureLevelMax, RecordBuilder } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { Replica, type ReplicaOptions } from "../src/mod.ts";
@@ -47,6 +48,37 @@ describe("order of replies", () => {
     log.settle("kept-and-acknowledged");
     await clock.settle();
     expect(caller.replies).toEqual(["1:1", "2:localReply"]);
+  });
+});
+
+describe("a request that comes during the replay", () => {
+  const [leaving, staying] = [SlotSet.of([[0, 0]]), SlotSet.of([[1, slotCount - 1]])];
+  const addition: Command = { type: "add", database: 0, key: text("a"), delta: 1 };
+  const split: Command = { type: "split", child: 1, epoch: 2, base: 2 ** 36, leaving, staying };
+
+  test.each([addition, split])("waits for the first record of the incarnation, after $type", async (command) => {
+    const { replica: earlier, log, clock } = await world({}, new ScriptedLog(), 5);
+    earlier.submit(new RecordingCaller(), 1, { type: "write", command });
+    await clock.settle();
+    earlier.close();
+    const caller = new RecordingCaller();
+    let raise: (() => void) | undefined;
+    const replica = new Replica({
+      ...{ log, clock, machine: new CounterMachine(), identity: { node: 1, incarnation: 1 } },
+      raiseIncarnation: () => new Promise((resolve) => (raise = () => resolve({ node: 1, incarnation: 6 }))),
+      onFatal: (error) => expect.unreachable(String(error)),
+    });
+    const started = replica.start();
+    for (let turn = 0; turn < 20; turn++) {
+      if (turn === 10) replica.submit(caller, 1, { type: "write", command: { ...addition, key: text("b") } });
+      clock.advance(1);
+      await clock.settle();
+    }
+    expect(log.records).toHaveLength(2);
+    raise?.();
+    await clock.settle();
+    await started;
+    expect(caller.replies).toEqual(["1:1"]);
   });
 });
 

@@ -314,7 +314,7 @@ export class Shard {
     const replica = this.#newReplica(identity, installed !== undefined);
     this.#replica = replica;
     this.#options.onReplica?.();
-    this.#noteDamage();
+    this.#screenAndReportDamage();
     replica.remembered.listener = this.#service;
     if (this.#isShared) this.#agreement.begin(this.machine, identity);
     // Serve snapshots of the store from here on: the quorum that this start waits for may need them.
@@ -403,7 +403,7 @@ export class Shard {
       storedUpTo: this.#isSplitChild ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
-      onDamage: () => this.#noteDamage(),
+      onDamage: () => this.#screenAndReportDamage(),
       fetchCopy: (pins, signal) => this.#fetchCopy(pins, signal),
       onFatal: (error) => {
         // Ignore the error of a checkpoint that was in progress when applying broke the state.
@@ -518,7 +518,7 @@ export class Shard {
    * If stored entries that are not in memory are damaged, reports that, and keeps their requests out of the log. It also
    * looks ahead until the scrub has read the files after a start, because that is when clients retry.
    */
-  #noteDamage(): void {
+  #screenAndReportDamage(): void {
     const [{ damage, machine }, replica] = [this, this.#replica];
     replica?.screenWith((request) => {
       if (mayHaveDamage(machine)) return refusalOfDamaged(machine, request);

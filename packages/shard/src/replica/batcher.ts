@@ -35,8 +35,6 @@ type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
 const sharingBytesMax = 384 * 1024;
 
 export interface BatcherOptions {
-  /** While it returns false, batches wait. They are written after the next record, which the owner submits itself. */
-  readonly mayWrite?: () => boolean;
   readonly log: ProposerLog;
   readonly clock: Clock;
   readonly identity: WriterIdentity;
@@ -203,8 +201,7 @@ export class Batcher implements Admitted {
         this.#refuse(this.#batches.take(), this.#stoppedBecause);
         continue;
       }
-      const mayWrite = this.proposer.hasRoom && this.#options.mayWrite?.() !== false;
-      if (this.#holds > 0 || (batch.logs && !mayWrite)) return;
+      if (this.#holds > 0 || (batch.logs && !this.proposer.hasRoom)) return;
       // A batch that logs nothing still waits behind those in flight, to keep its callers' replies in order.
       if (!batch.logs && this.proposer.inFlight > 0) return;
       this.#batches.take();
@@ -305,7 +302,7 @@ export class Batcher implements Admitted {
     if (!this.isIdle && this.#stoppedBecause === undefined) await this.#when(() => this.isIdle);
   }
 
-  // Handing over between a replica and a remote shard
+  // Holding, and handing over between a replica and a remote shard
 
   /** Keeps accepting commands, but writes none until {@link Batcher.resume}. Resolves when no record is in flight. */
   async hold(): Promise<void> {
@@ -315,7 +312,8 @@ export class Batcher implements Admitted {
 
   resume(): void {
     this.#holds -= 1;
-    this.closeLater();
+    // Otherwise the batches follow when the record in flight ends.
+    if (this.proposer.inFlight === 0) this.closeLater();
   }
 
   /** Removes and returns the held batches, in order, for another batcher to answer. */

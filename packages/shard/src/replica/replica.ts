@@ -66,8 +66,6 @@ export class Replica implements ReplicaHandler {
   #deliveredUpTo = 0;
   #deliveringLsn: Lsn = lsn(0);
   readonly #ticker: Ticker;
-  /** True once the first record of this incarnation is submitted. Requests that come during the replay wait for it. */
-  #hasAnnounced = false;
   /** False while the log is replayed: the first record must be the one that announces this incarnation. */
   #isStarted = false;
   readonly #onSplit: ReplicaOptions["onSplit"];
@@ -134,12 +132,13 @@ export class Replica implements ReplicaHandler {
       gate: options.gate,
       failpoint,
       write: (batch) => this.#submit(batch, this.#logClock.nowMs()),
-      mayWrite: () => this.#hasAnnounced,
       isBehind: () => this.machine.dirtyCount > this.#limits.dirtyEntriesMax,
       late: (text) => notInTime(log, text),
       // The refused record may have been a tick, and nothing else may come to schedule the next one.
       onRefused: () => this.#ticker.schedule(refusedTickDelayMs),
     });
+    // Requests that come during the replay wait for the first record of this incarnation.
+    void this.#batcher.hold();
     const tail = (): Promise<{ readonly tail: Lsn }> =>
       failpoint === "read-ignores-tail" ? Promise.resolve({ tail: lsn(0) }) : log.tail();
     const late = (text: string): QuipuError => notInTime(log, text);
@@ -199,7 +198,7 @@ export class Replica implements ReplicaHandler {
     this.#logClock = this.#newLogClock();
     // On a shared log, the first record does not advance log time, because our clock may be the wrong one.
     this.#submit(this.#batches.spare(), this.#sharing.isShared ? this.machine.logTimeMs : this.#logClock.nowMs());
-    this.#hasAnnounced = true;
+    this.#batcher.resume();
     await this.#batcher.whenDrained();
     this.#throwIfStopped();
     this.#startFailed = undefined;
