@@ -105,8 +105,11 @@ export class Healing {
     const { scheduler, hosts, load, standing, chains, histories, growth } = this.#options;
     const msMax = healingMsMax + this.#quietMs;
     if (scheduler.nowUs - this.#sinceUs <= msMax * 1000) return;
-    // No other node has what was in that file, so some retries can never be answered.
-    if (hosts.some((host) => host.servesDamagedOnlyCopy)) return this.end();
+    // A single node refuses what needs a damaged file. Once it has that file back, nothing is excused.
+    if (hosts.some((host) => host.repairOnlyCopy())) {
+      this.#sinceUs = scheduler.nowUs;
+      return;
+    }
     const nodes = hosts.map((host) => {
       const positions = host.process?.machines.map((machine) => machine?.appliedLsn ?? "none").join();
       const at = host.isReachable ? ` at ${positions}` : "";

@@ -81,8 +81,7 @@ export class HostDisks implements DiskImage {
   get hasBadBlock(): boolean {
     if (this.#bad === undefined) return false;
     const { path, at, byte } = this.#bad;
-    if (this.disk.durable(path)?.[at] !== byte || !durableFiles(this.disk, false).includes(path)) this.#bad = undefined;
-    return this.#bad !== undefined;
+    return this.disk.durable(path)?.[at] === byte && durableFiles(this.disk, false).includes(path);
   }
 
   #newDisk(): SimulatedDisk {

@@ -59,6 +59,7 @@ export class ClusterHost {
   #snapshotUntilUs = 0;
   /** The member that ran on the disk when it lost or changed data. Undefined once that member is replaced. */
   #damagedMember: number | undefined;
+  /** True from a bad block until a process that has recovered from it ends. */
   #hadBadBlock = false;
   /** Members of this node, the present one last. */
   readonly #members: number[] = [];
@@ -174,14 +175,7 @@ export class ClusterHost {
    * again, because the first snapshot that replaces its files may be older than the state that it has lost.
    */
   get isUnsound(): boolean {
-    if (this.#hadBadBlock && !this.disks.hasBadBlock && this.isReachable) this.#hadBadBlock = false;
-    return this.isDamaged || this.#hadBadBlock;
-  }
-
-  /** True if a single node serves with a damaged file that its start has accepted. It refuses what needs that file. */
-  get servesDamagedOnlyCopy(): boolean {
-    const machines = this.#loneDisk?.isDamageAccepted === true ? (this.process?.machines ?? []) : [];
-    return machines.some((machine) => machine !== undefined && damagedFilesOf(machine).length > 0);
+    return this.isDamaged || (this.#hadBadBlock && (!this.isReachable || this.disks.hasBadBlock));
   }
 
   get isInstalling(): boolean {
@@ -375,6 +369,7 @@ export class ClusterHost {
   crash(why: string): void {
     this.#crashAfterEvent = false;
     if (!this.#incarnation.alive) return;
+    this.#hadBadBlock &&= this.isUnsound;
     this.disks.crash();
     this.#down(`crash ${why}`);
   }
@@ -406,6 +401,7 @@ export class ClusterHost {
     const process = this.#process;
     const incarnation = this.#incarnation;
     if (process === undefined || !incarnation.alive || this.#phase !== "serving") return;
+    this.#hadBadBlock &&= this.isUnsound;
     this.#phase = "stopping";
     process.stop().then(
       () => incarnation.alive && this.#around.guard(() => this.#stopped()),
@@ -549,6 +545,18 @@ export class ClusterHost {
     this.met("bad block");
     this.#around.note(`node ${this.node}: ${text}`);
     return true;
+  }
+
+  /**
+   * Undoes the damage to the files that a single node has found damaged, while it runs: a restart would also end hangs
+   * that have other causes. Returns false if there is no such file.
+   */
+  repairOnlyCopy(): boolean {
+    const damaged = (this.process?.machines ?? []).flatMap((machine) => (machine ? damagedFilesOf(machine) : []));
+    const repaired = damaged.filter(({ file }) => this.#loneDisk?.repairAccepted(file.name) === true);
+    for (const open of repaired) open.damage = undefined;
+    if (repaired.length > 0) this.met("only copy repaired");
+    return repaired.length > 0;
   }
 
   #damaged(): void {
