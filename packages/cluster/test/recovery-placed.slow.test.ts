@@ -45,6 +45,17 @@ async function recover(
   return outcome ?? "";
 }
 
+/** Runs a recovery that fails as soon as it has replaced the state of the last shard. */
+async function interruptRecovery(cluster: TestCluster, own: TestHost, other: TestHost): Promise<void> {
+  const update = own.store.update.bind(own.store);
+  own.store.update = async (...change) => {
+    await update(...change);
+    throw new Error("the power fails");
+  };
+  expect(await recover(cluster, own, true, other)).toContain("the power fails");
+  own.store.update = update;
+}
+
 test("one node is not enough, and it says who has the rest; with another one, the new cluster has everything", async () => {
   const { cluster, keys } = await lostMajority();
   const [four, five] = [cluster.host(4), cluster.host(5)];
@@ -137,19 +148,40 @@ test("a recovery that fails while it replaces a shard by the newer copy of anoth
   await cluster.run(500);
   for (const number of [1, 2]) cluster.crash(number);
   const [behind, ahead] = [cluster.host(3), cluster.host(1)];
-  // The store fails as soon as the old state is given up.
-  const update = behind.store.update.bind(behind.store);
-  behind.store.update = async (...change) => {
-    await update(...change);
-    throw new Error("the power fails");
-  };
-  expect(await recover(cluster, behind, true, ahead)).toContain("the power fails");
-  behind.store.update = update;
+  await interruptRecovery(cluster, behind, ahead);
   expect(await recover(cluster, behind, true)).toContain("lacks shard 0 (on node 1, node 2)");
   expect(await recover(cluster, behind, true, ahead)).toMatchObject({
     outcome: "recovered",
     shards: [{ isOwn: false }],
   });
+});
+
+test("a recovery can be repeated after it has replaced the only copy of a moving shard that was known to be complete", async () => {
+  const cluster = new PlacedCluster(7, { shards: 2 });
+  await cluster.startAll();
+  const key = cluster.keyOf(1);
+  await cluster.place(1, [1, 2, 3, 4, 5]);
+  await cluster.untilMoved(1, [1, 2, 3, 4, 5]);
+  await cluster.count(1, key);
+  // The move from node 5 to node 6 never ends.
+  cluster.crash(6);
+  await cluster.run(3_000);
+  await cluster.place(1, [1, 2, 3, 4, 6]);
+  await cluster.run(2_000);
+  for (const number of [4, 5]) {
+    cluster.crash(number);
+    await cluster.run(3_000);
+    await cluster.count(1, key);
+    await cluster.run(500);
+  }
+  for (const number of [1, 2, 3, 7]) cluster.crash(number);
+  const [leaving, behind, ahead] = [cluster.host(5), cluster.host(4), cluster.host(1)];
+  const hashOf = (report: RecoveryReport | string): string | undefined =>
+    typeof report === "string" ? report : report.shards[1]?.machine.stateHash();
+  const planned = hashOf(await recover(cluster, leaving, false, ahead));
+  await interruptRecovery(cluster, leaving, ahead);
+  expect(await recover(cluster, leaving, true, behind)).toContain("lacks shard 1");
+  expect(hashOf(await recover(cluster, leaving, true, ahead))).toBe(planned);
 });
 
 test.each(["raft", "multi-paxos"])(

@@ -20,8 +20,11 @@ export interface Recovery {
   readonly atMs: number;
   /** The shard map of the new cluster. It may have splits that only the first replay of the logs shows. */
   readonly map: StoredMap;
-  /** The shards whose state is being replaced by that of another directory, so that this one's may be incomplete. */
-  readonly copied: readonly number[];
+  /**
+   * The shards whose state is being replaced by that of another directory, so that this one's may be incomplete. Each
+   * has the position of the copy that replaces it.
+   */
+  readonly copied: readonly (readonly [shard: number, position: number])[];
 }
 
 export class RecoveryRegister extends OwnRegister<Recovery> {

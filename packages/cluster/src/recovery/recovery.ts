@@ -122,16 +122,16 @@ async function finish(
 ): Promise<void> {
   const { present } = identity;
   const { cluster, generation } = recovery;
-  const copied = new Set(recovery.copied);
+  const copied = new Map(recovery.copied);
   const initialMember = memberOf(present.node, generation);
   const { store } = options;
   // Store split children first. A child may exist only in the replay of its parent's log, and once the parent is
   // stored, a recovery that is repeated after a crash no longer replays the split.
-  for (const { shard, machine, store: from, isOwn } of shards.toReversed()) {
+  for (const { shard, position, machine, store: from, isOwn } of shards.toReversed()) {
     const pins = store.pin();
     machine.abandonMerge();
     if (!isOwn) {
-      await register.store({ ...recovery, copied: [...copied.add(shard)] });
+      await register.store({ ...recovery, copied: [...copied.set(shard, position)] });
       await store.import(
         retainedFilesOf(machine).map(({ file }) => file),
         (file) => from.chunksOf(file),

@@ -32,12 +32,18 @@ export async function withOthers(
   interrupted: Recovery | undefined,
 ): Promise<SurvivingLogs> {
   let all = own;
-  for (const other of others) all = joined(all, await leftOf({ ...options, ...other }, present), present.node);
+  for (const { disk, store } of others)
+    all = joined(all, await leftOf({ ...options, disk, store }, present), present.node);
   // An earlier attempt may have stored a target, whose log then shows no takeover any more.
   const isPresent = ({ shard }: { readonly shard: number }): boolean =>
     interrupted?.map.ranges.some(([each]) => each === shard) ?? !isTakenOver(all, shard);
-  const elsewhere = all.elsewhere.filter(isPresent);
-  const shards = all.shards.filter((copy) => isPresent(copy) && isComplete(all, copy.shard));
+  // The copy that an earlier attempt has chosen is complete. The own one, which may have proved that, is overwritten.
+  const copied = new Map(interrupted?.copied);
+  const chosen = all.shards.filter(({ shard, position }) => position >= (copied.get(shard) ?? Infinity));
+  const elsewhere = all.elsewhere.filter(
+    (each) => isPresent(each) && !chosen.some(({ shard }) => shard === each.shard),
+  );
+  const shards = all.shards.filter((copy) => isPresent(copy) && isComplete({ ...all, elsewhere }, copy.shard));
   if (elsewhere.length > 0) return { ...all, shards, elsewhere };
   const claims = shards.map(({ claim }) => claim);
   const map = mapOfCopies(all.map, claims);

@@ -188,7 +188,7 @@ async function replayShards(
     if (!isPresent && map.endOf(shard) === undefined && planned?.shards.includes(shard) !== true) continue;
     const placement = topology.placementOf(shard);
     const nodes = placement.isEverywhere ? voters.map(nodeOf) : replicaNodes(placement);
-    const isOverwritten = interrupted?.copied.includes(shard) === true;
+    const isOverwritten = interrupted?.copied.some(([each]) => each === shard) === true;
     const isHere = !isOverwritten && hasCopy(placement, present.node);
     if (isPresent && !isHere) elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
     // If the shard was moving here and its data has arrived, this node has served it and may be ahead of all others.
