@@ -8,11 +8,18 @@ import { check } from "../failure.ts";
 
 const counterPrefix = 0x63;
 
-/** `target` has just applied the last step. */
-export function checkMergedEntries(merge: ShardMerge, source: CounterMachine, target: CounterMachine): void {
+/** `target` has just applied the last step. `frozenAtMs` is the log time at which the source froze. */
+export function checkMergedEntries(
+  merge: ShardMerge,
+  source: CounterMachine,
+  target: CounterMachine,
+  frozenAtMs: number,
+): void {
   const name = `the merge of shard ${merge.source} into ${merge.target}`;
   check(source.isFrozen, "merge", () => `${name} is complete, and its source is not frozen`);
   check(target.appliedLsn > source.appliedLsn, "merge", () => `positions go back in ${name}`);
+  check(target.logTimeMs >= frozenAtMs, "merge", () => `log time goes back in ${name}`);
+  check(target.rules.list.version >= source.rules.list.version, "merge", () => `rules go back in ${name}`);
   const [before, after] = [keysOf(source, merge), keysOf(target, merge)];
   for (const key of new Set([...before.keys(), ...after.keys()])) {
     const [was, is] = [before.get(key), after.get(key)];

@@ -43,6 +43,7 @@ export class RecordHistory {
   #firstLsn = 0;
   #lastLsn = 0;
   #isMerged = false;
+  #frozenAtMs = 0;
   /** Shards that were split off, with the position of the record that did it. */
   readonly #children: { readonly child: number; readonly at: number }[] = [];
 
@@ -142,9 +143,10 @@ export class RecordHistory {
     );
     this.replay(lsn, bytes, header);
     const { stateSplit, appliedMerge, isFrozen } = this.reference;
+    if (appliedMerge !== undefined && isFrozen) this.#frozenAtMs = this.logTimeMs;
     if (appliedMerge !== undefined && !isFrozen && this.#onMerge !== undefined) {
       const source = this.#onMerge(appliedMerge.source);
-      checkMergedEntries(appliedMerge, source.reference, this.reference);
+      checkMergedEntries(appliedMerge, source.reference, this.reference, source.#frozenAtMs);
       source.#isMerged = true;
     }
     if (stateSplit !== undefined) {

@@ -62,7 +62,7 @@ function applyImport(state: State, merge: ShardMerge, step: ImportStep): Outcome
   if (step.mayRefuse && state.exhausted !== 0) return failure("OVERLOADED");
   // If an entry cannot be decoded, the attempt must not go on.
   state.merge.change({ next: 0 });
-  state.catchUpWith(step.timeMs);
+  if (state.failpoint !== "merge-keeps-own-time") state.catchUpWith(step.timeMs);
   state.merge.change({ next: next + 1, rest: importEntries(state, step) });
   if (step.isLast) takeOver(state, merge);
   state.noteOverdue();

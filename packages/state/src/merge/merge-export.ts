@@ -247,7 +247,7 @@ export class MergeExport {
     const { locks, warnings, counters } = state;
     for (let id = 0; id < locks.entries.idLimit; id++) if (locks.entries.isPresent(id)) yield this.#write(locks, id);
     for (const { key, value } of warnings.export()) yield writeEntry(this.#out, key, value);
-    if (counters.rules.isPresent()) this.#write(counters.rules, 0);
+    if (counters.rules.isPresent() && state.failpoint !== "merge-forgets-rules") this.#write(counters.rules, 0);
     const { key, value } = metaEntry(state, state.lsn);
     writeEntry(this.#out, key, value);
   }

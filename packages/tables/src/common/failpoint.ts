@@ -97,6 +97,10 @@ export type MergeFailpoint =
   | "merge-misses-changes"
   /** The source freezes although transactions are prepared there. */
   | "merge-ignores-transactions"
+  /** The log time of the target may stay behind that of the source. */
+  | "merge-keeps-own-time"
+  /** The target keeps its rules although those of the source are newer. */
+  | "merge-forgets-rules"
   | "merge-forgets-holds"
   | "merge-forgets-tokens";
 
