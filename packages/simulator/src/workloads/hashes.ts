@@ -131,6 +131,16 @@ export class HashWorkload implements MixedWorkload {
     await (choice < 4 ? this.#refused(name, command) : this.#commit(name, command, hash, actions));
   }
 
+  /** Runs a last script on each hash, because many splits and merges finish only after the faults have ended. */
+  async finish(): Promise<void> {
+    for (const hash of this.#hashes) {
+      const name = this.#newName();
+      let action: HashAction | undefined;
+      while (action?.kind !== "script") action = drawHashAction(this.#options.random, hash.key);
+      await this.#commit(name, transaction("each", [replace(hash.register, name), action.operation]), hash, [action]);
+    }
+  }
+
   async #commit(name: string, command: TransactionCommand, hash: ReplayedHash, actions: HashAction[]): Promise<void> {
     const { asker, effects } = this.#options;
     const isOverShards = asker.isOverShards(command);
