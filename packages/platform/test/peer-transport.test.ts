@@ -3,7 +3,7 @@ import net from "node:net";
 import { encodeControl } from "@quipu/protocol";
 import { addressOf, introduce, secret, someBytes, startNode, type TestNode } from "@quipu/testkit/fixtures/peer-nodes";
 import { until } from "@quipu/testkit/fixtures/until";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { refusalsRememberedMax } from "../src/peers/limits.ts";
 import { RefusalLog } from "../src/peers/link-context.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";
@@ -298,6 +298,17 @@ test("a paused node does not treat its own pause as silence of the others", asyn
   await until(() => (n1.status("n2")?.framesSent ?? 0) > before + 4);
   expect([n1.ups, n2.ups]).toEqual([1, 1]);
   expect([...n1.lines, ...n2.lines].filter(({ text }) => text.startsWith("lost"))).toEqual([]);
+});
+
+test("a busy link stays up if the other node answers, but is late with its own pings", async () => {
+  const n1 = await startNode("n1", { member: 1, settings: { beatMs: 20, silenceMs: 200 } });
+  const n2 = await startNode("n2", { member: 2, settings: { beatMs: 60_000, silenceMs: 600_000 } });
+  introduce({ n1, n2 });
+  await until(() => n1.transport.network.peers().includes(2));
+  const sending = setInterval(() => n1.transport.network.send(2, Uint8Array.of(1)), 5);
+  onTestFinished(() => clearInterval(sending));
+  await until(() => n2.frames.length > 100);
+  expect(n1.ups).toBe(1);
 });
 
 test("close leaves nothing open", async () => {

@@ -172,7 +172,8 @@ export class PeerConnection {
     }
     const hasSent = this.#hasSent;
     this.#hasSent = false;
-    if (hasSent) return;
+    // A node that was paused skips its next heartbeat, but answers a ping at once.
+    if (hasSent && this.#silentBeats <= 2) return;
     const payload = Buffer.allocUnsafe(8);
     payload.writeDoubleLE(nowMs);
     this.post(linkKind.ping, payload);
