@@ -9,7 +9,7 @@ import type { CounterMachine } from "@quipu/state";
 import { filesOf, type Manifest } from "@quipu/store";
 import { describe, expect, test, vi } from "vitest";
 import { requestSplit } from "../src/admin/split-shard.ts";
-import { recoverCluster, type RecoveryReport } from "../src/mod.ts";
+import { ClusterHandler, recoverCluster, type RecoveryReport } from "../src/mod.ts";
 import type { NodeShards } from "../src/shards/node-shards.ts";
 import { bytesOf, Counting, expectOneState, keys } from "./counting.ts";
 
@@ -55,6 +55,35 @@ describe("a server that is alone", () => {
     client.check();
     await splitUnder(cluster, 1, SlotSet.of([[0, 99]]), [client]);
     client.check();
+    cluster.allFine();
+  });
+
+  test("releases a hold that a split is about to divide", async () => {
+    const cluster = await alone();
+    const [node, caller] = [cluster.host(1).up, new RecordingCaller()];
+    const name = { database: 0, key: bytesOf("a") };
+    const amounts = [{ key: bytesOf("b"), delta: 1 }];
+    const hold = {
+      type: "hold",
+      ...name,
+      lifetimeMs: 60_000,
+      owner: null,
+      upTo: false,
+      amounts,
+      spread: null,
+    } as const;
+    const { handler } = new ClusterHandler({
+      node,
+      clock: cluster.clock,
+      random: new SeededRandom(1),
+      protocol: "two",
+      onHandler: (router) =>
+        router.submit(caller, 1, { type: "write", command: { type: "release", ...name, parts: 0 } }),
+    });
+    handler.submit(caller, 0, { type: "write", command: hold });
+    void requestSplit(node, 0, half);
+    await cluster.until(() => caller.replies.length === 2);
+    expect(caller.replies[1]).toBe("1:1");
     cluster.allFine();
   });
 

@@ -237,8 +237,10 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       return this.#askForHolds(replyQueue, replyQueue.take(tag, slotNone), command, reach, names);
     const slots = slotsWithHolds(reach.slots, holds);
     const slot = slotOf({ slots });
+    // The map shows a split before the replica has divided its holds into parts.
+    const isDivided = slots.some((each) => this.#presentMap().shardOf(each) !== reach.shards[0]);
     // A retry must take the same path as the first request, whatever is known about the hold by then.
-    const needsCoordinator = command.type === "once" || holds.some(({ parts }) => parts.length > 0);
+    const needsCoordinator = command.type === "once" || isDivided || holds.some(({ parts }) => parts.length > 0);
     const only = needsCoordinator || (slot === slotMany && replyQueue.hasCrossShard) ? undefined : onlyShard(reach);
     if (only === undefined) this.#cross(replyQueue, replyQueue.take(tag, slotNone), command, slots);
     else this.#writeTo(only, replyQueue, replyQueue.take(tag, slot), slot, command);
