@@ -30,8 +30,8 @@ interface Poll {
   readonly verdict: Verdict | undefined;
   readonly promised: readonly Promised[];
   readonly hasMajority: boolean;
-  /** True if a participant does not know the transaction. */
-  readonly isUnknown: boolean;
+  /** The number of participants that do not know the transaction. */
+  readonly slotsUnknown: number;
   /** The highest attempt that a participant has promised to another node. */
   readonly outbidBy: number;
 }
@@ -47,19 +47,19 @@ function poll(
     const groups = steps.byShard(participants);
     let outstanding = groups.length;
     let slotsPromised = 0;
-    let isUnknown = false;
+    let slotsUnknown = 0;
     let outbidBy = 0;
     const heard = (result: StepResult, slots: number): void => {
       outstanding -= 1;
       if (result.type === "promised") {
         promised.push(result);
         slotsPromised += slots;
-      } else if (result.type === "unknown") isUnknown = true;
+      } else if (result.type === "unknown") slotsUnknown += slots;
       else if (result.type === "outbid") outbidBy = Math.max(outbidBy, result.attempt);
       const verdict = verdictIn(result);
       const hasMajority = slotsPromised * 2 > participants.length;
       if (verdict === undefined && !hasMajority && outstanding > 0) return;
-      resolve({ verdict, promised, hasMajority, isUnknown, outbidBy });
+      resolve({ verdict, promised, hasMajority, slotsUnknown, outbidBy });
     };
     for (const own of groups) void ask(own[0]).then((result) => heard(result, own.length));
   });
@@ -99,7 +99,10 @@ export interface TerminateOptions {
   readonly isPreparedHere: boolean;
 }
 
-/** Runs the termination protocol and returns the decision. Resolves to undefined if no majority answered in time. */
+/**
+ * Runs the termination protocol and returns the decision. Resolves to undefined if no majority answered in time, or if
+ * the transaction has ended meanwhile, so that all participants have forgotten it.
+ */
 export async function terminate(
   steps: Steps,
   proposal: Proposal,
@@ -112,7 +115,8 @@ export async function terminate(
       steps.send(slot, { type: "attempt", transaction, attempt: number, deadlineMs }),
     );
     if (answers.verdict !== undefined) return answers.verdict;
-    if (answers.isUnknown && isPreparedHere) return abort;
+    if (answers.slotsUnknown > 0 && isPreparedHere) return abort;
+    if (answers.slotsUnknown === participants.length) return undefined;
     if (answers.hasMajority) {
       const verdict = await preCommit(steps, proposal, number, valueOf(answers.promised));
       if (verdict !== undefined) return verdict;

@@ -99,3 +99,34 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
     expect(allOrNothing).toContain(values(shards));
   });
 });
+
+test("a retry gets its reply at once if the first coordinator completes the transaction that it takes over", async () => {
+  const shards = testShards(keys.length);
+  const { clock } = shards;
+  // The retry's questions arrive when all shards have forgotten the transaction.
+  const handler = (shard: number): ShardHandler => {
+    const inner = shards.handler(shard);
+    const submit: ShardHandler["submit"] = (caller, tag, request) => {
+      const isLate = request.type === "write" && request.command.type === "attempt";
+      if (isLate) clock.setTimer(300, () => inner.submit(caller, tag, request));
+      else inner.submit(caller, tag, request);
+    };
+    return { submit, machine: inner.machine, stampNowMs: () => inner.stampNowMs() } as ShardHandler;
+  };
+  const coordinator = new Coordinator({
+    shards: { map: shards.map, handler },
+    clock,
+    random: new SeededRandom(1),
+    identity: { node: 1, incarnation: 1 },
+    protocol: "three",
+  });
+  const once = { type: "once", id: bytes("order"), retentionMs: 60_000, bornAtMs: null, command: addToAll } as const;
+  const replies: unknown[] = [];
+  const note = (reply: unknown): void => void replies.push(reply);
+  for (const ms of [50, 1_000]) {
+    coordinator.run(once, note, note);
+    await pass(shards, ms);
+  }
+  expect(replies).toEqual([replies[0], replies[0]]);
+  expect(values(shards)).toBe("1,1,1");
+});
