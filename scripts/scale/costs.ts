@@ -45,19 +45,19 @@ export interface BackgroundCosts {
 
 /** The costs that `npm run bench -- --only scale` printed on the machine of docs/design/scale.md. */
 export const scaleCosts: ScaleCosts = {
-  commandUs: 41,
-  copyUs: 3,
-  recordUs: 12,
-  aloneUs: 12,
-  replicaUs: 89,
-  followerUs: 44,
-  forwardingServiceUs: 829,
-  packetUs: 41,
+  commandUs: 26,
+  copyUs: 7,
+  recordUs: 0,
+  aloneUs: 0,
+  replicaUs: 32,
+  followerUs: 16,
+  forwardingServiceUs: 612,
+  packetUs: 26,
   turnUs: 5,
-  syncUs: 187,
+  syncUs: 127,
   diskUs: 73,
   networkUs: 100,
-  clientUs: 32,
+  clientUs: 22,
 };
 
 export const backgroundCosts: BackgroundCosts = { groupUs: 100, reportUs: 40, reportShardUs: 0.3 };
