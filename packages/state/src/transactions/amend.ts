@@ -39,12 +39,17 @@ export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
   return answer;
 }
 
+/** Returns the needs that the reservations of the branch do not cover. That of an addition covers only one. */
 function notReserved({ slots }: Branch, needs: readonly Need[]): readonly Need[] {
-  const reserved = new Map(
-    slots.flatMap(({ reservations }) => reservations).map((each) => [keyText(each.database, each.key), each]),
-  );
-  return needs.filter(({ database, key, mode, delta }) => {
-    const own = reserved.get(keyText(database, key));
-    return own?.mode !== "write" && (own?.mode !== mode || (own.mode === "add" && own.delta !== delta));
+  const textOf = ({ database, key, mode, delta }: Need): string =>
+    `${mode} ${mode === "add" ? delta : ""} ${keyText(database, key)}`;
+  const reserved = new Map<string, number>();
+  for (const text of slots.flatMap(({ reservations }) => reservations.map(textOf)))
+    reserved.set(text, (reserved.get(text) ?? 0) + 1);
+  return needs.filter((need) => {
+    if (reserved.has(textOf({ ...need, mode: "write" }))) return false;
+    const count = reserved.get(textOf(need)) ?? 0;
+    if (count > 0) reserved.set(textOf(need), count - 1);
+    return count === 0;
   });
 }

@@ -6,6 +6,7 @@ import type { CommandPlace } from "@quipu/tables/common/resumed";
 import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
 import type { State } from "@quipu/tables/state";
 import type { IntentMode, IntentTable, Need, Needs } from "@quipu/tables/storage/intents";
+import type { Add } from "../operations/counters.ts";
 import { canBeUndone, eachImpliedKey, eachKey, modeOf, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
@@ -78,13 +79,14 @@ export function needsOfBytes(bytes: Uint8Array): Needs {
 }
 
 /**
- * Returns the needs of a branch until its finish, each key once. A counter with two additions, or an addition and a
- * read, is needed exclusively; if it is a field, its hash is. Undefined if an operation cannot be undone, and so cannot
- * be reserved.
+ * Returns the needs of a branch until its finish. If it only adds to counters, it has one for each addition. Otherwise
+ * it has each key once: a counter with two additions, or an addition and a read, is needed exclusively; if it is a
+ * field, its hash is. Undefined if an operation cannot be undone, and so cannot be reserved.
  */
 export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
-  const add = onlyAddOf(work);
-  if (add !== undefined) return [{ database: add.database, key: add.key, mode: "add", delta: add.delta }];
+  const additions = additionsOf(work);
+  if (additions !== undefined)
+    return additions.map(({ database, key, delta }) => ({ database, key, mode: "add", delta }));
   const needs = new Map<string, Need>();
   const take = (database: Database, key: Uint8Array, mode: IntentMode, delta?: Int64): Need => {
     const text = keyText(database, key);
@@ -118,15 +120,10 @@ export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
   return [...needs.values()];
 }
 
-/** The only operation of the branch, if it is an addition to a key. Most branches are like this. */
-export function onlyAddOf({
-  watches,
-  conditions,
-  operations,
-}: BranchWork): Extract<Operation, { readonly type: "add" }> | undefined {
-  const [first] = operations;
-  const isOnly = operations.length === 1 && watches.length === 0 && conditions.length === 0;
-  return isOnly && first?.type === "add" && first.database < firstFieldDatabase ? first : undefined;
+/** The operations of the branch, if it only adds to counters. Most branches are like this. */
+export function additionsOf({ watches, conditions, operations }: BranchWork): readonly Add[] | undefined {
+  const isAddition = (each: Operation): each is Add => each.type === "add" && each.database < firstFieldDatabase;
+  return watches.length + conditions.length === 0 && operations.every(isAddition) ? operations : undefined;
 }
 
 /** Returns the last waiting command for each key of the operation, and the last one on a whole database. */

@@ -2,14 +2,14 @@
  * Prepares a branch. A yes vote means that all its operations can be applied whatever happens, and that their keys are
  * reserved until the finish.
  */
-import { invariant } from "@quipu/core";
+import { type Int64, int64Add, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { keyText } from "@quipu/tables/common/keys";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { entriesOfNew, type State } from "@quipu/tables/state";
 import type { Need } from "@quipu/tables/storage/intents";
 import type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
-import { Branch, copied, type ReservedRoom } from "@quipu/tables/transactions/branch";
+import { Branch, copied, type Reservation, type ReservedRoom } from "@quipu/tables/transactions/branch";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { bytesOfChanges, changesInJournal } from "../access/key-changes.ts";
 import {
@@ -23,7 +23,7 @@ import {
 import type { Add } from "../operations/counters.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
-import { needsOfWork, onlyAddOf } from "./needs.ts";
+import { additionsOf, needsOfWork } from "./needs.ts";
 import { replyKnown } from "./replies.ts";
 import { Stall, stallOf } from "./stall.ts";
 
@@ -52,8 +52,8 @@ export function vote(state: State, step: PrepareCommand, needs: readonly Need[])
   // The hold was opened after the coordinator had read it.
   if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
   if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
-  const add = onlyAddOf(work);
-  return (add === undefined ? undefined : reserveAdd(state, step, add)) ?? reserve(state, step, needs);
+  const additions = additionsOf(work);
+  return additions === undefined ? reserve(state, step, needs) : reserveAdditions(state, step, additions);
 }
 
 /**
@@ -113,10 +113,8 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
   if (bytesOfChanges(changes.values()) > state.limits.branchBytesMax)
     return { type: "failed", code: "VALUE_TOO_LARGE" };
 
-  const branch = branchOf(step);
-  // Create the slots in ascending order, because inserting one in between would move all later ones.
   const slots = needs.map(({ key }) => keySlot(key));
-  for (const slot of slots.length > 2 ? Uint16Array.from(slots).sort() : slots) branch.in(slot);
+  const branch = branchOf(step, slots);
   /** The keys that only get additions. */
   const added = new Set<string>();
   for (const [at, need] of needs.entries()) {
@@ -142,34 +140,76 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
     // An addition stays a delta, because other additions continue meanwhile. So its outcome is known only at the
     // finish.
     const isDelta = operation.type === "add" && added.has(keyText(operation.database, operation.key));
-    if (isDelta && outcome.type === "integer") addDelta(state, branch, operation, place);
+    if (isDelta && outcome.type === "integer")
+      branch
+        .in(keySlot(operation.key))
+        .reservations.push(deltaOf(operation, place, state.counters.find(operation.database, operation.key) < 0));
     else branch.in(slotOf(operation) ?? step.transaction.primarySlot).outcomes.push({ place, outcome });
   }
   state.branches.add(branch);
   return { type: "prepared", outcomes: branch.outcomes };
 }
 
-function addDelta({ counters }: State, branch: Branch, { database, key, delta }: Add, place: number): void {
-  const entries = counters.find(database, key) < 0 ? entriesOfNew(database) : 0;
+function deltaOf({ database, key, delta }: Add, place: number, isNew: boolean): Reservation {
+  const entries = isNew ? entriesOfNew(database) : 0;
   const room = entries === 0 ? noRoom : { keys: entries, bytes: entries * key.length };
-  branch.in(keySlot(key)).reservations.push({ mode: "add", database, key: key.slice(), room, delta, place });
+  return { mode: "add", database, key: key.slice(), room, delta, place };
 }
 
-function branchOf(step: PrepareCommand): Branch {
+function branchOf(step: PrepareCommand, slots: readonly number[]): Branch {
   const { transaction, startedAtMs, deadlineMs, protocol, participants, remembers } = step;
   const once = copied(step.once);
-  return new Branch({ transaction, startedAtMs, deadlineMs, protocol, participants, remembers, once });
+  const branch = new Branch({ transaction, startedAtMs, deadlineMs, protocol, participants, remembers, once });
+  // Create the slots in ascending order, because inserting one in between would move all later ones.
+  for (const slot of slots.length > 2 ? new Uint16Array(slots).sort() : slots) branch.in(slot);
+  return branch;
 }
 
-/** Like {@link reserve}, for a single addition, which needs no trial run. Undefined if it would be refused. */
-function reserveAdd(state: State, step: PrepareCommand, add: Add): StepAnswer | undefined {
-  const id = state.counters.lookup(add.database, add.key, 0, add.key.length);
-  if (refusalOfAdd(state, id, add) !== null) return undefined;
-  state.index++;
-  const branch = branchOf(step);
-  addDelta(state, branch, add, step.work.places[0] as number);
+/**
+ * Like {@link reserve}, for a branch that only adds. It needs no trial run if the additions fit in any order, and create
+ * at most one counter.
+ */
+function reserveAdditions(state: State, step: PrepareCommand, additions: readonly Add[]): StepAnswer {
+  const { counters, intents } = state;
+  const ids = additions.map(({ database, key }) => counters.lookup(database, key, 0, key.length));
+  const areNew = ids.map((id) => id < 0 || !counters.isPresent(id));
+  const tight = tightCounters(state, additions, ids);
+  if (tight.size > 0 || areNew.indexOf(true) !== areNew.lastIndexOf(true)) {
+    const needs = new Map<string, Need>();
+    for (const { database, key } of additions) {
+      const text = keyText(database, key);
+      // The additions may still fit in their own order. If others had an intent here, the step has waited for them.
+      const isExclusive = needs.has(text) && tight.has(text) && intents.find(database, key)?.isOwned !== true;
+      needs.set(text, { database, key, mode: isExclusive ? "write" : "add" });
+    }
+    return reserve(state, step, [...needs.values()]);
+  }
+  state.index += additions.length;
+  const slots = additions.map(({ key }) => keySlot(key));
+  const branch = branchOf(step, slots);
+  additions.forEach((add, at) => {
+    const reservation = deltaOf(add, step.work.places[at] as number, areNew[at] as boolean);
+    branch.in(slots[at] as number).reservations.push(reservation);
+  });
   state.branches.add(branch);
   return { type: "prepared", outcomes: branch.outcomes };
+}
+
+/** Returns the counters, as {@link keyText}, that refuse an addition or the sum of those with the same sign. */
+function tightCounters(state: State, additions: readonly Add[], ids: readonly number[]): ReadonlySet<string> {
+  const tight = new Set<string>();
+  const [up, down] = [new Map<number | string, Int64>(), new Map<number | string, Int64>()];
+  additions.forEach((add, at) => {
+    const { database, key, delta } = add;
+    const id = ids[at] as number;
+    const name = id < 0 ? keyText(database, key) : id;
+    const sums = delta > 0 ? up : down;
+    const sum = int64Add(sums.get(name) ?? 0, delta);
+    const fitsSum = sum === delta || (sum !== undefined && refusalOfAdd(state, id, { ...add, delta: sum }) === null);
+    if (fitsSum && refusalOfAdd(state, id, add) === null) sums.set(name, sum);
+    else tight.add(keyText(database, key));
+  });
+  return tight;
 }
 
 /** Returns the refusal of the whole branch for its first error. */

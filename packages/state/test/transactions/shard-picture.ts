@@ -16,7 +16,7 @@ export type Entries = ReadonlyMap<string, Entry | undefined>;
 
 interface Reserved {
   /** Adds, where nothing else was asked of the key. */
-  readonly adds: ReadonlyMap<string, number>;
+  readonly adds: ReadonlyMap<string, readonly number[]>;
   /** Everything else, as it is to be. */
   readonly images: Entries;
   readonly before: Entries;
@@ -25,6 +25,8 @@ interface Reserved {
 const keys = ["a", "b", "c"];
 /** The bounds of key a. */
 const [lowest, highest] = [0, 10];
+
+const total = (amounts: readonly number[]): number => amounts.reduce((left, right) => left + right, 0);
 
 export class ShardPicture {
   readonly #entries = new Map<string, Entry>();
@@ -65,18 +67,23 @@ export class ShardPicture {
 
   #fits(key: string, value: number, step: number): boolean {
     if (key !== "a") return true;
-    const pending = [...this.#reserved.values()].map(({ adds }) => adds.get(key) ?? 0);
-    const sum = (of: (add: number) => boolean): number => pending.filter(of).reduce((left, right) => left + right, 0);
+    const pending = [...this.#reserved.values()].flatMap(({ adds }) => adds.get(key) ?? []);
+    const sum = (of: (add: number) => boolean): number => total(pending.filter(of));
     if (step > 0) return value + sum((add) => add > 0) <= highest;
     return step === 0 || value + sum((add) => add < 0) >= lowest;
   }
 
   reserve(transaction: number, operations: readonly Planned[], after: Entries): Entries {
-    const adds = new Map<string, number>();
+    const adds = new Map<string, readonly number[]>();
     const images = new Map(after);
-    for (const { type, key, amount } of operations) {
-      if (type !== "add" || operations.filter((other) => other.key === key).length > 1) continue;
-      adds.set(key, amount);
+    const onlyAdds = operations.every(({ type }) => type === "add");
+    for (const { type, key } of operations) {
+      const amounts = operations.filter((other) => other.key === key).map(({ amount }) => amount);
+      const value = this.#entries.get(key)?.value ?? 0;
+      const sums = [1, -1].map((sign) => total(amounts.filter((amount) => Math.sign(amount) === sign)));
+      const fitInAnyOrder = sums.every((sum) => this.#fits(key, value + sum, sum));
+      if (type !== "add" || (amounts.length > 1 && !(onlyAdds && fitInAnyOrder))) continue;
+      adds.set(key, amounts);
       images.delete(key);
     }
     const before = new Map([...images.keys()].map((key) => [key, this.#entries.get(key)] as const));
@@ -93,9 +100,9 @@ export class ShardPicture {
     this.#reserved.delete(transaction);
     if (commit) {
       this.put(images);
-      for (const [key, add] of adds) {
+      for (const [key, amounts] of adds) {
         const { value, expiresAtMs } = this.#entries.get(key) ?? { value: 0, expiresAtMs: Infinity };
-        this.#entries.set(key, { value: value + add, expiresAtMs });
+        this.#entries.set(key, { value: value + total(amounts), expiresAtMs });
       }
     }
     for (const key of keys) this.#expire(key);

@@ -45,6 +45,15 @@ test("a prepared branch is in both halves, and each has to finish its own", () =
     expect([machine.keysWithIntents, machine.hasTransactions]).toEqual([0, false]);
 });
 
+test("several additions to one counter leave together", () => {
+  const shard = new ShardBench();
+  shard.step(prepare(1, [add("a", 2), add("b", 7), add("b", -1)]));
+  const child = split(shard, "b");
+  expect([shard.machine.keysWithIntents, child.machine.keysWithIntents]).toEqual([1, 1]);
+  child.step(finish(1, true));
+  expect([child.get("b"), child.machine.keysWithIntents]).toEqual(["6", 0]);
+});
+
 test("a branch whose first slot leaves still has its deadline", () => {
   const [low, high] = [slotOf("a"), slotOf("b")].sort((left, right) => left - right);
   const first = slotOf("a") === low ? "a" : "b";

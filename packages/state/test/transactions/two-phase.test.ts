@@ -93,6 +93,37 @@ describe("a participant", () => {
     expect([shard.get("a"), shard.get("b")]).toEqual(["10", "1"]);
   });
 
+  test.each([["a"], ["a", "new", "newer"]])(
+    "several additions to a counter do not keep others from it: %#",
+    (...keys) => {
+      const first = new ShardBench();
+      first.run(add("a", 10));
+      for (const number of [1, 2]) {
+        const operations = [add("a", -3), add("a", -2), ...keys.map((key) => add(key, 1))];
+        expect(first.step(prepare(number, operations))).toEqual({ type: "prepared", outcomes: [] });
+      }
+      const shard = first.restored();
+      expect(shard.run(add("a", 10))).toBe("20");
+      const values = [17, 15, 16, 1, 1].slice(0, 2 + keys.length);
+      expect(shard.step(finish(1, true))).toMatchObject({
+        outcomes: values.map((each) => ({ outcome: outcome(each) })),
+      });
+      shard.step(finish(2, false));
+      expect([shard.get("a"), shard.machine.keysWithIntents]).toEqual(["16", 0]);
+    },
+  );
+
+  test("additions that fit only in their own order take the counter for themselves", () => {
+    const shard = new ShardBench();
+    shard.run(add("a", 5));
+    shard.run(bound("a", 0, 100));
+    expect(shard.step(prepare(1, [add("a", -3), add("a", -3)]))).toMatchObject({ type: "refused", place: 1 });
+    expect(shard.step(prepare(2, [add("a", -3), add("a", 1), add("a", -3)]))).toMatchObject({ type: "prepared" });
+    expect(shard.run(add("a", 1))).toBe("waits");
+    shard.step(finish(2, true));
+    expect(shard.get("a")).toBe("1");
+  });
+
   test("remembers its outcomes until it is told to forget, but never a reservation", () => {
     const shard = new ShardBench();
     shard.step(prepare(1, [add("a", 5)], { remembers: true }));

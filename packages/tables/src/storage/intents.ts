@@ -33,7 +33,7 @@ export interface Need extends KeyName {
 
 /** The keys that a command needs, and how it uses them. */
 export interface Needs {
-  /** A plain command may name a key twice. */
+  /** A plain command may name a key twice, and so may a branch that only adds. */
   readonly keys: readonly Need[];
   /** True for commands on whole databases, such as FLUSHALL. */
   readonly everything: boolean;
@@ -107,7 +107,8 @@ export class KeyIntents {
   mode: IntentMode = "read";
   /** The earliest of the owners. Most keys have only one. */
   #owner: Owner | undefined;
-  #others: Set<Owner> | undefined;
+  /** The number of further intents of each owner. A branch has one for each of its additions. */
+  #others: Map<Owner, number> | undefined;
   first: Place | undefined;
   last: Place | undefined;
 
@@ -129,18 +130,23 @@ export class KeyIntents {
 
   addOwner(owner: Owner): void {
     if (this.#owner === undefined) this.#owner = owner;
-    else (this.#others ??= new Set()).add(owner);
+    else (this.#others ??= new Map()).set(owner, (this.#others.get(owner) ?? 0) + 1);
   }
 
-  /** Removes the owner's intent. Returns false if it had none on this key. */
+  /** Removes one intent of the owner. Returns false if it had none on this key. */
   release(owner: Owner): boolean {
-    if (this.#owner !== owner) return this.#others?.delete(owner) === true;
-    this.#owner = undefined;
-    if (this.#others === undefined || this.#others.size === 0) return true;
-    const [next] = this.#others;
-    if (next !== undefined) this.#others.delete(next);
-    this.#owner = next;
+    if (this.#removeOther(owner)) return true;
+    if (this.#owner !== owner) return false;
+    this.#owner = this.#others?.keys().next().value;
+    if (this.#owner !== undefined) this.#removeOther(this.#owner);
     return true;
+  }
+
+  #removeOther(owner: Owner): boolean {
+    const count = this.#others?.get(owner) ?? 0;
+    if (count > 1) this.#others?.set(owner, count - 1);
+    else this.#others?.delete(owner);
+    return count > 0;
   }
 
   /** True if the owners allow another intent with this mode. Ignores the wait queue. */
@@ -153,7 +159,7 @@ export class KeyIntents {
     // The last command already waits for all others.
     if (this.last !== undefined) return this.last.waiting.oldest;
     let oldest: Age | null = this.#owner ?? null;
-    for (const owner of this.#others ?? []) oldest = oldestOf(oldest, owner);
+    for (const owner of this.#others?.keys() ?? []) oldest = oldestOf(oldest, owner);
     return oldest;
   }
 }

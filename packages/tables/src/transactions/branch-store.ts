@@ -146,7 +146,7 @@ export class BranchStore implements EndingTable {
   /** Removes the part of a branch in one slot, which moves to another shard. Returns the intents that it had. */
   cut(id: number): readonly KeyIntents[] {
     const { branch, slot, reservations, outcomes } = this.entries.item(id);
-    const intents = reservations.map((reservation) => this.release(branch, reservation));
+    const intents = [...new Set(reservations.map((reservation) => this.release(branch, reservation)))];
     for (const { outcome } of outcomes) this.#byteLength -= outcomeBytes(outcome);
     this.entries.remove(id);
     // The next slot gets the participants.
