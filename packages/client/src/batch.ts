@@ -9,14 +9,18 @@ import type { Expectation } from "./connection.ts";
 import type { Link } from "./link.ts";
 import { get, itemsOf, type Operation, type OperationResult, readResult, transaction } from "./operations.ts";
 import { batchBodyBytesMax, batchWordsMax, operationsPerBatchMax } from "./options.ts";
-import { isTemporary, replyErrorCode } from "./reply-errors.ts";
+import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import type { Session } from "./session.ts";
+import { repliesOfEach } from "./sharing.ts";
+import type { TransactionWords } from "./transaction.ts";
 
 export type Resolve = (result: OperationResult) => void;
 export type Reject = (error: QuipuError) => void;
 
 /** The sender of a batch. */
 export interface Lane {
+  /** The writer for the words of the operation that it has accepted last. */
+  readonly words: RespWriter;
   /** Sends what can be sent, at the end of the turn. */
   wake(): void;
 }
@@ -43,6 +47,12 @@ export class Batch {
   plain = false;
   /** True if the batch is one complete command, sent as it is and without a session: see `commands.ts`. */
   isCommand = false;
+  /** Its transactions, if they are of the kind that is sent as one (`sharing.ts`). */
+  sharers: TransactionWords[] | undefined = undefined;
+  /** After {@link divide}: the parts that are not settled. */
+  parts: Set<Batch> | undefined = undefined;
+  /** The batch of which this one is a part. */
+  whole: Batch | undefined = undefined;
   /** True while the batch waits to be sent, for the first time or again. */
   queued = true;
   /** The latest attempt. Undefined if the batch was never sent. */
@@ -70,7 +80,17 @@ export class Batch {
     this.deadlineMs = deadlineMs;
   }
 
-  /** True if the batch is a single transaction or command. */
+  /** True if the batch is never sent again, and no answer to it counts. */
+  get isOver(): boolean {
+    return this.settled || this.parts !== undefined;
+  }
+
+  /** True if several transactions are sent as one. */
+  get isShared(): boolean {
+    return this.sharers !== undefined && this.sharers.length > 1;
+  }
+
+  /** True if the batch is sent as a single transaction or command. */
   get isAlone(): boolean {
     return this.isCommand || this.#asked[0] === transaction;
   }
@@ -100,7 +120,7 @@ export class Batch {
 
   /** Keeps this batch behind `earlier`, which has a call on one of its slots. */
   follow(earlier: Batch): void {
-    if (earlier === this || !earlier.holdsUp(this.lane)) return;
+    if (earlier === this || !earlier.holdsUp(this.lane, this.sharers !== undefined)) return;
     (this.#awaited ??= new Set()).add(earlier);
     (earlier.#waitingLanes ??= new Set()).add(this.lane);
   }
@@ -109,16 +129,25 @@ export class Batch {
   release(): boolean {
     if (this.#awaited === undefined) return true;
     for (const earlier of this.#awaited) {
-      if (earlier.holdsUp(this.lane)) return false;
+      if (earlier.holdsUp(this.lane, this.sharers !== undefined)) return false;
       this.#awaited.delete(earlier);
     }
     this.#awaited = undefined;
     return true;
   }
 
-  /** True if later calls on its slots must be held in `lane`. A queue keeps the order of its batches that are not held. */
-  holdsUp(lane: Lane): boolean {
-    return !this.settled && (this.lane !== lane || this.#awaited !== undefined);
+  /**
+   * True if later calls on its slots must be held in `lane`. A queue keeps the order of its batches that are not held,
+   * but the transactions of a shared batch may have to be sent again. Only other sharers need not wait for that.
+   */
+  holdsUp(lane: Lane, isSharer: boolean): boolean {
+    if (this.settled) return false;
+    return this.lane !== lane || this.#awaited !== undefined || (!isSharer && this.mayBeDivided);
+  }
+
+  /** True if the batch is shared, or may still be. */
+  get mayBeDivided(): boolean {
+    return this.isShared || (this.sharers !== undefined && this.body === undefined);
   }
 
   #end(): void {
@@ -138,7 +167,23 @@ export class Batch {
     else this.#readKeys = undefined;
   }
 
-  /** Resolves or rejects each operation with its reply. `replies` has one per operation. */
+  /** Gives each transaction a batch of its own. They take the place of this one, which ends with the last of them. */
+  divide(): ReadonlySet<Batch> {
+    const { lane, sequence, deadlineMs, sharers = [] } = this;
+    const rejects = this.#rejects.splice(0);
+    const parts = this.#resolves.splice(0).map((resolve, at) => {
+      const { words, body } = sharers[at] as TransactionWords;
+      const part = new Batch(lane, sequence + at / sharers.length, deadlineMs);
+      part.push(transaction, "", 1 + words, resolve, rejects[at] as Reject);
+      part.body = Buffer.concat([transaction.word, body]);
+      part.whole = this;
+      part.lastRefusal = this.lastRefusal;
+      return part;
+    });
+    return (this.parts = new Set(parts));
+  }
+
+  /** Resolves or rejects each operation with its reply. `replies` has one per operation, or one if it {@link isShared}. */
   settle(replies: readonly ReplyValue[]): void {
     if (this.settled) return;
     this.#end();
@@ -150,11 +195,17 @@ export class Batch {
   }
 
   #answer(replies: readonly ReplyValue[]): void {
-    for (let index = 0; index < this.#asked.length; index++) {
-      const result = readResult(this.#asked[index] as Operation, replies[index], this.#isUnknown);
+    const own = this.sharers === undefined ? replies : repliesOfEach(this.sharers, replies[0]);
+    for (let index = 0; index < this.#resolves.length; index++) {
+      const result = readResult(this.#asked[index] as Operation, own[index], this.#isUnknown);
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
       else this.#resolves[index]?.(result);
     }
+  }
+
+  /** True if `reply` says that its transaction was not applied, and never will be. */
+  isRefusedBy(reply: ReplyValue | undefined): boolean {
+    return reply instanceof ReplyError && this.#withOutcome(replyQuipuError(reply)).outcome === "definite";
   }
 
   /**
@@ -217,7 +268,7 @@ export class Attempt implements Expectation {
     }
     if (this.#reads !== undefined) return this.#receiveRead(this.#reads, reply);
     const { replies } = namedResult("batch", itemsOf(reply));
-    if (Array.isArray(replies) && replies.length === this.batch.operations) {
+    if (Array.isArray(replies) && replies.length === (this.batch.isAlone ? 1 : this.batch.operations)) {
       this.#owner.answered(this, replies as readonly ReplyValue[]);
     } else if (reply instanceof ReplyError) this.#owner.refused(this, reply);
     else {
@@ -260,14 +311,18 @@ class OpenBatch {
 }
 
 /**
- * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. Two accept more
- * operations until they are full or sent: one for the calls that are held, and one for the others.
+ * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. Four accept more
+ * operations until they are full or sent: one for the calls that are held, one for the others, and the same for
+ * transactions that share their steps.
  */
 export class BatchQueue {
   /** The queued batches, in ascending order of sequence. */
   readonly #waiting: Batch[] = [];
   readonly #free = new OpenBatch();
   readonly #held = new OpenBatch();
+  readonly #freeSharers = new OpenBatch();
+  readonly #heldSharers = new OpenBatch();
+  readonly #places = [this.#free, this.#held, this.#freeSharers, this.#heldSharers];
   /** The one that {@link select} has chosen. */
   #open = this.#free;
   /** The number of held batches at the head of #waiting that {@link next} has passed. */
@@ -292,6 +347,21 @@ export class BatchQueue {
       const bytes = this.words.length + characters * utf8BytesPerUnitMax;
       if (bytes < batchBodyBytesMax && open.words + words <= batchWordsMax) return open;
     }
+    return this.#begin(begin);
+  }
+
+  /** Like {@link openFor}, for a transaction that shares a batch of at most `sharersMax`. */
+  openForSharer(sharersMax: number, begin: () => Batch): Batch {
+    const open = this.#open.batch;
+    if (open !== undefined && !open.settled && open.operations < sharersMax) return open;
+    const batch = this.#begin(begin);
+    batch.sharers = [];
+    batch.words = 1;
+    this.words.raw(transaction.word);
+    return batch;
+  }
+
+  #begin(begin: () => Batch): Batch {
     this.#open.seal();
     const batch = begin();
     this.#open.batch = batch;
@@ -301,13 +371,14 @@ export class BatchQueue {
 
   /** Closes the open batches for further operations if their deadline is before `timeMs`. */
   sealDueBefore(timeMs: number): void {
-    for (const open of [this.#free, this.#held]) if ((open.batch?.deadlineMs ?? Infinity) < timeMs) open.seal();
+    for (const open of this.#places) if ((open.batch?.deadlineMs ?? Infinity) < timeMs) open.seal();
   }
 
   /** Chooses the open batch for an operation of `lane` that stays behind `earlier`. It must not be older than they. */
-  select(lane: Lane, earlier: readonly Batch[]): void {
-    this.#open = this.#free;
-    for (const each of earlier) if (each.holdsUp(lane)) this.#open = this.#held;
+  select(lane: Lane, earlier: readonly Batch[], isSharer: boolean): void {
+    this.#open = isSharer ? this.#freeSharers : this.#free;
+    for (const each of earlier)
+      if (each.holdsUp(lane, isSharer)) this.#open = isSharer ? this.#heldSharers : this.#held;
     for (const each of earlier) if ((this.#open.batch?.sequence ?? Infinity) < each.sequence) this.#open.seal();
   }
 
@@ -324,9 +395,8 @@ export class BatchQueue {
   next(): Batch | undefined {
     while (this.#passed < Math.min(passedMax, this.#waiting.length)) {
       const batch = this.#waiting[this.#passed] as Batch;
-      if (batch === this.#free.batch) this.#free.seal();
-      if (batch === this.#held.batch) this.#held.seal();
-      if (batch.settled) this.shift();
+      for (const open of this.#places) if (batch === open.batch) open.seal();
+      if (batch.isOver) this.shift();
       else if (batch.release()) return batch;
       else this.#passed++;
     }

@@ -156,17 +156,20 @@ export class Client {
   }
 
   #send(
-    { keys, words, body }: TransactionWords,
+    encoded: TransactionWords,
     { commitProtocol, idempotencyKey, fence }: TransactionOptions,
   ): Promise<readonly ReplyValue[]> {
     return new Promise((resolve, reject) => {
+      const { keys, words, body } = encoded;
+      const take = resolve as Resolve;
+      const hasOptions = commitProtocol !== undefined || idempotencyKey !== undefined || fence !== undefined;
+      if (!hasOptions && this.#lanes.share(encoded, take, reject)) return;
       const fences = fence === undefined ? [] : ["IF", fence.name, "LOCKED", digitsOf(fence.token)];
       const before = [...(commitProtocol === undefined ? [] : ["PROTOCOL", commitProtocol]), ...fences];
       const once = idempotencyKey === undefined ? [] : ["Q.ONCE", idempotencyKey, "Q.TRANSACTION"];
       for (const word of [...once, ...before]) checkText(word, "an option of a transaction");
       const isAlone = once.length > 0;
       const count = words + before.length + (isAlone ? once.length : 1);
-      const take = resolve as Resolve;
       const out = this.#lanes.begin(transaction, withFence(keys, fence), count, take, reject, body.length, isAlone);
       if (!isAlone) out?.raw(transaction.word);
       for (const word of [...once, ...before]) out?.bulkText(word);

@@ -28,6 +28,7 @@ import type { AttemptResult, Pool } from "./pool.ts";
 import { isRefusal, isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import { Route } from "./route.ts";
 import { SessionSource } from "./session.ts";
+import { SharingLimit } from "./sharing.ts";
 
 /**
  * Operations that collect in a batch while it cannot be sent share its deadline; their own deadlines differ by at most
@@ -38,6 +39,12 @@ const deadlineSpread = 1 / 16;
 /** Node.js timers have a resolution of one millisecond. */
 const timerStepMs = 1;
 
+/**
+ * How a call is sent: in a batch of the session; as a complete command outside the session; or as a part of a
+ * transaction that several calls share.
+ */
+export type Sending = "session" | "command" | "sharer";
+
 export class Dispatcher implements AttemptOwner, Lane {
   readonly route: Route;
   readonly #options: ResolvedOptions;
@@ -46,6 +53,7 @@ export class Dispatcher implements AttemptOwner, Lane {
   readonly #queue = new BatchQueue();
   readonly #sessions: SessionSource;
   readonly #backoff: Backoff;
+  readonly #sharingLimit = new SharingLimit();
   readonly #out = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes));
   /** The error with which the last connection was lost. */
   #lastLoss: QuipuError | undefined = undefined;
@@ -94,7 +102,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     operation: Operation,
     words: number,
     bodyBytes: number,
-    isCommand: boolean,
+    sending: Sending,
     earlier: readonly Batch[],
     reject: Reject,
   ): Batch | undefined {
@@ -115,8 +123,12 @@ export class Dispatcher implements AttemptOwner, Lane {
       return undefined;
     }
     if (!this.#flushScheduled) this.wake();
-    this.#queue.select(this, earlier);
-    const batch = this.#queue.openFor(words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
+    const isCommand = sending === "command";
+    this.#queue.select(this, earlier, sending === "sharer");
+    const batch =
+      sending === "sharer"
+        ? this.#queue.openForSharer(this.#sharingLimit.value, this.#newBatch)
+        : this.#queue.openFor(words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
     batch.isCommand = isCommand;
     for (const each of earlier) batch.follow(each);
     batch.bytes += bytes;
@@ -135,7 +147,8 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#cancelPause?.();
     this.#cancelDeadline?.();
     this.#cancelOverdue?.();
-    for (const batch of this.#unsettled) this.#fail(batch, "CONNECTION_LOST", "the client was closed");
+    for (const batch of this.#unsettled)
+      for (const part of batch.parts ?? [batch]) this.#fail(part, "CONNECTION_LOST", "the client was closed");
   }
 
   /** Resolves when the first session is open; rejects if the server does not support sessions. */
@@ -149,7 +162,11 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#inFlight.delete(batch);
     this.#backoff.reset();
     this.route.succeeded();
-    if (!batch.settled) {
+    if (!batch.isOver && batch.sharers !== undefined) {
+      if (batch.isRefusedBy(replies[0])) this.#stopSharing(batch);
+      else this.#sharingLimit.succeeded(batch.operations);
+    }
+    if (!batch.isOver) {
       this.#forget(batch);
       batch.settle(replies);
     }
@@ -165,12 +182,17 @@ export class Dispatcher implements AttemptOwner, Lane {
     const isPassing = isTemporary(code) || (code === "CONFLICT" && (isUndecided || batch.waitsForKeys));
     this.#ended(attempt, isPassing ? "refused" : "succeeded");
     if (this.#queue.length > 0) this.wake();
-    if (batch.settled) return;
+    if (batch.isOver) return;
     batch.lastRefusal = replyQuipuError(error);
     if (code === "INDOUBT") batch.inDoubt = true;
     if (this.#isInProgress(batch)) return;
+    if (batch.sharers !== undefined && code !== "SESSION_EXPIRED") {
+      // The cause may concern only some of the transactions, such as a shard without a majority.
+      if (batch.inDoubt || batch.pending > 0) this.#sharingLimit.failed();
+      else this.#stopSharing(batch);
+    }
     if (isPassing) {
-      this.#queue.putBack(batch);
+      if (batch.parts === undefined) this.#queue.putBack(batch);
       if (!this.route.refused(attempt.link, this.#options.ports.clock.monotonicMs())) this.#pause();
       else {
         this.#moveDue = true;
@@ -179,7 +201,7 @@ export class Dispatcher implements AttemptOwner, Lane {
       return;
     }
     // An earlier attempt may still return the actual result.
-    if (batch.pending > 0) return;
+    if (batch.pending > 0 || batch.parts !== undefined) return;
     if (code === "SESSION_EXPIRED" && batch.session !== undefined) {
       this.#sessions.expired(batch.session);
       if (!batch.inDoubt) {
@@ -198,7 +220,16 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#ended(attempt, "lost");
     batch.inDoubt = true;
     batch.lastRefusal = cause ?? batch.lastRefusal;
-    if (!batch.settled && !this.#isInProgress(batch)) this.#queue.putBack(batch);
+    if (!batch.isOver && !this.#isInProgress(batch)) this.#queue.putBack(batch);
+  }
+
+  /** Called when a batch of sharers was refused, and no attempt can be applied any more. Sends each of them alone. */
+  #stopSharing(batch: Batch): void {
+    this.#sharingLimit.failed();
+    if (!batch.isShared || this.#options.ports.failpoint === "sharers-fail-together") return;
+    this.#closeNumber(batch);
+    for (const part of batch.divide()) this.#queue.putBack(part);
+    this.wake();
   }
 
   #ended(attempt: Attempt, result: AttemptResult): void {
@@ -206,7 +237,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     batch.pending--;
     if (batch.attempt === attempt) this.#inFlight.delete(batch);
     // A late answer from an endpoint that was no longer waited for must not raise the usual latency.
-    this.#pool.finished(link, sentAtMs, result, !batch.settled);
+    this.#pool.finished(link, sentAtMs, result, !batch.isOver);
   }
 
   /** True if a later attempt is in flight or queued. */
@@ -305,7 +336,7 @@ export class Dispatcher implements AttemptOwner, Lane {
   /** Sends the batches in flight again, in order, before newer ones; earlier attempts may still be answered. */
   #moveOn(): void {
     this.#moveDue = false;
-    for (const batch of this.#inFlight) if (!batch.settled) this.#queue.putBack(batch);
+    for (const batch of this.#inFlight) if (!batch.isOver) this.#queue.putBack(batch);
     this.#inFlight.clear();
     this.#sessions.abandonRequest();
   }
@@ -363,7 +394,7 @@ export class Dispatcher implements AttemptOwner, Lane {
           this.#watchDeadline(batch.deadlineMs - now);
           return;
         }
-        this.#expire(batch);
+        for (const part of batch.parts ?? [batch]) this.#expire(part);
       }
     });
   }
@@ -386,9 +417,13 @@ export class Dispatcher implements AttemptOwner, Lane {
   }
 
   #forget(batch: Batch): void {
-    this.#unsettled.delete(batch);
-    this.#open.release(batch);
     this.#closeNumber(batch);
+    const { whole = batch } = batch;
+    whole.parts?.delete(batch);
+    if ((whole.parts?.size ?? 0) > 0) return;
+    this.#unsettled.delete(whole);
+    this.#open.release(whole);
+    if (whole !== batch) whole.settle([]);
   }
 
   /** Releases the batch's number in its session, because its reply will not be requested again. */

@@ -12,10 +12,12 @@ import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import type { Batch, Reject, Resolve } from "./batch.ts";
 import type { ClusterNode } from "./discovery.ts";
-import { Dispatcher, OpenOperations } from "./dispatcher.ts";
+import { Dispatcher, OpenOperations, type Sending } from "./dispatcher.ts";
 import { type Operation, transaction } from "./operations.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
+import { mayShare } from "./sharing.ts";
+import type { TransactionWords } from "./transaction.ts";
 import { Turns } from "./turns.ts";
 
 export type Key = string | Uint8Array;
@@ -41,6 +43,10 @@ export class Lanes {
   readonly #laneOfSlot: Uint16Array;
   /** The sequence of the batch with the last call on each slot. */
   readonly #lastOfSlot: Float64Array;
+  /** For a slot, the sequences of earlier shared batches that its last batch does not wait for. They may end after it. */
+  readonly #passedOfSlot = new Map<number, number[]>();
+  /** The number of nodes that lead shards, if the client follows them. */
+  #leaders = 0;
   /** The last transaction on several slots, and whether another one was open when it began. */
   #lastTransaction: Batch | undefined = undefined;
   #overlaps = false;
@@ -75,27 +81,74 @@ export class Lanes {
     isCommand = false,
   ): RespWriter | undefined {
     const slots = this.#isDivided ? slotsOf(keys) : undefined;
-    const earlier = slots === undefined ? noBatches : this.#openOn(slots);
+    const batch = this.#batchFor(operation, slots, words, bodyBytes, isCommand ? "command" : "session", reject);
+    batch?.push(operation, typeof keys === "string" ? keys : "", words, resolve, reject);
+    return batch?.lane.words;
+  }
+
+  /**
+   * Accepts a transaction that can share its steps with others (`sharing.ts`). Returns false if it cannot, or if it is
+   * on one slot or the cluster has one leader: then it keeps its order with those others.
+   */
+  share(sharer: TransactionWords, resolve: Resolve, reject: Reject): boolean {
+    const { keys, words, body } = sharer;
+    const slots = this.#leaders > 1 && mayShare(sharer) ? slotsOf(keys) : undefined;
+    if (typeof slots !== "object") return false;
+    const batch = this.#batchFor(transaction, slots, words, body.length, "sharer", reject);
+    batch?.push(transaction, "", words, resolve, reject);
+    batch?.sharers?.push(sharer);
+    batch?.lane.words.raw(body);
+    return true;
+  }
+
+  /** Returns the batch for a call, which stays behind the earlier calls on its slots. Undefined if it was rejected. */
+  #batchFor(
+    operation: Operation,
+    slots: number | readonly number[] | undefined,
+    words: number,
+    bodyBytes: number,
+    sending: Sending,
+    reject: Reject,
+  ): Batch | undefined {
+    const isSharer = sending === "sharer";
+    const earlier = slots === undefined ? noBatches : this.#openOn(slots, isSharer);
     const isSpread = operation === transaction && typeof slots === "object";
     const lane = (isSpread ? this.#coordinating() : undefined) ?? this.#choose(slots ?? 0, earlier);
     const awaited = this.#options.ports.failpoint === "lanes-ignore-order" ? noBatches : earlier;
-    const batch = lane.batchFor(operation, words, bodyBytes, isCommand, awaited, reject);
+    const batch = lane.batchFor(operation, words, bodyBytes, sending, awaited, reject);
     if (batch === undefined) return undefined;
-    batch.push(operation, typeof keys === "string" ? keys : "", words, resolve, reject);
-    if (batch.operations === 1 && this.#lanes.length > this.#options.sessions) {
-      const turn = isSpread ? this.#turns.joinTransactions(batch) : this.#turns.join(lane, batch.isAlone);
+    if (batch.operations === 0 && this.#lanes.length > this.#options.sessions) {
+      const isAlone = sending === "command" || operation === transaction;
+      const turn = isSpread ? this.#turns.joinTransactions(batch) : this.#turns.join(lane, isAlone);
       batch.answerLater = (answer) => this.#turns.ended(turn, answer);
     }
     if (isSpread) this.#lastTransaction = batch;
-    if (typeof slots === "number") this.#lastOfSlot[slots] = batch.sequence;
-    else if (slots !== undefined) for (const slot of slots) this.#lastOfSlot[slot] = batch.sequence;
-    return lane.words;
+    if (typeof slots === "number") this.#setLast(slots, batch);
+    else if (slots !== undefined) for (const slot of slots) this.#setLast(slot, batch);
+    return batch;
+  }
+
+  #setLast(slot: number, batch: Batch): void {
+    const { batches } = this.#open;
+    if (batch.sharers === undefined) {
+      if (this.#passedOfSlot.size > 0) this.#passedOfSlot.delete(slot);
+    } else {
+      const last = batches.get(this.#lastOfSlot[slot] as number);
+      if (last !== batch && last?.mayBeDivided === true) {
+        const passed = this.#passedOfSlot.get(slot) ?? [];
+        while (passed.length > 0 && !batches.has(passed[0] as number)) passed.shift();
+        passed.push(last.sequence);
+        this.#passedOfSlot.set(slot, passed);
+      }
+    }
+    this.#lastOfSlot[slot] = batch.sequence;
   }
 
   /** Gives each leader a lane. Slots without a leader stay where they are. */
   follow(nodes: readonly ClusterNode[]): void {
     const leaders = nodes.filter(({ leads }) => leads.length > 0);
     if (!this.#options.followLeaders) return;
+    if (this.#isDivided) this.#leaders = leaders.length;
     const spare = this.#lanes.filter(({ route }) => !leaders.some(({ name }) => name === route.leader));
     for (const { name, leads } of leaders) {
       // A successor inherits a lane, so that one shard never needs two sessions.
@@ -113,10 +166,18 @@ export class Lanes {
     return lane;
   }
 
-  /** Returns the unsettled batches with the last calls on these slots. */
-  #openOn(slots: number | readonly number[]): readonly Batch[] {
-    if (typeof slots !== "number") return [...new Set(slots.flatMap((slot) => this.#openOn(slot)))];
-    const batch = this.#open.batches.get(this.#lastOfSlot[slots] as number);
+  /** Returns the unsettled batches that a call on these slots has to follow. */
+  #openOn(slots: number | readonly number[], isSharer: boolean): readonly Batch[] {
+    if (typeof slots !== "number") {
+      let all: Set<Batch> | undefined;
+      for (const slot of slots) for (const each of this.#openOn(slot, isSharer)) (all ??= new Set()).add(each);
+      return all === undefined ? noBatches : [...all];
+    }
+    const { batches } = this.#open;
+    const last = this.#lastOfSlot[slots] as number;
+    const passed = isSharer || this.#passedOfSlot.size === 0 ? undefined : this.#passedOfSlot.get(slots);
+    if (passed !== undefined) return [...passed, last].flatMap((sequence) => batches.get(sequence) ?? []);
+    const batch = batches.get(last);
     return batch === undefined ? noBatches : [batch];
   }
 

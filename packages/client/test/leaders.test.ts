@@ -156,7 +156,7 @@ test("transactions that overlap go to one node, and a lone one to the leader of 
   for (const key of ["b", "d"]) await clock.until(transfer(key));
   await clock.until(Promise.all(["c", "b", "d"].map(transfer)));
   await clock.until(Promise.all(["b", "d"].map(transfer)));
-  expect(cluster.servers.map(({ batches }) => batches)).toEqual([1, 5, 1, 0]);
+  expect(cluster.servers.map(({ batches }) => batches)).toEqual([1, 2, 1, 0]);
 });
 
 test("the transactions of a turn are answered together, and wait for no later ones", async () => {

@@ -62,9 +62,19 @@ export class ModelStore {
       this.replayed++;
       return { replayed: true, position: `${this.applied}-0`, replies: known.replies };
     }
-    const replies = words[0] === "TXN" ? [this.#apply(words.slice(1)) as readonly bigint[]] : this.#apply(words);
+    const replies = words[0] === "TXN" ? [this.#transaction(words.slice(1))] : this.#apply(words);
     entry.answered.set(number, { words: text, replies });
     return { replayed: false, position: `${this.applied}-0`, replies };
+  }
+
+  #transaction(words: readonly string[]): OperationReply {
+    const before = [...this.values];
+    const replies = this.#apply(words);
+    const refusal = replies.find((reply) => reply instanceof Error);
+    if (refusal === undefined) return replies as readonly bigint[];
+    this.values.clear();
+    for (const [key, value] of before) this.values.set(key, value);
+    return refusal;
   }
 
   /** Q.ONCE: a repetition gets the first reply, but an error is forgotten. */

@@ -69,6 +69,8 @@ export type Effect =
   | "shortage met a split"
   | "ended session refused"
   | "SDK call acknowledged"
+  | "SDK transactions shared"
+  | "SDK transaction sent again alone"
   | "SDK calls in order on two nodes"
   | "SDK call in doubt applied";
 

@@ -15,7 +15,7 @@ export interface TransferClient {
   close(): Promise<unknown>;
 }
 
-export const bankKinds = ["sdk", "sdk-combined", "etcd", "postgres", "redis"] as const;
+export const bankKinds = ["sdk", "etcd", "postgres", "redis"] as const;
 export type BankKind = (typeof bankKinds)[number];
 
 export const commitProtocolNames = ["2pc", "3pc"] as const;
@@ -29,8 +29,7 @@ export async function openBank(
 ): Promise<TransferClient> {
   switch (kind) {
     case "sdk":
-    case "sdk-combined":
-      return await openQuipuBank(ports, protocol, kind === "sdk-combined");
+      return await openQuipuBank(ports, protocol);
     case "etcd":
       return openEtcdBank(ports);
     case "postgres":

@@ -1,10 +1,14 @@
 /**
- * Runs the scripts of several clients as one transaction over shards. A script keeps its keys for four rounds, so a key
- * that many clients share would otherwise take only one script in that time.
+ * Runs the commands of several clients as one transaction over shards.
+ *
+ * - Scripts collect while the batch before them runs. A script keeps its keys for four rounds, so a key that many
+ *   clients share would otherwise take only one script in that time.
+ * - Transactions that only add collect until the end of the turn, and then share their steps.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import {
   type Command,
+  firstFieldDatabase,
   type Operation,
   operationsOf,
   type OutcomeValue,
@@ -17,7 +21,7 @@ import { isImpossible } from "./request.ts";
 export type Settle = (result: OutcomeValue | QuipuError) => void;
 
 interface Call {
-  /** A script, or those of a pipeline. */
+  /** A script, those of a pipeline, or a transaction that only adds. */
   readonly command: Operation | TransactionCommand;
   readonly user: string | undefined;
   readonly settle: Settle;
@@ -35,31 +39,47 @@ export function isSmallScript(command: Command): boolean {
   return keys.length <= 16 && [...keys, ...args].reduce((sum, { length }) => sum + 16 + length, 0) <= 4_096;
 }
 
-/** True for a small script, and for the transaction that the router makes of several (`script-pipeline.ts`). */
+/** True for a few additions to short keys. */
+function areAdditions(operations: readonly Operation[]): boolean {
+  return (
+    operations.length <= 8 &&
+    operations.every((each) => each.type === "add" && each.database < firstFieldDatabase && each.key.length <= 512)
+  );
+}
+
+/**
+ * True for a small script, for the transaction that the router makes of several (`script-pipeline.ts`), and for a small
+ * transaction that only adds.
+ */
 export function mayShare(command: Operation | TransactionCommand): boolean {
   if (command.type !== "transaction") return isSmallScript(command);
-  const { atomicity, watches, conditions, operations } = command;
-  const isPlain = atomicity === "all" && watches.length + conditions.length === 0;
-  return isPlain && operations.length > 1 && operations.length <= scriptsMax && operations.every(isSmallScript);
+  const { atomicity, watches, conditions, operations, protocol } = command;
+  if (watches.length + conditions.length > 0 || operations.length < 2 || protocol !== undefined) return false;
+  return (
+    areAdditions(operations) ||
+    (atomicity === "all" && operations.length <= scriptsMax && operations.every(isSmallScript))
+  );
 }
 
 export class ScriptBatches {
-  readonly #clock: Pick<Clock, "setTimer">;
+  readonly #clock: Pick<Clock, "setTimer" | "endOfTurn">;
   readonly #run: (command: Operation | TransactionCommand, settle: Settle, user: string | undefined) => void;
-  /** For each user and set of shards with a batch in progress: the scripts of the next one. */
+  /** For each user and set of shards with a batch in progress: the calls of the next one. */
   readonly #next = new Map<string, Call[]>();
 
   constructor(
-    clock: Pick<Clock, "setTimer">,
+    clock: Pick<Clock, "setTimer" | "endOfTurn">,
     run: (command: Operation | TransactionCommand, settle: Settle, user: string | undefined) => void,
   ) {
     this.#clock = clock;
     this.#run = run;
   }
 
-  /** Runs a script, which must own its bytes. It shares a batch only with scripts that need the same `shards`. */
+  /** Runs a command, which must own its bytes. It shares a batch only with those of its kind that need the same `shards`. */
   add(call: Call, shards: readonly number[]): void {
-    const name = `${call.command.type} ${shards.join()} ${call.user ?? ""}`;
+    const kind =
+      call.command.type === "transaction" ? `${call.command.atomicity} ${call.command.operations[0]?.type}` : "script";
+    const name = `${kind} ${shards.join()} ${call.user ?? ""}`;
     const next = this.#next.get(name);
     if (next === undefined) return this.#begin(name, [call]);
     next.push(call);
@@ -74,12 +94,13 @@ export class ScriptBatches {
     const goOn = (): void => {
       if (this.#next.get(name) === next) this.#begin(name, next);
     };
-    const cancel = this.#clock.setTimer(waitMsMax, goOn);
     const operations = calls.flatMap(({ command }) => operationsOf(command));
-    const atomicity = first.command.type === "transaction" ? "all" : "each";
+    const cancel = operations[0]?.type === "add" ? undefined : this.#clock.setTimer(waitMsMax, goOn);
+    if (cancel === undefined) this.#clock.endOfTurn(goOn);
+    const atomicity = first.command.type === "transaction" ? first.command.atomicity : "each";
     const batch = { type: "transaction", atomicity, watches: [], conditions: [], operations } as const;
     const settle: Settle = (result) => {
-      cancel();
+      cancel?.();
       if (calls.length === 1) first.settle(result);
       else {
         let at = 0;
@@ -93,9 +114,12 @@ export class ScriptBatches {
     this.#run(calls.length === 1 ? first.command : batch, settle, first.user);
   }
 
-  /** A script runs again, alone, if it has changed nothing and the others may have caused its error. */
+  /** A command runs again, alone, if it has changed nothing and the others may have caused its error. */
   #settleOne({ command, user, settle }: Call, result: OutcomeValue | QuipuError, at: number): void {
-    if (result instanceof QuipuError) return isImpossible(result) ? this.#run(command, settle, user) : settle(result);
+    if (result instanceof QuipuError) {
+      const isOfOthers = isImpossible(result) || (result.code === "CONFLICT" && areAdditions(operationsOf(command)));
+      return isOfOthers ? this.#run(command, settle, user) : settle(result);
+    }
     if (command.type === "transaction") {
       if (result.type !== "array") return this.#run(command, settle, user);
       return settle({ type: "array", items: result.items.slice(at, at + countOf(command)) });

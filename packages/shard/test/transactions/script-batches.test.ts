@@ -1,7 +1,7 @@
-/** Scripts of several clients share a transaction, and none gets another reply for that. */
+/** Scripts and additions of several clients share a transaction, and none gets another reply for that. */
 import { createHash } from "node:crypto";
 import { SeededRandom } from "@quipu/core";
-import type { Operation, OutcomeValue } from "@quipu/state";
+import type { Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
 import { replyText } from "@quipu/state/testing";
 import { expect, test } from "vitest";
 import { Coordinator, Router } from "../../src/mod.ts";
@@ -21,7 +21,7 @@ const count = script("redis.call('INCR', 'a') return redis.call('INCR', 'b')");
  * a shard has prepared.
  */
 async function runAll(
-  scripts: readonly Operation[],
+  scripts: readonly (Operation | TransactionCommand)[],
   pipelined = 1,
 ): Promise<{ replies: readonly string[]; prepared: number }> {
   const shards = await memoryShards(2);
@@ -40,7 +40,7 @@ async function runAll(
   }
   for (; replies.includes(""); clock.advance(1)) await clock.settle();
   coordinator.close();
-  return { replies, prepared: shards.machines[0]?.preparedCount ?? 0 };
+  return { replies, prepared: Math.max(...shards.machines.map(({ preparedCount }) => preparedCount)) };
 }
 
 test("fifty scripts on the same keys take two transactions", async () => {
@@ -71,4 +71,24 @@ test.each([
   const read: Operation = { type: "get", database: 0, key: bytes("b") };
   const inOrder = await runAll([count, count, failing, count, read, count], 6);
   expect(inOrder.replies).toEqual(["1", "2", code, "3", "3", "4"]);
+});
+
+function additions(atomicity: "all" | "each", ...toB: readonly (bigint | number)[]): TransactionCommand {
+  const operations = [1, ...toB].map((delta, at): Operation => ({
+    type: "add",
+    database: 0,
+    key: bytes(at === 0 ? "a" : "b"),
+    delta,
+  }));
+  return { type: "transaction", atomicity, watches: [], conditions: [], operations };
+}
+
+test.each(["all", "each"] as const)("the additions of one turn share their steps: %s", async (atomicity) => {
+  const replies = Array.from({ length: 20 }, (_, at) => String(at + 1));
+  expect(await runAll(replies.map(() => additions(atomicity, -1)))).toEqual({ replies, prepared: 2 });
+});
+
+test("a transaction that is refused costs the others of its turn nothing", async () => {
+  const [good, bad] = [additions("all", 1), additions("all", 2n ** 62n, 2n ** 62n)];
+  expect((await runAll([good, good, bad, good])).replies).toEqual(["1", "2", "OVERFLOW", "3"]);
 });

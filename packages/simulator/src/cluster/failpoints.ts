@@ -610,6 +610,7 @@ const sdk: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
 };
 
 const lanes: Readonly<Record<SdkFailpoint, Trap>> = {
+  "sharers-fail-together": ["reply-differs", { ...splits, workloads: ["sdk"], splits: 0 }],
   "lanes-ignore-order": [
     "reply-order",
     { ...splits, workloads: ["sdk"], nodes: 5, initialMembers: 5, shards: 4, splits: 0, thinkUs: 100_000, goes: 60 },

@@ -21,6 +21,9 @@ const callsMax = 4;
 /** The longest time for which a turn waits for its calls, so that a silent socket does not hold up other workloads. */
 const turnUsMax = 100_000;
 
+/** Amounts that no counter can take together. */
+const tooMuch = [2n ** 62n, 2n ** 62n];
+
 /** A client that outlasts most failovers. It soon tries a second node, and its sessions may expire while it retries. */
 const patient: ClientOptions = {
   requestTimeoutMs: 10_000,
@@ -37,6 +40,8 @@ interface Call {
   /** The node of each time that it was sent, by counter. */
   readonly sentTo: Map<Digits, number[]>;
   readonly isTransaction: boolean;
+  /** True if it was last sent as one transaction with others. */
+  isShared: boolean;
   outcome: Outcome | "acknowledged" | "open";
   /** True once a value has shown one of its additions. */
   isSeen: boolean;
@@ -135,16 +140,32 @@ export class SdkWorkload implements MixedWorkload {
   readonly #connectSocket: ConnectSocket = (endpoint, events) => {
     const socket = this.#network.connectSocket(endpoint, events);
     const write = (bytes: Uint8Array): void => {
-      for (const [, number, amount = ""] of new TextDecoder()
-        .decode(bytes)
-        .matchAll(/digits (\d+)\r\n\$\d+\r\n(\d+)/g)) {
-        const counter = this.#counters[Number(number)];
-        counter?.calls[BigInt(amount).toString(8).length - 1]?.sentTo.get(counter)?.push(endpoint.port);
-      }
+      for (const request of new TextDecoder().decode(bytes).split(/Q\.BATCH|Q\.ONCE/))
+        this.#noteSent(request, endpoint.port);
       socket.write(bytes);
     };
     return { write, destroy: () => socket.destroy() };
   };
+
+  #noteSent(request: string, node: number): void {
+    const transactions = new Set<Call>();
+    for (const [, number, amount = ""] of request.matchAll(/digits (\d+)\r\n\$\d+\r\n(\d+)/g)) {
+      const counter = this.#counters[Number(number)] as Digits;
+      const call = counter.calls[BigInt(amount).toString(8).length - 1] as Call;
+      call.sentTo.get(counter)?.push(node);
+      if (call.isTransaction) transactions.add(call);
+    }
+    const isShared = transactions.size > 1;
+    if (isShared) this.#options.effects.count("SDK transactions shared");
+    for (const call of transactions) {
+      if (call.isShared && !isShared) {
+        this.#options.effects.count("SDK transaction sent again alone");
+        // It must still keep its order.
+        for (const nodes of call.sentTo.values()) nodes.shift();
+      }
+      call.isShared = isShared;
+    }
+  }
 
   #track(action: Promise<unknown>): Promise<void> {
     const tracked = action.then(() => undefined, this.#load.fail);
@@ -166,7 +187,16 @@ export class SdkWorkload implements MixedWorkload {
     const counter = this.#counterAt(place);
     const choice = random.below(8);
     if (choice < 2) return this.#read(client, counter);
-    return this.#add(client, choice === 2 ? [counter, this.#counterAt((place + 1) % countersInUse)] : [counter]);
+    if (choice > 2) return this.#add(client, [counter]);
+    const count = 1 + random.below(3);
+    return Promise.all(
+      Array.from({ length: count }, (_, at) => this.#addToTwo(client, place + at, random.chance(1, 8))),
+    );
+  }
+
+  #addToTwo(client: Client, place: number, overflows: boolean): Promise<boolean> {
+    const [first, second] = [place % countersInUse, (place + 1) % countersInUse];
+    return this.#add(client, [this.#counterAt(first), this.#counterAt(second)], overflows);
   }
 
   #counterAt(place: number): Digits {
@@ -177,14 +207,15 @@ export class SdkWorkload implements MixedWorkload {
     return (this.#inUse[place] = counter);
   }
 
-  /** Adds to the counters in one call. Resolves to true if it was acknowledged. */
-  async #add(client: Client, counters: readonly [Digits, ...Digits[]]): Promise<boolean> {
+  /** Adds to the counters in one call. Resolves to true if it was acknowledged. If it `overflows`, it must fail. */
+  async #add(client: Client, counters: readonly [Digits, ...Digits[]], overflows = false): Promise<boolean> {
     const { random, effects } = this.#options;
     const [first] = counters;
     const call: Call = {
       client,
       sentTo: new Map(counters.map((each) => [each, []])),
       isTransaction: counters.length > 1,
+      isShared: false,
       outcome: "open",
       isSeen: false,
     };
@@ -194,9 +225,16 @@ export class SdkWorkload implements MixedWorkload {
     const options = random.chance(1, 4) ? { idempotencyKey: `${first.key}/${first.calls.length}` } : {};
     try {
       const values = call.isTransaction
-        ? await client.transaction((steps) => counters.map((each) => steps.add(each.key, each.take(call))), options)
+        ? await client.transaction(
+            (steps) => [
+              ...counters.map((each) => steps.add(each.key, each.take(call))),
+              ...(overflows ? tooMuch : []).map((amount) => steps.add("overflowing", amount)),
+            ],
+            options,
+          )
         : [await client.counter(first.key).add(first.take(call), options)];
       call.outcome = "acknowledged";
+      check(!overflows, "reply-differs", () => `a transaction on ${first.key} was committed although it overflows`);
       counters.forEach((each, at) => each.check(values[at] ?? 0n, [...before, call], "reply-differs"));
       counters.forEach((each, at) => each.checkOrder(values[at] ?? 0n, call));
       const nodes = [open, call].flatMap((each) => each?.sentTo.get(first) ?? []);
@@ -205,6 +243,11 @@ export class SdkWorkload implements MixedWorkload {
       effects.count("SDK call acknowledged");
     } catch (error) {
       if (!isFailureOf(call.isTransaction ? "transaction" : "add", error)) throw error;
+      check(
+        overflows || error.code !== "OVERFLOW",
+        "reply-differs",
+        () => `${first.key} got the refusal of another call`,
+      );
       call.outcome = error.outcome;
     }
     return call.outcome === "acknowledged";
@@ -245,7 +288,8 @@ export class SdkWorkload implements MixedWorkload {
     for (let place = 0; place < countersInUse; place++) {
       const next = (place + 1) % countersInUse;
       await Promise.all([
-        this.#add(client, [this.#counterAt(place), this.#counterAt(next)]),
+        this.#addToTwo(client, place, false),
+        ...(place % 2 === 0 ? [] : [this.#addToTwo(client, place, true)]),
         this.#add(client, [this.#counterAt(next)]),
         this.#add(client, [this.#counterAt(place)]),
       ]);

@@ -1,0 +1,105 @@
+/** Transactions of one turn that only add are sent as one. Each still fails alone, counts once and keeps its order. */
+import { type QuipuError, SeededRandom } from "@quipu/core";
+import { type Client, type ClientOptions, connect } from "quipudb-client";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { FakeCluster, firstPort } from "./fake-cluster.ts";
+import { VirtualClock } from "./virtual-clock.ts";
+
+let clock: VirtualClock;
+let cluster: FakeCluster;
+let client: Client;
+
+beforeEach(() => {
+  clock = new VirtualClock();
+  cluster = new FakeCluster(clock, new SeededRandom(1), 2);
+  cluster.rows = [0, 1].map((index) => [`n${index}`, "server", firstPort + index] as const);
+  // The keys b and c go to the first node, d and a to the second.
+  cluster.leaders = [0, 1];
+});
+
+afterEach(() => expect(cluster.store.breaches).toEqual([]));
+
+async function open(options: ClientOptions = {}): Promise<void> {
+  const ports = { clock, random: new SeededRandom(2), connectSocket: cluster.connectSocket };
+  client = await clock.until(connect(cluster.url, { requestTimeoutMs: 0, ...options, ports }));
+  await clock.pass(20);
+}
+
+/** Resolves to the two values, or the error. Keys that begin with `stock` cannot go below 0. */
+function move(to: string, from: string): Promise<string> {
+  const moved = client.transaction((steps) => [steps.add(to, 1), steps.add(from, -1)]);
+  return moved.then(String, ({ code, outcome }: QuipuError) => `${code} ${outcome}`);
+}
+
+const all = (...calls: Promise<unknown>[]): Promise<unknown[]> => clock.until(Promise.all(calls));
+const batches = (): number => cluster.servers.reduce((sum, server) => sum + server.batches, 0);
+const soldOut = "OUT_OF_BOUNDS definite";
+
+function refuseWith(text: string | undefined): void {
+  for (const server of cluster.servers) server.refusal = text;
+}
+
+test("they share one request, also with other calls between them, and each gets its own results", async () => {
+  await open();
+  const calls = [move("b", "a"), client.counter("c").add(), move("b", "d"), move("a", "b")];
+  expect(await all(...calls)).toEqual(["1,-1", 1n, "2,-1", "0,1"]);
+  expect(batches()).toBe(2);
+});
+
+test("a refusal fails only its transaction, and later calls see the others", async () => {
+  await open({ operationsOpenMax: 5 });
+  for (const round of [1n, 2n]) {
+    const calls = [move("b", "a"), move("b", "stock"), move("c", "d")];
+    const moved = `${round},-${round}`;
+    const reads = [client.counter("b").get(), client.counter("d").get()];
+    expect(await all(...calls, ...reads)).toEqual([moved, soldOut, moved, round, -round]);
+  }
+});
+
+test.each([
+  ["b", 2n],
+  ["a", -2n],
+])("a read of %s waits for a refused batch that a later transaction has passed", async (key, value) => {
+  await open();
+  await all(client.counter("b").add(0), client.counter("a").add(0));
+  const calls = [move("b", "a"), move("c", "stock")];
+  await clock.pass(0.1);
+  expect(await all(move("b", "a"), client.counter(key).get(), ...calls)).toEqual(["1,-1", value, "2,-2", soldOut]);
+});
+
+test("a batch that may have been applied is not divided", async () => {
+  await open();
+  refuseWith("applied:INDOUBT the leader has changed");
+  const calls = [move("b", "a"), move("b", "a")];
+  await clock.pass(10);
+  refuseWith("NOQUORUM no majority");
+  await clock.pass(500);
+  refuseWith(undefined);
+  expect(await all(...calls)).toEqual(["1,-1", "2,-2"]);
+});
+
+test("the parts of a batch end at its deadline, and when the client is closed", async () => {
+  await open({ requestTimeoutMs: 300, backoffFirstMs: 1_000, backoffMaxMs: 1_000 });
+  refuseWith("NOQUORUM no majority");
+  expect(await all(move("b", "a"), move("b", "a"))).toEqual(Array(2).fill("NOQUORUM definite"));
+  await clock.pass(2_000);
+  const calls = [move("b", "a"), move("b", "a")];
+  await clock.pass(50);
+  await all(client.close());
+  expect(await all(...calls)).toEqual(Array(2).fill("CONNECTION_LOST definite"));
+});
+
+test("frequent refusals end the sharing, and it comes back after them", async () => {
+  await open();
+  const requestsOfLastTurn = async (from: string, turns: number): Promise<number> => {
+    let before = 0;
+    for (let turn = 0; turn < turns; turn++) {
+      before = batches();
+      await all(...Array.from({ length: 8 }, () => move("b", from)));
+    }
+    return batches() - before;
+  };
+  expect(await requestsOfLastTurn("stock", 1)).toBe(9);
+  expect(await requestsOfLastTurn("stock", 8)).toBe(8);
+  expect(await requestsOfLastTurn("a", 30)).toBe(1);
+});
