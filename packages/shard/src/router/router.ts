@@ -47,7 +47,7 @@ import type { RecordTimes } from "../requests/write-times.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
 import { askHold, isHoldCommand, type KnownHold, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
-import { isSmallScript } from "../transactions/script-batches.ts";
+import { isSmallScript } from "../transactions/shared-transactions.ts";
 import { placedSlot, slotMany, slotNone, unordered } from "./cross-shard-order.ts";
 import {
   type AskAgain,

@@ -8,7 +8,7 @@ import { QuipuError } from "@quipu/core";
 import type { Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { isImpossible } from "../transactions/request.ts";
-import { scriptsMax, type Settle } from "../transactions/script-batches.ts";
+import { scriptsMax, type Settle } from "../transactions/shared-transactions.ts";
 import type { ReplyQueue } from "./reply-queue.ts";
 
 interface Member {

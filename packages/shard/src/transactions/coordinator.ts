@@ -42,7 +42,7 @@ import { HoldParts } from "./hold-parts.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
 import { completeAbandoned, findInProgress, type ListedTransaction, listInProgress, Recovery } from "./recovery.ts";
 import { earlierReplyOr, isImpossible, Request, unknownReply } from "./request.ts";
-import { mayShare, ScriptBatches, type Settle } from "./script-batches.ts";
+import { mayShare, SharedTransactions, type Settle } from "./shared-transactions.ts";
 import { SharedScripts } from "./script-shares.ts";
 import { Steps } from "./steps.ts";
 import { Tidying } from "./tidying.ts";
@@ -88,7 +88,7 @@ export class Coordinator implements TransactionRunner {
   readonly #steps: Steps;
   readonly #tidying: Tidying;
   readonly #scripts: SharedScripts;
-  readonly #batches: ScriptBatches;
+  readonly #batches: SharedTransactions;
   readonly #recovery: Recovery;
   readonly #holdParts: HoldParts;
   /** The requests in progress, by number. All have the same timeout, so the lowest number expires first. */
@@ -108,7 +108,9 @@ export class Coordinator implements TransactionRunner {
     this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
     const { clock, random, rankOf = () => 0 } = options;
     this.#scripts = new SharedScripts(clock, random, () => options.shards.handler(0).machine?.limits);
-    this.#batches = new ScriptBatches(clock, (command, settle, user) => this.#runAlone(command, settle, settle, user));
+    this.#batches = new SharedTransactions(clock, (command, settle, user) =>
+      this.#runAlone(command, settle, settle, user),
+    );
     this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
     this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
   }

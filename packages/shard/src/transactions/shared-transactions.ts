@@ -61,7 +61,7 @@ export function mayShare(command: Operation | TransactionCommand): boolean {
   );
 }
 
-export class ScriptBatches {
+export class SharedTransactions {
   readonly #clock: Pick<Clock, "setTimer" | "endOfTurn">;
   readonly #run: (command: Operation | TransactionCommand, settle: Settle, user: string | undefined) => void;
   /** For each user and set of shards with a batch in progress: the calls of the next one. */
