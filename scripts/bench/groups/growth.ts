@@ -56,6 +56,10 @@ export async function benchmarkPlannedGrowth(options: BenchOptions): Promise<voi
     printHead();
     // If no node of six leads more than a quarter, its records have at most half the commands of these three nodes.
     await compare("SDK", [three], three, undefined, options, callersPerNode / 2);
+    // The same, with six nodes on the machine.
+    await withCluster(3, "one", options, (second) =>
+      compare("SDK", [three, second], three, undefined, options, callersPerNode / 2),
+    );
     await withCluster(6, "planned", options, (six) => compare("SDK", [six], three, 1.7, options));
   });
 }
