@@ -45,6 +45,16 @@ describe.each(["raft", "multi-paxos"] as const)("%s", (initialEngine) => {
     await expectQuickAdd(cluster, others[0], 2);
   });
 
+  test.each([0, 1])("a leader that stops has a successor although its follower %i is silent", async (silent) => {
+    const { cluster, leader, others } = await start(3);
+    await cluster.run(100);
+    cluster.passes = (from, to) => from !== others[silent] && to !== others[silent];
+    await cluster.stop(leader);
+    expect(cluster.host(others[1 - silent] ?? 0).up.logGroup?.leadership.role).toBe("leader");
+    cluster.passes = () => true;
+    await expectQuickAdd(cluster, others[1 - silent], 2);
+  });
+
   test("a false report loses nothing, and with Raft the leader stays", async () => {
     const { cluster, leader, others } = await start(3);
     cluster.reportDown(leader, others.slice(1));

@@ -197,8 +197,13 @@ export class LeaderSpread {
   }
 }
 
-/** Returns the running voter with the longest log, other than the leader, whose view this is. */
-export function bestSuccessor({ progress, configuration }: CoreView): MemberId | undefined {
-  const able = progress.filter(({ member, active }) => active && configuration.voters.includes(member));
+/** Returns the running voter with the longest log, other than the leader, whose view this is, and `excluded`. */
+export function bestSuccessor(
+  { progress, configuration }: CoreView,
+  excluded: readonly MemberId[] = [],
+): MemberId | undefined {
+  const able = progress.filter(
+    ({ member, active }) => active && configuration.voters.includes(member) && !excluded.includes(member),
+  );
   return able.toSorted((left, right) => right.match - left.match)[0]?.member;
 }

@@ -1,9 +1,10 @@
 /** Transfers the leaderships of a node that is stopping, so that the others need not find out that it is gone. */
+import type { MemberId } from "@quipu/consensus";
 import { type Clock, waitUntil } from "@quipu/core";
 import type { ConsensusGroup, PeerHub } from "@quipu/log";
 import { bestSuccessor } from "../controllers/leader-spread.ts";
 
-/** An election timeout, after which a leader gives up a transfer anyway. */
+/** The time for each successor: an election timeout, after which a leader gives up a transfer anyway. */
 const timeoutMs = 500;
 const pollMs = 5;
 
@@ -13,16 +14,16 @@ export async function handOver(
   hub: Pick<PeerHub, "member" | "peers">,
   clock: Clock,
 ): Promise<void> {
-  const transfers = groups.flatMap((group) => {
-    const to = group.leadership.role === "leader" ? bestSuccessor(group.inspect()) : undefined;
-    return to === undefined ? [] : [{ group, to }];
-  });
-  if (transfers.length === 0) return;
-  for (const { group, to } of transfers) group.transferLeadership(to);
-  await waitUntil(clock, { timeoutMs, pollMs }, () => {
-    const peers = hub.peers();
-    return transfers.every(
-      ({ group, to }) => (group.leadership.leader ?? hub.member) !== hub.member || !peers.includes(to),
-    );
-  });
+  const transfer = async (group: ConsensusGroup): Promise<void> => {
+    const tried: MemberId[] = [];
+    while (group.leadership.role === "leader") {
+      const to = bestSuccessor(group.inspect(), tried);
+      if (to === undefined) return;
+      tried.push(to);
+      group.transferLeadership(to);
+      const isOver = (): boolean => (group.leadership.leader ?? hub.member) !== hub.member || !hub.peers().includes(to);
+      await waitUntil(clock, { timeoutMs, pollMs }, isOver);
+    }
+  };
+  await Promise.all(groups.map(transfer));
 }
