@@ -173,3 +173,10 @@ test("a request or an answer of any size ends with a result or an error, and nev
   await expect(one.request("n2", "answer")).rejects.toMatchObject({ code: "INDOUBT" });
   one.sendBootstrap("n2", large);
 });
+
+test("a report is encoded once", () => {
+  let encodings = 0;
+  const counted = { ...report, toJSON: () => ++encodings };
+  new ControlChannel("n1", { clock: new ManualClock(), random }).sendReport(["n2", "n3"], counted);
+  expect(encodings).toBe(1);
+});

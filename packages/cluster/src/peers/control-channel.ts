@@ -14,7 +14,7 @@ import {
   type Random,
 } from "@quipu/core";
 import { type IndependentCalls, RpcClient, RpcServer } from "@quipu/log";
-import { encodeControl } from "@quipu/protocol";
+import { controlBytesMax, encodeControl } from "@quipu/protocol";
 import { z } from "zod";
 import { type NodeReport, nodeReportSchema } from "./node-report.ts";
 
@@ -133,9 +133,13 @@ export class ControlChannel {
   }
 
   sendReport(to: readonly string[], report: NodeReport): void {
+    let message = { kind: "report", report } as const;
+    let payload = encodeControl(message);
     // With very many shards and nodes the report may be too large. It fits without loads and links.
-    const message = { kind: "report", report: fits(report) ? report : { ...report, loads: [], links: [] } } as const;
-    const payload = encodeControl(message);
+    if (payload === undefined || payload.length + envelope.length > controlBytesMax) {
+      message = { kind: "report", report: { ...report, loads: [], links: [] } };
+      payload = encodeControl(message);
+    }
     const relayed = this.peers().flatMap(({ name, through }) => (through === undefined ? [] : [name]));
     for (const name of to) {
       if (relayed.includes(name)) this.#send(name, message);
