@@ -263,6 +263,8 @@ export class Coordinator implements TransactionRunner {
     const untilMs = clock.monotonicMs() + this.#limits.requestMs / 2;
     const isPreparedHere = found.state === "prepared";
     if (await completeAbandoned(found, { steps: this.#steps, clock, random, untilMs, isPreparedHere })) return;
+    // Another node may have completed it meanwhile, so that no shard knows its decision any more.
+    if (findInProgress(this.#steps, id) === undefined) return;
     const code = this.#steps.isLeaderless(found.participants) ? "NOQUORUM" : "OVERLOADED";
     throw new QuipuError(code, `shards of transaction ${id} do not answer; try again`);
   }

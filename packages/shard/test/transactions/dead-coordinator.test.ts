@@ -100,10 +100,9 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
   });
 });
 
-test("a retry gets its reply at once if the first coordinator completes the transaction that it takes over", async () => {
-  const shards = testShards(keys.length);
+/** Returns a coordinator whose questions about a transaction arrive when all shards have forgotten it. */
+function askingLate(shards: TestShards): Coordinator {
   const { clock } = shards;
-  // The retry's questions arrive when all shards have forgotten the transaction.
   const handler = (shard: number): ShardHandler => {
     const inner = shards.handler(shard);
     const submit: ShardHandler["submit"] = (caller, tag, request) => {
@@ -113,13 +112,29 @@ test("a retry gets its reply at once if the first coordinator completes the tran
     };
     return { submit, machine: inner.machine, stampNowMs: () => inner.stampNowMs() } as ShardHandler;
   };
-  const coordinator = new Coordinator({
+  return new Coordinator({
     shards: { map: shards.map, handler },
     clock,
     random: new SeededRandom(1),
     identity: { node: 1, incarnation: 1 },
     protocol: "three",
   });
+}
+
+test("an operator can resolve a transaction that ends by itself meanwhile", async () => {
+  const shards = testShards(keys.length);
+  const coordinator = askingLate(shards);
+  const ignore = (): void => undefined;
+  coordinator.run(addToAll, ignore, ignore);
+  await pass(shards, 50);
+  const resolved = coordinator.resolve(coordinator.list(1)[0]?.id ?? "").catch(String);
+  await pass(shards, 1_000);
+  expect(await resolved).toBeUndefined();
+});
+
+test("a retry gets its reply at once if the first coordinator completes the transaction that it takes over", async () => {
+  const shards = testShards(keys.length);
+  const coordinator = askingLate(shards);
   const once = { type: "once", id: bytes("order"), retentionMs: 60_000, bornAtMs: null, command: addToAll } as const;
   const replies: unknown[] = [];
   const note = (reply: unknown): void => void replies.push(reply);
