@@ -28,7 +28,13 @@ export { drawCluster } from "./bootstrap/protocol.ts";
 export { BootstrapResponder, type BootstrapResponderOptions } from "./bootstrap/responder.ts";
 export type { ReachedPeer } from "./peers/control-channel.ts";
 export type { ClusterOptions, ControlPaces, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
-export { type NodeReport, type ProcessUsage, type StoppedReplica, stoppedReplicas } from "./peers/node-report.ts";
+export {
+  type NodeReport,
+  type ProcessUsage,
+  type ScanReport,
+  type StoppedReplica,
+  stoppedReplicas,
+} from "./peers/node-report.ts";
 export { isLogBeginning } from "./logs/log-beginning.ts";
 export { clusterWalDirectory, isUsed } from "./logs/node-wal.ts";
 export { logStartAbove } from "./logs/stored-state.ts";

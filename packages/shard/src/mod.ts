@@ -54,6 +54,7 @@ export { storeVoided, VoidedCommands, voidedKey } from "./replica/voided-command
 export {
   type AddRequest,
   type Caller,
+  type CallerClient,
   type RequestHandler,
   type HandlerRequest,
   machinesOf,

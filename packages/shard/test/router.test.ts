@@ -359,7 +359,7 @@ describe("whole databases", () => {
     for (let number = 0; number < 200; number++) add(caller, 0, `key:${number}`);
     await shards.clock.settle();
     const handlers = [[0, 3], [1], [4, 2]].map((asked) =>
-      router.askingOnly(() => ({
+      router.askingOnly(() => () => ({
         slots: asked.map((shard) => shards.map.slotsOf(shard)).reduce((all, own) => all.with(own)),
       })),
     );
@@ -389,7 +389,7 @@ describe("whole databases", () => {
     }
     expect([told.length, new Set(told).size]).toEqual([200, 200]);
     // A node that leads no shard reports all keys, like a replica.
-    const ofNone = router.askingOnly(() => ({ slots: undefined }));
+    const ofNone = router.askingOnly(() => () => ({ slots: undefined }));
     expect(await ask(ofNone, { type: "databaseSize", database: 0 })).toBe("0:200");
     handlers[1]?.submit(caller, 1, { type: "write", command: { type: "flush", database: 0 } });
     await shards.clock.settle();

@@ -47,8 +47,8 @@ export interface NodeReport {
   readonly differing?: readonly string[] | undefined;
   /** The names of the controllers that have been failing for a minute or more. Absent if there are none. */
   readonly failing?: readonly string[] | undefined;
-  /** The time for which Redis Cluster clients have been scanning the node's keys. Absent if none is. */
-  readonly scanAgeMs?: number | undefined;
+  /** Absent until the node serves Redis Cluster clients. */
+  readonly scans?: ScanReport | undefined;
   /** The node's load. Absent until the node serves. */
   readonly work?: WorkReport | undefined;
   /** The address of the node's RESP server. `http` is that of its HTTP server. */
@@ -152,7 +152,13 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
   chainVersionsReached: count.optional(),
   links: z.array(z.string()).max(clusterNodesMax).optional(),
   differing: z.array(z.string().max(64)).max(64).optional(),
-  scanAgeMs: amount.optional(),
+  scans: z
+    .object({
+      ageMs: amount.optional(),
+      shards: z.array(count).max(shardsMax),
+      scanners: z.array(z.tuple([count, count])),
+    })
+    .optional(),
   failing: z.array(z.string().max(64)).max(64).optional(),
   work: workReportSchema.optional(),
   resp: address,
@@ -161,6 +167,16 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
   labels: z.array(z.string().max(128)).max(labelsMax).optional(),
   cluster: address.optional(),
 });
+
+/** What other nodes need to know so that Redis Cluster clients miss no key when they scan each master. */
+export interface ScanReport {
+  /** The time for which clients have been scanning the node's keys. Absent if none is. */
+  readonly ageMs?: number | undefined;
+  /** The shards of which the node takes itself to be the master. */
+  readonly shards: readonly number[];
+  /** The number of connections that list keys repeatedly, by the checksum of their host. */
+  readonly scanners: readonly (readonly [host: number, count: number])[];
+}
 
 export function cutRemarks(remarks: readonly string[]): readonly string[] {
   return remarks.slice(0, remarksMax).map((remark) => remark.slice(0, remarkLengthMax));

@@ -30,8 +30,8 @@ export interface ControlPlaneOptions
   readonly gate?: WriteGate | undefined;
   /** True while the node's data directory is missing. */
   readonly hasLostFiles: () => boolean;
-  /** See {@link NodeReport.scanAgeMs}. */
-  readonly scanAgeMs?: () => number | undefined;
+  /** See {@link NodeReport.scans}. */
+  readonly scans?: () => NodeReport["scans"];
 }
 
 /** The addresses at which a node serves clients. */
@@ -195,7 +195,7 @@ export class ControlPlane {
       differing: differing.length === 0 ? undefined : differing,
       failing: failing.length === 0 ? undefined : failing,
       labels: cluster?.labels ?? [],
-      scanAgeMs: this.#options.scanAgeMs?.(),
+      scans: this.#options.scans?.(),
       resp: reachableAt(endpoints.resp),
       http: reachableAt(endpoints.http),
       peer,

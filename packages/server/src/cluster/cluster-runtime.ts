@@ -64,7 +64,7 @@ import {
 } from "../runtime/runtime-start.ts";
 import { version } from "../version.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
-import { ownSlotsOf, redisClusterOf } from "./redis-cluster.ts";
+import { mastersOf, redisClusterOf } from "./redis-cluster.ts";
 import { ScanCoverage } from "./scan-coverage.ts";
 
 /** The interval at which a node notes of which slots it is the master. */
@@ -109,7 +109,7 @@ class ClusterRuntime implements NodeRuntime {
       isExternalLog: this.#externalLog !== undefined,
       node: () => this.#node,
       hasLostFiles: () => options.watch.lost !== undefined,
-      scanAgeMs: () => this.#scans?.coverage.scanAgeMs,
+      scans: () => this.#scans?.coverage.report,
       onWaiting: (text) => this.#wait(text),
       waitingFor: () => this.#obstacle,
     });
@@ -297,15 +297,24 @@ class ClusterRuntime implements NodeRuntime {
     const { clock } = this.#options.ports;
     const coverage = new ScanCoverage({
       clock,
-      ownSlots: () => ownSlotsOf(this.redisCluster() as RedisClusterView),
-      reports: () => peers.peers.flatMap(({ name, reachable }) => (reachable ? (peers.reports.get(name) ?? []) : [])),
+      self: this.#name,
+      shards: () => mastersOf(this.redisCluster() as RedisClusterView, this.#node?.openShards?.map.shards ?? []),
+      reports: () =>
+        new Map(
+          peers.peers.flatMap(({ name, reachable }) => {
+            const scans = peers.reports.get(name)?.scans;
+            return reachable && scans !== undefined ? [[name, scans]] : [];
+          }),
+        ),
       tellOthers: () => peers.sendReport(true),
     });
     const task = { name: "scan coverage", intervalMs: masterCheckMs, reconcile: () => coverage.check() };
     this.#scans = { coverage, checks: new Controller({ clock, monitor: this.#options.monitor }, task) };
     // With one shard there is no router, and only one master.
     return this.#start.derived((handler) =>
-      handler instanceof Router ? handler.askingOnly((operation) => coverage.coverageOf(operation)) : handler,
+      handler instanceof Router
+        ? handler.askingOnly((client) => (operation) => coverage.coverageOf(operation, client))
+        : handler,
     );
   }
 

@@ -12,6 +12,7 @@ import {
   type RedisClusterView,
   type SlotInterval,
 } from "../resp/base/cluster-view.ts";
+import type { MasteredShard } from "./scan-coverage.ts";
 
 /** The slots and the leader of a shard, as far as this node knows. */
 export interface ShardLeadership {
@@ -90,7 +91,11 @@ function clusterNode(cluster: number, { name, report }: KnownNode, isOnline: boo
   return [{ name, id, ...report.cluster, isOnline, position: report.appliedPosition }];
 }
 
-/** Returns the slots of which this node is announced as master. */
-export function ownSlotsOf(view: RedisClusterView): SlotSet {
-  return SlotSet.of(new RedisClusterRoles(view).rangesOf(view.self).map(({ first, last }) => [first, last]));
+/** Returns the announced master of each shard. `numbers` are those of the view's shards, in their order. */
+export function mastersOf(view: RedisClusterView, numbers: readonly number[]): readonly MasteredShard[] {
+  return new RedisClusterRoles(view).shards.map(({ shard: { ranges }, master }, at) => ({
+    shard: numbers[at] ?? 0,
+    slots: SlotSet.of(ranges.map(({ first, last }) => [first, last])),
+    master: master?.name,
+  }));
 }

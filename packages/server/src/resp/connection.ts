@@ -468,6 +468,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   #closed(): void {
+    this.client.isClosed = true;
     this.server.users.connections.assign(this.#socket, undefined);
     if (this.server.scriptQueue.leave(this)) {
       this.pendingOrdered -= 1;
@@ -653,6 +654,7 @@ function newClient(server: ServerServices, socket: ClientStream, id: number): Cl
     address: `${socket.remoteAddress ?? ""}:${socket.remotePort ?? 0}`,
     localAddress: `${socket.localAddress ?? ""}:${socket.localPort ?? 0}`,
     connectedAtMs: nowMs,
+    isClosed: false,
     lastActiveAtMs: nowMs,
     name: "",
     libraryName: "",

@@ -115,7 +115,7 @@ export const hotPathStarted = 1;
 const hotPathHeld = 2;
 
 /** The part of the connection that the fast path needs. */
-export interface HotConnection extends RespConnection, Caller {
+export interface HotConnection extends RespConnection, Omit<Caller, "client"> {
   pendingOrdered: number;
   mayWrite(): boolean;
   read(operation: ReadOperation, tag: number): boolean;

@@ -11,6 +11,15 @@ import type { Command, CounterMachine, OutcomeValue, ReadOperation, RunOutcome }
 import type { SearchResult, ShardSearch } from "./shard-search.ts";
 import type { RecordTimes } from "./write-times.ts";
 
+/** The connection of a caller. */
+export interface CallerClient {
+  /** The client's `host:port`. */
+  readonly address: string;
+  /** On the monotonic clock. */
+  readonly connectedAtMs: number;
+  readonly isClosed: boolean;
+}
+
 /**
  * The receiver of replies: a connection, an HTTP request, or an embedded call. `tag` is a 32-bit integer that the
  * caller chooses for each request, and gets back with the reply. The methods are called in the middle of a record, so
@@ -22,6 +31,8 @@ export interface Caller {
    * written long after it was submitted, so the name must not change while one is in progress.
    */
   user?: string | undefined;
+  /** Decides which keys a listing covers for a Redis Cluster client. */
+  readonly client?: CallerClient | undefined;
   /** The router's state for this caller. Only the router uses it. */
   routing?: object | undefined;
   /**

@@ -81,6 +81,10 @@ export class ReplyQueue implements Caller {
     return this.#caller.user;
   }
 
+  get client(): Caller["client"] {
+    return this.#caller.client;
+  }
+
   get owner(): ReplyQueueOwner {
     return this.#owner;
   }

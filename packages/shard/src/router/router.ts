@@ -76,7 +76,7 @@ import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { ScriptPipeline } from "./script-pipeline.ts";
 import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
-import { type Coverage, type KeyListing, type Spread, spreadCovered } from "./whole-operations.ts";
+import { type CoverageOf, type Spread, spreadCovered } from "./whole-operations.ts";
 
 /**
  * Submits an operation to a shard, after the caller's earlier commands. `SubmitRead` does so for a read without an
@@ -91,7 +91,7 @@ interface RouterOptions {
   readonly transactions: TransactionRunner;
   readonly clock: Pick<Clock, "endOfTurn">;
   /** Says which keys DBSIZE, KEYS, SCAN and RANDOMKEY cover. If it is absent, they cover all. */
-  readonly coverageOf?: (operation: KeyListing) => Coverage;
+  readonly coverageOf?: CoverageOf;
 }
 
 const severalKeysInBatch =
@@ -125,7 +125,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
    * Returns a router to the same shards whose listings of keys cover only some of them. Redis Cluster
    * clients ask all masters and combine the replies.
    */
-  askingOnly(coverageOf: (operation: KeyListing) => Coverage): Router {
+  askingOnly(coverageOf: CoverageOf): Router {
     return new Router({ ...this.#options, coverageOf });
   }
 
@@ -539,7 +539,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     if (divided === undefined) return this.#run(replyQueue, place, command, () => undefined);
     const routes: MultiWays = {
       toEveryShard: (operations, answered) => {
-        const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(operation));
+        const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(replyQueue, operation));
         const finish = guarded(replyQueue, (answers) => {
           if (answers.some(({ outcome }) => outcome instanceof SentBack)) routes.toEveryShard(operations, answered);
           else answered(joinAnswers(answers, !operations.every(isRead), combine));
@@ -649,15 +649,15 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   #spread(replyQueue: ReplyQueue, place: number, operation: DatabaseOperation, submit: Submit): void {
-    const { requests, combine } = this.#spreadOf(operation);
+    const { requests, combine } = this.#spreadOf(replyQueue, operation);
     const join = (answers: readonly ShardAnswer[]): OutcomeValue | QuipuError =>
       joinAnswers(answers, !isRead(operation), combine);
     this.#gather(replyQueue, place, requests, submit, join, () => this.#spread(replyQueue, place, operation, submit));
   }
 
-  #spreadOf(operation: DatabaseOperation): Spread {
+  #spreadOf({ client }: Caller, operation: DatabaseOperation): Spread {
     const sizeOf = (shard: number): number => this.#sizeOf(shard, operation.database ?? 0);
-    return spreadCovered(this.#presentMap(), this.#options.coverageOf, operation, sizeOf);
+    return spreadCovered(this.#presentMap(), this.#options.coverageOf?.(client), operation, sizeOf);
   }
 
   /** Returns the number of keys as this node knows it: good enough to guess how many shards a SCAN needs. */

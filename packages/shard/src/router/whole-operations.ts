@@ -4,6 +4,7 @@
  */
 import { keySlot, type ShardMap, slotCount, type SlotRange, type SlotSet } from "@quipu/routing";
 import { type DatabaseOperation, type Operation, type OutcomeValue, scanCursor, slotOfCursor } from "@quipu/state";
+import type { CallerClient } from "../requests/caller.ts";
 import { itemsOf, numberOf } from "../transactions/outcome-parts.ts";
 
 export interface Spread<Request = Operation> {
@@ -21,6 +22,8 @@ export interface Coverage {
   /** Gets the cursor in the reply to a SCAN. */
   readonly onPage?: (next: number) => void;
 }
+
+export type CoverageOf = (client: CallerClient | undefined) => (operation: KeyListing) => Coverage;
 
 type Scan = Extract<DatabaseOperation, { readonly type: "scan" }>;
 

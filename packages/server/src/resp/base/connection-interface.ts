@@ -47,6 +47,7 @@ export interface ClientState {
   readonly address: string;
   readonly localAddress: string;
   readonly connectedAtMs: number;
+  isClosed: boolean;
   lastActiveAtMs: number;
   name: string;
   libraryName: string;
