@@ -1,5 +1,5 @@
 /** Shrunk scenarios in which the fuzzer has found a bug. They run with all its checks. */
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { MemoryNode } from "./fuzz/memory-node.ts";
 import { shown } from "./fuzz/reply.ts";
 import { plain, type Request, type Step } from "./fuzz/request.ts";
@@ -282,12 +282,12 @@ test.each([
   expect(failed?.failure).toBeUndefined();
 });
 
-/** Starts a node with four shards. Returns a function that sends lines to it, and resolves to the last reply. */
-async function fourShards(): Promise<(lines: readonly string[][]) => Promise<string>> {
+/** Starts a node. Returns a function that sends lines to it, and resolves to the last reply. */
+async function startShards(shards: number): Promise<(lines: readonly string[][]) => Promise<string>> {
   const node = new MemoryNode({
-    shards: 4,
+    shards,
     nowMs: startMs,
-    requestBytesMax: 300_000,
+    requestBytesMax: 3 * 1024 * 1024,
     thrown: [],
     failpoint: undefined,
   });
@@ -295,8 +295,38 @@ async function fourShards(): Promise<(lines: readonly string[][]) => Promise<str
   return async (lines) => (await node.send("admin", lines))?.map(shown).at(-1) ?? "no reply";
 }
 
-test("a transaction over shards whose holds have too many parts is refused whole", async () => {
-  const lastReply = await fourShards();
+const times = (count: number, line: (at: number) => string[]): string[][] =>
+  Array.from({ length: count }, (_, at) => line(at));
+
+describe.each([1, 4])("with %i shards", (shards) => {
+  test.each([
+    { what: "changes", fits: 67, line: (at: number) => ["APPEND", `{a}${at}`, "x"] },
+    { what: "renames", fits: 12, line: (at: number) => ["RENAME", `{a}${at}`, `{c}${at}`] },
+    {
+      what: "gives scripts",
+      fits: 6,
+      line: (at: number) => ["EVAL", "redis.call('APPEND', KEYS[1], 'x')", "2", `{a}${at}`, "c"],
+    },
+  ])("a transaction over slots that $what too many bytes is refused whole", async ({ fits, line }) => {
+    const lastReply = await startShards(shards);
+    for (const set of times(fits + 1, (at) => ["SET", `{a}${at}`, "x".repeat(250_000)])) await lastReply([set]);
+    const run = (count: number) => lastReply([["MULTI"], ["INCR", "b"], ...times(count, line), ["EXEC"]]);
+    expect(await run(fits + 1)).toMatch(/^-.*(is longer than the limit|bytes in the log)/);
+    expect(await lastReply([["STRLEN", "{a}0"]])).toBe("250000");
+    await run(fits);
+    expect(await lastReply([["INCR", "b"]])).toBe("2");
+  });
+
+  test("a transaction in one slot may change and rename more", async () => {
+    const lastReply = await startShards(shards);
+    for (const set of times(70, (at) => ["SET", `{a}${at}`, "x".repeat(250_000)])) await lastReply([set]);
+    await lastReply([["MULTI"], ...times(70, (at) => ["RENAME", `{a}${at}`, `{a}new${at}`]), ["EXEC"]]);
+    expect(await lastReply([["EXISTS", "{a}new69"]])).toBe("1");
+  });
+});
+
+test.each([1, 4])("with %i shards, a transaction whose holds have too many parts is refused whole", async (shards) => {
+  const lastReply = await startShards(shards);
   const amounts = Array.from({ length: 128 }, (_, at) => ["ADD", `k${at}`, "1"]).flat();
   const ids = Array.from({ length: 9 }, (_, at) => `hold${at}`);
   const holds = ids.map((id) => ["Q.HOLD", id, "60000", ...amounts]);
@@ -308,7 +338,7 @@ test("a transaction over shards whose holds have too many parts is refused whole
 });
 
 test("a transaction whose steps run out between two parts of a command is refused, and not tried again", async () => {
-  const lastReply = await fourShards();
+  const lastReply = await startShards(4);
   // Both slots are on the shard of `a`. Each repetition reads the whole hold, which costs steps because it is large.
   const amounts = ["a", "e"].flatMap((tag) => ["ADD", `{${tag}}`.padEnd(40_000, "x"), "1"]);
   const hold = ["Q.HOLD", "a", "60000", ...amounts];
@@ -319,7 +349,7 @@ test("a transaction whose steps run out between two parts of a command is refuse
 });
 
 test("amounts in the slot of their hold's id do not count as parts", async () => {
-  const lastReply = await fourShards();
+  const lastReply = await startShards(4);
   const amounts = Array.from({ length: 128 }, (_, at) => ["ADD", `{a}${at}`, "1"]).flat();
   const ids = Array.from({ length: 9 }, (_, at) => `{a}hold${at}`);
   await lastReply(ids.map((id) => ["Q.HOLD", id, "60000", ...amounts]));

@@ -111,6 +111,8 @@ export class State implements EndContext, Meta {
   stayed = 0;
   /** Bytes that the outcome of the present command may still take: see {@link MachineLimits.outcomeBytesMax}. */
   outcomeBytesLeft = 0;
+  /** Bytes that the present transaction copies between slots: see {@link MachineLimits.copiedBytesMax}. */
+  copiedBytes = 0;
   /** The `resourceBits` that the sender of the current command has exhausted, and the `shortageBits`. */
   exhausted = 0;
   readonly shortageEnds: ShortageEnds = { memoryMs: 0, diskMs: 0 };

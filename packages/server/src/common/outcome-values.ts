@@ -104,6 +104,8 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.key)} has ${detail.count} open ${detail.count === 1 ? "hold" : "holds"}`;
     case "largeHash":
       return `the hash ${shown(detail.key)} has more than ${detail.max} fields, too many for one reply; read it with HSCAN`;
+    case "holdParts":
+      return `the holds of a transaction have at most ${detail.max} counters outside the slots of their ids; send fewer holds at once`;
     case "userLimit": {
       if ((detail.resources & shortageBits.disk) !== 0) {
         return "the disk of a node is nearly full, or its memory is used up, so new keys, holds and idempotency keys are refused; nothing was done. See quipu status";

@@ -108,13 +108,8 @@ const fromShards: readonly KnownDifference[] = [
   },
   {
     from: "shards",
-    subject: "Refused",
-    text: "The holds that one transaction over several shards opens, settles, releases or extends may have 1,024 counters together, not counting those in the slot of their hold's id.",
-  },
-  {
-    from: "shards",
-    subject: "Refused",
-    text: "A transaction over several shards may be refused as a whole if its reply has more than 16 MiB, if the values that it changes on one shard have more than 16 MiB, or if its `RENAME`s and scripts copy more than 3 MiB of values to one shard.",
+    subject: "Other replies",
+    text: "Each shard checks the [limits in bytes](resp.md#limits) for its own part of a transaction, with some bytes more for each command. So one that is too large for one shard may succeed on several, and one that barely fits may fail. If its reply has more than 16 MiB, it may be refused as a whole, where one shard refuses only the commands whose replies do not fit.",
     changesState: true,
     matches: ({ reply }, { isLarge }) => isLarge && fails(reply, /is longer than the limit|bytes in the log/),
   },

@@ -125,7 +125,7 @@ export function flatten(
     }
     if (holdParts > holdPartsMax) {
       throw refused(
-        `the holds of a transaction over several shards have at most ${holdPartsMax} counters outside the slots of their ids; send fewer holds at once`,
+        `the holds of a transaction have at most ${holdPartsMax} counters outside the slots of their ids; send fewer holds at once`,
       );
     }
     for (const probe of probes) operations.push(probe);

@@ -1,4 +1,5 @@
 /** The limits of the coordinators, each with its reason. */
+import { defaultLimits } from "@quipu/state";
 
 export interface CoordinatorLimits {
   /**
@@ -48,7 +49,7 @@ export interface CoordinatorLimits {
 
 export const defaultCoordinatorLimits: CoordinatorLimits = {
   keysMax: 65_536,
-  holdPartsMax: 1_024,
+  holdPartsMax: defaultLimits.holdPartsMax,
   bytesMax: 16 * 1024 * 1024,
   inFlightMax: 16_384,
   inFlightBytesMax: 256 * 1024 * 1024,

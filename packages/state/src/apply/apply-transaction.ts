@@ -13,6 +13,7 @@ import { versionAt } from "../access/version.ts";
 import { applyOperation, canBeUndone, eachKey, type Operation } from "../operations/operations.ts";
 import type { TransactionCommand } from "../record/command.ts";
 import type { Condition, Watch } from "../record/step-commands.ts";
+import { mayBeTooLarge, SpreadSize } from "./spread-size.ts";
 
 export function applyTransaction(state: State, command: TransactionCommand): OutcomeValue {
   const { operations } = command;
@@ -30,8 +31,20 @@ function attempt(state: State, command: TransactionCommand): OutcomeValue {
   if (unmet !== undefined) return refusalOfCondition(unmet);
   if (lacksScript(state, operations)) return failure("NO_SCRIPT");
   if (command.atomicity === "all" && !operations.every(canBeUndone)) return failure("INVALID_ARGUMENT");
+  if (mayBeTooLarge(state, command)) return runMeasured(state, command);
   const { outcomes, failedAt } = runOrUndo(state, operations, command.atomicity);
   return failedAt < 0 ? array(outcomes) : (outcomes[failedAt] as OutcomeValue);
+}
+
+/** Applies the operations, and rolls them back if they are too large for several shards. */
+function runMeasured(state: State, { operations, atomicity }: TransactionCommand): OutcomeValue {
+  const size = new SpreadSize(state);
+  state.journal.begin();
+  const { outcomes, failedAt } = runOperations(state, operations, atomicity, size);
+  const refusal = failedAt < 0 ? size.refusalOf(operations) : outcomes[failedAt];
+  if (refusal === undefined) state.journal.commit();
+  else state.journal.rollBack();
+  return refusal ?? array(outcomes);
 }
 
 /** Like {@link runOperations}, but if an error stops it, rolls back the changes of the earlier operations. */
@@ -57,9 +70,11 @@ export function runOperations(
   state: State,
   operations: readonly Operation[],
   atomicity: "all" | "each",
+  size?: SpreadSize,
 ): { readonly outcomes: readonly OutcomeValue[]; readonly failedAt: number } {
   const outcomes: OutcomeValue[] = [];
   for (const operation of operations) {
+    size?.note(operation);
     const outcome = applyOperation(state, operation);
     outcomes.push(outcome);
     if (outcome.type === "error" && atomicity === "all") return { outcomes, failedAt: outcomes.length - 1 };

@@ -319,6 +319,7 @@ export const keysTooLarge: OutcomeValue = textOutcome(
 function requireSmall(state: State, names: readonly KeyName[]): void {
   let bytes = 0;
   for (const name of names) if ((bytes += sizeOfKey(state, name)) > imagesBytesMax) throw new KeysTooLarge();
+  state.copiedBytes += bytes;
 }
 
 /** Steps to make KEYS and ARGV. */

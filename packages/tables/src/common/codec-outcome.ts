@@ -107,6 +107,7 @@ const detailCodec = codec.union<ErrorDetail>("type", {
   lock: [9, { name: copied, token: codec.int64 }],
   largeHash: [10, { key: copied, max: codec.varint }],
   userLimit: [11, { resources: codec.varint }],
+  holdParts: [12, { max: codec.varint }],
 });
 const optionalDetail = codec.unionOr(undefined, detailCodec);
 

@@ -86,6 +86,10 @@ export interface MachineLimits {
   readonly transactionBytesMax: number;
   /** Size of the entries that one prepared transaction changes on this shard. A larger one gets VALUE_TOO_LARGE. */
   readonly branchBytesMax: number;
+  /** Size of a transaction with the values that its RENAMEs and scripts copy between slots. */
+  readonly copiedBytesMax: number;
+  /** Slots with counters, besides that of the id, summed over the holds that one transaction names. */
+  readonly holdPartsMax: number;
   /**
    * The most that the deadline of a transaction may be ahead of log time. Its result is remembered until that deadline.
    */
@@ -137,6 +141,8 @@ export const defaultLimits: MachineLimits = {
   transactionsMax: 200_000, // 10,000 a second, each remembered until a deadline of some seconds has passed.
   transactionBytesMax: 256 * 1024 * 1024, // Sixteen of the longest possible replies.
   branchBytesMax: 16 * 1024 * 1024, // As outcomeBytesMax: they are stored with the outcomes, perhaps in one entry.
+  copiedBytesMax: 3 * 1024 * 1024, // On several shards, they are part of one command in the log.
+  holdPartsMax: 1_024, // On several shards, each is a stored entry that costs several times as much as a key.
   // More than any coordinator needs, because a shard's log time lags at first if a node with a wrong clock bootstrapped
   // it.
   transactionLifetimeMaxMs: 24 * hourMs,

@@ -33,6 +33,8 @@ export type ErrorDetail =
   | { readonly type: "lock"; readonly name: Uint8Array; readonly token: Int64 }
   /** The hash has more than `max` fields, the most that one command returns. */
   | { readonly type: "largeHash"; readonly key: Uint8Array; readonly max: number }
+  /** The holds of a transaction have more than `max` parts. */
+  | { readonly type: "holdParts"; readonly max: number }
   /** The user has reached the limit of these resources (`resourceBits`). */
   | { readonly type: "userLimit"; readonly resources: number }
   | { readonly type: "openHolds"; readonly key: Uint8Array; readonly count: number }
