@@ -32,8 +32,6 @@ export interface MergeAttemptOptions {
 const stepBytesDefault = 16 * 1024;
 /** A step is up to this much larger if clients have changed much, or wait for the frozen source. */
 const stepFactorMax = 8;
-/** The longest time for which the copy gives way after a step. Changes pile up meanwhile, and make the next one larger. */
-const giveWayMsMax = 25;
 /** The pause before a step is sent again. */
 const repeatMs = 10;
 /** An attempt ends if a step gets no answer in this many tries. */
@@ -80,7 +78,7 @@ export class MergeAttempt {
       const sendFull = async (): Promise<void> => {
         this.#refuseIfOverrun(entries);
         for (let left = entries.byteLength; left >= this.#stepBytes; left -= stepFactorMax * this.#stepBytes)
-          await this.#giveWayAfter(this.#import(entries, false));
+          await this.#import(entries, false);
       };
       await readRetained(store, machine, (entry) => entries.addRetained(entry), sendFull);
       if (await this.#catchUp(entries)) return;
@@ -125,18 +123,10 @@ export class MergeAttempt {
       this.#refuseIfOverrun(entries);
       const { isFrozen } = this.#machine;
       const isUpToDate = entries.fill((isFrozen ? stepFactorMax / 2 : 1) * this.#stepBytes);
-      if (!isUpToDate) await this.#giveWayAfter(this.#importAll(entries, false));
+      if (!isUpToDate) await this.#importAll(entries, false);
       else if (isFrozen || entries.byteLength > 0) await this.#importAll(entries, isFrozen);
       if (isUpToDate) return isFrozen;
     }
-  }
-
-  /** Waits for the steps, and then as long again. So the copy slows down when the nodes are busy, instead of their clients. */
-  async #giveWayAfter(steps: Promise<unknown>): Promise<void> {
-    const { clock } = this.#options;
-    const startMs = clock.monotonicMs();
-    await steps;
-    if (!this.#machine.isFrozen) await sleep(clock, Math.min(giveWayMsMax, clock.monotonicMs() - startMs));
   }
 
   /** The steps of one round go together. They are several if the clients change much, who then have to wait for them. */
