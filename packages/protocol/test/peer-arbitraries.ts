@@ -289,7 +289,7 @@ function rpcResponse<Body>(body: fc.Arbitrary<Body>): fc.Arbitrary<RpcResponse<B
 const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
   fc.record({
     type: fc.constant("forward"),
-    group: u32,
+    group: natural,
     term,
     rpc: rpcRequest(
       fc.oneof(
@@ -298,30 +298,30 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
       ),
     ),
   }),
-  fc.record({ type: fc.constant("forwardReply"), group: u32, rpc: rpcResponse(outcomes) }),
-  fc.record({ type: fc.constant("barrier"), group: u32, request: natural, stream: randomId }),
+  fc.record({ type: fc.constant("forwardReply"), group: natural, rpc: rpcResponse(outcomes) }),
+  fc.record({ type: fc.constant("barrier"), group: natural, request: natural, stream: randomId }),
   fc.record({
     type: fc.constant("barrierReply"),
-    group: u32,
+    group: natural,
     request: natural,
     stream: randomId,
     index: fc.option(index, { nil: undefined }),
     leader: maybeMember,
   }),
-  fc.record({ type: fc.constant("checkpointed"), group: u32, upTo: index }),
-  fc.record({ type: fc.constant("join"), group: u32 }),
+  fc.record({ type: fc.constant("checkpointed"), group: natural, upTo: index }),
+  fc.record({ type: fc.constant("join"), group: natural }),
   fc.record({
     type: fc.constant("groupMade"),
-    group: u32,
+    group: natural,
     engine: fc.constantFrom("raft", "multi-paxos"),
     members: ascendingMembers(1),
     learners: fc.constantFrom([], [0xffff_fff0 as MemberId]),
   }),
-  fc.record({ type: fc.constant("groupMadeReply"), group: u32, ready: fc.boolean() }),
-  fc.record({ type: fc.constant("groupDropped"), group: u32 }),
-  fc.record({ type: fc.constant("quiesce"), group: u32, term, attempt: positive, last: index }),
-  fc.record({ type: fc.constant("quiesceReply"), group: u32, term, attempt: positive }),
-  fc.record({ type: fc.constant("wake"), group: u32 }),
+  fc.record({ type: fc.constant("groupMadeReply"), group: natural, ready: fc.boolean() }),
+  fc.record({ type: fc.constant("groupDropped"), group: natural }),
+  fc.record({ type: fc.constant("quiesce"), group: natural, term, attempt: positive, last: index }),
+  fc.record({ type: fc.constant("quiesceReply"), group: natural, term, attempt: positive }),
+  fc.record({ type: fc.constant("wake"), group: natural }),
   fc.record({ type: fc.constant("nodeHeartbeat"), incarnation: randomId }),
   fc.record({ type: fc.constant("wallTime"), wallMs: fc.maxSafeNat() }),
   fc.record({ type: fc.constant("links"), hears: ascendingMembers(0), reaches: ascendingMembers(0) }),
@@ -399,8 +399,8 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
 ];
 
 export const peerMessages: readonly fc.Arbitrary<PeerMessage>[] = [
-  ...raftMessages.map((message) => fc.record({ type: fc.constant("raft" as const), group: u32, message })),
-  ...paxosMessages.map((message) => fc.record({ type: fc.constant("paxos" as const), group: u32, message })),
+  ...raftMessages.map((message) => fc.record({ type: fc.constant("raft" as const), group: natural, message })),
+  ...paxosMessages.map((message) => fc.record({ type: fc.constant("paxos" as const), group: natural, message })),
   ...otherMessages,
 ];
 

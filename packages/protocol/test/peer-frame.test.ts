@@ -186,7 +186,8 @@ describe("damage", () => {
 describe("hostile lengths", () => {
   const varint = (value: number): number[] =>
     value < 128 ? [value] : [(value % 128) | 128, ...varint(Math.floor(value / 128))];
-  const group = [7, 0, 0, 0];
+  const group = [7];
+  const shard = [7, 0, 0, 0];
   const stream = [1, 0, 0, 0, 0, 0];
   const counts = [peerEntriesMax, peerEntriesMax + 1, 2 ** 32, Number.MAX_SAFE_INTEGER];
 
@@ -243,7 +244,7 @@ describe("hostile lengths", () => {
   });
 
   test.each(counts)("%d state hashes in a few bytes", (count) => {
-    const body = [...group, 1, 0, 0, 0, 1, ...varint(count), 5, 1, 2, 3, 4, 5, 6, 7, 8];
+    const body = [...shard, 1, 0, 0, 0, 1, ...varint(count), 5, 1, 2, 3, 4, 5, 6, 7, 8];
     expect(decodePeerFrame(forged(41, Uint8Array.from(body)))).toBeUndefined();
   });
 
@@ -253,7 +254,7 @@ describe("hostile lengths", () => {
   ])("positions of state hashes that are %s", (_name, first, second) => {
     const hash = [1, 2, 3, 4, 5, 6, 7, 8];
     const body = (other: number): Uint8Array =>
-      Uint8Array.from([...group, 1, 0, 0, 0, 1, 2, first, ...hash, other, ...hash]);
+      Uint8Array.from([...shard, 1, 0, 0, 0, 1, 2, first, ...hash, other, ...hash]);
     expect(decodePeerFrame(forged(41, body(second)))).toBeUndefined();
     expect(decodePeerFrame(forged(41, body(first + 1)))).toBeDefined();
   });
@@ -371,7 +372,7 @@ describe("limits of the encoder", () => {
     ["cluster", { ...framed(forward), cluster: 2 ** 48 }],
     ["from nobody", { ...framed(forward), from: id(0) }],
     ["to nobody", { ...framed(forward), to: id(2 ** 32) }],
-    ["group", framed({ ...forward, group: 2 ** 32 })],
+    ["group", framed({ ...forward, group: 2 ** 53 })],
     ["ticket", framed({ ...forward, rpc: { ...call, ticket: 2 ** 48 } })],
     ["sequence 0", framed({ ...forward, rpc: { ...call, sequence: 0 } })],
     ["sequence, broken", framed({ ...forward, rpc: { ...call, sequence: 1.5 } })],

@@ -15,7 +15,7 @@ export const frameHeaderBytes = 48;
 /** Fills the last sector. Non-zero, so that a last sector whose content is all zero is not all zero on disk. */
 export const paddingByte = 0xa5;
 
-/** Entry header: length u32, kind u32, group u32, index u64, CRC-32 u32. */
+/** Entry header: length u32, kind u8, group u56 (its upper 24 bits first), index u64, CRC-32 u32. */
 export const entryHeaderBytes = 24;
 
 /** The kinds of entries. These numbers are on disk: never reuse one. */
@@ -172,8 +172,8 @@ export function forEachEntry(
     const payload = bytes.subarray(payloadAt, payloadAt + length);
     if (checkEntries && crc32(payload) !== view.getUint32(position + 20, true)) return false;
     onEntry({
-      kind: view.getUint32(position + 4, true),
-      group: view.getUint32(position + 8, true),
+      kind: view.getUint8(position + 4),
+      group: (view.getUint32(position + 4, true) >>> 8) * 0x1_0000_0000 + view.getUint32(position + 8, true),
       index: view.getUint32(position + 12, true) + view.getUint32(position + 16, true) * 0x1_0000_0000,
       payload,
     });

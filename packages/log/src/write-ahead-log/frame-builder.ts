@@ -45,8 +45,8 @@ export class FrameBuilder {
     if (end > this.#bytes.length) this.#grow(end);
     const view = this.#view;
     view.setUint32(at, payload.length, true);
-    view.setUint32(at + 4, kind, true);
-    view.setUint32(at + 8, group, true);
+    view.setUint32(at + 4, kind | (Math.floor(group / 0x1_0000_0000) << 8), true);
+    view.setUint32(at + 8, group >>> 0, true);
     view.setUint32(at + 12, index >>> 0, true);
     view.setUint32(at + 16, Math.floor(index / 0x1_0000_0000), true);
     // Checksum the caller's bytes before the copy, so that it also covers the copying.

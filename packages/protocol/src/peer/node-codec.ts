@@ -95,7 +95,7 @@ const serviceOutcome = checked(
 
 const groupMade = checkedMessage<GroupMade>(
   "groupMade",
-  { group: u32, engine: oneOf(groupEngines), members, learners: members },
+  { group: varint, engine: oneOf(groupEngines), members, learners: members },
   ({ members: voters, learners }) => {
     if (voters.length === 0 || voters.length > votersMax) return `a group with ${voters.length} members`;
     const isWrong = voters.length + learners.length > membersMax || learners.some((id) => voters.includes(id));
@@ -166,25 +166,25 @@ const diskAge = { starts: positive, tag: randomId, frames: varint };
 
 /** The tags are frame types, from 32 on. */
 export const nodeCodec: codec.Union<NodeMessage> = codec.union<NodeMessage>("type", {
-  forward: [32, { group: u32, term, rpc: rpcRequest(forwardedOperation) }],
-  forwardReply: [33, { group: u32, rpc: rpcResponse(forwardOutcome) }],
-  barrier: [34, { group: u32, request: varint, stream: randomId }],
+  forward: [32, { group: varint, term, rpc: rpcRequest(forwardedOperation) }],
+  forwardReply: [33, { group: varint, rpc: rpcResponse(forwardOutcome) }],
+  barrier: [34, { group: varint, request: varint, stream: randomId }],
   barrierReply: [
     35,
-    { group: u32, request: varint, stream: randomId, index: codec.optional(index), leader: maybeMember },
+    { group: varint, request: varint, stream: randomId, index: codec.optional(index), leader: maybeMember },
   ],
-  checkpointed: [36, { group: u32, upTo: index }],
-  join: [37, { group: u32 }],
+  checkpointed: [36, { group: varint, upTo: index }],
+  join: [37, { group: varint }],
   snapshotRequest: [38, snapshotRequest],
   snapshotChunk: [39, snapshotChunk],
   snapshotRefused: [40, { shard: u32, transfer: randomId, reason: oneOf(["busy", "unavailable"]) }],
   stateHash: [41, { shard: u32, incarnation: u32, featureLevelMax: featureLevel, hashes }],
   groupMade: [42, groupMade],
-  groupMadeReply: [43, { group: u32, ready: flag }],
-  groupDropped: [44, { group: u32 }],
-  quiesce: [45, { group: u32, term, attempt: positive, last: index }],
-  quiesceReply: [46, { group: u32, term, attempt: positive }],
-  wake: [47, { group: u32 }],
+  groupMadeReply: [43, { group: varint, ready: flag }],
+  groupDropped: [44, { group: varint }],
+  quiesce: [45, { group: varint, term, attempt: positive, last: index }],
+  quiesceReply: [46, { group: varint, term, attempt: positive }],
+  wake: [47, { group: varint }],
   nodeHeartbeat: [48, { incarnation: randomId }],
   links: [49, { hears: members, reaches: members }],
   stored: [60, { shard: u32, upTo: varint, isServing: flag }],

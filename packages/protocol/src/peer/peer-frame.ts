@@ -95,7 +95,7 @@ export function encodePeerFrame(frame: PeerFrame): Uint8Array {
 function writeOfGroup<Message>(writer: ByteWriter, core: codec.Union<Message>, group: number, message: Message): void {
   const { tag, body } = core.variantOf(message);
   writer.u8(tag);
-  codec.u32.write(writer, group);
+  codec.varint.write(writer, group);
   body.write(writer, message);
 }
 
@@ -146,8 +146,8 @@ function readAddresses(reader: ByteReader): Omit<PeerFrame, "message"> {
 function readMessage(reader: ByteReader): PeerMessage {
   const type = reader.u8();
   const raft = raftCodec.variantWithTag(type);
-  if (raft !== undefined) return { type: "raft", group: reader.u32(), message: raft.body.read(reader) };
+  if (raft !== undefined) return { type: "raft", group: codec.varint.read(reader), message: raft.body.read(reader) };
   const paxos = paxosCodec.variantWithTag(type);
-  if (paxos !== undefined) return { type: "paxos", group: reader.u32(), message: paxos.body.read(reader) };
+  if (paxos !== undefined) return { type: "paxos", group: codec.varint.read(reader), message: paxos.body.read(reader) };
   return (nodeCodec.variantWithTag(type) ?? refuse(`type ${type}`)).body.read(reader);
 }

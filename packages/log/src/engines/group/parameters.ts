@@ -43,7 +43,7 @@ export function decodeGroupParameters(text: string): GroupParameters {
 
 function parametersFault(value: { readonly [Name in keyof GroupParameters]?: unknown }): string | undefined {
   const { group, members, learners = [], after } = value;
-  if (!isWhole(group, 1, u32Max)) return "the group number is invalid";
+  if (!isWhole(group, 1, Number.MAX_SAFE_INTEGER)) return "the group number is invalid";
   if (after !== undefined && !isWhole(after, 0, Number.MAX_SAFE_INTEGER)) return "the start position is invalid";
   if (!Array.isArray(members) || members.length > votersMax) return "the list of members is invalid";
   if (!Array.isArray(learners) || members.length + learners.length > membersMax)
