@@ -115,3 +115,10 @@ test("warnings of rules are events, too, and can be all that a client gets", asy
   await until(() => prefix.events.length === 2 && key.events.length === 2);
   expect(prefix.changes).toEqual(["seats:1=20"]);
 });
+
+test.each(["0:0,10923:1", `0:${2 ** 52}`])("a client may come back at the position %s", async (position) => {
+  const stream = await watch("prefix=page:", adminSecret, `${position}@1`);
+  await until(() => stream.events.length > 0);
+  expect(stream.events[0]?.event).toBe("gap");
+  stream.close();
+});

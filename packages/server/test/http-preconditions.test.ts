@@ -32,6 +32,11 @@ const read = (headers?: Headers): Promise<HttpReply> => http.send("GET", url, un
 const versionOf = ({ body }: HttpReply): string => String(body?.["version"]);
 
 describe("If-Match", () => {
+  test("a version from after many splits and merges is understood", async () => {
+    await put("1");
+    expect((await put("2", { "if-match": `"${2 ** 52}-1"` })).status).toBe(412);
+  });
+
   test.each([
     ["nginx", (version: string) => `W/"${version}"`],
     ["Apache", (version: string) => `"${version}-gzip"`],

@@ -178,6 +178,12 @@ describe("read modes", () => {
     expect(await caller.take("$1\r\n3\r\n")).toBe("$1\r\n3\r\n");
   });
 
+  test("a position may be that of a cluster that has split and merged for years", async () => {
+    const caller = await (await openTestServer()).client();
+    expect(await caller.ask(`Q.READMODE session 0:1-0,2000000000:${2 ** 52}-0`)).toBe("+OK\r\n");
+    expect(await caller.ask(`Q.READMODE session ${2 ** 53}`)).toMatch(/^-ERR/);
+  });
+
   test("malformed modes are refused", async () => {
     const { client } = await openTestServer();
     const caller = await client();

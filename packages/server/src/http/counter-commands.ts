@@ -293,7 +293,7 @@ interface Precondition {
 }
 
 /** Matches one of our tags, perhaps with an encoding that a proxy has appended. */
-const ourTag = /^(\d{1,15})-(\d{1,9})(?:-(?:gzip|br|zstd|deflate))?$/;
+const ourTag = /^([1-8]?\d{1,15})-(\d{1,9})(?:-(?:gzip|br|zstd|deflate))?$/;
 /** Matches a list of tags (RFC 9110 §8.8.3), which may have empty elements. */
 const tagList = /^[\t ]*(?:(?:W\/)?"[^"]*"[\t ]*)?(?:,[\t ]*(?:(?:W\/)?"[^"]*"[\t ]*)?)*$/;
 

@@ -25,7 +25,7 @@ const retryMs = 1_000;
 /** The number of events written to the socket at once. The next ones follow when the client has read them. */
 const eventsAtOnce = 100;
 
-const position = z.string().regex(/^\d{1,4}:\d{1,15}(,\d{1,4}:\d{1,15})*(@[0-9a-f]{1,12})?$/);
+const position = z.string().refine((text) => parsePositions(text) !== undefined, "not the id of an event");
 
 const query = z
   .strictObject({

@@ -105,7 +105,7 @@ export function parsePositions(text: string): EventPosition | undefined {
   const [, parts = "", cluster] = /^([^@]*)(?:@([0-9a-f]{1,12}))?$/.exec(text) ?? [];
   const runs: SlotRun[] = [];
   for (const part of parts.split(",")) {
-    const match = /^(\d{1,5}):(\d{1,15})$/.exec(part);
+    const match = /^(\d{1,5}):([1-8]?\d{1,15})$/.exec(part);
     if (match === null) return undefined;
     runs.push({ first: Number(match[1]), position: Number(match[2]) });
   }

@@ -31,7 +31,7 @@ function readModeFrom(args: CommandArguments): ReadMode {
  */
 function positionAt(args: CommandArguments, index: number): Lsn | ShardPositions {
   const parts = textAt(args, index).split(",");
-  const matches = parts.map((part) => /^(?:(\d{1,4}):)?(\d{1,15})(?:-\d{1,15})?$/.exec(part));
+  const matches = parts.map((part) => /^(?:(\d{1,10}):)?([1-8]?\d{1,15})(?:-\d{1,15})?$/.exec(part));
   const [first] = matches;
   if (parts.length === 1 && first?.[1] === undefined && first?.[2] !== undefined) return lsn(Number(first[2]));
   return new Map(
