@@ -81,7 +81,7 @@ async function start(nodes = 1) {
       await cluster.until(() => [node.shards, node.topology].every((each) => each?.map?.endOf(shard) !== undefined));
     },
     split: async (shard: number, slot: number, isPlanned = false): Promise<void> => {
-      const child = node.shards.map.nextShard;
+      const child = node.topology?.map?.nextShard ?? 0;
       await during(cluster, requestSplit(node, shard, SlotSet.of([[slot, slot]]), isPlanned));
       await cluster.until(() => node.topology?.map?.shards.includes(child) === true);
     },
@@ -185,6 +185,27 @@ test("restores and histories follow a key through splits and merges in any order
   expect((await files.catalog()).clusters.get("7")?.map(({ id }) => id)).toEqual([first, before, after]);
 });
 
+test("the archive follows shards with high numbers, and drops those that its oldest backup has forgotten", async () => {
+  const { add, archive, backUp, cluster, files, merge, node, place, restore, split } = await start();
+  const [settle, high] = [archive(), 2_000_000_000];
+  await cluster.result(node.topology?.changeMap((map) => map.with({ nextShard: high })));
+  await split(0, 7);
+  await merge(1, high);
+  await settle();
+  await cluster.result(node.topology?.changeMap((map) => map.forget(1)));
+  const { description } = await files.open(await backUp());
+  await add();
+  await settle();
+  expect(await restore()).toMatchObject({ shards: [0, high], next: 3 });
+  const archived = new ArchiveFiles({ ...place, cluster: "7" });
+  await archived.trim(description);
+  await split(0, 8);
+  await settle();
+  expect(await place.blobs.list("log/7/shard-1/")).toEqual([]);
+  expect(JSON.stringify(await archived.sink(1).readReaches())).not.toContain('"shard":1,');
+  expect(await restore()).toMatchObject({ shards: [0, high, high + 1], next: 3 });
+});
+
 test("an ONLYUP counter jumps above the numbers that the target of a later merge has given out", async () => {
   const { add, archive, cluster, key, merge, node, restore } = await start();
   const settle = archive();
@@ -246,7 +267,8 @@ test("a standby that has missed the end of the source's log goes on with the tar
 });
 
 test("a recovery combines directories from before and after a merge", async () => {
-  const { add, cluster, key, merge } = await start(3);
+  const { add, cluster, key, merge, node: first } = await start(3);
+  await cluster.result(first.topology?.changeMap((map) => map.with({ nextShard: 2_000_000_000 })));
   const copyOf = (node: number) => {
     const disk = cluster.host(node).disk.crash("all");
     return { disk, store: storeOn(disk) };

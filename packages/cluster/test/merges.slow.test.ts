@@ -232,6 +232,92 @@ test("an external service does not keep the records of a merged shard, and a nod
   cluster.allFine();
 });
 
+/** Starts a cluster of two shards that remembers one merge, and whose next shard gets the number `nextShard`. */
+async function forgetful(nodes: number, initialEngine: string, nextShard: number): Promise<PlacedCluster> {
+  const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
+  const settings = { wal, merges: { keepMs: 200, rememberedMax: 1 } };
+  const cluster = new PlacedCluster(nodes, { shards: 2, initialEngine, settings });
+  cluster.isAlone = nodes === 1;
+  await cluster.startAll();
+  await cluster.result(cluster.host(1).up.topology?.changeMap((map) => map.with({ nextShard })));
+  return cluster;
+}
+
+/** Splits a new shard off `shard`, merges `shard` into it, and resolves to its number. */
+async function renumber(cluster: PlacedCluster, shard: number, clients: readonly Counting[]): Promise<number> {
+  const { up } = cluster.host(1);
+  const { child = 0 } = (await cluster.result(requestSplit(up, shard, SlotSet.of([[12_000, 16_383]])))) ?? {};
+  await cluster.until(() => up.topology?.map?.splits.length === 0);
+  await merge(cluster, shard, child, clients);
+  await cluster.until(() => cluster.remains(shard).length === 0 && up.topology?.map?.merged.length === 1);
+  return child;
+}
+
+test.each([
+  [1, "local"],
+  [3, "raft"],
+  [3, "multi-paxos"],
+])(
+  "%i nodes on %s split and merge shards with high numbers, and their metadata does not grow",
+  async (nodes, engine) => {
+    const cluster = await forgetful(nodes, engine, 2_000_000_000);
+    const client = new Counting(cluster, nodes, "");
+    for (let [round, shard] = [0, 1]; round < 3; round++) shard = await renumber(cluster, shard, [client]);
+    await cluster.run(500);
+    const late = cluster.host(1).up.metadata?.compareAndSet("groups/2000000000", 0, bytesOf("5"));
+    expect(await cluster.result(late)).toBe(false);
+    for (const { number, disk } of cluster.hosts) {
+      const file = Buffer.from(disk.durable("metadata/metadata") ?? []).toString("latin1");
+      // Only its child still names the forgotten shard, as its parent.
+      expect(file).not.toMatch(/(?<!shard":|shard )2000000000/);
+      expect(file).toContain("chain/2000000001");
+      cluster.crash(number);
+    }
+    await cluster.startAll();
+    const again = new Counting(cluster, 1, "");
+    again.go();
+    await cluster.until(() => again.isWhole);
+    again.check(client.rounds);
+    await expectOneState(cluster);
+    cluster.allFine();
+  },
+);
+
+test("a node that has missed a forgotten merge ends once, and then catches up and deletes the shard", async () => {
+  const cluster = await forgetful(3, "raft", 2);
+  const client = new Counting(cluster, 1, "");
+  client.go();
+  await cluster.until(() => client.isWhole);
+  await cluster.stop(3);
+  await cluster.run(3_000);
+  await renumber(cluster, await renumber(cluster, 1, [client]), [client]);
+  void cluster.start(3);
+  await cluster.until(() => cluster.host(3).fatal.length > 0);
+  expect(cluster.host(3).fatal.splice(0).map(String)).toEqual([expect.stringContaining("has missed more merges")]);
+  cluster.crash(3);
+  expect(await cluster.result(cluster.host(3).store.has(1))).toBe(true);
+  await cluster.result(cluster.start(3));
+  const late = new Counting(cluster, 3, "");
+  late.go();
+  await cluster.until(() => late.isWhole && cluster.remains(1).length === 0);
+  late.check(client.rounds);
+  await expectOneState(cluster);
+  expect(await cluster.result(cluster.host(3).store.has(1))).toBe(false);
+  cluster.allFine();
+});
+
+test("the last positions of logs are kept for splits", async () => {
+  const cluster = await started(1, 3, "local");
+  const [{ up }, client] = [cluster.host(1), new Counting(cluster, 1, "")];
+  await cluster.result(up.topology?.changeMap((map) => map.announceMerge(1, 2, 2 ** 53 - 2 ** 48 + 2)));
+  await untilMerged(cluster, 1, [client]);
+  await expect(cluster.result(requestMerge(up, 2, 0))).rejects.toThrow("too often");
+  await cluster.result(requestSplit(up, 2, SlotSet.of([[12_000, 16_383]])));
+  await cluster.until(() => (client.go(), up.topology?.map?.splits.length === 0));
+  await untilMerged(cluster, 1, [client]);
+  cluster.allFine();
+});
+
 function askForMerge(cluster: PlacedCluster, shard: number, into: number): Promise<unknown> {
   return cluster.result(Promise.resolve(mergeShards.run({ type: "mergeShards", shard, into }, leaderAdmin(cluster))));
 }

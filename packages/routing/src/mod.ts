@@ -20,6 +20,7 @@ export {
   ShardMap,
   type ShardMerge,
   type ShardSplit,
+  shardNumberMax,
   shardsMax,
   type SlotRange,
 } from "./shard-map.ts";

@@ -62,18 +62,22 @@ export interface ShardHistory {
   readonly nextShard: number;
   /** The announced splits that the ranges do not show yet, in order. */
   readonly splits: readonly ShardSplit[];
-  /** The splits that the ranges already show. */
+  /** The splits that the ranges already show, except those that made forgotten shards. */
   readonly past: readonly ShardSplit[];
   /** The announced merges that the ranges do not show yet, in order. */
   readonly merges: readonly AnnouncedMerge[];
-  /** The merges that the ranges already show. */
+  /** The latest merges that the ranges already show. */
   readonly merged: readonly ShardMerge[];
   /** The id of the latest announced merge; 0 if there never was one. */
   readonly lastMergeId: number;
+  /** The number of merges that were dropped from `merged`, and a number above those of all their sources. */
+  readonly forgotten: { readonly merges: number; readonly below: number };
 }
 
-/** The maximum number of shards. Each costs a log, and a table entry on every node; a node can hold a few hundred. */
+/** The most shards at one time. Each costs a log, and a table entry on every node; a node can hold a few hundred. */
 export const shardsMax = 1_024;
+/** The highest number of a shard. A split every second would reach it after 68 years. */
+export const shardNumberMax: number = 2 ** 31 - 1;
 
 /** The epoch of a new cluster, and of its shards. */
 export const firstEpoch = 1;
@@ -92,7 +96,9 @@ export class ShardMap implements ShardHistory {
   readonly merges: readonly AnnouncedMerge[];
   readonly merged: readonly ShardMerge[];
   readonly lastMergeId: number;
-  readonly #shardOfSlot = new Uint16Array(slotCount);
+  readonly forgotten: ShardHistory["forgotten"];
+  readonly #shardOfSlot = new Int32Array(slotCount);
+  #remembered: ReadonlySet<number> | undefined;
 
   /** Throws unless the ranges cover every slot exactly once, in order. */
   constructor(epoch: number, ranges: readonly SlotRange[], history: Partial<ShardHistory> = {}) {
@@ -104,7 +110,7 @@ export class ShardMap implements ShardHistory {
         first === next && last >= first && last < slotCount,
         `slots ${first}-${last} follow where slot ${next} is expected`,
       );
-      invariant(shard >= 0 && shard < shardsMax, `not a shard: ${shard}`);
+      invariant(shard >= 0 && shard <= shardNumberMax, `not a shard: ${shard}`);
       this.#shardOfSlot.fill(shard, first, last + 1);
       next = last + 1;
     }
@@ -118,6 +124,7 @@ export class ShardMap implements ShardHistory {
     this.merges = history.merges ?? [];
     this.merged = history.merged ?? [];
     this.lastMergeId = history.lastMergeId ?? 0;
+    this.forgotten = history.forgotten ?? { merges: 0, below: 0 };
     const numbers = [highest, ...this.splits.map(({ child }) => child)];
     invariant(this.nextShard > Math.max(...numbers), `shard ${this.nextShard} is not the next after ${numbers.join()}`);
   }
@@ -170,9 +177,44 @@ export class ShardMap implements ShardHistory {
     );
   }
 
-  /** The merge that has ended the shard, if the ranges show one. */
+  /** The merge that has ended the shard, if the ranges show one and it is not forgotten. */
   endOf(shard: number): ShardMerge | undefined {
     return this.merged.find(({ source }) => source === shard);
+  }
+
+  /** True if a merge has ended the shard, however long ago. */
+  hasEnded(shard: number): boolean {
+    return this.endOf(shard) !== undefined || this.isForgotten(shard);
+  }
+
+  /** True if the shard has ended so long ago that the map has nothing about it. */
+  isForgotten(shard: number): boolean {
+    return shard < this.forgotten.below && !this.remembered.has(shard);
+  }
+
+  /** The shards that exist, are announced, or have ended and are not forgotten. */
+  get remembered(): ReadonlySet<number> {
+    return (this.#remembered ??= new Set([
+      ...this.shards,
+      ...this.splits.map(({ child }) => child),
+      ...this.merged.map(({ source }) => source),
+    ]));
+  }
+
+  /** The number of all merges that the ranges show. */
+  get mergeCount(): number {
+    return this.forgotten.merges + this.merged.length;
+  }
+
+  /** Returns the map without the history of a shard that has ended. Returns this map if it has no such shard. */
+  forget(shard: number): ShardMap {
+    if (this.endOf(shard) === undefined) return this;
+    return this.with({
+      epochs: new Map([...this.epochs].filter(([each]) => each !== shard)),
+      past: this.past.filter(({ child }) => child !== shard),
+      merged: this.merged.filter(({ source }) => source !== shard),
+      forgotten: { merges: this.forgotten.merges + 1, below: Math.max(this.forgotten.below, shard + 1) },
+    });
   }
 
   /**
@@ -187,8 +229,8 @@ export class ShardMap implements ShardHistory {
   refusalOfSplit(shard: number, leaving: SlotSet): string | undefined {
     const refusal = this.#refusalOfChange(shard);
     if (refusal !== undefined) return refusal;
-    if (this.nextShard >= shardsMax)
-      return `a cluster has at most ${shardsMax} shards, including those that were merged`;
+    if (this.shards.length + this.splits.length >= shardsMax)
+      return `a cluster has at most ${shardsMax} shards at a time`;
     const slots = this.slotsOf(shard);
     const [missing] = leaving.without(slots).ranges;
     if (missing !== undefined) {
@@ -245,8 +287,9 @@ export class ShardMap implements ShardHistory {
   }
 
   #changed(epoch: number, ranges: readonly SlotRange[], changes: Partial<ShardHistory>): ShardMap {
-    const { epochs, nextShard, splits, past, merges, merged, lastMergeId } = this;
-    return new ShardMap(epoch, ranges, { epochs, nextShard, splits, past, merges, merged, lastMergeId, ...changes });
+    const { epochs, nextShard, splits, past, merges, merged, lastMergeId, forgotten } = this;
+    const history = { epochs, nextShard, splits, past, merges, merged, lastMergeId, forgotten };
+    return new ShardMap(epoch, ranges, { ...history, ...changes });
   }
 
   /** Returns the map with a newly announced split. {@link ShardMap.refusalOfSplit} must allow the split. */

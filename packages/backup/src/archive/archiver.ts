@@ -323,7 +323,7 @@ export class LogArchiver {
   /** A merged shard needs no leader: it gets no more changes, and each replica stores what is missing before it leaves. */
   #leads(shard: number): boolean {
     const { shards, leads } = this.#options;
-    return shards.map.endOf(shard) === undefined && leads(shard) && shards.find(shard)?.isServing === true;
+    return !shards.map.hasEnded(shard) && leads(shard) && shards.find(shard)?.isServing === true;
   }
 
   #progressOf(shard: number): Progress {

@@ -3,7 +3,9 @@
  *
  *     log/CLUSTER/shard-N/AFTER-END   a piece: the records above position AFTER, up to END. Pieces may overlap
  *     log/CLUSTER/reach/MEMBER        a reach file: up to when the shards that this member has archived are complete
+ *     log/CLUSTER/trimmed             the shard map of the oldest backup, once that map has forgotten a shard
  */
+import { fromStoredMap, isStoredMap } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { firstEpoch } from "@quipu/routing";
@@ -121,11 +123,14 @@ export class ArchiveFiles {
       reaches: async (reaches) => {
         if (reaches.length === 0) return;
         reported ??= await this.#reportedBefore(this.#reachName(member));
+        let hasGrown = false;
         for (const reach of reaches) {
           const before = reported.get(reach.shard);
           const merged = [...mergedIn([before ?? reach, reach]).values()];
+          hasGrown ||= merged.length !== before?.merged?.length;
           reported.set(reach.shard, { ...reach, last: stored.get(reach.shard) ?? before?.last, merged });
         }
+        if (hasGrown) await this.#dropForgotten(reported);
         await putPart(this.#options, this.#reachName(member), [Buffer.from(JSON.stringify([...reported.values()]))]);
       },
       readReaches: () => this.#reaches(),
@@ -220,10 +225,9 @@ export class ArchiveFiles {
     const missing: string[] = [];
     const shards = new Set([...[...description.shards, ...reaches].map(({ shard }) => shard), ...pieces.keys()]);
     const merged = mergedIn(reaches);
-    for (const { source } of description.map.merged ?? []) {
-      shards.delete(source);
-      merged.delete(source);
-    }
+    const map = fromStoredMap(description.map);
+    for (const known of [shards, merged])
+      for (const shard of known.keys()) if (map.hasEnded(shard)) known.delete(shard);
     for (const shard of merged.keys()) if (!shards.has(shard)) missing.push(lastChangesMissing(shard));
     const holes: Hole[] = [];
     const marginMs = shards.size > 1 ? clockDifferenceMsMax : 0;
@@ -330,11 +334,36 @@ export class ArchiveFiles {
     for (const name of await this.#options.blobs.list(this.#prefix)) await this.#options.blobs.remove(name);
   }
 
-  /** Removes the pieces that end at or before these positions, given by shard. Only older backups need them. */
-  async trim(positions: ReadonlyMap<number, number>): Promise<void> {
-    for (const [shard, position] of positions) {
-      for (const { name, end } of await this.#pieces(shard))
-        if (end <= position) await this.#options.blobs.remove(name);
+  /** Removes the pieces that only backups before this one need. */
+  async trim(oldest: BackupDescription): Promise<void> {
+    const map = fromStoredMap(oldest.map);
+    for (const [shard, pieces] of await this.#piecesIn("shard-")) {
+      const position = map.hasEnded(shard)
+        ? Infinity
+        : (oldest.shards.find((each) => each.shard === shard)?.position ?? -1);
+      for (const { name, end } of pieces) if (end <= position) await this.#options.blobs.remove(name);
+    }
+    if (map.forgotten.merges > 0)
+      await putPart(this.#options, `${this.#prefix}trimmed`, [Buffer.from(JSON.stringify(oldest.map))]);
+  }
+
+  /** Drops the reports of shards that even the oldest backup has forgotten. */
+  async #dropForgotten(reported: Map<number, ArchiveReach>): Promise<void> {
+    const name = `${this.#prefix}trimmed`;
+    const bytes = await this.#options.blobs.get(name);
+    let stored: unknown;
+    try {
+      stored = jsonOf([...this.#chunksOf(name, bytes)]);
+    } catch (error) {
+      // The file is missing, is damaged or has another key. The next trim writes it.
+      if (!(error instanceof QuipuError)) throw error;
+      this.#damages.delete(name);
+    }
+    if (!isStoredMap(stored)) return;
+    const map = fromStoredMap(stored);
+    for (const [shard, reach] of reported) {
+      if (map.isForgotten(shard)) reported.delete(shard);
+      else reported.set(shard, { ...reach, merged: reach.merged?.filter((each) => !map.isForgotten(each.shard)) });
     }
   }
 }
@@ -358,12 +387,6 @@ function epochIn({ map }: BackupDescription, shard: number): number {
 
 function lastChangesMissing(shard: number): string {
   return `the last changes of shard ${shard} before its merge are missing`;
-}
-
-/** Returns, by shard, the position up to which a restore of this backup needs no archive. */
-export function needlessFor({ shards, map: { merged = [] } }: BackupDescription): ReadonlyMap<number, number> {
-  const ended = merged.map(({ source }) => ({ shard: source, position: Infinity }));
-  return new Map([...shards, ...ended].map(({ shard, position }) => [shard, position]));
 }
 
 /** Returns a warning if files read from these archives were not encrypted although a key is set. */

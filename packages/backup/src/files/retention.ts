@@ -4,7 +4,7 @@
  * touched.
  */
 import { type BackupPlace, parseTime } from "../common/context.ts";
-import { ArchiveFiles, needlessFor } from "./archive-files.ts";
+import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type ListedBackup } from "./backup-files.ts";
 
 export interface Retention {
@@ -68,5 +68,5 @@ export async function removeOldest(place: BackupPlace, backups: readonly ListedB
   const kept = backups[count];
   if (count === 0 || kept === undefined) return;
   for (const { id } of backups.slice(0, count)) await new BackupFiles(place).remove(id);
-  await new ArchiveFiles({ ...place, cluster: kept.description.cluster }).trim(needlessFor(kept.description));
+  await new ArchiveFiles({ ...place, cluster: kept.description.cluster }).trim(kept.description);
 }

@@ -131,7 +131,7 @@ export class NodeBackupSource implements FollowedCluster {
   }
 
   #requirePresent(shard: number): void {
-    if (this.#options.shards.map.endOf(shard) !== undefined) throw mergedAway(shard);
+    if (this.#options.shards.map.hasEnded(shard)) throw mergedAway(shard);
   }
 
   #replica(shard: number): Replica {

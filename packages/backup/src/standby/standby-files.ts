@@ -15,7 +15,7 @@ import type { BlobStore } from "@quipu/log";
 import { filesOf, type StateStore } from "@quipu/store";
 import type { ArchiveSink } from "../archive/archiver.ts";
 import { type BackupPlace, randomBytes } from "../common/context.ts";
-import { archivedShards, ArchiveFiles, needlessFor } from "../files/archive-files.ts";
+import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, drain } from "../files/backup-files.ts";
 import {
   type BackupDescription,
@@ -121,7 +121,7 @@ export class StandbyFiles {
     }
     // From here on, keep the new copy even after a failure, since the old one may be gone.
     for (const id of await this.#files.ids()) if (id !== writer.id) await this.#files.remove(id);
-    await this.#archive(copied.cluster).trim(needlessFor(copied));
+    await this.#archive(copied.cluster).trim(copied);
     return (await this.#files.manifest(writer.id)).parts.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 

@@ -4,7 +4,7 @@
  */
 import type { ClusterShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } from "@quipu/cluster";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { keySlot, shardsMax, slotCount } from "@quipu/routing";
+import { keySlot, shardNumberMax, slotCount } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { fetchStatus } from "quipudb-client/admin";
 import { parseNodeName } from "quipudb/config/cluster-settings";
@@ -129,8 +129,8 @@ function moveCommand(): Command {
 
 function parseShard(text: string): number {
   const shard = Number(text);
-  if (/^\d+$/.test(text) && shard < shardsMax) return shard;
-  throw new InvalidArgumentError(`not the number of a shard: 0 to ${shardsMax - 1}.`);
+  if (/^\d+$/.test(text) && shard <= shardNumberMax) return shard;
+  throw new InvalidArgumentError(`not the number of a shard: 0 to ${shardNumberMax}.`);
 }
 
 function parseNames(text: string): readonly string[] {

@@ -9,6 +9,8 @@ import { lackOfRoomToMerge } from "../planner/merges.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
 const pollMs = 20;
+/** No merge lets a log jump above this. The rest of the 2^53 positions is enough for all splits that can follow. */
+const baseMax = 2 ** 53 - 2 ** 48;
 
 /** Gives all slots and keys of `shard` to the shard `into`, and ends `shard`. */
 export interface MergeShardsRequest {
@@ -32,7 +34,7 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
     const isOver = (): boolean => {
       const map = node.topology?.map;
       if (map === undefined || map.lastMergeId < id || map.merges.some((merge) => merge.id === id)) return false;
-      return map.endOf(shard) === undefined || node.shards.map.endOf(shard) !== undefined;
+      return !map.hasEnded(shard) || node.shards.map.hasEnded(shard);
     };
     // The map has a cancelled merge only for a moment, which polling would miss.
     let reason: string | undefined;
@@ -44,7 +46,7 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
     if (!(await waitUntil(clock, wait, isOver).finally(() => watch.close()))) {
       throw new QuipuError("INDOUBT", `shard ${shard} is still being merged; repeat the command to wait for the end`);
     }
-    if (node.shards.map.endOf(shard) !== undefined)
+    if (node.shards.map.hasEnded(shard))
       return { text: `shard ${into} has the slots of shard ${shard}, which has ended` };
     throw new QuipuError("CONFLICT", `the merge was cancelled, and nothing has changed: ${reason ?? "try again"}`);
   },
@@ -78,13 +80,16 @@ export async function requestMerge(
       return Math.max(position, segment?.jumpsTo ?? segment?.base ?? 0);
     }),
   );
+  // One more, because a jump must not look like the beginning of a log.
+  const base = firstPositionAbove(Math.max(...positions)) + 1;
+  if (base > baseMax)
+    throw new QuipuError("INVALID_ARGUMENT", "these shards were split and merged too often to be merged again");
   const map = await topology.changeMap((present) => {
     check(present);
     // Another merge may have let one of the logs jump since it was read.
     if (present.lastMergeId !== before.lastMergeId)
       throw new QuipuError("OVERLOADED", "another merge has just begun; retry");
-    // One more, because a jump must not look like the beginning of a log.
-    return present.announceMerge(source, target, firstPositionAbove(Math.max(...positions)) + 1);
+    return present.announceMerge(source, target, base);
   });
   return map.mergeOf(source) as ShardMerge;
 }

@@ -6,7 +6,7 @@
  * no answer will repeat the request.
  */
 import { namePattern, type PeerAddress } from "@quipu/core";
-import { shardsMax } from "@quipu/routing";
+import { shardNumberMax } from "@quipu/routing";
 import { z } from "zod";
 import type { AdminContext, NodeKind } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
@@ -48,8 +48,4 @@ export const addressField: z.ZodType<PeerAddress, PeerAddress> = z.object({
     .refine(mayBeNode, "no node can have this address"),
   port: z.number().int().min(1).max(65_535),
 });
-export const shardField: z.ZodType<number, number> = z
-  .number()
-  .int()
-  .min(0)
-  .max(shardsMax - 1);
+export const shardField: z.ZodType<number, number> = z.number().int().min(0).max(shardNumberMax);

@@ -13,7 +13,7 @@ export interface ClusterControllerContext extends ControllerContext {
   readonly member: MemberId;
   readonly topology: Topology;
   /** The consensus groups of this node. */
-  readonly groups: Pick<GroupEngines, "group">;
+  readonly groups: Pick<GroupEngines, "group" | "made">;
   /** The open logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   /** Returns the chain of a shard whose log is open. */

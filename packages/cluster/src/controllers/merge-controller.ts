@@ -7,14 +7,16 @@
  *   leader of the source   sends its entries to the target, and freezes it (merge-attempt.ts)
  *   both                   update the shard map
  *   every node             deletes the source a little later
+ *   leader of shard 0      lets the map forget the source, many merges later
  */
 import { nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError, type Random } from "@quipu/core";
-import type { AnnouncedMerge } from "@quipu/routing";
+import type { AnnouncedMerge, ShardMap } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import type { SnapshotPlaces } from "../backends/log-backend.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
+import { shardOfGroup } from "../metadata/group-numbers.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 import { MergeAttempt, MergeRefused } from "./merge-attempt.ts";
 
@@ -23,6 +25,8 @@ export interface MergeSettings {
   readonly stepBytes?: number;
   /** The time for which a source stays after its merge, so that slow nodes and readers get the end of its log. */
   readonly keepMs?: number;
+  /** The number of merges that the shard map keeps. */
+  readonly rememberedMax?: number;
 }
 
 export interface MergeControllerOptions extends ClusterControllerContext {
@@ -31,6 +35,8 @@ export interface MergeControllerOptions extends ClusterControllerContext {
   readonly settings?: MergeSettings | undefined;
   /** Closes the log of a merged shard, and deletes this node's part of it. */
   readonly dropLog: (shard: number) => Promise<void>;
+  /** Drops what this node has noted about the shards that the map has forgotten. */
+  readonly forget: (map: ShardMap) => Promise<void>;
   /** Undefined if the node can use no external service. */
   readonly snapshots: SnapshotPlaces | undefined;
 }
@@ -39,6 +45,10 @@ const checkIntervalMs = 100;
 /** After this many failures, a merge that is not certain yet is cancelled, because it keeps both shards from splitting. */
 const attemptsMax = 8;
 const keepMsDefault = 10_000;
+/** A node that misses more merges has to restart. Each costs about a KiB of metadata. */
+const rememberedMaxDefault = 128;
+/** Fewer are kept if they have more ranges of slots than this, which take a fifth of the room for the map. */
+const rememberedRangesMax = 8_192;
 /** A node gives up its requests to a merged shard after this time. The clients of the target wait meanwhile. */
 const unansweredMsMax = 3_000;
 
@@ -52,6 +62,8 @@ export class MergeController {
   readonly #endedMs = new Map<number, number>();
   /** The number of failed attempts of this node, by the id of the merge. */
   readonly #failures = new Map<number, number>();
+  /** The number of forgotten merges of which this node has nothing left. */
+  #forgotten = 0;
   #deleting: Promise<void> = Promise.resolve();
 
   constructor(options: MergeControllerOptions) {
@@ -79,6 +91,33 @@ export class MergeController {
     for (const merge of merges) if (merge.phase === "copying") await this.#confirmChildren(merge);
     for (const { source } of merged)
       if (!this.#loop.isClosed && this.#mayDelete(source)) await (this.#deleting = this.#delete(source));
+    if (!this.#loop.isClosed) await (this.#deleting = this.#deleteForgotten());
+    this.#forgetOldest();
+  }
+
+  #forgetOldest(): void {
+    const { topology, settings } = this.#options;
+    const merged = topology.map?.merged ?? [];
+    const [oldest] = merged;
+    if (oldest === undefined || this.#endedMs.get(oldest.source) !== Infinity) return;
+    const ranges = merged.reduce(
+      (sum, each) => sum + each.sourceSlots.ranges.length + each.targetSlots.ranges.length,
+      0,
+    );
+    if (merged.length > (settings?.rememberedMax ?? rememberedMaxDefault) || ranges > rememberedRangesMax)
+      this.#lead(0, async () => void (await topology.changeMap((map) => map.forget(oldest.source))));
+  }
+
+  /** The map no longer names these shards, so a node that was away looks for them on its disk. */
+  async #deleteForgotten(): Promise<void> {
+    const { topology, logs, groups, store, forget } = this.#options;
+    const { map } = topology;
+    if (map === undefined || map.forgotten.merges === this.#forgotten) return;
+    await forget(map);
+    for (const shard of new Set([...logs.keys(), ...groups.made().map(shardOfGroup), ...(await store.shards())]))
+      if (map.isForgotten(shard) && !this.#loop.isClosed) await this.#delete(shard);
+    for (const shard of this.#endedMs.keys()) if (map.isForgotten(shard)) this.#endedMs.delete(shard);
+    this.#forgotten = map.forgotten.merges;
   }
 
   /**
@@ -177,7 +216,7 @@ export class MergeController {
     this.#endedMs.set(shard, endedMs);
     if (endedMs === Infinity) return false;
     const agoMs = clock.monotonicMs() - endedMs;
-    const [replica, hasChangedOver] = [shards.find(shard), shards.map.endOf(shard) !== undefined];
+    const [replica, hasChangedOver] = [shards.find(shard), shards.map.hasEnded(shard)];
     // This has the end of the log archived at once. After a restart, the log is not opened again.
     const isArchived =
       replica === undefined || ((hasChangedOver || replica.machine.isFrozen) && shards.requestLeave(shard));

@@ -110,7 +110,7 @@ export class PlacementController {
     for (const [shard, view] of logs) {
       const placement = topology.placementOf(shard);
       const isInPlace = placement.isEverywhere && this.#checked.get(placement) === view.segment;
-      const hasEnded = topology.map?.endOf(shard) !== undefined;
+      const hasEnded = topology.map?.hasEnded(shard) === true;
       if (isInPlace || hasEnded || !chainOf(shard).isLeader) this.#leadsSinceMs.delete(shard);
       else await this.#loop.attempt(() => this.#advance(shard, placement, view), shard);
       if (this.#loop.isClosed) return;

@@ -80,7 +80,7 @@ export class ReplicaController {
   /** Takes the next step for one shard. Resolves to true if there may be more to do. */
   async #step(shard: number): Promise<boolean> {
     const { topology, chainOf, shards } = this.#options;
-    if (topology.map?.endOf(shard) !== undefined) return false;
+    if (topology.map?.hasEnded(shard) === true) return false;
     const placement = topology.placementOf(shard);
     const chain = chainOf(shard);
     const isWanted = this.#isWanted(placement);
@@ -145,7 +145,7 @@ export class ReplicaController {
     this.#cleared.delete(shard);
     const log = await chain.reopen(true);
     logs.get(shard)?.reopened(log);
-    if (this.#loop.isClosed || this.#options.topology.map?.endOf(shard) !== undefined) return;
+    if (this.#loop.isClosed || this.#options.topology.map?.hasEnded(shard) === true) return;
     shards.open(shard, log, () => {
       chain.follow(shards.find(shard));
       this.#follow(shard);

@@ -75,7 +75,12 @@ export class SplitController {
     if (register === undefined) return undefined;
     for (const { child } of [...register.past, ...register.splits]) if (!logs.has(child)) this.#open(child);
     shards.learn(register);
-    return register;
+    if (shards.map.forgotten.merges === register.forgotten.merges) return register;
+    // The node's own map follows change by change, and one of them is no longer known.
+    this.close();
+    const what = "this node has missed more merges of shards than the cluster remembers";
+    this.#options.onFatal(new QuipuError("CONFLICT", `${what}. This process ends; at its next start it catches up.`));
+    return undefined;
   }
 
   #hasLog(shard: number): boolean {
@@ -86,7 +91,7 @@ export class SplitController {
 
   #open(shard: number): void {
     const { open, onLog, shards, chainOf, clock, topology } = this.#options;
-    const hasEnded = (): boolean => topology.map?.endOf(shard) !== undefined;
+    const hasEnded = (): boolean => topology.map?.hasEnded(shard) === true;
     if (this.#opening.has(shard) || this.#loop?.isClosed === true || hasEnded()) return;
     const opened = open(shard);
     if (opened === undefined) return;
@@ -119,7 +124,7 @@ export class SplitController {
     for (const shard of register.shards) {
       const { topology } = this.#options;
       const { pinnedFor } = topology.placementOf(shard);
-      const isDone = register.shards.includes(pinnedFor) || register.endOf(pinnedFor) !== undefined;
+      const isDone = register.shards.includes(pinnedFor) || register.hasEnded(pinnedFor);
       if (pinnedFor === 0 || !isDone || !this.#leads(shard)) continue;
       const unpin = (now: Placement): Placement => (now.pinnedFor === pinnedFor ? { ...now, pinnedFor: 0 } : now);
       await this.#loop.attempt(() => topology.changePlacement(shard, unpin), shard);

@@ -130,6 +130,8 @@ export interface OpeningChain {
   openShard(shard: number): Promise<VirtualLog> | undefined;
   /** See {@link ShardChain.drop}. The log need not be open. */
   dropLog(shard: number): Promise<void>;
+  /** Drops what this node has noted about the shards that the map has forgotten. */
+  forget(map: ShardMap): Promise<void>;
   /** True if this node has a local copy of every chain, and can open the logs without other nodes. */
   readonly isKnown: boolean;
   /** True if the error came from an external service, and so does not indicate damage on this node. */
@@ -186,6 +188,7 @@ export async function openClusterChain(
       createLog: (shard, engine, base) => chain.createLog(shard, engine, base),
       openShard: (shard) => chain.openShard(shard),
       dropLog: (shard) => chain.dropLog(shard),
+      forget: (present) => chain.forget(present),
       isServiceError: (error) => chain.isServiceError(error),
       close: () => chain.close(),
     };
@@ -420,6 +423,17 @@ class ClusterChain {
 
   dropLog(shard: number): Promise<void> {
     return this.#chainOf(shard).drop();
+  }
+
+  async forget(map: ShardMap): Promise<void> {
+    for (const [shard, chain] of this.#shards) {
+      if (!map.isForgotten(shard) || !chain.isClosed) continue;
+      this.#shards.delete(shard);
+      this.#links.forget(shard);
+      this.#attached.topology.forget(shard);
+    }
+    await this.#numbers.renounced.forget(map);
+    await this.#numbers.floors.forget(map);
   }
 
   /** Returns the chain of a shard whose log is open. */

@@ -20,7 +20,7 @@ import type { ClusterIdentity } from "../metadata/identity.ts";
 import { OwnRegister } from "../metadata/own-register.ts";
 import { chainsIn, mapKey, metadataKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
-import type { StoredMap } from "../metadata/stored-map.ts";
+import { decodeMap } from "../metadata/stored-map.ts";
 
 interface StoredVoter {
   /** The member to which the value applies. It says nothing about other members, even earlier ones on the same disk. */
@@ -114,10 +114,10 @@ const soleMembers = new WeakMap<MetadataStore, { key: string; version: number; m
 /** Returns the members that store a segment alone. */
 function soleMembersIn(key: string, state: Uint8Array): readonly MemberId[] {
   const { registers } = decodeState(`the register ${key}`, state);
-  const map = registers.get(mapKey);
-  const { merged = [] } = map === undefined ? {} : (JSON.parse(new TextDecoder().decode(map.value)) as StoredMap);
-  // The chain of a merged shard stays in the metadata, although its log is deleted.
+  const stored = registers.get(mapKey);
+  const map = stored && decodeMap(stored.value);
+  // The chain of a merged shard stays in the metadata for a while, although its log is deleted.
   return [...chainsIn(registers)]
-    .filter(([shard]) => !merged.some(({ source }) => source === shard))
+    .filter(([shard]) => map?.hasEnded(shard) !== true)
     .flatMap(([, { segments }]) => segments.flatMap((segment) => onlyMemberOf(segment) ?? []));
 }

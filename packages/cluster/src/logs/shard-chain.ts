@@ -121,6 +121,10 @@ export class ShardChain {
     return this.#hasReplica;
   }
 
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
   get #ignoresRenounced(): boolean {
     return this.#options.clusterFailpoint === "comes-back-without-memory";
   }

@@ -15,7 +15,7 @@ import {
   type LogletName,
   type MetadataStore,
 } from "@quipu/log";
-import { shardsMax } from "@quipu/routing";
+import { type ShardMap, shardNumberMax } from "@quipu/routing";
 import { z } from "zod";
 import { OwnRegister } from "./own-register.ts";
 import { SharedRegister } from "./shared-register.ts";
@@ -24,10 +24,7 @@ import { SharedRegister } from "./shared-register.ts";
 export const metadataGroup = 1;
 /** The offset of the first group in each shard's range. It leaves room for the metadata group in the first range. */
 const firstLogGroup = 2;
-/**
- * The size of a shard's range: two million segments for its log. The ranges of all shards fill half of the 32-bit
- * numbers.
- */
+/** The size of a shard's range: two million segments for its log. The ranges of all shards end at 2^52. */
 const groupsPerShard = 2 ** 21;
 
 /** Returns the shard whose log a group stores. Not valid for the metadata group. */
@@ -41,7 +38,7 @@ export function lastGroupOf(shard: number): number {
 }
 
 function firstGroupOf(shard: number): number {
-  invariant(shard >= 0 && shard < shardsMax, `not a shard: ${shard}`);
+  invariant(shard >= 0 && shard <= shardNumberMax, `not a shard: ${shard}`);
   return shard * groupsPerShard + firstLogGroup;
 }
 
@@ -126,16 +123,29 @@ function namesIn({ segments, next }: Chain): readonly LogletName[] {
 
 /**
  * For each shard, the highest group that this node is finished with and must never create again. Stored in a register
- * of its metadata file.
+ * of its metadata file. The node is finished with all groups of a shard that has no entry and is below `endedBelow`.
  */
-export class GroupFloors extends OwnRegister<Readonly<Record<number, number>>> {
+export class GroupFloors extends OwnRegister<Readonly<Record<number, number> & { endedBelow?: number }>> {
   constructor(file: MetadataStore, key: string) {
     super(file, key, (floors) => Object.values(floors).every(Number.isSafeInteger));
   }
 
   /** Returns the shard's floor, or 0 if it has none. */
   of(shard: number): number {
-    return this.value?.[shard] ?? 0;
+    return this.value?.[shard] ?? (shard < (this.value?.endedBelow ?? 0) ? lastGroupOf(shard) : 0);
+  }
+
+  /** Durably finishes with the shards that the cluster's map has forgotten, and drops their entries. */
+  forget(map: ShardMap): Promise<void> {
+    return this.update((floors = {}) => {
+      const shards = [
+        ...map.remembered,
+        ...Object.keys(floors)
+          .map(Number)
+          .filter((shard) => shard >= map.nextShard),
+      ];
+      return { ...Object.fromEntries(shards.map((shard) => [shard, this.of(shard)])), endedBelow: map.forgotten.below };
+    });
   }
 
   /**

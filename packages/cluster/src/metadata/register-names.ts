@@ -30,6 +30,12 @@ export function placementKey(shard: number): string {
   return `replicas/${shard}`;
 }
 
+/** Returns the shard to which a register of the cluster's metadata belongs, if any. */
+export function shardOfRegister(key: string): number | undefined {
+  const shard = /^(?:chain|replicas|groups|abandoned)\/(\d+)$/.exec(key)?.[1];
+  return shard === undefined ? undefined : Number(shard);
+}
+
 /** Decodes the chains, by shard, from a node's stored copy of the registers. */
 export function chainsIn(registers: ReadonlyMap<string, Register>): ReadonlyMap<number, Chain> {
   const stored = [...registers].filter(([key]) => key.startsWith(chainKeys));

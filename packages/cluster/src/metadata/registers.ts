@@ -10,16 +10,18 @@
 import { ByteReader, ByteWriter, DecodeError, QuipuError } from "@quipu/core";
 import type { Register } from "@quipu/log";
 import { shardsMax } from "@quipu/routing";
+import { mapKey, shardOfRegister } from "./register-names.ts";
+import { decodeMap } from "./stored-map.ts";
 
 const commandFormat = 1;
 const stateFormat = 1;
 
 /**
- * The maximum number of registers: a chain, two group numbers and a placement for each shard, and a few more.
- * Exceeding it means a bug in the caller.
+ * The maximum number of registers: a chain, two group numbers and a placement for each shard, as many for those that
+ * have ended lately, and a few more. Exceeding it means a bug in the caller.
  */
-const registersMax = 4 * shardsMax + 64;
-/** A KiB for each shard, also for one that has ended, and as much again for the shard map and the rest. */
+const registersMax = 8 * shardsMax + 64;
+/** A KiB for each shard, and as much again for ended shards, the shard map and the rest. */
 const stateBytesMax = 2 * 1024 * shardsMax;
 
 export interface MetadataCommand {
@@ -72,7 +74,10 @@ export function decodeCommand(position: number, bytes: Uint8Array): MetadataComm
   });
 }
 
-/** Applies a command. Returns false, and changes nothing, if a version differs or a size limit would be exceeded. */
+/**
+ * Applies a command. Returns false, and changes nothing, if a version differs or a size limit would be exceeded. The
+ * registers of a shard are deleted when the map forgets it, and a late command cannot make them again.
+ */
 export function applyCommand(
   registers: Map<string, Register>,
   { key, expectedVersion, value, guard }: MetadataCommand,
@@ -83,8 +88,17 @@ export function applyCommand(
   const isTooMuch = registers.size >= registersMax && version === 0;
   const added = value.length - (registers.get(key)?.value.length ?? -key.length);
   if (isTooMuch || sizeOf(registers) + added > stateBytesMax) return false;
+  if (version === 0 && shardOfRegister(key) !== undefined && ofForgottenShards(registers, [key]).length > 0)
+    return false;
   registers.set(key, { version: version + 1, value });
+  if (key === mapKey) for (const each of ofForgottenShards(registers, [...registers.keys()])) registers.delete(each);
   return true;
+}
+
+function ofForgottenShards(registers: ReadonlyMap<string, Register>, keys: readonly string[]): readonly string[] {
+  const stored = registers.get(mapKey);
+  const map = stored && decodeMap(stored.value);
+  return keys.filter((key) => map?.isForgotten(shardOfRegister(key) ?? 0) === true);
 }
 
 export function encodeState({ position, logStart, registers }: MetadataState): Uint8Array {

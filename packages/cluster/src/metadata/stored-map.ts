@@ -15,6 +15,7 @@ export interface StoredMap {
   readonly merges?: readonly StoredMerge<AnnouncedMerge>[];
   readonly merged?: readonly StoredMerge<ShardMerge>[];
   readonly lastMergeId?: number;
+  readonly forgotten?: ShardMap["forgotten"];
 }
 
 type StoredMerge<Merge> = Omit<Merge, "sourceSlots" | "targetSlots"> &
@@ -25,9 +26,9 @@ interface StoredSplit extends Omit<ShardSplit, "leaving"> {
 }
 
 export function toStoredMap(map: ShardMap): StoredMap {
-  const { epoch, ranges, epochs, nextShard, splits, past, merges, merged, lastMergeId } = map;
+  const { epoch, ranges, epochs, nextShard, splits, past, merges, merged, lastMergeId, forgotten } = map;
   const stored = { epoch, ranges: ranges.map(({ shard, first, last }) => [shard, first, last] as const) };
-  if (epochs.size === 0 && splits.length === 0 && lastMergeId === 0) return stored;
+  if (epochs.size === 0 && nextShard === map.shards.length && lastMergeId === 0) return stored;
   return {
     ...stored,
     epochs: [...epochs],
@@ -35,6 +36,7 @@ export function toStoredMap(map: ShardMap): StoredMap {
     splits: splits.map(toStored),
     past: past.map(toStored),
     ...(lastMergeId > 0 && { merges: merges.map(toStoredMerge), merged: merged.map(toStoredMerge), lastMergeId }),
+    ...(forgotten.merges > 0 && { forgotten }),
   };
 }
 
@@ -62,8 +64,14 @@ export function fromStoredMap(stored: StoredMap): ShardMap {
       merges: merges.map((merge) => ({ ...merge, ...fromStoredMerge(merge) })),
       merged: merged.map(fromStoredMerge),
       lastMergeId,
+      ...(stored.forgotten && { forgotten: stored.forgotten }),
     },
   );
+}
+
+/** Decodes the value of the map's register. */
+export function decodeMap(value: Uint8Array): ShardMap {
+  return fromStoredMap(JSON.parse(new TextDecoder().decode(value)) as StoredMap);
 }
 
 function toStored(split: ShardSplit): StoredSplit {

@@ -10,6 +10,7 @@
 import { type Configuration, type CoreView, type MemberId, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
+import type { ShardMap } from "@quipu/routing";
 import {
   type ControllerMonitor,
   type ReplicaHandler,
@@ -199,7 +200,7 @@ export class ClusterNode {
         return this.topology?.map?.mergeOf(shard)?.target === shard ? 0 : (segment?.jumpsTo ?? segment?.base ?? 0);
       },
       takesPart: (shard) =>
-        this.topology?.map?.endOf(shard) === undefined && hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
+        this.topology?.map?.hasEnded(shard) !== true && hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
       isElsewhere: (shard) => !servesFromStart(this.placementOf(shard), nodeOf(backend.member)),
       isArchived: this.#options.isArchived,
       linkOf: (shard) => backend.linkOf(shard),
@@ -287,8 +288,12 @@ export class ClusterNode {
       this.#snapshots.delete(shard);
       await opening.dropLog(shard);
     };
+    const forget = (map: ShardMap): Promise<void> => {
+      this.#remoteShards?.forget(map);
+      return opening.forget(map);
+    };
     const snapshots = this.#backend?.snapshots;
-    return new MergeController({ ...context, random, store, settings: settings?.merges, dropLog, snapshots });
+    return new MergeController({ ...context, random, store, settings: settings?.merges, dropLog, forget, snapshots });
   }
 
   #followSplits(opening: OpeningChain, context: ClusterControllerContext): SplitController {

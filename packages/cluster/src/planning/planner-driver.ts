@@ -4,7 +4,7 @@
  */
 import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
-import { type ShardMap, shardsMax } from "@quipu/routing";
+import type { ShardMap } from "@quipu/routing";
 import { Controller, type ControllerContext } from "@quipu/shard";
 import { Draft, type PlannerStep } from "../planner/draft.ts";
 import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../planner/planner-input.ts";
@@ -54,7 +54,6 @@ const pauseMsMin = 5_000;
 const pauseMsMax = 300_000;
 /** The pause after a cancelled merge doubles up to this. Each attempt uses 2³⁶ of the 2⁵³ positions of the target's log. */
 const mergePauseMsMax = 86_400_000;
-const lackOfNumbers = `shards are no longer merged, because the cluster has made most of the ${shardsMax} that it can make in its life`;
 
 interface ShardMemory {
   movedMs: number;
@@ -118,16 +117,11 @@ export class PlannerDriver {
     const input = this.#input();
     if (input === undefined) return;
     const { steps, remarks } = planCluster(input, settings);
-    this.#remarks = this.#lacksNumbers ? [...remarks, lackOfNumbers] : remarks;
+    this.#remarks = remarks;
     for (const step of steps) {
       if (this.#loop.isClosed || !isInCharge()) return;
       await this.#execute(step);
     }
-  }
-
-  /** Numbers of shards are not reused, so the last ones are kept for growth. */
-  get #lacksNumbers(): boolean {
-    return (this.#options.topology.map ?? this.#options.map()).nextShard > 0.75 * shardsMax;
   }
 
   #input(): PlannerInput | undefined {
@@ -166,7 +160,7 @@ export class PlannerDriver {
         },
       ];
     });
-    const calmMs = this.#lacksNumbers ? 0 : nowMs - this.#nodes.sinceMs;
+    const calmMs = nowMs - this.#nodes.sinceMs;
     return { nodes, shards, replicas: topology.replicas, calmMs };
   }
 

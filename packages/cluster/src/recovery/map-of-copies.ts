@@ -49,6 +49,7 @@ export function mapOfCopies(known: ShardMap, claims: readonly SlotClaim[]): Shar
     splits: known.splits.filter(({ shard, epoch }) => epochs.get(shard) === epoch - 1),
     past: [...past, ...origins.filter(({ child }) => !past.some((split) => split.child === child))],
     merged: known.merged.filter(({ source }) => !epochs.has(source)),
+    forgotten: known.forgotten,
     // A cluster that has merged needs its router, even with one shard.
     lastMergeId: Math.max(known.lastMergeId, Number(owners.some(({ hasImported }) => hasImported))),
   });

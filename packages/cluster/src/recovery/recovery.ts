@@ -147,9 +147,7 @@ async function finish(
   const fresh = { state: "new", attempt: present.attempt + 1, initialMembers: [node] } as const;
   const starts = startsOf(map, (shard) => shards.find((each) => each.shard === shard)?.position ?? 0);
   // The states of merged shards go last, since their logs may have been needed for a split child.
-  for (let shard = 0; shard < map.nextShard; shard++) {
-    if (!map.shards.includes(shard) && (await store.has(shard).catch(() => true))) await store.remove(shard);
-  }
+  for (const shard of await store.shards()) if (!map.shards.includes(shard)) await store.remove(shard);
   await identity.store({ cluster, node, generation, incarnation, inherited, ...fresh, ...starts });
   // The next start would also do this, because a log under a new identity is never continued.
   await setAside(options.disk, clusterWalDirectory);

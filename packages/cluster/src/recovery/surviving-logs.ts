@@ -179,8 +179,10 @@ async function replayShards(
     const kept = { keptRecords: hashes.size, position: machine.appliedLsn, hashes };
     return { shard, storedPosition, ...replayed, ...kept, claim, machine, store, isOwn: true };
   };
+  const after = (shard: number): number =>
+    Math.min(...[...map.remembered, ...(planned?.shards ?? [])].filter((each) => each > shard));
   // Go in ascending order: the replay may reveal a split that the stored map lacks, and its child has a higher number.
-  for (let shard = 0; shard < Math.max(map.nextShard, planned?.nextShard ?? 0); shard++) {
+  for (let shard = 0; shard < Infinity; shard = after(shard)) {
     const split = map.splits.find(({ child }) => child === shard);
     const isBorn = shards.some(({ claim }) => claim.shard === split?.shard && claim.epoch >= split.epoch);
     const isPresent = isBorn || map.shards.includes(shard);

@@ -132,8 +132,14 @@ export class NodeMap {
   }
 
   learn(register: ShardMap): void {
-    if (register !== this.#register)
+    if (register !== this.#register) {
       this.#map = this.#map.learn(register).learnMerges([...register.merged, ...certainOf(register)]);
+      for (const { source } of this.#map.merged) {
+        if (!register.isForgotten(source)) continue;
+        this.#map = this.#map.forget(source);
+        this.#slotsBefore.delete(source);
+      }
+    }
     this.#register = register;
     this.#wakeMapWaiters();
     for (const { shard } of this.#map.splits) this.#followForwarder(shard);
@@ -187,7 +193,8 @@ export class NodeMap {
   /** Called when a local replica has frozen for a merge, or has got the slots of its source. */
   #merged(shard: number, merge: ShardMerge, takenBack: readonly TakenBack[]): void {
     const isSource = shard === merge.source;
-    const isNew = this.#map.epochOf(shard) < (isSource ? merge.sourceEpoch : merge.targetEpoch);
+    const isNew =
+      !this.#map.hasEnded(shard) && this.#map.epochOf(shard) < (isSource ? merge.sourceEpoch : merge.targetEpoch);
     // The record may arrive before the metadata.
     if (isNew) this.#map = this.#map.learnMerges([merge]);
     if (isNew && !this.#forwards(shard)) this.#pause(shard, takenBack);
@@ -216,7 +223,7 @@ export class NodeMap {
     const isNext = (shard: number): boolean =>
       this.#map.shards.includes(shard) && this.#map.mergeOf(shard) === merge && !this.#retiring.has(shard);
     if (!isNext(source)) return;
-    const isDone = this.#register.endOf(source) !== undefined || this.#epochHeard(target) >= merge.targetEpoch;
+    const isDone = this.#register.hasEnded(source) || this.#epochHeard(target) >= merge.targetEpoch;
     if (!this.#paused.has(source)) {
       const isFrozen = isDone || this.#epochHeard(source) >= merge.sourceEpoch;
       if (isFrozen && this.#forwards(source))
@@ -364,7 +371,7 @@ export class NodeMap {
   isUpToDate(shard: number): boolean {
     const isSame = this.#options.shardOf(shard)?.machine.epoch === this.#map.epochOf(shard);
     if (!isSame) this.#followForwarder(shard);
-    return isSame && !this.#retiring.has(shard) && this.#map.endOf(shard) === undefined;
+    return isSame && !this.#retiring.has(shard) && !this.#map.hasEnded(shard);
   }
 
   /** True if a replica or the cluster's metadata shows that the split has happened. */

@@ -219,7 +219,7 @@ export class NodeShards implements ShardSet {
   async end(shard: number): Promise<void> {
     this.#awaited.get(shard)?.();
     const { remoteShards } = this.#options;
-    const remoteShard = this.map.endOf(shard) === undefined ? remoteShards.of(shard) : remoteShards.find(shard);
+    const remoteShard = this.map.hasEnded(shard) ? remoteShards.find(shard) : remoteShards.of(shard);
     remoteShard?.close(new QuipuError("OVERLOADED", `shard ${shard} was merged into another one; retry`));
     await this.close(shard);
   }

@@ -1,6 +1,6 @@
 /**
  * A node's request handlers for the shards of which it has no replica. Each is created when it is first needed, and
- * kept until the process ends.
+ * kept until the map forgets its shard.
  */
 import { firstEpoch, type ShardMap } from "@quipu/routing";
 import {
@@ -88,6 +88,14 @@ export class RemoteShards {
   /** Returns the number of commands that a remote shard has answered so far, or 0 if it was never used. */
   commandsAnswered(shard: number): number {
     return this.#remoteShards.get(shard)?.commandsAnswered ?? 0;
+  }
+
+  forget(map: ShardMap): void {
+    for (const [shard, remoteShard] of this.#remoteShards) {
+      if (!map.isForgotten(shard)) continue;
+      remoteShard.close();
+      this.#remoteShards.delete(shard);
+    }
   }
 
   /** Closes all remote shards. Requests in flight are answered if the other nodes reply in time. */

@@ -164,6 +164,12 @@ export class Topology {
     return this.#withMembers(shard, changed);
   }
 
+  /** Drops the cached placement of a shard that has ended. */
+  forget(shard: number): void {
+    this.#placements.delete(shard);
+    this.#listed.delete(shard);
+  }
+
   #withMembers(shard: number, stored: Placement = everywhere): Placement {
     if (!stored.isEverywhere) return stored;
     const { members } = this;

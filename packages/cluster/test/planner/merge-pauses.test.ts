@@ -5,8 +5,8 @@ import { expect, test } from "vitest";
 import { PlannerDriver } from "../../src/planning/planner-driver.ts";
 import type { Topology } from "../../src/topology/topology.ts";
 
-/** Runs the planner for 100 hours. Resolves to the hours of its merges, and to its last remarks. */
-async function plan(nextShard: number): Promise<{ hours: number[]; remarks: readonly string[] }> {
+/** Runs the planner for 100 hours. Resolves to the hours of its merges. */
+async function plan(nextShard: number): Promise<number[]> {
   const clock = new ManualClock();
   const nodes = [1, 2, 3];
   const map = ShardMap.even(1)
@@ -37,15 +37,15 @@ async function plan(nextShard: number): Promise<{ hours: number[]; remarks: read
     await clock.settle();
   }
   await driver.close();
-  return { hours, remarks: driver.remarks };
+  return hours;
 }
 
-test("the planner says so when it stops merging to save numbers of shards", async () => {
-  expect(await plan(769)).toEqual({ hours: [], remarks: [expect.stringContaining("no longer merged")] });
+test("the planner merges however many shards the cluster has made", async () => {
+  expect(await plan(1_000_000)).not.toEqual([]);
 });
 
 test("the pause after a cancelled merge doubles, up to a day", async () => {
-  const { hours } = await plan(2);
+  const hours = await plan(2);
   const pauses = hours.slice(1).map((hour, at) => Math.round(hour - (hours[at] as number)));
   expect(pauses).toEqual([1, 1, 1, 1, 2, 3, 6, 11, 22, 24, 24]);
 });

@@ -201,7 +201,7 @@ class ClusterRuntime implements NodeRuntime {
     const shard = node?.openShard;
     // The source of a merge stays for a while, but its keys count for the target.
     const replicas = [...(node?.openShards?.entries() ?? [])].filter(
-      ([number]) => node?.shards.map.endOf(number) === undefined,
+      ([number]) => node?.shards.map.hasEnded(number) !== true,
     );
     const engine = node === undefined || shard === undefined ? "none" : presentEngine(node.log);
     return {

@@ -2,12 +2,12 @@
 import { Readable } from "node:stream";
 import { framesOf, type NodeBackupSource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { shardsMax } from "@quipu/routing";
+import { shardNumberMax } from "@quipu/routing";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
 import type { HttpApplication } from "./application.ts";
 
-const shard = z.object({ shard: z.coerce.number().int().min(0).max(shardsMax) });
+const shard = z.object({ shard: z.coerce.number().int().min(0).max(shardNumberMax) });
 const count = z.coerce.number().int().min(0);
 /**
  * The id of the expected cluster. A standby sends it with every request, because after a restore the positions belong

@@ -276,7 +276,7 @@ function slotOf(key: Uint8Array): number {
   return slotsOfKeys.get(key) as number;
 }
 
-/** Returns the most runs that a true position can have. It may be from before all merges. */
+/** Returns the most runs that a true position can have. It may be from before all merges that the map has. */
 function runsMaxOf({ ranges, merged }: ShardMap): number {
   return 2 * merged.reduce((sum, { sourceSlots }) => sum + sourceSlots.ranges.length, ranges.length) + unknownRangesMax;
 }

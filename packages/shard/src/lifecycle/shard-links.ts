@@ -14,6 +14,11 @@ export class ShardLinks {
     this.#hub = hub;
   }
 
+  /** Drops the handlers of a shard that has ended. */
+  forget(shard: number): void {
+    for (const type of this.#types) this.#handlers.delete(`${type} ${shard}`);
+  }
+
   /** The link of the shard with this number. It can also send to its own node. */
   of(shard: number): SnapshotLink {
     const hub = this.#hub;

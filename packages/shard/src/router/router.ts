@@ -110,7 +110,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   deliveringSlot: number = slotNone;
   #unflushed: ReplyQueue[] = [];
   /** The request handlers of the shards in `#map`. */
-  #handlers: readonly ShardHandler[] = [];
+  #handlers: Readonly<Record<number, ShardHandler>> = {};
   #map: ShardMap | undefined;
 
   constructor(options: RouterOptions) {
@@ -346,7 +346,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     return [...positions].every(([shard, position]) =>
       // The target of a merge that this node has seen has all changes of the source.
       this.#handlers[shard] === undefined
-        ? map.endOf(shard) !== undefined
+        ? map.hasEnded(shard)
         : !map.merges.some(({ target }) => target === shard) && this.#shards.isBeyondLog?.(shard, position) !== true,
     );
   }
@@ -401,8 +401,10 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   /** The earliest time of all shards, so that a time computed from it is not far ahead for any of them. */
   stampNowMs(): number {
-    this.#presentMap();
-    return this.#handlers.reduce((earliest, handler) => Math.min(earliest, handler.stampNowMs()), Infinity);
+    let earliest = Infinity;
+    for (const shard of this.#presentMap().shards)
+      earliest = Math.min(earliest, (this.#handlers[shard] as ShardHandler).stampNowMs());
+    return earliest;
   }
 
   // ReplyQueueOwner
@@ -464,7 +466,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   #presentMap(): ShardMap {
     const { map } = this.#shards;
     if (map === this.#map) return map;
-    const handlers: ShardHandler[] = [];
+    const handlers: Record<number, ShardHandler> = {};
     for (const shard of map.shards) handlers[shard] = this.#shards.handler(shard);
     this.#handlers = handlers;
     this.#map = map;

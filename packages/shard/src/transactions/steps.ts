@@ -153,7 +153,7 @@ export class Steps {
   ): Promise<StepResult> {
     const [slot] = slots;
     const isWhole = slot !== undefined && slots.every((other) => this.shardOf(other) === this.shardOf(slot));
-    return isWhole && planned.merged.length === this.map.merged.length
+    return isWhole && planned.mergeCount === this.map.mergeCount
       ? this.send(slot, step, user)
       : Promise.resolve({ type: "lost", error: new SentBack() });
   }

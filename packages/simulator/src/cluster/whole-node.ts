@@ -243,7 +243,7 @@ export class WholeNode implements NodeUnderTest {
   }
 
   hasMerged(shard: number): boolean {
-    return this.#node?.openShards?.map.endOf(shard) !== undefined;
+    return this.#node?.openShards?.map.hasEnded(shard) === true;
   }
 
   shardOf(key: Uint8Array): number {

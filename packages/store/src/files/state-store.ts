@@ -105,7 +105,7 @@ export class StateStore {
   #reading: Promise<void> | undefined;
   #preparing: Promise<void> | undefined;
   #unfinished = 0;
-  #lastScratchNumber = 1_000_000;
+  #lastScratchNumber = 2 ** 31;
   #isClosed = false;
 
   constructor(disk: Disk, options: StateStoreOptions = {}) {
@@ -135,6 +135,12 @@ export class StateStore {
   bytesOf(shard: number): number {
     const manifest = this.#shards.get(shard)?.manifest;
     return manifest === undefined || manifest instanceof QuipuError ? 0 : bytesOf(filesOf(manifest));
+  }
+
+  /** Resolves to the shards that have a manifest, damaged or not. */
+  async shards(): Promise<readonly number[]> {
+    await this.#read();
+    return [...this.#shards].flatMap(([shard, { manifest }]) => (manifest === undefined ? [] : [shard]));
   }
 
   /** Resolves to true if the shard has a manifest, damaged or not. */
