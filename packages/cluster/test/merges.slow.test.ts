@@ -364,6 +364,41 @@ test("the operator is told why a merge was cancelled", async () => {
   expect(cluster.host(1).up.shards.map.shards).toEqual([0, 1]);
 });
 
+test("a merge is given up if too many idempotency keys wait; the source serves on, and can be merged later", async () => {
+  const cluster = await started(1, 2, "local");
+  const [client, caller] = [new Counting(cluster, 1, ""), new RecordingCaller()];
+  const source = cluster.host(1).up.openShards?.of(1);
+  if (source === undefined) throw new Error("no source");
+  const command = { type: "add", database: 0, key: bytesOf(cluster.keyOf(1)), delta: 1 } as const;
+  const once = { type: "once", retentionMs: 3_600_000, bornAtMs: null, command } as const;
+  const burst = (): void => {
+    for (let tag = 0; tag < 100; tag++)
+      client.handler.submit(caller, tag, { type: "write", command: { ...once, id: bytesOf(`${tag}`) } });
+  };
+  client.go();
+  await cluster.until(() => client.isWhole);
+  // The steps of the copy are slower than the clients.
+  const target = cluster.host(1).up.handler;
+  const submit = target.submit.bind(target);
+  vi.spyOn(target, "submit").mockImplementation(
+    (...request) => void cluster.clock.setTimer(20, () => submit(...request)),
+  );
+  const beginExport = source.machine.beginExport.bind(source.machine);
+  vi.spyOn(source.machine, "beginExport").mockImplementationOnce((slots) => (burst(), beginExport(slots, 1_000)));
+  await expect(askForMerge(cluster, 1, 0)).rejects.toThrow(
+    "the merge was cancelled, and nothing has changed: shard 1 got too many ended holds or idempotency keys during the copy",
+  );
+  vi.restoreAllMocks();
+  expect([source.machine.isFrozen, cluster.host(1).up.shards.map.shards]).toEqual([false, [0, 1]]);
+  client.go();
+  await cluster.until(() => client.isWhole);
+  await merge(cluster, 1, 0, [client]);
+  burst();
+  await cluster.until(() => caller.replies.length === 200);
+  expect(caller.replies).toEqual(Array.from({ length: 200 }, (_, at) => `${at % 100}:${(at % 100) + 1}`));
+  cluster.allFine();
+});
+
 test.each([
   [0, 1, "shard 0 has the system database and never ends: merge shard 1 into it"],
   [1, 1, "shard 1 cannot be merged into itself"],

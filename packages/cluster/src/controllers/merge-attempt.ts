@@ -83,6 +83,7 @@ export class MergeAttempt {
       await readRetained(store, machine, (entry) => entries.addRetained(entry), sendFull);
       if (await this.#catchUp(entries)) return;
       this.#refuseIfTooLarge();
+      this.#refuseIfOverrun(entries);
       const map = await topology.changeMap((present) => present.decideMerge(merge.id, "certain"));
       if (map.merges.find(({ id }) => id === merge.id)?.phase !== "certain") throw ended("the merge is over");
       for (let fromMs = clock.monotonicMs() + noticeMs; !(await this.#catchUp(entries));) {
