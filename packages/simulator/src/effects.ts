@@ -26,6 +26,8 @@ export type Effect =
   | "spooled log read"
   | "standby took over"
   | "restored across a merge"
+  | "history read across a merge"
+  | "scanned across a merge"
   | "standby followed a merge"
   | "recovered across a merge"
   | "standby switched over"

@@ -52,6 +52,8 @@ export type CheckName =
   | "hash"
   | "script-forgotten"
   | "events"
+  | "scan"
+  | "history"
   // Cross-shard transactions.
   | "transaction-torn"
   | "serializability";

@@ -31,6 +31,8 @@ test("every two features meet in some seed, except that a service loses batches 
     "whole archive restored / lost batches refused",
     "earlier moment restored / lost batches refused",
     "restored across a merge / lost batches refused",
+    "history read across a merge / lost batches refused",
+    "scanned across a merge / lost batches refused",
     "standby followed a merge / lost batches refused",
     "recovered across a merge / lost batches refused",
     "lost batches refused / event read after a merge",

@@ -2,6 +2,7 @@
 import { fromStoredMap } from "@quipu/cluster";
 import { type Int64, lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMerge } from "@quipu/routing";
+import type { BackupFailpoint } from "@quipu/shard";
 import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/state";
 import { filesFrom, readCheckpoint } from "@quipu/store";
 import type { BackupPlace } from "../common/context.ts";
@@ -23,6 +24,8 @@ export interface HistoryPlace extends BackupPlace {
   readonly name: string;
   /** The id of the cluster. If undefined, it is the cluster that descends from all others by restores. */
   readonly cluster?: string | undefined;
+  /** Tests only. */
+  readonly failpoint?: BackupFailpoint | undefined;
 }
 
 /** Reads a history. Rejects with NOT_FOUND if there is neither a backup nor the beginning of a log to start from. */
@@ -37,6 +40,7 @@ export async function readHistory(place: HistoryPlace, query: HistoryQuery): Pro
     backups: listed.map(({ id, description }) => ({ atMs: description.cutMs, open: () => backups.open(id) })),
     beginning: await beginningOf(place, clusters, archived),
     logAfter: (cluster, shard, position) => new ArchiveFiles({ ...place, cluster }).logAfter(shard, position),
+    failpoint: place.failpoint,
   };
   const found = await findHistory(source, query);
   if (found !== undefined) return found;
@@ -78,7 +82,7 @@ async function beginningOf(
 
 // Finds the changes of one key in backups and archived logs (docs/design/backup.md#history).
 
-interface HistorySource {
+interface HistorySource extends Pick<HistoryPlace, "failpoint"> {
   /** The complete backups, oldest first. */
   readonly backups: readonly { readonly atMs: number; open(): Promise<StoredBackup> }[];
   /** The cluster and shard whose archived log begins with the first record of the cluster and has the key. */
@@ -258,7 +262,8 @@ class KeySearch {
       if (this.#isOver(history)) return undefined;
       if (hasCompleted(history.machine, until)) return replay;
       const merge = history.machine.frozenFor;
-      if (merge === undefined || backup === undefined) return undefined;
+      if (merge === undefined || backup === undefined || this.#source.failpoint === "history-ends-at-merge")
+        return undefined;
       // The target may be younger than the backup. Any of its slots leads to it.
       const guide = merge.targetSlots.ranges[0]?.[0] ?? 0;
       replay = await this.#follow(await this.#load(backup, guide), guide, backup, merge);

@@ -121,6 +121,10 @@ export class NodeShards implements ShardSet {
     return this.#nodeMap.map;
   }
 
+  get failpoint(): ClusterFailpoint | undefined {
+    return this.#options.failpoint;
+  }
+
   /**
    * Starts the replicas. Resolves when each one that this node's clients need is serving or has failed on a record.
    * Rejects if one cannot start, or is stopped first.

@@ -70,6 +70,8 @@ export type ClusterFailpoint =
   | "old-half-stored-first"
   /** The log of a merge's target keeps its positions, which may be below those of the source. */
   | "merge-without-jump"
+  /** The cursor of a SCAN names a shard, and the scan ends if that shard is gone. */
+  | "scan-ends-at-merge"
   /** Each start of a node writes under the incarnation of the previous one. */
   | "incarnation-not-raised";
 
@@ -81,6 +83,8 @@ export type BackupFailpoint =
   | "restore-without-logs"
   /** A restore leaves out the entries that a merge brings to its target. */
   | "restore-skips-imports"
+  /** The history of a key does not go on in the target of a merge. */
+  | "history-ends-at-merge"
   /** A standby cluster goes on answering reads from the source of a merge. */
   | "replica-keeps-merged-shard"
   /** A standby cluster assumes that all shards have passed the latest log time of one shard. */

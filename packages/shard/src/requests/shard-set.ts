@@ -1,10 +1,13 @@
 /** The shards of the cluster, as the router and the coordinator of this node use them. */
 import type { ShardMap } from "@quipu/routing";
+import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { ShardHandler } from "./caller.ts";
 
 export interface ShardSet {
   /** The shard map. It is replaced by a new object when the shards change. */
   readonly map: ShardMap;
+  /** Tests only. */
+  readonly failpoint?: ClusterFailpoint | undefined;
   /** Returns the request handler of a shard in `map`. It refuses commands while the replica does not serve. */
   handler(shard: number): ShardHandler;
   /**

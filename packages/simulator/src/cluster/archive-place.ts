@@ -129,12 +129,21 @@ export class SimulatedArchive {
       const text = (): string => `the piece ${after}-${end} of shard ${shard} has the records ${positions.join()}`;
       check(positions.join() === expected?.join(), "archive", text);
     }
-    const isTorn = ({ firstLsn, lastLsn }: RecordHistory, shard: number): boolean =>
-      firstMissing(this.#rangesOf(shard), firstLsn).after < lastLsn;
-    const torn = histories.findIndex((history, shard) => history.frozenEpoch === undefined && isTorn(history, shard));
+    const torn = histories.findIndex(
+      (history, shard) => history.frozenEpoch === undefined && this.#isTorn(history, shard),
+    );
     check(torn < 0 || hasLostDisk(), "archive", () => this.#textOf(torn));
     if (torn < 0 && histories.every((history, shard) => this.#hasLastSlots(history, shard)))
       effects.count("archive complete");
+  }
+
+  /** True if the archive has every record, also the last ones of merged shards. */
+  get isWhole(): boolean {
+    return !this.#options.histories.some((history, shard) => this.#isTorn(history, shard));
+  }
+
+  #isTorn({ firstLsn, lastLsn }: RecordHistory, shard: number): boolean {
+    return firstMissing(this.#rangesOf(shard), firstLsn).after < lastLsn;
   }
 
   /** False for a merged shard whose archive is not known to have its last split, or the last merge into it. */

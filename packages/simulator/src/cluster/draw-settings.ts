@@ -15,6 +15,7 @@ const badBlockSeed = 0xbadb;
 const standbyLoadSeed = 0x5b001;
 const refusalSeed = 0xc105ed;
 const mergeSeed = 0x3e26e;
+const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
 const externalLogSeed = 0xe871;
 
@@ -51,6 +52,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
       hasUsers ? ["users"] : [],
       later.chance(45, 100) && others.workloads.length > 0 ? ["sdk"] : [],
       hasPipelines ? ["pipelines"] : [],
+      new SeededRandom((seed ^ scanSeed) >>> 0).chance(1, 3) && others.workloads.length > 0 ? ["scans"] : [],
     ),
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,
     keysPerTurn: later.chance(1, 4) ? 2 : 2_048,

@@ -318,6 +318,7 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   "settles-too-early": ["placement", moves],
   "moves-before-copied": ["placement", { ...calmMoves, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
   "merge-without-jump": ["merge", { ...merges, shards: 1, splits: 3_000 }],
+  "scan-ends-at-merge": ["scan", { ...merges, workloads: ["scans"] }],
   // Needs a single node: other nodes would still have the data that this one loses.
   "old-half-stored-first": [
     "trimmed-too-far",
@@ -478,6 +479,7 @@ const backups: Readonly<Record<BackupFailpoint, Trap>> = {
   ],
   "restore-without-logs": ["transaction-torn", backedUp],
   "restore-skips-imports": ["transaction-torn", { ...backedUp, backsUp: false, archives: true, merges: 5_000 }],
+  "history-ends-at-merge": ["history", { ...backedUp, backsUp: false, archives: true, merges: 5_000 }],
   "replica-keeps-merged-shard": ["merge", { ...backedUp, backsUp: false, isFollowed: true, merges: 5_000 }],
   "replica-complete-too-early": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
   "replica-finishes-behind": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],

@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "users", "pipelines" and "sdk", which are drawn later (draw-settings.ts). */
+/** All workloads except "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -108,6 +108,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "earlier moment restored": (swarm) => swarm.archives && runs("bank")(swarm),
   "spooled log read": ({ isFollowed, standbyLoadMs }) => isFollowed && standbyLoadMs > 0,
   "restored across a merge": (swarm) => swarm.archives && hasMerges(swarm),
+  "history read across a merge": (swarm) => swarm.archives && hasMerges(swarm) && runs("bank")(swarm),
+  "scanned across a merge": (swarm) => runs("scans")(swarm) && hasMerges(swarm),
   "standby followed a merge": (swarm) => swarm.isFollowed && hasMerges(swarm),
   "recovered across a merge": (swarm) => swarm.recovers && hasMerges(swarm),
   "standby took over": ({ isFollowed }) => isFollowed,

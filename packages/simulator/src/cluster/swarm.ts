@@ -215,6 +215,7 @@ export type WorkloadName =
   | "repeats"
   | "users"
   | "pipelines"
+  | "scans"
   | "sdk";
 
 export type Features = Pick<

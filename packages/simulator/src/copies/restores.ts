@@ -7,6 +7,7 @@ import {
   chunksOfPart,
   createBackup,
   parseTime,
+  readHistory,
   recordsOf,
   RestoreChoice,
   type RestoreSelector,
@@ -34,6 +35,8 @@ export interface CopyOptions extends LoadOptions {
 const pauseUs = 100_000;
 /** The most backups that one run restores. Each costs the start of a node. */
 const restoresMax = 8;
+/** The most histories that one run reads. Each replays the archive. */
+const historiesMax = 4;
 /** An arbitrary constant that derives a separate random stream. */
 const backupSeed = 0xbac1;
 
@@ -155,6 +158,30 @@ export class Restores {
       checkAll(node);
       effects.count("whole archive restored");
     });
+  }
+
+  /** Reads histories as `quipu history` does. The archive is whole, so each leads to the key's value without a gap. */
+  async checkHistories(archive: SimulatedArchive, values: ReadonlyMap<Uint8Array, number>): Promise<void> {
+    const { effects, failpoints } = this.#options;
+    const machine = new SpareMachine(this.#options, this.#random);
+    const place = { ...placeOn(archive.files, machine), name: "the bucket", failpoint: failpoints.backup };
+    for (const [key, expected] of [...values].slice(0, historiesMax)) {
+      const { value, changes } = await readHistory(place, {
+        database: 0,
+        key,
+        sinceMs: 0,
+        untilMs: Infinity,
+        limit: Infinity,
+      });
+      const name = `the history of ${new TextDecoder().decode(key)}`;
+      check(Number(value) === expected, "history", () => `${name} ends at ${String(value)}, not at ${expected}`);
+      check(
+        changes.every(({ cause }) => cause.type !== "unknown"),
+        "history",
+        () => `${name} has a gap`,
+      );
+      if (effects.get("restored across a merge") > 0) effects.count("history read across a merge");
+    }
   }
 
   /** Removes one file, or flips a bit in it. */

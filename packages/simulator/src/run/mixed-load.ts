@@ -19,11 +19,12 @@ import { RegisterWorkload } from "../workloads/registers.ts";
 import { RenameWorkload } from "../workloads/renames.ts";
 import { RepeatWorkload } from "../workloads/repeats.ts";
 import { SaleWorkload } from "../workloads/sale.ts";
+import { ScanWorkload } from "../workloads/scans.ts";
 import { ScriptWorkload } from "../workloads/scripts.ts";
 import { SdkWorkload } from "../workloads/sdk.ts";
 import { TallyWorkload } from "../workloads/tallies.ts";
 import { UserWorkload } from "../workloads/users.ts";
-import type { MixedWorkload, ReadState, WorkloadOptions } from "../workloads/workload.ts";
+import { type MixedWorkload, numberOf, type ReadState, type WorkloadOptions } from "../workloads/workload.ts";
 
 /**
  * The virtual time after which clients stop; `eventsMax` limits the events. A cross-shard transaction causes many
@@ -48,6 +49,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   repeats: (options) => new RepeatWorkload(options),
   users: (options) => new UserWorkload(options),
   pipelines: (options, { swarm }) => new PipelineWorkload(options, swarm.workloads.includes("scripts")),
+  scans: (options) => new ScanWorkload(options),
   sdk: (options, load) => new SdkWorkload(options, load),
 };
 
@@ -166,6 +168,12 @@ export class MixedLoad implements Load {
     epilogue.add("the restore of the archive", () =>
       this.#restores.restoreAll(archive, this.#finishedMs, (node) => this.#checkStates(node.machines, node.shardOf)),
     );
+    if (!archive.isWhole) return;
+    const bank = this.#workloads.find((workload) => workload instanceof BankWorkload);
+    const valueOf = (key: Uint8Array): number =>
+      numberOf(machines[this.#asker.shardOf(key)]?.read({ type: "get", database: 0, key }));
+    const balances = new Map(bank?.accounts.map((key) => [key, valueOf(key)]));
+    epilogue.add("the histories of accounts", () => this.#restores.checkHistories(archive, balances));
   }
 
   #checkStates(machines: readonly (CounterMachine | undefined)[], shardOf: (key: Uint8Array) => number): void {
