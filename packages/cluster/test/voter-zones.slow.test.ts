@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 const machineOf = (node: number): number => Math.ceil(node / 3);
 
 test.each(["raft", "multi-paxos"] as const)(
-  "%s: nodes that join machine by machine survive the loss of the first",
+  "%s: nodes that join machine by machine get one vote for each, and survive the loss of the first",
   async (initialEngine) => {
     const cluster = new TestCluster(7, { initialEngine }, 5);
     for (const { number } of cluster.hosts) void cluster.start(number, number > 5);
@@ -21,7 +21,7 @@ test.each(["raft", "multi-paxos"] as const)(
     for (const group of [up.metadataGroup, up.logGroup]) {
       expect(
         group?.configuration.voters.map((voter) => machineOf(nodeOf(voter))).sort((left, right) => left - right),
-      ).toEqual([1, 1, 2, 2, 3]);
+      ).toEqual([1, 2, 3]);
     }
     for (const node of [1, 2, 3]) cluster.crash(node);
     expect(await cluster.add(7, "a")).toBe("1:1");

@@ -6,7 +6,7 @@
  * Only the leader of the metadata group can run these checks.
  */
 import { isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { groupSettings, learnersToPromote } from "@quipu/log";
+import { learnersToPromote } from "@quipu/log";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import { type AdminContext, runningMembers } from "./admin-context.ts";
 
@@ -130,7 +130,7 @@ function membersBehind(
   const missing = voters.filter((member) => mayVote(member) && !segmentMembers.voters.includes(member));
   const [first] = missing.filter(stays);
   // If the log already has the maximum number of voters, a node gets its vote only after another has left.
-  const promotable = learnersToPromote(segmentMembers.voters.length, missing.length, groupSettings.votersMax);
+  const promotable = learnersToPromote(segmentMembers.voters.length, missing.length, admin.topology.votersMax);
   if (first !== undefined && promotable > 0) return `${admin.nameOf(nodeOf(first))} does not vote in ${log} yet`;
   const running = remaining.filter(isAlive).length;
   return running * 2 > remaining.length ? undefined : fewRunning(running, remaining.length, log);

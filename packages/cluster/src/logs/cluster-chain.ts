@@ -31,6 +31,7 @@ import {
   type GroupEngines,
   type GroupFailpoint,
   type GroupSettings,
+  groupSettings,
   isNamed,
   localEngine,
   type LogletEngine,
@@ -315,7 +316,10 @@ class ClusterChain {
    * Returns the groups' membership rules. The members of the metadata group are the members of the cluster. The groups
    * of the logs follow them and the placements of the shards.
    */
-  #membership(): Pick<GroupSettings, "admits" | "expels" | "yields" | "zoneOf" | "belongs" | "placementOf"> {
+  #membership(): Pick<
+    GroupSettings,
+    "admits" | "expels" | "yields" | "zoneOf" | "votersMax" | "belongs" | "placementOf"
+  > {
     const isInCluster = (node: number): boolean =>
       membersOf(this.configuration).some((member) => nodeOf(member) === node);
     return {
@@ -328,10 +332,8 @@ class ClusterChain {
         return staysOn(placement, node) || (!placement.isCopied && placement.leaving.includes(node));
       },
       yields: (member) => this.#stores?.topology.draining.includes(nodeOf(member)) === true,
-      zoneOf: (member) =>
-        this.#stores?.topology.registry?.nodes
-          .find(({ node }) => node === nodeOf(member))
-          ?.labels?.find((label) => label.startsWith("zone=")),
+      zoneOf: (member) => this.#stores?.topology.zoneOf(nodeOf(member)),
+      votersMax: () => this.#stores?.topology.votersMax ?? groupSettings.votersMax(),
       placementOf: (group) =>
         group === metadataGroup ? undefined : this.#shards.get(shardOfGroup(group))?.groupPlacement(),
       // A new node may have copied the state from a leader that was replaced before it admitted the node, so it keeps

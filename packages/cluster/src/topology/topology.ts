@@ -4,7 +4,7 @@
  */
 import type { Configuration } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import type { MetadataStore, Subscription } from "@quipu/log";
+import { groupSettings, type MetadataStore, type Subscription } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { z } from "zod";
 import { mapKey, placementKey, registryKey } from "../metadata/register-names.ts";
@@ -106,6 +106,20 @@ export class Topology {
       const what = `the names, addresses and labels of all nodes may have ${registryBytesMax / 1024} KiB together`;
       throw new QuipuError("INVALID_ARGUMENT", `${what}. Use fewer or shorter labels`);
     });
+  }
+
+  zoneOf(node: number): string | undefined {
+    return zoneIn(this.registry?.nodes.find((each) => each.node === node)?.labels);
+  }
+
+  /**
+   * The most voters of a group that is on all nodes. With three or four zones, five would give a zone two votes, which is
+   * worth it only if the operator has asked for that many replicas.
+   */
+  get votersMax(): number {
+    const zones = new Set(this.registry?.nodes.map(({ labels }) => zoneIn(labels)));
+    const hasFewZones = !zones.has(undefined) && (zones.size === 3 || zones.size === 4);
+    return hasFewZones && this.replicas <= 3 ? 3 : groupSettings.votersMax();
   }
 
   /** The numbers of the nodes that are being drained. They get no replicas and no leaderships. */
@@ -212,6 +226,10 @@ export class Topology {
   async changePlanning(step: (present: Planning) => Planning): Promise<void> {
     await this.#planning.change((present) => step(present ?? noPlanning));
   }
+}
+
+function zoneIn(labels: readonly string[] = []): string | undefined {
+  return labels.find((label) => label.startsWith("zone="));
 }
 
 /** Returns the error for an attempt to move shard 0. */

@@ -8,7 +8,7 @@
  */
 import { type CoreView, isJoint, isLearner, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { GroupHost } from "./group-host.ts";
-import { type GroupPlacement, learnersToPromote, nextMembers, swapForZones } from "./next-members.ts";
+import { type GroupPlacement, learnersToPromote, nextMembers, oneForEachZone, swapForZones } from "./next-members.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 
 export type ChangeMembers = (voters: readonly MemberId[], learners: readonly MemberId[]) => Promise<void>;
@@ -49,6 +49,7 @@ export class MembershipController {
     const placement = isLeader && isPlacementDue ? this.#placement : undefined;
     if (placement !== undefined) this.#place(placement);
     else if (isLeader && settings.promoteLearners && hasLearners) this.#promote();
+    if (isLeader && isCheckDue) this.#demote();
     if (!isCheckDue) {
       // Ask more often for a group with a placement: a shard that is being moved waits for this member to join.
       const isSoon = nowTicks % settings.announceTicks === 0 && membersOf(configuration).length === 0;
@@ -91,6 +92,7 @@ export class MembershipController {
     if (!this.#membersChange) return false;
     const placement = this.#placement;
     if (placement === undefined && this.#swapWith(this.#successors) !== undefined) return true;
+    if (this.#fewerVoters((member) => this.#nodeHeartbeats.silentTicks(member) === 0) !== undefined) return true;
     return membersOf(configuration).some(
       (member) => settings.expels(member, group) || placement?.mayGo(member) === true,
     );
@@ -170,7 +172,7 @@ export class MembershipController {
       active &&
       committed - match <= promoteLagMax;
     const ready = progress.filter(isReady).map(({ member }) => member);
-    const promoted = ready.slice(0, learnersToPromote(voters.length, ready.length, votersMax));
+    const promoted = ready.slice(0, learnersToPromote(voters.length, ready.length, votersMax()));
     if (promoted.length > 0) {
       this.#begin(
         [...voters, ...promoted],
@@ -184,6 +186,30 @@ export class MembershipController {
       [...voters.filter((member) => member !== leaving), successor],
       [...learners.filter((member) => member !== successor), leaving],
     );
+  }
+
+  /** If the group has too many voters, returns those that stay: the leader, and able ones of the other zones. */
+  #fewerVoters(isAble: (member: MemberId) => boolean): readonly MemberId[] | undefined {
+    const { configuration, settings, member: self } = this.#host;
+    const count = settings.votersMax();
+    if (configuration.voters.length <= count || this.#placement !== undefined) return undefined;
+    const able = configuration.voters.filter((voter) => voter !== self && !settings.yields(voter) && isAble(voter));
+    return oneForEachZone([self, ...able], configuration.voters, count, settings.zoneOf);
+  }
+
+  #demote(): void {
+    if (!this.#mayChange()) return;
+    const { configuration, progress, committed } = this.#host.inspect();
+    const { promoteLagMax } = this.#host.settings;
+    const near = progress.filter(
+      ({ state, active, match }) => state === "replicate" && active && committed - match <= promoteLagMax,
+    );
+    const voters = this.#fewerVoters((voter) => near.some(({ member }) => member === voter));
+    if (voters !== undefined)
+      this.#begin(
+        voters,
+        membersOf(configuration).filter((member) => !voters.includes(member)),
+      );
   }
 
   /**

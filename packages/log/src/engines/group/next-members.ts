@@ -99,3 +99,19 @@ export function swapForZones(
   const [sparse] = byVotes(learners);
   return sparse !== undefined && crowded.votes - sparse.votes >= 2 ? [crowded.member, sparse.member] : undefined;
 }
+
+/**
+ * Returns the first `count` of the `able` voters that are in different zones. Undefined if there are too few, or if no
+ * zone has two of the `voters`.
+ */
+export function oneForEachZone(
+  able: readonly MemberId[],
+  voters: readonly MemberId[],
+  count: number,
+  zoneOf: (member: MemberId) => string | undefined,
+): readonly MemberId[] | undefined {
+  if (new Set(voters.map(zoneOf)).size === voters.length) return undefined;
+  const zones = able.map(zoneOf);
+  const firsts = able.filter((_, at) => zones[at] !== undefined && zones.indexOf(zones[at]) === at);
+  return firsts.length < count ? undefined : firsts.slice(0, count);
+}

@@ -244,7 +244,7 @@ export class Quiescence {
     const { voters } = configuration;
     const learners = configuration.learners.filter((member) => !yields(member));
     const hasRoom = placementOf(this.#host.group) !== undefined && learners.length > 0;
-    const promotes = promoteLearners && (hasRoom || learnersToPromote(voters.length, learners.length, votersMax) > 0);
+    const promotes = promoteLearners && (hasRoom || learnersToPromote(voters.length, learners.length, votersMax()) > 0);
     return promotes || isJoint(configuration) || configurationIndex > committed || sealedAt !== undefined;
   }
 

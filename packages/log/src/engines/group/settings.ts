@@ -78,8 +78,8 @@ export interface GroupSettings {
   readonly joinTicks: number;
   /** A learner that is at most this many entries behind becomes a voter. */
   readonly promoteLagMax: number;
-  /** Learners are not promoted once there are this many voters. */
-  readonly votersMax: number;
+  /** Learners are not promoted once there are this many voters, and zones then lose their second votes. */
+  readonly votersMax: () => number;
   /** True if a new node, which has no member in the configuration yet, becomes a learner when it asks. */
   readonly admitNewNodes: boolean;
   /**
@@ -182,7 +182,7 @@ export const groupSettings: GroupSettings = {
   promoteLagMax: 1024,
   // Two nodes may fail at once. More voters do not help against failures that come one at a time, and each one slows
   // down appends.
-  votersMax: 5,
+  votersMax: () => 5,
   admitNewNodes: true,
   admits: () => true,
   expels: () => false,
