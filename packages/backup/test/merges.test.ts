@@ -206,6 +206,21 @@ test("the archive follows shards with high numbers, and drops those that its old
   expect(await restore()).toMatchObject({ shards: [0, high, high + 1], next: 3 });
 });
 
+test("backups, standbys and histories cross a time in which shard 0 has no slots", async () => {
+  const { add, archive, backUp, cluster, follow, key, merge, node, place, restore } = await start();
+  const [settle, standby] = [archive(), await follow()];
+  await during(cluster, requestSplit(node, 0, node.shards.map.slotsOf(0)));
+  await cluster.until(() => node.topology?.map?.shards.length === 3);
+  expect(await restore({ backup: await backUp() })).toMatchObject({ shards: [0, 1, 2], next: 2 });
+  await merge(1, 0);
+  await add();
+  await settle();
+  expect(await standby.read("read")).toBe("2");
+  expect(await restore()).toMatchObject({ shards: [0, 2], next: 3 });
+  const query = { database: 0, key: bytes(key), sinceMs: 0, untilMs: Infinity, limit: 10 };
+  expect(await readHistory({ ...place, name: "the place" }, query)).toMatchObject({ value: 2 });
+});
+
 test("an ONLYUP counter jumps above the numbers that the target of a later merge has given out", async () => {
   const { add, archive, cluster, key, merge, node, restore } = await start();
   const settle = archive();
@@ -282,10 +297,14 @@ test("a recovery combines directories from before and after a merge", async () =
     await during(next, next.start(node, false, { cluster: toCluster }));
     return [next.host(node).up.shards.map.shards, await count(next, key, node)];
   };
+  await during(cluster, requestSplit(first, 0, first.shards.map.slotsOf(0)));
+  await cluster.run(2_000);
   const old = copyOf(3);
+  const disk = old.disk.clone();
+  expect(await recover({ disk, store: storeOn(disk) })).toEqual([[0, 1, 2_000_000_000], 2]);
   cluster.crash(3);
   await cluster.run(3_000);
   await merge(1, 0);
   await add();
-  expect(await recover(old, copyOf(2))).toEqual([[0], 3]);
+  expect(await recover(old, copyOf(2))).toEqual([[0, 2_000_000_000], 3]);
 });

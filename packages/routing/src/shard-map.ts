@@ -87,7 +87,7 @@ export class ShardMap implements ShardHistory {
   readonly epoch: number;
   /** Ordered by slot; together they cover every slot once. */
   readonly ranges: readonly SlotRange[];
-  /** Shard numbers, ascending. There may be gaps, because numbers are never reused. */
+  /** Shard numbers, ascending. There may be gaps, because numbers are never reused. Only shard 0 may have no slots. */
   readonly shards: readonly number[];
   readonly epochs: ReadonlyMap<number, number>;
   readonly nextShard: number;
@@ -115,7 +115,7 @@ export class ShardMap implements ShardHistory {
       next = last + 1;
     }
     invariant(next === slotCount, `no shard has the slots from ${next} on`);
-    this.shards = [...new Set(ranges.map(({ shard }) => shard))].sort((left, right) => left - right);
+    this.shards = [...new Set([0, ...ranges.map(({ shard }) => shard)])].sort((left, right) => left - right);
     const highest = this.shards.at(-1) as number;
     this.epochs = history.epochs ?? new Map();
     this.nextShard = history.nextShard ?? highest + 1;
@@ -236,6 +236,8 @@ export class ShardMap implements ShardHistory {
     if (missing !== undefined) {
       return `shard ${shard} does not have slot ${missing[0]}, which belongs to shard ${this.shardOf(missing[0])}`;
     }
+    // Shard 0 still has the system database then.
+    if (shard === 0 && leaving.size > 0) return undefined;
     if (slots.size === 1) return `shard ${shard} has only one slot, so it cannot be split`;
     if (leaving.size === 0 || leaving.size === slots.size) return `shard ${shard} would have no slots, or lose none`;
     return undefined;

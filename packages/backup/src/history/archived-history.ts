@@ -125,6 +125,9 @@ async function findHistory(source: HistorySource, query: HistoryQuery): Promise<
   return whole.found;
 }
 
+/** Leads to shard 0 if that has no slots. No split moves it. */
+const noSlot = -1;
+
 /** The replay of one shard. */
 interface Replay {
   readonly history: KeyHistory;
@@ -265,7 +268,7 @@ class KeySearch {
       if (merge === undefined || backup === undefined || this.#source.failpoint === "history-ends-at-merge")
         return undefined;
       // The target may be younger than the backup. Any of its slots leads to it.
-      const guide = merge.targetSlots.ranges[0]?.[0] ?? 0;
+      const guide = merge.targetSlots.ranges[0]?.[0] ?? noSlot;
       replay = await this.#follow(await this.#load(backup, guide), guide, backup, merge);
       // A key that was due while it was frozen ends in the target.
       if (replay !== undefined && until === undefined) this.#continueWith(replay.history, { ...ofGap, type: "end" });
@@ -324,7 +327,7 @@ class KeySearch {
 }
 
 function stateOf({ description: { map, shards } }: StoredBackup, slot: number): BackupShard {
-  const shard = fromStoredMap(map).shardOf(slot);
+  const shard = slot === noSlot ? 0 : fromStoredMap(map).shardOf(slot);
   const state = shards.find((each) => each.shard === shard);
   if (state === undefined) throw new QuipuError("BACKUP_CORRUPT", `the backup is damaged: it lacks shard ${shard}`);
   return state;

@@ -204,7 +204,7 @@ function describeShards(shards: readonly ClusterShardStatus[]): string {
     ],
     shards.map(({ shard, slots, leader, term, replicas, commandsPerSecond }) => [
       String(shard),
-      describeSlots(slots),
+      slots.length === 0 ? "none" : describeSlots(slots),
       leader ?? "-",
       String(term),
       replicas.length === 0 ? "-" : replicas.join(", "),

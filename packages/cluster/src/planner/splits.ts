@@ -2,7 +2,8 @@
  * Chooses the next shard to split. The aim is one shard for each node to lead, and a few more if the nodes cannot be
  * evenly busy otherwise. If half of a shard's commands are for one slot, that slot gets a shard of its own.
  *
- * The first shard gives away all slots but one. Every node has a replica of it, so its keys are a cost on all nodes.
+ * The first shard gives away all its slots. Every node has a replica of it, so its keys are a cost on all nodes, and
+ * a zone with several nodes has them several times.
  *
  * Shards are split only if the cluster has more nodes than a shard has replicas. Otherwise every node has all data
  * anyway, and one log is faster.
@@ -34,7 +35,7 @@ export function sharesOf({ nodes, shards }: Draft): (shard: DraftShard) => numbe
     replicaWork(shard) - idleWork + (idleWork * slotsIn(shard.slots)) / slotCount;
   // The figures of the first shard are too high for a while after it has given its slots away.
   const all = sum(
-    shards.filter(({ shard, slots }) => shard !== systemShard || slotsIn(slots) > 1),
+    shards.filter(({ shard, slots }) => shard !== systemShard || slots.length > 0),
     loadOf,
   );
   const staying = nodes.filter(({ isAlive, isDraining }) => isAlive && !isDraining).length;
@@ -84,9 +85,11 @@ function overloadedShards(draft: Draft): readonly DraftShard[] {
   const { nodes, replicas, shards, settings } = draft;
   if (!maySplit(draft)) return [];
   const shareOf = sharesOf(draft);
+  const sharesZones = draft.zoneConflicts(nodes.map(({ node }) => node)) > 0;
   return shards.filter((shard) =>
     shard.shard === systemShard
-      ? isWorthIt(draft, shard, Math.max(1, (nodes.length - replicas) / replicas))
+      ? (sharesZones && shard.slots.length > 0) ||
+        isWorthIt(draft, shard, Math.max(1, (nodes.length - replicas) / replicas))
       : isWorthIt(draft, shard) && (shard.bytes > settings.shardBytesMax || shareOf(shard) > shareMax),
   );
 }
@@ -155,16 +158,8 @@ function split(draft: Draft, shard: DraftShard, parts: number, why: string): voi
 
 function spareFirstShard(draft: Draft, first: DraftShard): void {
   const { nodes, replicas } = draft;
-  const numbers = numbersOf(first.slots);
-  const staying = numbers.find((slot) => first.busiestSlots.every((busy) => busy.slot !== slot)) ?? numbers[0] ?? 0;
-  const slots = first.slots
-    .flatMap((span) => [
-      { first: span.first, last: Math.min(span.last, staying - 1) },
-      { first: Math.max(span.first, staying + 1), last: span.last },
-    ])
-    .filter((span) => span.first <= span.last);
-  const reason = `all ${nodes.length} nodes have its keys, and ${replicas} are enough; all its slots but one leave it`;
-  draft.add(first, { type: "split", shard: first.shard, slots, reason });
+  const reason = `all ${nodes.length} nodes have its keys, and ${replicas} are enough; all its slots leave it`;
+  draft.add(first, { type: "split", shard: first.shard, slots: first.slots, reason });
 }
 
 function hottestSlot({ settings }: Draft, { busiestSlots, commandsPerSecond }: DraftShard): number | undefined {

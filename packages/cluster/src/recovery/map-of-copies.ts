@@ -25,8 +25,8 @@ export function claimOf(shard: number, machine: CounterMachine, firstSlots: Slot
 
 /**
  * Returns the map of the copies that no other one has replaced, with no announced merge. Slots only ever go to a log
- * with higher positions, so the highest claim is the latest. Undefined if some slots are left without a shard. `known` is
- * any map of the same cluster.
+ * with higher positions, so the highest claim is the latest. Undefined if some slots are left without a shard, or shard 0 is outdated.
+ * `known` is any map of the same cluster.
  */
 export function mapOfCopies(known: ShardMap, claims: readonly SlotClaim[]): ShardMap | undefined {
   const owners: SlotClaim[] = [];
@@ -36,7 +36,7 @@ export function mapOfCopies(known: ShardMap, claims: readonly SlotClaim[]): Shar
     owners.push(claim);
     taken = taken.with(claim.slots);
   }
-  if (taken.size < slotCount) return undefined;
+  if (taken.size < slotCount || !owners.some(({ shard }) => shard === 0)) return undefined;
   const ranges = owners.flatMap(({ shard, slots }) => slots.ranges.map(([first, last]) => ({ shard, first, last })));
   ranges.sort((left, right) => left.first - right.first);
   const epochs = new Map(owners.map(({ shard, epoch }) => [shard, epoch]));

@@ -213,7 +213,8 @@ function claimIn(map: ShardMap, shard: number, machine: CounterMachine): SlotCla
   const claim = claimOf(shard, machine, firstSlotsOf(map, shard));
   // The state and the map reach a node separately.
   const isBehind = map.past.some((split) => [split.shard, split.child].includes(shard) && split.epoch > claim.epoch);
-  if (isBehind || claim.slots.size === 0) throw damaged(`this node has only a part of a split of shard ${shard}`);
+  if (isBehind || (claim.slots.size === 0 && machine.slots === undefined))
+    throw damaged(`this node has only a part of a split of shard ${shard}`);
   return claim;
 }
 

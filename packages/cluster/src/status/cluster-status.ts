@@ -176,6 +176,7 @@ export function leaderlessText(node: ClusterNode): string {
   const leaderless = map.shards.filter((shard) => isHere(shard) && node.leadershipOf(shard).leader === undefined);
   if (leaderless.length === map.shards.length) return "a leader: no majority can be reached";
   const slots = leaderless.flatMap((shard) => map.rangesOf(shard).map(({ first, last }) => `${first}-${last}`));
+  if (slots.length === 0) return "a leader of shard 0, which has the users and settings";
   const named = slots.length > slotRangesNamedMax ? [...slots.slice(0, slotRangesNamedMax), "..."] : slots;
   return `a leader of ${leaderless.length} of ${map.shards.length} shards; out of reach are hash slots ${named.join(", ")}`;
 }
@@ -257,7 +258,7 @@ export function slotsByLeader(
   if (map === undefined || node.metadataGroup === undefined) return led;
   for (const shard of map.shards) {
     // Every node writes to a service by itself.
-    if (node.logOf(shard).segmentMembers === "service") continue;
+    if (node.logOf(shard).segmentMembers === "service" || map.rangesOf(shard).length === 0) continue;
     const { leader } = leadershipOf(node, shard, reports);
     if (leader !== undefined) led.set(nodeOf(leader), [...(led.get(nodeOf(leader)) ?? []), ...map.rangesOf(shard)]);
   }

@@ -71,10 +71,10 @@ describe("growth", () => {
     const cluster = new ToyCluster(5, 1);
     cluster.fill(100 * mebibyte, 50_000);
     expect(cluster.advance(1_000).steps).toMatchObject([
-      { type: "split", shard: 0, slots: [{ first: 1, last: 16_383 }] },
+      { type: "split", shard: 0, slots: [{ first: 0, last: 16_383 }] },
     ]);
     expect(reasons(cluster)).toEqual([
-      "it has 49997 commands/s and keys of 100 MiB, enough for 5.0 nodes to lead; 40 % leave it",
+      "it has 50000 commands/s and keys of 100 MiB, enough for 5.0 nodes to lead; 40 % leave it",
     ]);
     cluster.settle(100);
     expect(cluster.shards).toHaveLength(6);
@@ -104,7 +104,7 @@ describe("growth", () => {
     expect(led.filter((shard) => shard !== undefined && shard.commandsPerSecond > 2_000)).toHaveLength(1);
   });
 
-  test("in a large cluster, the shard that every node has keeps one slot, which is not a busy one", () => {
+  test("in a large cluster, the shard that every node has keeps no slot", () => {
     const slotsOfFirst = (nodes: number, commandsPerSecond: number): unknown => {
       const cluster = new ToyCluster(nodes, 64);
       cluster.fill(0, commandsPerSecond);
@@ -112,9 +112,28 @@ describe("growth", () => {
       cluster.settle(200);
       return cluster.shards[0]?.slots;
     };
-    expect(slotsOfFirst(10, 100_000)).toEqual([{ first: 1, last: 1 }]);
+    expect(slotsOfFirst(10, 100_000)).toEqual([]);
     expect(slotsOfFirst(10, 10_000)).toEqual([{ first: 0, last: 255 }]);
     expect(slotsOfFirst(6, 50_000)).toEqual([{ first: 0, last: 255 }]);
+  });
+
+  test("on three machines with four nodes each, no machine has a key twice: idle, busy, and after merges", () => {
+    const cluster = new ToyCluster(12, 1);
+    for (const each of cluster.nodes) each.labels = { zone: `${each.node % 3}` };
+    const settle = (): number => {
+      cluster.settle(400);
+      const [first, ...others] = cluster.picture.shards;
+      expect(first?.slots).toEqual([]);
+      for (const { replicas } of others)
+        expect(replicas.map(({ node }) => `${node % 3}`).sort()).toEqual(["0", "1", "2"]);
+      return others.length;
+    };
+    expect(settle()).toBe(1);
+    cluster.fill(100 * mebibyte, 200_000);
+    const busy = settle();
+    cluster.fill(0, 0);
+    while (cluster.nodes.length > 6) cluster.shrink();
+    expect(settle()).toBeLessThan(busy);
   });
 
   test("a shard that takes too long to copy is split, also if nothing uses it", () => {
@@ -242,7 +261,7 @@ describe("zones", () => {
     const cluster = new ToyCluster(5, 4);
     for (const [index, zone] of ["a", "a", "b", "b", "c"].entries()) cluster.node(index + 1).labels = { zone };
     pin(cluster, 1, 2, 3);
-    expect(planCluster(cluster.picture).steps[0]?.reason).toBe(
+    expect(planCluster(cluster.picture).steps.find(({ type }) => type === "place")?.reason).toBe(
       "n5 gets a replica: it is in zone c, where no other one is",
     );
     cluster.settle(40);

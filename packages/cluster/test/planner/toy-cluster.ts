@@ -205,7 +205,11 @@ export class ToyCluster {
     const leaving = new Set(slots.flatMap(slotsOf));
     const all = shard.slots.flatMap(slotsOf);
     const staying = all.filter((slot) => !leaving.has(slot));
-    if (leaving.size === 0 || staying.length === 0 || staying.length + leaving.size !== all.length) {
+    if (
+      leaving.size === 0 ||
+      (staying.length === 0 && shard.shard !== 0) ||
+      staying.length + leaving.size !== all.length
+    ) {
       throw new Error(`shard ${shard.shard} cannot be split so`);
     }
     shard.slots = spansOf(staying);

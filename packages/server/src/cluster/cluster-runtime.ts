@@ -278,12 +278,14 @@ class ClusterRuntime implements NodeRuntime {
       shards:
         node === undefined || map === undefined
           ? [{ shard: 0, ranges: [{ first: 0, last: slotCount - 1 }], leader: undefined, term: 0 }]
-          : map.shards.map((shard) => ({
-              shard,
-              ranges: map.rangesOf(shard),
-              isForwarded: node.openShards?.hasReplica(shard) !== true,
-              ...this.#leadershipOf(node, shard),
-            })),
+          : map.shards
+              .filter((shard) => map.rangesOf(shard).length > 0)
+              .map((shard) => ({
+                shard,
+                ranges: map.rangesOf(shard),
+                isForwarded: node.openShards?.hasReplica(shard) !== true,
+                ...this.#leadershipOf(node, shard),
+              })),
     });
   }
 

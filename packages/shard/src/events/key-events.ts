@@ -263,7 +263,7 @@ function legsOf(map: ShardMap, { key, isPrefix }: EventQuery): ReadonlyMap<numbe
     { shard, epoch: map.epochOf(shard), slots: isPrefix ? map.slotsOf(shard) : allSlots },
   ];
   if (!isPrefix) return new Map([entryOf(map.shardOf(slotOf(key)))]);
-  const legs = legsOfMaps.get(map) ?? new Map(map.shards.map(entryOf));
+  const legs = legsOfMaps.get(map) ?? new Map(map.shards.map(entryOf).filter(([, { slots }]) => slots.size > 0));
   legsOfMaps.set(map, legs);
   return legs;
 }

@@ -136,7 +136,10 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
       if (onDatabases.some(({ type }) => type === "scan")) return false;
       const present = map();
       // The shard may have been split again in the meantime.
-      const owners = present.shards.filter((shard) => !slots.without(present.slotsOf(shard)).equals(slots));
+      const hasSome = (shard: number): boolean => !slots.without(present.slotsOf(shard)).equals(slots);
+      // Shard 0 needs scripts and rules even without slots, because a merge may give it some.
+      const isFirstEmpty = slots.size === 0 || present.slotsOf(0).size === 0;
+      const owners = present.shards.filter((shard) => hasSome(shard) || (shard === 0 && isFirstEmpty));
       // After a merge, the answer would also cover the keys of another part.
       const hasMore = owners.some((shard) => present.slotsOf(shard).without(slots).size > 0);
       if (hasMore && onDatabases.some(isRead)) return false;

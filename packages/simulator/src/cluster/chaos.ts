@@ -446,13 +446,15 @@ export class Chaos {
     const slots = ranges
       .map(([first, last]) => ({ first: Math.max(first, lowest), last: Math.min(last, highest) }))
       .filter(({ first, last }) => first <= last);
-    host.operate("split of a shard", { type: "splitShard", shard, slots });
+    // Shard 0 may lose all its slots.
+    const all = shard === 0 && from % 4 === 0 ? ranges.map(([first, last]) => ({ first, last })) : undefined;
+    host.operate("split of a shard", { type: "splitShard", shard, slots: all ?? slots });
   }
 
   #merge(host: ClusterHost): void {
     const { random, shards, progress } = this.#options;
     const present = Array.from({ length: shards() }, (_, shard) => shard).filter(
-      (shard) => (host.process?.slotsOf(shard)?.size ?? 0) > 0,
+      (shard) => shard === 0 || (host.process?.slotsOf(shard)?.size ?? 0) > 0,
     );
     const [one, other] = shuffled(present, random);
     if (one === undefined || other === undefined || progress() < mergesAfter * (shards() - present.length)) return;

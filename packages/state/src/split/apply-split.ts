@@ -18,7 +18,6 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
     child > 0 &&
     base > state.lsn &&
     leaving.size > 0 &&
-    staying.size > 0 &&
     leaving.size + staying.size === leaving.with(staying).size;
   if (!isValid) return failure("INVALID_ARGUMENT");
   const isPresent = epoch === state.epoch + 1 && (state.slots?.equals(leaving.with(staying)) ?? true);
