@@ -7,12 +7,19 @@ import { type ErrorCode, invariant, namedResult, type Outcome, QuipuError } from
 import { ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
 import type { Expectation } from "./connection.ts";
 import type { Link } from "./link.ts";
-import { get, itemsOf, type Operation, type OperationResult, readResult, transaction } from "./operations.ts";
+import {
+  get,
+  itemsOf,
+  type Operation,
+  type OperationResult,
+  readResult,
+  transaction,
+  type TransactionWords,
+} from "./operations.ts";
 import { batchBodyBytesMax, batchWordsMax, operationsPerBatchMax } from "./options.ts";
 import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import type { Session } from "./session.ts";
 import { repliesOfEach } from "./sharing.ts";
-import type { TransactionWords } from "./transaction.ts";
 
 export type Resolve = (result: OperationResult) => void;
 export type Reject = (error: QuipuError) => void;

@@ -12,7 +12,7 @@ import { Hash } from "./hash.ts";
 import { type Amounts, Hold, type HoldOptions, openHold } from "./hold.ts";
 import { Lanes } from "./lanes.ts";
 import { lead, type LeadOptions, type Lock, type LockOptions, takeLock } from "./lock.ts";
-import { type Reply, transaction } from "./operations.ts";
+import { type Reply, transaction, type TransactionWords } from "./operations.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
 import { Pool } from "./pool.ts";
 import { makePresence, type Presence, type PresenceOptions } from "./presence.ts";
@@ -27,7 +27,6 @@ import {
   TransactionBuilder,
   type TransactionOptions,
   transactionResults,
-  type TransactionWords,
 } from "./transaction.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import { isNobodyThere, isUnresolved } from "./reply-errors.ts";

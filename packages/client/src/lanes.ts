@@ -13,11 +13,10 @@ import { keySlot, slotCount } from "@quipu/routing";
 import type { Batch, Reject, Resolve } from "./batch.ts";
 import type { ClusterNode } from "./discovery.ts";
 import { Dispatcher, OpenOperations, type Sending } from "./dispatcher.ts";
-import { type Operation, transaction } from "./operations.ts";
+import { type Operation, transaction, type TransactionWords } from "./operations.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
 import { mayShare } from "./sharing.ts";
-import type { TransactionWords } from "./transaction.ts";
 import { Turns } from "./turns.ts";
 
 export type Key = string | Uint8Array;

@@ -92,6 +92,14 @@ export const transaction: Operation = operation("TXN", (reply) =>
   Array.isArray(reply) ? (reply as readonly ReplyValue[]) : invalidReply,
 );
 
+/** A transaction ready to be sent. */
+export interface TransactionWords {
+  readonly keys: readonly string[];
+  readonly words: number;
+  readonly body: Uint8Array;
+  readonly asked: readonly Operation[];
+}
+
 export function readResult(
   { name, read }: Operation,
   reply: ReplyValue | undefined,

@@ -4,8 +4,7 @@
  * alone (`Dispatcher`). So each still fails by itself.
  */
 import type { ReplyValue } from "@quipu/protocol";
-import { add, itemsOf } from "./operations.ts";
-import type { TransactionWords } from "./transaction.ts";
+import { add, itemsOf, type TransactionWords } from "./operations.ts";
 
 /** The most transactions in one batch. Beyond some dozens, nearly all the work is that for each key. */
 const sharersMax = 128;

@@ -22,6 +22,7 @@ import {
   type OperationResult,
   readResult,
   set,
+  type TransactionWords,
 } from "./operations.ts";
 import { transactionBytesMax, transactionOperationsMax } from "./options.ts";
 
@@ -155,14 +156,6 @@ export class TransactionBuilder {
     }
     this.#keys.push(key);
   }
-}
-
-/** A transaction ready to be sent. */
-export interface TransactionWords {
-  readonly keys: readonly string[];
-  readonly words: number;
-  readonly body: Uint8Array;
-  readonly asked: readonly Operation[];
 }
 
 /** Converts the replies to one result for each operation. Throws if a reply is invalid. */
