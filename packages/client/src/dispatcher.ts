@@ -212,7 +212,11 @@ export class Dispatcher implements AttemptOwner, Lane {
         return;
       }
     }
-    this.#fail(batch, code, error.text);
+    if (batch.isShared && code !== "SESSION_EXPIRED") {
+      // It cannot be divided, so nobody knows which of its transactions the refusal concerns.
+      const message = "the transaction was sent with others; that got no answer, and its repetition was refused";
+      this.#fail(batch, "INDOUBT", message, batch.lastRefusal);
+    } else this.#fail(batch, code, error.text);
   }
 
   lost(attempt: Attempt, cause: QuipuError | undefined): void {

@@ -78,6 +78,15 @@ test("a batch that may have been applied is not divided", async () => {
   expect(await all(...calls)).toEqual(["1,-1", "2,-2"]);
 });
 
+test("if such a batch is refused for good, none of its transactions is blamed", async () => {
+  await open();
+  refuseWith("INDOUBT the leader has changed");
+  const calls = [move("b", "a"), move("b", "d")];
+  await clock.pass(10);
+  refuseWith("NOPERM no right to write d");
+  expect(await all(...calls)).toEqual(Array(2).fill("INDOUBT unknown"));
+});
+
 test("the parts of a batch end at its deadline, and when the client is closed", async () => {
   await open({ requestTimeoutMs: 300, backoffFirstMs: 1_000, backoffMaxMs: 1_000 });
   refuseWith("NOQUORUM no majority");
