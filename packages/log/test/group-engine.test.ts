@@ -79,7 +79,7 @@ describe("groups", () => {
       "{}",
       '{"group":0,"members":[1]}',
       '{"group":1.5,"members":[1]}',
-      '{"group":4294967296,"members":[1]}',
+      '{"group":9007199254740992,"members":[1]}',
       '{"group":7}',
       '{"group":7,"members":{}}',
       '{"group":7,"members":[0]}',

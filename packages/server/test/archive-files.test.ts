@@ -26,7 +26,10 @@ const cutMs = Date.parse("2026-12-24T18:00:00Z");
 const descriptionOf = (...positions: readonly number[]): BackupDescription => ({
   cluster: "7",
   cutMs,
-  map: { epoch: 1, ranges: positions.map((_, shard) => [shard, shard, shard]) },
+  map: {
+    epoch: 1,
+    ranges: positions.map((_, shard) => [shard, shard === positions.length - 1 ? 16_383 : shard, shard]),
+  },
   shards: positions.map((position, shard) => ({ shard, position, ...noState })),
 });
 
