@@ -408,6 +408,7 @@ export class Dispatcher implements AttemptOwner, Lane {
    * unknown.
    */
   #expire(batch: Batch): void {
+    if (batch.sharers !== undefined) this.#sharingLimit.failed();
     const refusal = batch.lastRefusal ?? this.#lastLoss;
     const isDefinite = !batch.inDoubt && batch.pending === 0;
     const code = isDefinite && refusal !== undefined && isRefusal(refusal.code) ? refusal.code : "CONNECTION_LOST";

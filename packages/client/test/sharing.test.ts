@@ -112,3 +112,14 @@ test("frequent refusals end the sharing, and it comes back after them", async ()
   expect(await requestsOfLastTurn("stock", 8)).toBe(8);
   expect(await requestsOfLastTurn("a", 30)).toBe(1);
 });
+
+test("timeouts end the sharing too", async () => {
+  await open({ requestTimeoutMs: 20 });
+  for (const server of cluster.servers) server.latencyMs = 15;
+  for (let turn = 0; turn < 8; turn++) await all(move("b", "a"), move("b", "a"));
+  for (const server of cluster.servers) server.latencyMs = 1;
+  await clock.pass(100);
+  const before = batches();
+  await all(move("b", "a"), move("b", "a"));
+  expect(batches() - before).toBe(2);
+});
