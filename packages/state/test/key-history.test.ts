@@ -18,6 +18,7 @@ import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support
 import { hold } from "./support/hold-commands.ts";
 import { holdOperation } from "./support/hold-operations.ts";
 import { stamped } from "./support/views.ts";
+import * as steps from "./transactions/shard-bench.ts";
 
 interface Logged {
   readonly position: Lsn;
@@ -199,4 +200,20 @@ test.each([
   const log = [logged(feed, [...others, hold("{a}cart", 11, { a: 1 })], 1_000), logged(feed, [], 2_000)];
   for (const { position, record } of log) history.apply(position, record);
   expect(history.isTied).toBe(isTied);
+});
+
+test("each addition of a transaction is a change, also if they cancel out, but not if it is aborted", () => {
+  const [feed, changes] = [new Feed(), [] as KeyChange[]];
+  const history = historyOf("a", true, changes);
+  history.finishLoad();
+  const operations = [steps.add("a", -3), steps.add("b", 1), steps.add("a", 3)];
+  const ofBranch = (number: number, commit: boolean) => [
+    steps.prepare(number, operations),
+    steps.finish(number, commit),
+  ];
+  for (const command of [add("a", 5), ...ofBranch(1, false), ...ofBranch(2, true), steps.decide(3, operations)]) {
+    const { position, record } = logged(feed, [command], 1_000);
+    history.apply(position, record);
+  }
+  expect(changes.map(({ after }) => after)).toEqual([5, 2, 5, 2, 5]);
 });

@@ -3,12 +3,12 @@
  * keys in other slots, as long as nothing ties them to this one.
  */
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
-import { ByteReader, DecodeError, type Int64, int64Narrow, type Lsn } from "@quipu/core";
+import { ByteReader, DecodeError, type Int64, int64Add, int64Narrow, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount, systemDatabase } from "@quipu/tables/common/codec-fields";
 import { hashValue } from "@quipu/tables/common/counter-entry";
 import { hashNameOf } from "@quipu/tables/common/field-name";
-import type { KeyName } from "@quipu/tables/common/keys";
+import { type KeyName, type Position, samePosition } from "@quipu/tables/common/keys";
 import { allTerms, termBorn } from "@quipu/tables/common/once-terms";
 import { withoutOwner } from "@quipu/tables/common/owners";
 import { RecordHeader } from "@quipu/tables/common/record-header";
@@ -20,7 +20,13 @@ import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
 import { eachKey, isOnDatabase, isRead, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
-import { type Command, isSlotChange, operationsOf, type SessionCommand } from "../record/command.ts";
+import {
+  type Command,
+  isSlotChange,
+  operationsOf,
+  type SessionCommand,
+  type TransactionCommand,
+} from "../record/command.ts";
 import { isStep, opcodes } from "../record/opcodes.ts";
 import { nameOfSender, readUsers } from "../record/record-users.ts";
 
@@ -53,6 +59,8 @@ export class KeyHistory {
   #position = 0 as Lsn;
   #value: Int64 | Uint8Array | null = null;
   #held = 0n;
+  /** The version of the key at the last comparison. */
+  #version: Position = { lsn: 0 as Lsn, index: 0 };
   /** The last change, while more additions may join it. */
   #open: KeyChange | undefined;
   /** The causes of waiting commands and prepared transactions, kept until they take effect. */
@@ -111,6 +119,7 @@ export class KeyHistory {
       if (counters.length > 0) this.#holds.set(textOf(id), { id, owner });
     }
     this.#value = this.#currentValue();
+    this.#version = this.#machine.lastChangeOf(name).position;
     this.#held = this.#machine.heldOf(name);
   }
 
@@ -311,11 +320,21 @@ export class KeyHistory {
   }
 
   #hasChanged(): boolean {
-    return !isSame(this.#currentValue(), this.#value) || this.#machine.heldOf(this.#options.name) !== this.#held;
+    const { name } = this.#options;
+    if (!samePosition(this.#machine.lastChangeOf(name).position, this.#version)) return true;
+    return !isSame(this.#currentValue(), this.#value) || this.#machine.heldOf(name) !== this.#held;
   }
 
-  #compare(cause: ChangeCause, requests: number = 1): void {
+  /** Reports what has changed. Each addition of a transaction is a change, because transactions may have run as one. */
+  #compare({ additions = [], ...cause }: ChangeCause, requests: number = 1): void {
     const found = this.#currentValue();
+    const { position } = this.#machine.lastChangeOf(this.#options.name);
+    const values = samePosition(position, this.#version) ? [] : valuesAfter(this.#value ?? 0, additions);
+    this.#version = position;
+    for (const value of values.at(-1) === found ? values : [found]) this.#report(cause, requests, value);
+  }
+
+  #report(cause: ChangeCause, requests: number, found: Int64 | Uint8Array | null): void {
     const held = this.#machine.heldOf(this.#options.name);
     if (isSame(found, this.#value) && held === this.#held) return;
     const before = this.#value;
@@ -425,6 +444,18 @@ function joinedTo(open: KeyChange | undefined, next: KeyChange): KeyChange | und
   return after > before === next.after > after
     ? { ...next, before, requests: open.requests + next.requests }
     : undefined;
+}
+
+/** Returns the value after each addition, or none if they are not possible. */
+function valuesAfter(first: Int64 | Uint8Array, additions: readonly Int64[]): readonly Int64[] {
+  if (typeof first === "object") return [];
+  const values: Int64[] = [];
+  for (const delta of additions) {
+    const value = int64Add(values.at(-1) ?? first, delta);
+    if (value === undefined) return [];
+    values.push(value);
+  }
+  return values;
 }
 
 function isSame(left: Int64 | Uint8Array | null, right: Int64 | Uint8Array | null): boolean {
@@ -565,6 +596,8 @@ export interface ChangeCause {
   /** The id of the cross-shard transaction, or null. */
   readonly transaction: string | null;
   readonly holds: readonly HoldName[];
+  /** Until the change is reported: the amounts that a transaction adds to the key. */
+  readonly additions?: readonly Int64[];
 }
 
 export interface KeyChange {
@@ -614,12 +647,24 @@ function causeIn(command: Command, name: KeyName): ChangeCause {
     const { session, number, operations } = command;
     return { ...causeOfAll(operations, name), session: { session: withoutOwner(session), number } };
   }
-  if (command.type === "transaction") return causeOfAll(command.operations, name);
+  if (command.type === "transaction") return causeOfTransaction(command, name);
   if (!isStep(command)) return causeOfAll([command], name);
   const transaction = "transaction" in command ? transactionText(command.transaction) : null;
   const request = "once" in command && command.once !== null ? withoutOwner(command.once.id) : null;
-  const cause = "work" in command ? causeOfAll(command.work.operations, name) : ofTransaction;
+  const cause = "work" in command ? causeOfTransaction(command.work, name) : ofTransaction;
   return { ...cause, request, transaction };
+}
+
+function causeOfTransaction(
+  { operations, atomicity }: Pick<TransactionCommand, "operations" | "atomicity">,
+  name: KeyName,
+): ChangeCause {
+  const cause = causeOfAll(operations, name);
+  if (!operations.every((each) => each.type === "add")) return cause;
+  const additions = operations.filter((each) => doesName(each, name)).map(({ delta }) => delta);
+  // If some may have failed, only the sum of amounts with one sign proves that none has.
+  const isProvable = atomicity === "all" || new Set(additions.map((delta) => delta > 0)).size === 1;
+  return isProvable ? { ...cause, additions } : cause;
 }
 
 const ofTransaction: ChangeCause = { type: "transaction", ...nobody };
