@@ -22,7 +22,7 @@ describe("ShardMap", () => {
       { shard: 7, first: 20, last: slotCount - 1 },
     ]);
     expect([0, 9, 10, 19, 20, slotCount - 1].map((slot) => map.shardOf(slot))).toEqual([7, 7, 2, 2, 7, 7]);
-    expect(map.shards).toEqual([2, 7]);
+    expect(map.shards).toEqual([0, 2, 7]);
     expect(map.rangesOf(7)).toHaveLength(2);
   });
 

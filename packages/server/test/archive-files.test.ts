@@ -28,7 +28,7 @@ const descriptionOf = (...positions: readonly number[]): BackupDescription => ({
   cutMs,
   map: {
     epoch: 1,
-    ranges: positions.map((_, shard) => [shard, shard === positions.length - 1 ? 16_383 : shard, shard]),
+    ranges: positions.map((_, shard) => [shard, shard, shard === positions.length - 1 ? 16_383 : shard]),
   },
   shards: positions.map((position, shard) => ({ shard, position, ...noState })),
 });
