@@ -5,6 +5,7 @@ import { SeededRandom } from "@quipu/core";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
+import { requestSplit } from "../src/admin/split-shard.ts";
 import { recoverCluster, type RecoveryReport, type SurvivingShard } from "../src/mod.ts";
 import { register } from "./leader-admin.ts";
 
@@ -153,6 +154,25 @@ test("a recovery that fails while it replaces a shard by the newer copy of anoth
   expect(await recover(cluster, behind, true, ahead)).toMatchObject({
     outcome: "recovered",
     shards: [{ isOwn: false }],
+  });
+});
+
+test("a recovery can be repeated if shard 0 has no slots", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  const key = cluster.keyOf(0);
+  const [ahead, behind] = [cluster.host(1), cluster.host(3)];
+  await cluster.result(requestSplit(ahead.up, 0, ahead.up.shards.map.slotsOf(0)));
+  await cluster.run(5_000);
+  cluster.crash(3);
+  await cluster.run(3_000);
+  expect(await cluster.count(1, key)).toBe("1:1");
+  await cluster.run(500);
+  for (const number of [1, 2]) cluster.crash(number);
+  await interruptRecovery(cluster, behind, ahead);
+  expect(await recover(cluster, behind, true, ahead)).toMatchObject({
+    outcome: "recovered",
+    shards: [{ shard: 0 }, { shard: 1 }],
   });
 });
 

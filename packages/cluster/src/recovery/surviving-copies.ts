@@ -8,6 +8,7 @@ import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { isUsed } from "../logs/node-wal.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import type { Recovery } from "../metadata/recovery-register.ts";
+import { fromStoredMap } from "../metadata/stored-map.ts";
 import { mapOfCopies } from "./map-of-copies.ts";
 import {
   nothingToRecover,
@@ -35,8 +36,9 @@ export async function withOthers(
   for (const { disk, store } of others)
     all = joined(all, await leftOf({ ...options, disk, store }, present), present.node);
   // An earlier attempt may have stored a target, whose log then shows no takeover any more.
+  const earlier = interrupted && fromStoredMap(interrupted.map).shards;
   const isPresent = ({ shard }: { readonly shard: number }): boolean =>
-    interrupted?.map.ranges.some(([each]) => each === shard) ?? !isTakenOver(all, shard);
+    earlier?.includes(shard) ?? !isTakenOver(all, shard);
   // The copy that an earlier attempt has chosen is complete. The own one, which may have proved that, is overwritten.
   const copied = new Map(interrupted?.copied);
   const chosen = all.shards.filter(({ shard, position }) => position >= (copied.get(shard) ?? Infinity));
