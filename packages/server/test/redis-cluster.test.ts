@@ -2,8 +2,9 @@
 import type { NodeReport } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import type { PeerStatus } from "@quipu/core";
+import { ShardMap } from "@quipu/routing";
 import { expect, test } from "vitest";
-import { redisClusterOf, type RedisClusterParts } from "../src/cluster/redis-cluster.ts";
+import { mastersOf, redisClusterOf, type RedisClusterParts } from "../src/cluster/redis-cluster.ts";
 import { RedisClusterRoles, type RedisClusterView } from "../src/resp/base/cluster-view.ts";
 
 function report(node: number, changes: Partial<NodeReport> = {}): NodeReport {
@@ -30,7 +31,7 @@ function report(node: number, changes: Partial<NodeReport> = {}): NodeReport {
 function view(
   others: Readonly<Record<string, NodeReport>>,
   changes: Partial<PeerStatus> = {},
-  { own = report(1), forwarded = [] as readonly number[] } = {},
+  { own = report(1), forwarded = [] as readonly number[], numbers = [0, 1] } = {},
 ): RedisClusterView {
   const address = { host: "127.0.0.1", port: 1 };
   const peers = Object.keys(others).map((name) => ({ name, address, reachable: true, ...changes }) as PeerStatus);
@@ -40,9 +41,9 @@ function view(
     own,
     peers,
     reports: new Map(Object.entries(others)),
-    shards: [0, 1].map((shard) => ({
+    shards: numbers.map((shard, at) => ({
       shard,
-      ranges: [{ first: shard * 8192, last: shard * 8192 + 8191 }],
+      ranges: [{ first: at * 8192, last: at * 8192 + 8191 }],
       leader: memberOf(2, 1),
       term: 3,
       isForwarded: forwarded.includes(shard),
@@ -70,6 +71,21 @@ test("leaders are identified by name, ids contain cluster and node; nodes withou
     ["n2", 2],
   ]);
   expect(nodes[1]?.id).toBe(`${"abc".padStart(12, "0")}${"2".padStart(28, "0")}`);
+});
+
+test("a node that has only shard 0, which has no slots, is online", () => {
+  const online = (reachable: boolean): readonly boolean[] =>
+    view({ n2: report(2, { unserved: [1, 2] }) }, { reachable }, { numbers: [1, 2] }).nodes.map(
+      ({ isOnline }) => isOnline,
+    );
+  expect(online(true)).toEqual([true, true]);
+  expect(online(false)).toEqual([true, false]);
+});
+
+test("masters have the right shard numbers if shard 0 has no slots", () => {
+  const ranges = ShardMap.even(2).ranges.map((range) => ({ ...range, shard: range.shard + 1 }));
+  const masters = mastersOf(view({ n2: report(2) }, {}, { numbers: [1, 2] }), new ShardMap(3, ranges));
+  expect(masters.map(({ shard }) => shard)).toEqual([1, 2]);
 });
 
 test("a loopback address of another machine is not announced", () => {

@@ -300,7 +300,7 @@ class ClusterRuntime implements NodeRuntime {
     const coverage = new ScanCoverage({
       clock,
       self: this.#name,
-      shards: () => mastersOf(this.redisCluster() as RedisClusterView, this.#node?.openShards?.map.shards ?? []),
+      shards: () => mastersOf(this.redisCluster() as RedisClusterView, this.#node?.openShards?.map),
       reports: () =>
         new Map(
           peers.peers.flatMap(({ name, reachable }) => {

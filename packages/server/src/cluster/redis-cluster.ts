@@ -5,7 +5,7 @@
 import type { NodeReport } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { clusterText, isLoopback, type PeerStatus } from "@quipu/core";
-import { SlotSet } from "@quipu/routing";
+import { type ShardMap, SlotSet } from "@quipu/routing";
 import {
   type RedisClusterNode,
   RedisClusterRoles,
@@ -43,7 +43,8 @@ export function redisClusterOf({ name, cluster, own, peers, reports, shards }: R
   });
   const all = own === undefined ? known : [{ name, report: own, isReachable: true }, ...known];
   const nodes = all.flatMap((each) => {
-    const isOnline = shards.some(({ shard }) => serves(each, shard));
+    // Shard 0 is not among the shards if it has no slots, and it may be all that a node has.
+    const isOnline = serves(each, 0) || shards.some(({ shard }) => serves(each, shard));
     return clusterNode(cluster, each, isOnline);
   });
   const numbers = new Map(all.map((each) => [nodeOf(each.report.member as MemberId), each.name]));
@@ -91,10 +92,10 @@ function clusterNode(cluster: number, { name, report }: KnownNode, isOnline: boo
   return [{ name, id, ...report.cluster, isOnline, position: report.appliedPosition }];
 }
 
-/** Returns the announced master of each shard. `numbers` are those of the view's shards, in their order. */
-export function mastersOf(view: RedisClusterView, numbers: readonly number[]): readonly MasteredShard[] {
-  return new RedisClusterRoles(view).shards.map(({ shard: { ranges }, master }, at) => ({
-    shard: numbers[at] ?? 0,
+/** Returns the announced master of each shard. `map` is the one that the view was made of. */
+export function mastersOf(view: RedisClusterView, map: ShardMap | undefined): readonly MasteredShard[] {
+  return new RedisClusterRoles(view).shards.map(({ shard: { ranges }, master }) => ({
+    shard: map?.shardOf(ranges[0]?.first ?? 0) ?? 0,
     slots: SlotSet.of(ranges.map(({ first, last }) => [first, last])),
     master: master?.name,
   }));
