@@ -29,6 +29,7 @@ import {
 } from "../record/command.ts";
 import { isStep, opcodes } from "../record/opcodes.ts";
 import { nameOfSender, readUsers } from "../record/record-users.ts";
+import { needsOf } from "../transactions/needs.ts";
 
 /** The most open holds that are checked for counters in several slots. */
 const holdsCheckedMax = 1_000;
@@ -54,6 +55,8 @@ export class KeyHistory {
   /** The sender of each command of the current record. Decoded on first use. */
   #users: readonly (string | null)[] | undefined;
   #isTied = false;
+  /** True once a transaction was prepared. One on other slots may have got another vote here than on the replicas. */
+  #hasPrepared = false;
   /** The size of the commands on holds that were left out. */
   #passedHoldBytes = 0;
   #position = 0 as Lsn;
@@ -212,6 +215,9 @@ export class KeyHistory {
     }
     // The machine requires the record to be applied to its end, but none of its changes are reported.
     if (relation === "tied" || this.#watchesAbsentKey(command)) this.#isTied = true;
+    this.#hasPrepared ||= command.type === "prepare";
+    // A command on whole databases waits for all transactions, and those on this slot wait behind it.
+    if (this.#hasPrepared && !this.#options.isWhole && needsOf(command).everything) this.#isTied = true;
     // Only steps of transactions move log time within a record.
     const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
     if (machine.applyNext() === commandWaits) this.#noteWaiting(command);
