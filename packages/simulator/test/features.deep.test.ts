@@ -8,6 +8,8 @@ import { expectClusterToHold, expectFreshSeedsToHold } from "./cluster-runs.ts";
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
 const shareMin = 1 / 3;
+/** Faults interrupt most requests to switch the engine: about 28 % of the runs see one succeed. */
+const switchShareMin = 1 / 8;
 /** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */
 const runsMax = 60;
 /** The number of seeds among which each further run is chosen. */
@@ -18,8 +20,9 @@ const summary = new EffectSummary();
 const first = freshSeed("features");
 let next = first;
 
-function isEnough({ runs, possibleRuns }: EffectRow): boolean {
-  return runs >= Math.max(runsMin, shareMin * possibleRuns);
+function isEnough({ effect, runs, possibleRuns }: EffectRow): boolean {
+  const share = effect === "operator switched the engine" ? switchShareMin : shareMin;
+  return runs >= Math.max(runsMin, share * possibleRuns);
 }
 
 /** Returns a new seed that allows the effect of `row`, and as many others as possible that still need runs. */

@@ -72,8 +72,6 @@ export function drawFeatures(
 
 const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.includes(name);
 const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
-const hasCrashes = ({ crashAtEffect, crashAtSend, crashEveryEvents, kills }: ClusterSwarm): boolean =>
-  crashAtEffect + crashAtSend + crashEveryEvents + kills > 0;
 const hasShortages = ({ shortages }: ClusterSwarm): boolean => shortages > 0;
 /** True if operators send requests, and the cluster serves long enough during the faults to get several. */
 const hasRequests = ({
@@ -89,9 +87,8 @@ const hasRequests = ({
 export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolean>> = {
   "cluster bootstrapped": ({ nodes, isExternalLog }) => nodes > 1 && !isExternalLog,
   "node joined": ({ nodes, initialMembers }) => nodes > initialMembers,
-  // Crashes, faults at bad moments and competing switches interrupt most requests to switch.
-  "operator switched the engine": (swarm) =>
-    hasRequests(swarm) && !hasCrashes(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
+  // Faults at bad moments and competing switches interrupt most requests to switch.
+  "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
   "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
   "shard split": ({ splits }) => splits > 0,
   "merge announced": hasMerges,

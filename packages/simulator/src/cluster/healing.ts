@@ -48,6 +48,8 @@ export interface HealingOptions {
 
 /** The time that healing may take, excluding the quiet time, before the run counts as stuck. */
 const healingMsMax = 57_000;
+/** A merge needs a free group in the write-ahead log. Runs have few, and old ones are kept this long for a standby. */
+const keptForStandbyMs = 60_000;
 /** The quiet time: the cluster must still be converged after it. */
 const quietMs = 3_000;
 /**
@@ -102,8 +104,8 @@ export class Healing {
 
   /** Fails the run if healing takes too long. Called after each event. */
   checkTime(): void {
-    const { scheduler, hosts, load, standing, chains, histories, growth } = this.#options;
-    const msMax = healingMsMax + this.#quietMs;
+    const { scheduler, hosts, load, standing, chains, histories, growth, swarm } = this.#options;
+    const msMax = healingMsMax + this.#quietMs + (swarm.merges > 0 && swarm.isFollowed ? keptForStandbyMs : 0);
     if (scheduler.nowUs - this.#sinceUs <= msMax * 1000) return;
     // A single node refuses what needs a damaged file. Once it has that file back, nothing is excused.
     if (hosts.some((host) => host.repairOnlyCopy())) {

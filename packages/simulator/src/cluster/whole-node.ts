@@ -312,9 +312,8 @@ function pacesOf({ plans, placements, nodes, initialMembers }: ClusterSwarm): Co
 function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
   const { segmentBytes, frameBytesMax, recordsInFlightMax, recordBytesTarget, queuedItemsMax, tickMs } = swarm;
   // Few groups, so that runs reach the limit. But logs are kept for a standby for as long as the healing may take, and
-  // on Multi-Paxos each node that comes or goes adds a group to each, as does each attempt to merge. A frame has room for
-  // the hard states of 58.
-  const groupsMax = (swarm.grows || swarm.merges > 0) && swarm.isFollowed ? 58 : 32;
+  // on Multi-Paxos each node that comes or goes adds a group to each. A frame has room for the hard states of 58.
+  const groupsMax = swarm.grows && swarm.isFollowed ? 58 : 32;
   return {
     // Small steps, so that entries are cut, and faults come between the steps.
     merges: { stepBytes: swarm.keysPerTurn > 2 ? 1_024 : 32, keepMs: 1_000 },
