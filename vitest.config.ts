@@ -15,14 +15,14 @@ const deep = "packages/*/test/**/*.deep.test.ts";
 const simulations = "packages/{backup,client,cluster,consensus,log,shard,simulator,state}/test/**/*.deep.test.ts";
 
 /**
- * Each of these gets a process of its own. The first replaces methods of the product's classes, and the next three the
+ * Each of these gets a process of its own. The first replaces methods of the product's classes, and the next four the
  * global timers. Tracing slows every later promise down.
  */
 const isolated = [
   "packages/cli/test/commands-at-a-node.test.ts",
   "packages/page/test/gather.test.ts",
   "packages/platform/test/ports.test.ts",
-  "packages/server/test/{open-stream,traces}.test.ts",
+  "packages/server/test/{embedded-memory,open-stream,traces}.test.ts",
 ];
 
 const aTenth = { TEST_EFFORT: process.env["TEST_EFFORT"] ?? "0.1" };

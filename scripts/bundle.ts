@@ -25,6 +25,16 @@ const onlyEnglish: Plugin = {
   },
 };
 
+/** `open()` uses the application's own SDK, so that its client and its errors are of the classes that the application knows. */
+const sharedClient: Plugin = {
+  name: "shared client",
+  setup: (bundler) => {
+    bundler.onResolve({ filter: /^quipudb-client$/ }, ({ importer }) =>
+      path.dirname(importer) === path.join(server, "dist/embedded") ? { external: true } : undefined,
+    );
+  },
+};
+
 const { metafile } = await build({
   entryPoints: {
     main: path.join(server, "../cli/dist/main.js"),
@@ -39,7 +49,7 @@ const { metafile } = await build({
   format: "esm",
   platform: "node",
   target: "node20.19",
-  plugins: [onlyEnglish],
+  plugins: [onlyEnglish, sharedClient],
   // CommonJS packages need this banner to load modules of Node.js.
   banner: {
     js: 'import { createRequire as makeRequire } from "node:module"; const require = makeRequire(import.meta.url);',

@@ -55,6 +55,9 @@ function makeServer(): string {
     license: "Apache-2.0",
     type: "module",
     engines,
+    // Only `open()` needs it, so a server installs without it.
+    peerDependencies: { "quipudb-client": manifestOf("client").version },
+    peerDependenciesMeta: { "quipudb-client": { optional: true } },
     bin: { quipu: "bin/quipu", quipudb: "bin/quipu" },
     exports: { ".": { types: `./types/${types}`, default: "./bundle/library.js" }, "./package.json": "./package.json" },
   });
@@ -78,15 +81,18 @@ async function makeClient(): Promise<string> {
       target: "node20.19",
       logLevel: "warning",
     });
-    copyDeclarations("client/dist/mod.d.ts", path.join(directory, folder, "types"));
     // Says how Node.js and TypeScript read the files of this folder.
     write(directory, `${folder}/package.json`, { type: format === "esm" ? "module" : "commonjs" });
   }
   copyReadme(path.join(client, "README.md"), directory);
-  const entry = (folder: string): object => ({
-    types: `./${folder}/types/client/mod.d.ts`,
-    default: `./${folder}/index.js`,
-  });
+  // A program with modules of both kinds gets each class once: there is one set of types, and Node.js loads the ES module
+  // for require() too ("module-sync").
+  const types = `./commonjs/types/${copyDeclarations("client/dist/mod.d.ts", path.join(directory, "commonjs/types"))}`;
+  write(directory, "esm/index.d.ts", `export * from ".${types.replace(/\.d\.ts$/, ".js")}";\n`);
+  const entry = {
+    import: { types: "./esm/index.d.ts", default: "./esm/index.js" },
+    require: { types, "module-sync": "./esm/index.js", default: "./commonjs/index.js" },
+  };
   write(directory, "package.json", {
     name: "quipudb-client",
     version,
@@ -96,8 +102,8 @@ async function makeClient(): Promise<string> {
     engines,
     // For tools that do not know `exports`.
     main: "./commonjs/index.js",
-    types: "./commonjs/types/client/mod.d.ts",
-    exports: { ".": { import: entry("esm"), require: entry("commonjs") }, "./package.json": "./package.json" },
+    types,
+    exports: { ".": entry, "./package.json": "./package.json" },
     sideEffects: false,
   });
   return directory;

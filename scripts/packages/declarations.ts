@@ -1,6 +1,6 @@
 /**
  * Types for a package whose code is a bundle: the declaration files of the workspace that can be reached from one of
- * them, with imports between workspace packages made relative.
+ * them, with imports between workspace packages made relative. The SDK is a package of its own, and is not copied into others.
  */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -22,7 +22,8 @@ export function copyDeclarations(entry: string, output: string): string {
     done.add(file);
     const from = file;
     const text = readFileSync(path.join(packages, file), "utf8")
-      .replace(importPattern, (_, before: string, specifier: string) => {
+      .replace(importPattern, (same, before: string, specifier: string) => {
+        if (specifier === "quipudb-client") return same;
         const target = declarationOf(from, specifier);
         open.push(target);
         const relative = path.relative(path.dirname(placeOf(from)), placeOf(target)).replace(/\.d\.ts$/, ".js");
@@ -42,8 +43,7 @@ export function copyDeclarations(entry: string, output: string): string {
  */
 function declarationOf(file: string, specifier: string): string {
   if (specifier.startsWith(".")) return path.join(path.dirname(file), specifier.replace(/\.ts$/, ".d.ts"));
-  const [, name, module = "mod"] =
-    /^@quipu\/([\w-]+)(?:\/(.+))?$/.exec(specifier.replace("quipudb-client", "@quipu/client")) ?? [];
+  const [, name, module = "mod"] = /^@quipu\/([\w-]+)(?:\/(.+))?$/.exec(specifier) ?? [];
   if (name === undefined) throw new Error(`${file} imports ${specifier}, which the package would have to depend on`);
   return `${name}/dist/${module}.d.ts`;
 }

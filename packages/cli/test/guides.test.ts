@@ -18,8 +18,16 @@ import { afterAll, describe, expect, test } from "vitest";
 import { describeChanges, readRules } from "../src/commands/rules.ts";
 
 const directory = path.resolve(import.meta.dirname, "../../../docs/guides");
-// Their examples need real processes, such as Redis, PostgreSQL or `quipu` itself.
-const others = ["from-redis.md", "orders-in-postgresql.md", "clients.md", "files.md", "history.md", "recount.md"];
+// Their examples need real processes, such as Redis, PostgreSQL, vitest or `quipu` itself.
+const others = [
+  "from-redis.md",
+  "orders-in-postgresql.md",
+  "clients.md",
+  "files.md",
+  "history.md",
+  "recount.md",
+  "testing.md",
+];
 const guides = readdirSync(directory).filter((name) => name.endsWith(".md") && !others.includes(name));
 
 /** As redis-cli shows a reply. */

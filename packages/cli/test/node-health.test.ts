@@ -5,7 +5,7 @@
 import type { ClusterPeerStatus, ClusterShardStatus, ClusterStatus, NodeStatus, ShardStatus } from "@quipu/cluster";
 import type { Replica } from "@quipu/shard";
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "quipudb/embedded/memory-replica";
 import { healthOf } from "quipudb-client/admin";
 import { Metrics } from "quipudb/metrics/metrics";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";

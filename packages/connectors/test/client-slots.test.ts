@@ -6,7 +6,7 @@ import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxWithin, descriptorLimit } from "@quipu/platform/connections/client-slots";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { silentLog } from "@quipu/platform/process/log";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "quipudb/embedded/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";

@@ -3,7 +3,7 @@ import { QuipuError } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "quipudb/embedded/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { startHttpServer } from "quipudb/http/http-server";

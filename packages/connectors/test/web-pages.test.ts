@@ -7,7 +7,7 @@ import { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "quipudb/embedded/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { startHttpServer } from "quipudb/http/http-server";

@@ -110,7 +110,7 @@ test("a timer longer than setTimeout supports does not fire at once", () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   try {
     const fired = vi.fn();
-    const clock = new NodeClock();
+    const clock = new NodeClock(globalThis);
     clock.setTimer(timerDelayMsMax + 1000, fired);
     vi.advanceTimersByTime(timerDelayMsMax);
     expect(fired).not.toHaveBeenCalled();
@@ -139,7 +139,7 @@ test("random numbers stay below their limit", () => {
 test("periodic timers share their wake-ups, and each can be cancelled alone", () => {
   vi.useFakeTimers({ now: 0 });
   try {
-    const clock = new NodeClock();
+    const clock = new NodeClock(globalThis);
     vi.spyOn(clock, "monotonicMs").mockImplementation(() => Date.now());
     const waitsMs: number[] = [];
     for (let startMs = 0; startMs < 40; startMs++) {

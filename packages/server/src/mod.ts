@@ -1,36 +1,3 @@
-/** The exports of `quipudb`: a node that runs inside the application's process, with the interface of the SDK. */
-export {
-  type AddWithinOptions,
-  type AddWithinResult,
-  type Amounts,
-  type Bounds,
-  type BoundsOptions,
-  type ChangeOptions,
-  type Client,
-  type CommandReply,
-  type CompareAndSetResult,
-  type Counter,
-  type CounterInfo,
-  type ExpireOptions,
-  type ExpiryOptions,
-  type Failure,
-  type FailureCode,
-  type Hold,
-  type HoldOptions,
-  isFailureOf,
-  type ListOptions,
-  type Method,
-  type RenameOptions,
-  type Requirement,
-  type SetOptions,
-  type SettleResult,
-  type Step,
-  type StepResults,
-  type ThrottleOptions,
-  type ThrottleResult,
-  type TransactionBuilder,
-  type TransactionOptions,
-} from "quipudb-client";
-export { type ErrorCode, type Outcome, QuipuError } from "@quipu/core";
+/** The exports of `quipudb`: a node inside the application's process. Its client and errors are those of `quipudb-client`. */
 export type { Log } from "@quipu/platform/process/log";
-export { open, type OpenOptions } from "./embedded/open.ts";
+export { type MemoryOptions, open, type OpenOptions, type TestClient, type TestClock } from "./embedded/open.ts";

@@ -3,7 +3,8 @@ import path from "node:path";
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { isFailureOf, open } from "../src/mod.ts";
+import { isFailureOf } from "quipudb-client";
+import { open } from "../src/mod.ts";
 
 test("counters survive the process, and transactions are atomic", async () => {
   const data = temporaryDirectory();

@@ -4,7 +4,7 @@ import { connect as connectSocket } from "node:net";
 import { QuipuError } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { silentLog } from "@quipu/platform/process/log";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { expect, test } from "vitest";
 import { startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";

@@ -1,6 +1,6 @@
 /** Bounds, expiry, limits, names and lists of counters over HTTP, with one shard and with several. */
 import { type HttpReply, testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { CounterReply } from "../src/http/counters.ts";

@@ -1,6 +1,6 @@
 /** `/docs`, and the names in `/metrics`, which people and tools read without knowing Quipu. */
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { describe, expect, test } from "vitest";
 import { Metrics } from "../src/metrics/metrics.ts";
 

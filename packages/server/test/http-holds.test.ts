@@ -1,6 +1,6 @@
 /** Holds over HTTP, with one shard and with several. All their rules are tested over the Redis protocol. */
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 

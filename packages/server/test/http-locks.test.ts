@@ -3,7 +3,7 @@
  * protocol.
  */
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { until } from "@quipu/testkit/fixtures/until";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";

@@ -1,7 +1,7 @@
 /** If-Match and If-None-Match, also as modified by proxies; and content types of requests without a body. */
 import type { Replica } from "@quipu/shard";
 import { type HttpReply, testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 
 let replica: Replica;

@@ -9,7 +9,7 @@ import { silentLog } from "@quipu/platform/process/log";
 import { ShardMap } from "@quipu/routing";
 import { type ListedTransaction, type Replica, submit } from "@quipu/shard";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import type { LightMyRequestResponse } from "fastify";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";

@@ -3,7 +3,7 @@
  * their READMEs.
  */
 import { execFile, type ExecFileOptions } from "node:child_process";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, symlinkSync, unlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
@@ -164,6 +164,45 @@ test("the client works as an ES module and with require(), and has no dependenci
   expect(JSON.parse(readFileSync(manifest, "utf8"))).not.toHaveProperty("dependencies");
 });
 
+test("the errors of open() are those of the SDK, imported or required", async () => {
+  const source = `
+    import { createRequire } from "node:module";
+    import { open } from "quipudb";
+    import { QuipuError } from "quipudb-client";
+    const required = createRequire(import.meta.url)("quipudb-client");
+    const client = await open({ data: "./errors" });
+    for (const fail of [() => client.heldAs("none").release(), () => open({ data: "./errors" })])
+      await fail().catch((error) => console.log(error.code, error instanceof QuipuError, error instanceof required.QuipuError));
+    await client.close();`;
+  expect(await runTypeScript("errors", source)).toBe("NO_HOLD true true\nDATA_DIRECTORY_IN_USE true true\n");
+});
+
+test("the tests in the guide to testing compile and pass, with any fake timers", async () => {
+  const files = examples("docs/guides/testing.md", "ts").map((source) => {
+    const name = /^\/\/ (\S+)/.exec(source)?.[1] ?? "";
+    writeFileSync(path.join(application, name), source);
+    return name;
+  });
+  const vitest = path.join(application, "node_modules/vitest");
+  symlinkSync(path.join(repository, "node_modules/vitest"), vitest);
+  onTestFinished(() => unlinkSync(vitest));
+  const strict = ["--noEmit", "--strict", "--skipLibCheck", "--module", "nodenext"];
+  expect(await run(path.join(repository, "node_modules/.bin/tsc"), [...strict, ...files])).toBe("");
+
+  // A setup file runs before Quipu is imported. Only threads can fake nextTick.
+  writeFileSync(path.join(application, "fake.js"), 'import { vi } from "vitest"; vi.useFakeTimers();');
+  const timers = ["Timeout", "Interval", "Immediate"].flatMap((kind) => [`set${kind}`, `clear${kind}`]);
+  const toFake = [...timers, "Date", "performance", "hrtime", "Intl", "nextTick", "queueMicrotask"];
+  const projects = [
+    { name: "as written" },
+    { name: "before the import", setupFiles: ["fake.js"] },
+    { name: "everything", setupFiles: ["fake.js"], pool: "threads", fakeTimers: { toFake } },
+  ].map((project) => ({ test: { ...project, testTimeout: 30_000, hookTimeout: 30_000 } }));
+  writeFileSync(path.join(application, "vitest.config.js"), `export default ${JSON.stringify({ test: { projects } })}`);
+  const output = await run(process.execPath, [path.join(vitest, "vitest.mjs"), "run", "--no-color", "--maxWorkers=1"]);
+  expect(output).toContain("18 passed (18)");
+});
+
 test("the client runs in Bun and Deno", async () => {
   // Their npm packages contain the programs.
   await run("npm", ["install", "--no-save", "--prefer-offline", "--no-audit", "--no-fund", "bun@1.5.0", "deno@2.9.6"]);
@@ -205,7 +244,8 @@ test("types are found by TypeScript, in modules of both kinds", async () => {
     export async function left(): Promise<bigint> {
       const client: Client = await connect("quipu://127.0.0.1");
       const [stock] = await client.transaction((t) => [t.add("stock", -1n), t.add("sold", 1n)]);
-      const embedded = await open({ data: "./data" });
+      const embedded: Client = await open({ data: "./data" });
+      await sell(await open({ memory: true }));
       // @ts-expect-error A counter takes integers.
       await embedded.counter("a").add("1").catch((error: unknown) => error instanceof QuipuError);
       return stock;

@@ -1,7 +1,7 @@
 /** Tests the data that a node records for its web page: curves in bounded memory, and events. */
 import type { NodeStatus } from "@quipu/cluster";
 import { type Replica, submit, type WatchedShards, WriteTimes } from "@quipu/shard";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { expect, test } from "vitest";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import type { HistoryQuestion } from "../src/history/history-reader.ts";

@@ -4,7 +4,7 @@ import { engineNames } from "@quipu/core";
 import { clusterEngines, type Overview } from "@quipu/page";
 import { submit, WriteTimes } from "@quipu/shard";
 import type { CounterMachine, Operation } from "@quipu/state";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { expect, test, vi } from "vitest";
 import type { OpenTransactions } from "../src/common/open-transactions.ts";
 import { type OverviewReader, Overviews } from "../src/page/overviews.ts";

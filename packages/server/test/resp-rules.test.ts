@@ -4,7 +4,7 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
 import { type RequestHandler, submit } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, knownUsers, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";

@@ -13,7 +13,7 @@ import {
   submit,
 } from "@quipu/shard";
 import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { expect, onTestFinished, test } from "vitest";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

@@ -18,7 +18,7 @@ import {
 import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/state";
 import { heldReplica } from "@quipu/testkit/fixtures/held-replica";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { afterTest, knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import { turns, until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";

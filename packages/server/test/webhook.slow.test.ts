@@ -12,7 +12,7 @@ import { Closers } from "@quipu/platform/process/closers";
 import { silentLog } from "@quipu/platform/process/log";
 import { ControllerMonitor, submit } from "@quipu/shard";
 import { type Operation, systemDatabase, type Warning } from "@quipu/state";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";

@@ -7,7 +7,7 @@ import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { silentLog } from "@quipu/platform/process/log";
-import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";

@@ -2,6 +2,7 @@
 import { randomInt } from "node:crypto";
 import { uptime } from "node:os";
 import { performance } from "node:perf_hooks";
+import { clearTimeout, setImmediate, setTimeout } from "node:timers";
 import type { Clock } from "@quipu/core";
 
 /** setTimeout accepts a signed 32-bit number of milliseconds (25 days); larger delays would fire at once. */
@@ -16,13 +17,23 @@ interface Beat {
   readonly cancel: () => void;
 }
 
+/** Imported by name: fake timers replace the globals, and must not stop a node inside an application's test. */
+const realTimers = { setTimeout, clearTimeout };
+
+type Timeouts = Pick<typeof globalThis, "setTimeout" | "clearTimeout">;
+
 export class NodeClock implements Clock {
+  readonly #timeouts: Timeouts;
   /** The periodic timers by their time. Waking a process costs more than most of them do. */
   readonly #beats = new Map<number, Beat>();
   /** Nodes that were started together must not tick together, or their elections would split the votes. */
   readonly #phaseMs = randomInt(beatsMs[0]);
   /** Callbacks for the end of the current turn. */
   #atEnd: (() => void)[] = [];
+
+  constructor(timeouts: Timeouts = realTimers) {
+    this.#timeouts = timeouts;
+  }
 
   monotonicMs(): number {
     return performance.now();
@@ -45,11 +56,11 @@ export class NodeClock implements Clock {
     const arm = (): void => {
       const stepMs = Math.min(leftMs, timerDelayMsMax);
       leftMs -= stepMs;
-      timer = setTimeout(leftMs > 0 ? arm : callback, stepMs);
+      timer = this.#timeouts.setTimeout(leftMs > 0 ? arm : callback, stepMs);
     };
     if (delayMs === Number.POSITIVE_INFINITY) return () => {};
     arm();
-    return () => clearTimeout(timer);
+    return () => this.#timeouts.clearTimeout(timer);
   }
 
   #joinBeat(delayMs: number, callback: () => void): () => void {

@@ -1,20 +1,26 @@
-/** Quipu inside an application: a durable node in this process, with the SDK's interface and without open ports. */
+/** Quipu inside an application: a node in this process, on disk or in memory, with the SDK's client and without open ports. */
+import { setImmediate } from "node:timers";
+import { type Clock, QuipuError as NodeError } from "@quipu/core";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
 import { type Log, silentLog } from "@quipu/platform/process/log";
-import { type Client, type ClientOptions, connect, type ConnectSocket } from "quipudb-client";
-import { InProcessSocket } from "../clients/in-process-socket.ts";
-import { shareClients } from "../clients/shared-clients.ts";
+import { ShardMap } from "@quipu/routing";
+import { KeyEvents } from "@quipu/shard";
+import { type Client, type ClientOptions, connect, type ConnectSocket, QuipuError } from "quipudb-client";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
 import { loadConfiguration } from "../config/load.ts";
 import { startFailure } from "../node/node.ts";
 import { embeddedRespServer } from "../resp/resp-server.ts";
 import { keepRules } from "../rules/keep-rules.ts";
+import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { Users } from "../users/users.ts";
 import { version } from "../version.ts";
+import { DirectSocket } from "./direct-socket.ts";
+import { memoryReplica } from "./memory-replica.ts";
+import { checkedTimeMs, TestTime } from "./test-time.ts";
 
 export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "operationsOpenMax" | "sessions"> {
   /** The data directory; created if needed. Only one process can use it at a time. */
@@ -29,63 +35,152 @@ export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "o
   readonly onFailure?: (error: unknown) => void;
 }
 
+export interface MemoryOptions extends Omit<OpenOptions, "data"> {
+  readonly memory: true;
+  /** The time at which the clock stands at first, as `new Date()` takes it. Default: `Date.now()`. */
+  readonly now?: Date | number | string;
+}
+
+/** The clock of a node in memory. It stands still until you move it. */
+export interface TestClock {
+  /** Returns the time, in milliseconds since the Unix epoch. */
+  now(): number;
+  /**
+   * Moves the time forward by `ms` milliseconds, after the calls in progress. Resolves when everything that was due has
+   * ended, such as holds, windows and expiring keys. Locks are not renewed during a move.
+   * @throws QuipuError INVALID_ARGUMENT (not a time, or an earlier one), CONNECTION_LOST (the client is closed)
+   */
+  advance(ms: number): Promise<void>;
+  /** Like {@link TestClock.advance}, to a time as `new Date()` takes it. */
+  advanceTo(time: Date | number | string): Promise<void>;
+}
+
+/** The client of a node in memory. */
+export type TestClient = Client & { readonly clock: TestClock };
+
+/**
+ * Opens an empty node in memory, for a test. Its time moves only with `clock.advance()`. It keeps every change in
+ * memory until `close()`, and nothing after that.
+ *
+ * @throws {QuipuError} INVALID_ARGUMENT (`now` is not a time)
+ */
+export function open(options: MemoryOptions): Promise<TestClient>;
 /**
  * Opens a node. Resolves when the state is loaded. A call to the returned client resolves when its change is on disk.
- * The client's `close()` waits for calls in progress, writes a checkpoint and releases the directory. It rejects with
+ * The client's `close()` writes a checkpoint and releases the directory; await your calls before it. It rejects with
  * DATA_DIRECTORY_LOST if acknowledged changes are on no disk.
  *
  * @throws {QuipuError} DATA_DIRECTORY_IN_USE, DATA_DIRECTORY_UNUSABLE, LOG_CORRUPT, STORE_CORRUPT
  */
-export async function open({ data, log = silentLog, onFailure, ...options }: OpenOptions): Promise<Client> {
+export function open(options: OpenOptions): Promise<Client>;
+export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Promise<Client> {
+  const { data, memory, now, log = silentLog, onFailure = throwLater, ...options } = given;
+  if (memory === true ? data !== undefined : data === undefined || now !== undefined) {
+    throw new QuipuError("INVALID_CONFIGURATION", "open() takes either { data: directory } or { memory: true, now }");
+  }
   const closers = new Closers();
+  /** Rejects the calls in progress. The node itself is not closed, because a broken node must save nothing. */
+  let endCalls: (() => Promise<void>) | undefined;
+  const onFatal = (error: unknown): void => {
+    void endCalls?.();
+    onFailure(clientError(error));
+  };
   try {
-    const configuration = loadConfiguration({ flags: { data }, environment: {} });
-    const ports = nodePorts(() => undefined);
-    const { clock } = ports;
-    const fail = onFailure ?? throwLater;
-    /** Rejects the calls in progress. The node itself is not closed, because a broken node must save nothing. */
-    const calls: { end?: () => Promise<void> } = {};
-    const onFatal = (error: unknown): void => {
-      void calls.end?.();
-      fail(error);
-    };
-    const monitor = loggingMonitor(clock, log);
-    const watch = new DirectoryWatch(clock, log, monitor);
-    const core = await openClusterRuntime({ configuration, log, ports, onFatal, closers, watch, monitor });
-    await core.serving;
-    const server = embeddedRespServer({
-      replica: core.handler,
-      users: new Users([]),
-      clock,
-      random: new CryptoRandom(),
-      bind: "",
-      port: 0,
-      options: { version, clients: shareClients(configuration, log, clock) },
-      log,
-    });
-    closers.add("the rules", keepRules({ replica: core.handler, clock }, monitor));
-    closers.add("the connections of this process", () => server.close());
-    const connectSocket: ConnectSocket = (_endpoint, events) => {
-      const socket = new InProcessSocket(events);
-      queueMicrotask(() => {
-        server.accept(socket);
-        events.opened();
-      });
-      return socket.client;
-    };
-    const client = await connect("quipu://in-process:1", { ...options, discover: false, ports: { connectSocket } });
-    const end = client.close.bind(client);
-    calls.end = end;
+    const setup = { log, closers, onFatal };
+    const node = await (data === undefined ? openInMemory(now ?? Date.now(), setup) : openOnDisk(data, setup));
+    const ports = { connectSocket: serve(node, setup), clock: node.clock };
+    const client = await connect("quipu://in-process:1", { ...options, discover: false, ports });
+    endCalls = client.close.bind(client);
     client.close = async (): Promise<void> => {
-      await end();
+      await endCalls?.();
       await closers.closeAll();
-      if (watch.lost !== undefined) throw watch.lost;
+      if (node.watch?.lost !== undefined) throw clientError(node.watch.lost);
     };
-    return client;
+    return node.testClock === undefined ? client : Object.assign(client, { clock: node.testClock });
   } catch (error) {
     await closers.closeAll().catch(() => undefined);
-    throw startFailure(error);
+    throw clientError(startFailure(error));
   }
+}
+
+interface Setup {
+  readonly log: Log;
+  readonly closers: Closers;
+  readonly onFatal: (error: unknown) => void;
+}
+
+interface EmbeddedNode {
+  readonly runtime: Pick<NodeRuntime, "handler" | "watched">;
+  readonly clock: Clock;
+  readonly watch?: DirectoryWatch;
+  readonly testClock?: TestClock;
+}
+
+async function openOnDisk(data: string, setup: Setup): Promise<EmbeddedNode> {
+  const configuration = loadConfiguration({ flags: { data }, environment: {} });
+  const ports = nodePorts(() => undefined);
+  const { clock } = ports;
+  const monitor = loggingMonitor(clock, setup.log);
+  const watch = new DirectoryWatch(clock, setup.log, monitor);
+  const runtime = await openClusterRuntime({ ...setup, configuration, ports, watch, monitor });
+  await runtime.serving;
+  return { runtime, clock, watch };
+}
+
+async function openInMemory(start: Date | number | string, { closers, onFatal }: Setup): Promise<EmbeddedNode> {
+  // A log time of 0 means that a log has no time yet.
+  const clock = new TestTime(checkedTimeMs(start, 1));
+  const now = (): number => clock.wallMs();
+  const replica = await memoryReplica(clock, {
+    timeSource: { monotonicMs: now, wallMs: now },
+    // There are no checkpoints to wait for, and a wait for a lock must not look like a stalled log.
+    limits: { dirtyEntriesMax: Infinity, requestDeadlineMs: Infinity },
+    onFatal: (error) => {
+      clock.isClosed = true;
+      onFatal(error);
+    },
+  });
+  closers.add("the replica", () => {
+    clock.isClosed = true;
+    replica.close();
+  });
+  const testClock: TestClock = {
+    now,
+    advance: (ms) => clock.move(replica, () => now() + ms),
+    advanceTo: (time) => clock.move(replica, () => time),
+  };
+  const watched = { map: ShardMap.even(1), machineOf: () => replica.machine };
+  return { runtime: { handler: replica, watched }, clock, testClock };
+}
+
+/** Starts a RESP server without a port. Returns the function that connects to it. */
+function serve({ runtime, clock }: EmbeddedNode, { log, closers }: Setup): ConnectSocket {
+  const server = embeddedRespServer({
+    replica: runtime.handler,
+    users: new Users([]),
+    clock,
+    random: new CryptoRandom(),
+    bind: "",
+    port: 0,
+    options: { version, events: new KeyEvents({ shards: () => runtime.watched, clock }) },
+    log,
+  });
+  closers.add("the rules", keepRules({ replica: runtime.handler, clock }, loggingMonitor(clock, log)));
+  closers.add("the connections of this process", () => server.close());
+  return (_endpoint, events) => {
+    const socket = new DirectSocket(events);
+    void Promise.resolve().then(() => {
+      server.accept(socket);
+      events.opened();
+    });
+    return socket.client;
+  };
+}
+
+/** Converts an error of the node. In the npm packages, the node and the SDK each have their own copy of the class. */
+function clientError(error: unknown): unknown {
+  if (!(error instanceof NodeError)) return error;
+  return new QuipuError(error.code, error.message, { outcome: error.outcome, cause: error.cause });
 }
 
 function throwLater(error: unknown): void {

@@ -429,7 +429,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #scheduleResume(): void {
     if (this.#isResumeScheduled) return;
     this.#isResumeScheduled = true;
-    queueMicrotask(() => {
+    // Not queueMicrotask, which the fake timers of an application that embeds the node may replace.
+    void Promise.resolve().then(() => {
       this.#isResumeScheduled = false;
       this.resume();
     });

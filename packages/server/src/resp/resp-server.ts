@@ -298,7 +298,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   }
 
   async #close(): Promise<void> {
-    const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
+    const closed = this.#server.listening ? new Promise((resolve) => this.#server.close(resolve)) : undefined;
     for (const connection of this.#connections.values()) connection.closeWhenAnswered();
     if (this.#connections.size > 0) {
       await withTimeout(this.clock, this.limits.closeWaitMs, new Promise<void>((resolve) => (this.#onEmpty = resolve)));

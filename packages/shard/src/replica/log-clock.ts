@@ -91,7 +91,11 @@ export interface LatestLogTime {
   logTimeMs: number;
 }
 
+/** The part of a clock that tells the time. */
+export type TimeSource = Pick<Clock, "monotonicMs" | "wallMs" | "asleepMs">;
+
 export interface LogClockOptions {
+  readonly timeSource?: TimeSource;
   readonly latest?: LatestLogTime | undefined;
   readonly clock: Clock;
   readonly votersClocks?: VotersClocks | undefined;
@@ -102,7 +106,7 @@ export interface LogClockOptions {
 export type StampClock = Pick<LogClock, "nowMs" | "clockMs" | "isClockHeard">;
 
 export class LogClock {
-  readonly #clock: Clock;
+  readonly #clock: TimeSource;
   readonly #voters: VotersClocks | undefined;
   #latest: LatestLogTime = { logTimeMs: 0 };
   readonly #floorMs: number;
@@ -147,7 +151,7 @@ export class LogClock {
    * is absent if the clocks of other nodes are not known. `trustsWallClock` is the failpoint "wall-clock-believed".
    */
   constructor(
-    clock: Clock,
+    clock: TimeSource,
     floorMs: number,
     probationMs: number,
     voters?: VotersClocks,
@@ -170,8 +174,8 @@ export class LogClock {
 
   /** Creates the clock of a replica with these options. */
   static of(options: LogClockOptions, floorMs: number, probationMs: number): LogClock {
-    const { clock, votersClocks, failpoint } = options;
-    const logClock = new LogClock(clock, floorMs, probationMs, votersClocks, failpoint === "wall-clock-believed");
+    const { clock, timeSource = clock, votersClocks, failpoint } = options;
+    const logClock = new LogClock(timeSource, floorMs, probationMs, votersClocks, failpoint === "wall-clock-believed");
     logClock.#latest = options.latest ?? logClock.#latest;
     return logClock;
   }

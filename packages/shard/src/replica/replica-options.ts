@@ -8,7 +8,7 @@ import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import type { ForwardingLimits } from "./forwarding-limits.ts";
 import type { GroupCommit } from "./group-commit.ts";
-import type { ClockDoubt, LatestLogTime, VotersClocks } from "./log-clock.ts";
+import type { ClockDoubt, LatestLogTime, TimeSource, VotersClocks } from "./log-clock.ts";
 import type { SplitApplied, TakenBack } from "./taken-back.ts";
 import { type ShardMerge } from "@quipu/routing";
 
@@ -28,6 +28,8 @@ export interface ReplicaOptions {
   /** The state machine, loaded from the state store or new. The replica is its only writer from here on. */
   readonly machine: CounterMachine;
   readonly clock: Clock;
+  /** The source of log time, if that is not `clock`. */
+  readonly timeSource?: TimeSource;
   readonly identity: WriterIdentity;
   /**
    * Resolves to a durable identity with an incarnation higher than `above`. Called if the log already has the
