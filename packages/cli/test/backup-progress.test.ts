@@ -47,7 +47,7 @@ test("create shows a bar over all shards on a terminal, and plain lines without 
   const bar = await shownByCreate(true);
   expect(percentsIn(bar)).toEqual([25, 50, 75, 99, 100]);
   expect(bar).toMatch(/MiB stored \[#{14}\.{14}\] 2 \(50%\)/);
-  expect(await shownByCreate(false)).toMatch(/^(MiB stored: \d+ \(\d+%\), \d+\/s\n){4}$/);
+  expect(await shownByCreate(false)).toMatch(/^(MiB stored: \d+ \(\d+%\), 0\.5\/s\n){4}$/);
 });
 
 test.each([
@@ -64,6 +64,7 @@ test.each([
   try {
     await printedBy(() => run(from));
     const percents = percentsIn(written.mock.calls.join(""));
+    expect(written.mock.calls.join("")).not.toMatch(/read: 0 | 0\/s/);
     // One part and three pieces.
     expect(new Set(percents).size).toBeGreaterThanOrEqual(4);
     expect(percents).toEqual(percents.toSorted((left, right) => left - right));

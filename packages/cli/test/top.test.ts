@@ -73,7 +73,9 @@ and 2 more
 
 node  state   commands/s  behind
 ----  ------  ----------  ------
-n1    leader       1,200       0`);
+n1    leader       1,200       0
+
+quipu top | q quit, up/down choose, Enter open, s sort | http://127.0.0.1:7380`);
 });
 
 test("while the server is looking through its counters, it does not say that there are none", () => {
@@ -90,7 +92,7 @@ test("keys sort, choose, open and close", () => {
   expect(press(down, up, up)).toMatch(/> {2}shirt/);
   expect(press(down, enter)).toMatch(/counter +mug\nvalue +9\navailable +4\nheld +5\n[^]*cart:1[^]*and 2 more/);
   // A user who may not see holds still learns that there are some.
-  expect(press(enter)).toMatch(/3 open holds$/);
+  expect(press(enter)).toMatch(/3 open holds\n\n.*Esc back/);
   expect(press(down, enter, escape)).toBe(press(down));
 });
 
@@ -120,6 +122,7 @@ n2, n3, or repair the network.
   );
   for (const part of ["> ", "cart:1", "n1"]) expect(lines.some((line) => line.startsWith(part))).toBe(true);
   expect(lines.find((line) => line.startsWith("> "))).toContain("stock:11");
+  expect(lines.at(-1)).toBe("quipu top | q quit, up/down choose, Enter open, s sort | http://10.0.0.5:7380");
   for (let linesMax = 4; linesMax < 40; linesMax++) {
     expect(topText(full, begin, { ...small, linesMax }).split("\n").length).toBeLessThanOrEqual(linesMax);
   }

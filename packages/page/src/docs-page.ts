@@ -42,11 +42,15 @@ export interface OpenApiDocument {
   readonly components: { readonly schemas: Readonly<Record<string, Schema>> };
 }
 
+/** The colours are those of style.css. */
 const style = `
-body { font: 16px/1.5 system-ui, sans-serif; max-width: 56rem; margin: 2rem auto; padding: 0 1rem; color-scheme: light dark }
+:root { color-scheme: light dark; color: light-dark(#1d1f23, #e7e8ea); background: light-dark(#f7f7f5, #16171a) }
+a { color: light-dark(#2d5fa8, #86b1ee); text-decoration: none }
+h2 { font-size: 1.1rem; text-transform: capitalize }
+body { font: 15px/1.5 system-ui, sans-serif; max-width: 56rem; margin: 2rem auto; padding: 0 1rem; overflow-wrap: anywhere }
 code, pre { font-family: ui-monospace, monospace; font-size: .9em }
 pre { overflow-x: auto; padding: .5rem 1rem; background: #8882 }
-section { border-top: 1px solid #8886; margin-top: 1.5rem }
+nav, section { margin-top: 1rem; padding: 0 1rem; border: 1px solid #8883; border-radius: 8px; background: light-dark(#fff, #1e2024) }
 ul { padding-left: 1.5rem }
 `;
 
@@ -55,11 +59,22 @@ export function docsPage({ info, paths, components }: OpenApiDocument, origin: s
   const operations = Object.entries(paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, operation]) => ({ path, method: method.toUpperCase(), operation })),
   );
-  const links = operations.map(
-    ({ path, method, operation }) =>
-      `<li><a href="#${idOf(operation)}"><code>${method} ${escaped(path)}</code></a> ${escaped(operation.summary ?? "")}</li>`,
-  );
-  const sections = operations.map(({ path, method, operation }) => operationSection(method, path, operation, origin));
+  const tags = new Set(operations.map(({ operation }) => tagOf(operation)));
+  const groups = [...tags].map((tag) => ({
+    heading: `<h2>${escaped(tag)}</h2>`,
+    routes: operations.filter(({ operation }) => tagOf(operation) === tag),
+  }));
+  const contents = groups.map(({ heading, routes }) => {
+    const links = routes.map(
+      ({ path, method, operation }) =>
+        `<li><a href="#${idOf(operation)}"><code>${method} ${escaped(path)}</code></a> ${escaped(operation.summary ?? "")}</li>`,
+    );
+    return `${heading}<ul>${links.join("\n")}</ul>`;
+  });
+  const sections = groups.flatMap(({ heading, routes }) => [
+    heading,
+    ...routes.map(({ path, method, operation }) => operationSection(method, path, operation, origin)),
+  ]);
   // If a request and a reply share a schema, the document contains it twice. Show it once.
   const schemas = Object.entries(components.schemas).filter(
     ([name]) => !(name.endsWith("Input") && name.slice(0, -"Input".length) in components.schemas),
@@ -69,13 +84,17 @@ export function docsPage({ info, paths, components }: OpenApiDocument, origin: s
 <title>${escaped(info.title)} ${escaped(info.version)}: HTTP</title><style>${style}</style></head><body>
 <h1>${escaped(info.title)} ${escaped(info.version)}</h1>
 <p>${escaped(info.description ?? "")} Integers are decimal strings. For programs: <a href="/openapi.json">/openapi.json</a>.
-<code>/metrics</code> is for Prometheus.</p>
-<ul>${links.join("\n")}</ul>
+<code>/metrics</code> is for Prometheus, and <a href="/">the dashboard</a> for people. To try a route, paste its <code>curl</code> line into a shell.</p>
+<nav>${contents.join("\n")}</nav>
 ${sections.join("\n")}
 <h2>Shapes</h2>
 ${schemas.map(([name, schema]) => `<section id="${escaped(name)}"><h3>${escaped(name)}</h3>${fieldsOf(schema)}</section>`).join("\n")}
 </body></html>
 `;
+}
+
+function tagOf({ tags }: Operation): string {
+  return tags?.[0] ?? "other";
 }
 
 function idOf({ operationId }: Operation): string {
@@ -98,7 +117,7 @@ function operationSection(method: string, path: string, operation: Operation, or
     const schema = schemaOf(reply);
     return `<li><code>${escaped(status)}</code> ${schema === undefined ? "" : shown(schema)}</li>`;
   });
-  return `<section id="${idOf(operation)}"><h2><code>${method} ${escaped(path)}</code></h2>
+  return `<section id="${idOf(operation)}"><h3><code>${method} ${escaped(path)}</code></h3>
 <p>${escaped(operation.summary ?? "")}</p>
 ${parameters.length === 0 ? "" : `<ul>${parameters.join("\n")}</ul>`}
 ${body === undefined ? "" : `<p>Body: ${shown(body)}</p>`}

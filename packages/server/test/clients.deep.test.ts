@@ -74,8 +74,16 @@ test("there is an example for each of these clients", () => {
     "ioredis with several nodes",
     "node-redis",
     "redis-py",
+    "redis-py with several nodes",
   ];
   expect(examples.map(({ name }) => name)).toEqual(names);
+});
+
+test("quipu user add shows the rights that it replaces", async () => {
+  const admin = { QUIPU_TOKEN: adminSecret, QUIPU_CA_FILE: path.join(root, "ca.crt") };
+  const add = ["user", "add", "jobs", "--endpoint", server.httpUrl.replace("http:", "https:"), "--write"];
+  await runCli([...add, "old:"], admin);
+  expect((await runCli([...add, "new:"], admin)).stdout).toMatch(/replaced.*\njobs +old: +old:/s);
 });
 
 describe.sequential("each example sells one shirt, and only once", () => {

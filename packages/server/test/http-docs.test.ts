@@ -14,6 +14,7 @@ describe("/docs", () => {
     for (const [path, methods] of Object.entries(paths)) {
       for (const method of Object.keys(methods)) expect(page.body).toContain(`${method.toUpperCase()} ${path}</code>`);
     }
+    expect(page.body).toMatch(/<h2>holds<\/h2><ul><li>.* \/v1\/holds/);
     // Each link has a target on the page.
     const links = [...page.body.matchAll(/href="#([^"]*)"/g)].map(([, id]) => id);
     expect(links.length).toBeGreaterThan(20);

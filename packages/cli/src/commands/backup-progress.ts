@@ -56,7 +56,7 @@ export class CreateProgress {
   }
 
   finish(): void {
-    this.#bar.finish(Math.round(this.#sum("done")));
+    this.#bar.finish(this.#sum("done"));
   }
 
   /** Wraps the chunks in a hand-written iterator, because a generator would not close a state that was never read. */
@@ -69,7 +69,7 @@ export class CreateProgress {
         if (next.done === true) return next;
         counts.done += next.value.length / 2 ** 20;
         const done = this.#sum("done");
-        this.#bar.update(Math.round(done), done / this.#sum("total"));
+        this.#bar.update(done, done / this.#sum("total"));
         return next;
       },
       return: async () => (await state.chunks.return?.()) ?? { done: true, value: undefined },
@@ -130,6 +130,6 @@ export class ReadProgress {
   }
 
   get #mebibytes(): number {
-    return Math.round(this.#readBytes / 2 ** 20);
+    return this.#readBytes / 2 ** 20;
   }
 }

@@ -188,6 +188,8 @@ export interface TopScreen {
   readonly amounts: TopAmounts | Error | undefined;
 }
 
+/** A smaller terminal has no room for the last line, which names the keys. */
+const barLinesMin = 16;
 const holdsShown = 8;
 const countersShown = 12;
 /** The lines that a table needs besides its rows: an empty line, the column names, and the rule below them. */
@@ -210,13 +212,16 @@ const countText = (text: string | null | undefined): string =>
 
 export function topText(overview: Overview, view: TopView, screen: TopScreen): string {
   const head = headText(overview, screen);
-  const left = screen.linesMax - head.split("\n").length;
+  const hints = view.opened === undefined ? "up/down choose, Enter open, s sort" : "Esc back";
+  const hasBar = Number.isFinite(screen.linesMax) && screen.linesMax >= barLinesMin;
+  const bar = hasBar ? [`quipu top | q quit, ${hints} | ${screen.endpoint}`.slice(0, screen.columns)] : [];
+  const left = screen.linesMax - [head, ...bar].join("\n\n").split("\n").length;
   const { counters, holds, cluster } = overview;
   const blocks =
     view.opened === undefined
       ? [counterBlock(counters, view), holdBlock(holds.oldest, holds.open, screen.nowMs), nodeBlock(cluster)]
       : openedBlocks(overview, view.opened, screen);
-  return [head, ...fitBlocks(blocks, left)].join("\n\n");
+  return [head, ...fitBlocks(blocks, left), ...bar].join("\n\n");
 }
 
 /**

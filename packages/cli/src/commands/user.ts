@@ -38,7 +38,7 @@ function common(name: string, description: string): Command {
 const pathOf = (name: string): string => `/v1/users/${encodeURIComponent(name)}`;
 
 function addCommand(): Command {
-  return common("add", "add a user, or change the rights of one")
+  return common("add", "add a user, or replace all rights of one")
     .argument("<NAME>", "name of the user")
     .option(
       "--read <PREFIXES>",
@@ -52,8 +52,10 @@ function addCommand(): Command {
         throw new QuipuError("INVALID_ARGUMENT", `${name} would have no rights: give --read, --write or --admin`);
       }
       const rights = { read, write, isAdmin: admin };
+      const { users } = await askNode<UserList>(endpoint, "GET", "/v1/users");
+      const before = describeList({ users: users.filter((user) => user.name === name) });
       const answer = await askNode<UserToken>(endpoint, "PUT", pathOf(name), rights);
-      printToken(output, answer, `the rights of ${name} are changed; the token stays the same`);
+      printToken(output, answer, `the rights of ${name} are replaced; the token stays the same. They were:\n${before}`);
     });
 }
 

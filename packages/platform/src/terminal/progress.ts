@@ -27,6 +27,11 @@ const lineIntervalMs = 2000;
 const barCharacters = 28;
 const columnsUnknown = 80;
 
+/** Rounds an amount. A small one keeps two digits, so that slow work does not show as none. */
+function formatAmount(amount: number): string {
+  return amount < 10 ? String(Number(amount.toPrecision(2))) : formatCount(Math.round(amount));
+}
+
 export class Progress {
   readonly #options: ProgressOptions;
   readonly #isTerminal: boolean;
@@ -79,9 +84,9 @@ export class Progress {
     const total = this.#total;
     const share = this.#share();
     const seconds = Math.max((nowMs - this.#startMs) / 1000, 0.001);
-    const rate = `${formatCount(Math.round(this.#done / seconds))}/s`;
+    const rate = `${formatAmount(this.#done / seconds)}/s`;
     const percent = hasPercent === true && share !== undefined ? ` (${Math.floor(share * 100)}%)` : "";
-    const count = `${formatCount(this.#done)}${total === undefined ? "" : ` of ${formatCount(total)}`}${percent}`;
+    const count = `${formatAmount(this.#done)}${total === undefined ? "" : ` of ${formatCount(total)}`}${percent}`;
     if (!this.#isTerminal) {
       output.write(`${label}: ${count}, ${rate}\n`);
       return;
