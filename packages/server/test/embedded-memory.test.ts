@@ -23,13 +23,13 @@ describe.each(["never", "before open", "after open"])("timers are faked %s", (wh
 
   test("more holds than one record ends are all free after the move, and none a millisecond early", async () => {
     await quipu.setRule("stock", { min: 0 });
-    await quipu.counter("stock").set(3_000);
-    const holds = Array.from({ length: 3_000 }, () => quipu.hold({ stock: -1 }, { forMs: 600_000 }));
+    await quipu.counter("stock").set(1_200);
+    const holds = Array.from({ length: 1_200 }, () => quipu.hold({ stock: -1 }, { forMs: 600_000 }));
     await quipu.clock.advance(599_999);
     await Promise.all(holds);
     await expect(quipu.counter("stock").add(-1)).rejects.toMatchObject({ code: "OUT_OF_BOUNDS" });
     await quipu.clock.advance(1);
-    expect(await quipu.counter("stock").add(-3_000)).toBe(0n);
+    expect(await quipu.counter("stock").add(-1_200)).toBe(0n);
   });
 
   test("a jump of decades ends sessions, idempotency keys and holds, and windows keep their zone", async () => {

@@ -160,6 +160,8 @@ test("the client works as an ES module and with require(), and has no dependenci
   writeFileSync(path.join(application, "commonjs.cjs"), `const { connect } = require("quipudb-client");\n${use}`);
   expect(await run(process.execPath, ["esm.mjs"])).toBe("1\n");
   expect(await run(process.execPath, ["commonjs.cjs"])).toBe("2\n");
+  // Tools that cannot require an ES module get the CommonJS build.
+  expect(await run(process.execPath, ["--no-experimental-require-module", "commonjs.cjs"])).toBe("3\n");
   const manifest = path.join(application, "node_modules/quipudb-client/package.json");
   expect(JSON.parse(readFileSync(manifest, "utf8"))).not.toHaveProperty("dependencies");
 });
