@@ -15,6 +15,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
     "Change the value first. Or repeat with `FORCE`; then Quipu accepts only changes towards the allowed range.",
   HELD: "Settle or release them; `Q.HOLDS KEY key` lists them. Or set the counter instead of deleting it.",
   HOLD_ENDED: "The message says which. Use a new id for a new hold.",
+  GONE: "Settle the hold with the amounts of its other counters, or release it.",
   NO_HOLD: "Check the id. Take what you need with a new hold.",
   ONLY_UP: "Add to the counter, or change the rule (`Q.RULE SHOW key`).",
   FENCED: "Stop the work that needs the lock. Take the lock again, and read again what you want to change.",

@@ -50,7 +50,7 @@ export const failureCodes = {
   deleteRule: ["BOUND_EXCLUDES_VALUE"],
   rules: [],
   hold: ["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "ONLY_UP", "HOLD_ENDED", "CONFLICT"],
-  settle: ["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "ONLY_UP", "HOLD_ENDED", "NO_HOLD", "CONFLICT"],
+  settle: ["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "ONLY_UP", "GONE", "HOLD_ENDED", "NO_HOLD", "CONFLICT"],
   release: ["HOLD_ENDED", "NO_HOLD", "CONFLICT"],
   extend: ["HOLD_ENDED", "NO_HOLD"],
   lock: [],

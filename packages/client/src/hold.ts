@@ -9,7 +9,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import crypto from "node:crypto";
 import { namedResult, QuipuError } from "@quipu/core";
-import { utf8Length } from "@quipu/protocol";
+import { replyText, utf8Length } from "@quipu/protocol";
 import { checkKey, checkRecord, checkText } from "./arguments.ts";
 import {
   type ChangeOptions,
@@ -22,7 +22,7 @@ import {
 } from "./commands.ts";
 import { type Lanes, slotOf } from "./lanes.ts";
 import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger } from "./operations.ts";
-import { SettleResult } from "./results.ts";
+import { type PastWindow, SettleResult } from "./results.ts";
 
 /** The amount to add to each counter, by key; negative to take from it. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
@@ -52,11 +52,18 @@ const holdCommand: Operation = operation("Q.HOLD", (reply) => {
 });
 
 const settleCommand: Operation = operation("Q.SETTLE", (reply) => {
-  const { state, rest: values } = namedResult("settle", itemsOf(reply));
-  const numbers = values.map((value) => (value === null ? null : readInteger(value)));
-  const word = state instanceof Uint8Array ? new TextDecoder().decode(state) : "";
-  if (!["SETTLED", "LATE", "GONE"].includes(word) || numbers.includes(undefined)) return invalidReply;
-  return new SettleResult(word === "LATE", word === "GONE", numbers as readonly (bigint | null)[]);
+  const { state, rest } = namedResult("settle", itemsOf(reply));
+  const values: bigint[] = [];
+  const pastWindows: PastWindow[] = [];
+  for (const item of rest) {
+    const past = Array.isArray(item) ? namedResult("pastBooking", itemsOf(item)) : undefined;
+    const amount = readInteger(past?.amount ?? item);
+    if (typeof amount !== "bigint") return invalidReply;
+    if (past === undefined) values.push(amount);
+    else pastWindows.push({ key: replyText(past.key ?? null) ?? "", amount, windowEndMs: Number(past.windowEndMs) });
+  }
+  const word = replyText(state ?? null);
+  return word === "SETTLED" || word === "LATE" ? new SettleResult(word === "LATE", values, pastWindows) : invalidReply;
 });
 
 const releaseCommand: Operation = operation("Q.RELEASE", (reply) =>
@@ -88,7 +95,8 @@ export class Hold implements AsyncDisposable {
   /**
    * Ends the hold and adds the held amounts, or `amounts` instead, to the counters. The rest is released.
    * @throws QuipuError OUT_OF_BOUNDS (more than was held, or the hold has expired, and the amount is no longer
-   * available): the hold stays. HOLD_ENDED (already settled or released, and not under this `idempotencyKey`), NO_HOLD
+   * available), INVALID_ARGUMENT (the opposite sign), GONE (a counter was flushed or has expired): the hold stays.
+   * HOLD_ENDED (already settled or released, and not under this `idempotencyKey`), NO_HOLD
    * (it ended more than an hour ago)
    */
   async settle(amounts?: Amounts, options: ChangeOptions = {}): Promise<SettleResult> {

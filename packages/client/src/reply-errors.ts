@@ -8,6 +8,7 @@ const codeOfWord: ReadonlyMap<string, ErrorCode> = new Map([
   ["OUTOFBOUNDS", "OUT_OF_BOUNDS"],
   ["HELD", "HELD"],
   ["HOLDENDED", "HOLD_ENDED"],
+  ["GONE", "GONE"],
   ["NOHOLD", "NO_HOLD"],
   ["ONLYUP", "ONLY_UP"],
   ["FENCED", "FENCED"],

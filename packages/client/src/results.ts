@@ -88,23 +88,25 @@ export class ThrottleResult extends Result {
 export class SettleResult extends Result {
   /** True if the hold had expired, and its amounts were taken again. */
   readonly isLate: boolean;
-  /**
-   * True if a counter that the hold took from was deleted or has expired. Nothing was added to that counter, and its
-   * value is null.
-   */
-  readonly isGone: boolean;
-  /**
-   * The new values, in the order of the amounts. A value is null if the counter that the hold took from no longer
-   * exists.
-   */
-  readonly values: readonly (bigint | null)[];
+  /** The new values, in the order of the amounts. */
+  readonly values: readonly bigint[];
+  /** The amounts that count for the window that admitted the hold, if that has ended. They have changed no value. */
+  readonly pastWindows: readonly PastWindow[];
 
-  constructor(isLate: boolean, isGone: boolean, values: readonly (bigint | null)[]) {
+  constructor(isLate: boolean, values: readonly bigint[], pastWindows: readonly PastWindow[]) {
     super();
     this.isLate = isLate;
-    this.isGone = isGone;
     this.values = values;
+    this.pastWindows = pastWindows;
   }
+}
+
+/** An amount that was settled after the end of the window in which it was held. */
+export interface PastWindow {
+  readonly key: string;
+  readonly amount: bigint;
+  /** The end of that window, in milliseconds since the Unix epoch. */
+  readonly windowEndMs: number;
 }
 
 export class Bounds extends Result {

@@ -46,6 +46,7 @@ export type ErrorCode =
   | "HELD"
   | "HOLD_ENDED"
   | "NO_HOLD"
+  | "GONE"
   | "ONLY_UP"
   | "FENCED"
   | "PRECONDITION_FAILED"
@@ -118,6 +119,11 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
     "The hold was settled or released, or has expired, or a counter of it is gone; nothing changed.",
   ),
   NO_HOLD: definite(404, "NOHOLD", "There is no hold with this id, or it ended more than an hour ago."),
+  GONE: definite(
+    409,
+    "GONE",
+    "A counter of the hold was flushed or has expired; nothing was booked, and the hold stays.",
+  ),
   ONLY_UP: definite(409, "ONLYUP", "The rule of the counter lets it only grow; nothing changed."),
   FENCED: definite(409, "FENCED", "The fencing token does not hold the lock, or not any more; nothing changed."),
   PRECONDITION_FAILED: definite(412, "CONFLICT", "A condition on the value or version is not met; nothing changed."),

@@ -7,8 +7,12 @@
 export const resultFields = {
   /** `version` is text, and `expiresAtMs` is -1 if there is no expiry. The own bounds override those of the rule. */
   describe: ["value", "version", "min", "max", "expiresAtMs", "ownMin", "ownMax"],
-  /** Q.INFO. `adding` is what open holds will add, `room` what fits below the maximum, and `holds` their number. */
-  info: ["value", "version", "min", "max", "expiresAtMs", "held", "available", "adding", "room", "holds"],
+  /** Q.INFO. `adding` is what open holds will add, `room` what fits below the maximum, and `holds` their number. `grants` is an array. */
+  info: ["value", "version", "min", "max", "expiresAtMs", "held", "available", "adding", "room", "holds", "grants"],
+  /** One grant of Q.INFO. After its end, `left` is what open holds can still spend of it. */
+  listedGrant: ["id", "amount", "left", "endsAtMs"],
+  /** Q.GRANT. `isNew` is 0 if the id was used before, and otherwise 1. */
+  grant: ["isNew", "value"],
   /** INCREX. `applied` is the amount that was added. */
   addWithin: ["value", "applied"],
   /** Q.CAS. `isSet` is 0 or 1. */
@@ -19,8 +23,10 @@ export const resultFields = {
   bound: ["min", "max"],
   /** SCAN. `keys` is an array. */
   scan: ["cursor", "keys"],
-  /** Q.SETTLE. `state` is SETTLED, LATE or GONE. The new values follow. */
+  /** Q.SETTLE. `state` is SETTLED or LATE. The new values follow, and then a `pastBooking` for each ended window. */
   settle: ["state"],
+  /** An amount that counts for the window that admitted it, and not for the present one. */
+  pastBooking: ["key", "amount", "windowEndMs"],
   /** One item of Q.HOLDS. The key and the amount of each counter follow. */
   listedHold: ["id", "owner", "openedAtMs", "endsAtMs"],
   /** One item of Q.LOCKS. `permits` is 0 if the lock is shared. */

@@ -132,7 +132,7 @@ describe.each(servers)("%s", (_, open) => {
       expect(await caller.ask("Q.HOLD a 600000 ADD stock:7 -2 ADD tickets -1")).toMatch(
         /^-HOLDENDED a holds nothing of (stock:7|tickets) any more, which was deleted or has expired; /,
       );
-      expect(await caller.ask("Q.SETTLE a")).toBe("*3\r\n$4\r\nGONE\r\n$-1\r\n$-1\r\n");
+      expect(await caller.ask("Q.SETTLE a")).toMatch(/^-GONE a holds nothing of .* nothing was booked/);
       expect(await caller.ask("GET stock:7")).toBe("$1\r\n9\r\n");
     });
   });

@@ -36,7 +36,7 @@ export {
 } from "@quipu/tables/common/field-name";
 export { hashValue } from "@quipu/tables/common/counter-entry";
 export { type Database, type KeyName, keyText, type Position } from "@quipu/tables/common/keys";
-export { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
+export { defaultLimits, grantLimits, type MachineLimits } from "@quipu/tables/common/limits";
 export { HashingMachine } from "./machine/hashing-machine.ts";
 export {
   commandHasOutcome,

@@ -29,7 +29,7 @@ import {
   type Step,
   withPresentVersions,
 } from "./support/harness.ts";
-import { holdOperation } from "./support/hold-operations.ts";
+import { budgetCommand, holdOperation } from "./support/hold-operations.ts";
 import { lockCommand } from "./support/lock-commands.ts";
 
 /** Many retries, so that they meet the entries of what they repeat. */
@@ -81,6 +81,7 @@ const check = (options: MachineOptions, numRuns: number, from = commands): fc.Ru
 test("no failpoint: the property holds", () => {
   expect(check({}, 120).failed).toBe(false);
   expect(check({}, 60, holdOperation).failed).toBe(false);
+  expect(check({}, 300, budgetCommand).failed).toBe(false);
   expect(check({}, 60, underRules).failed).toBe(false);
   expect(check({}, 120, lockCommand).failed).toBe(false);
 });
@@ -119,13 +120,17 @@ const failpoints: Readonly<
   "counters-remember-old-rules": underRules,
 };
 
-const holdFailpoints: Readonly<Record<HoldFailpoint, true>> = {
-  "held-amount-not-reserved": true,
-  "expired-hold-keeps-amounts": true,
-  "settled-hold-keeps-amounts": true,
-  "hold-knows-only-the-key": true,
-  "late-settle-without-room": true,
-  "snapshot-without-holds": true,
+const holdFailpoints: Readonly<Record<HoldFailpoint, typeof commands>> = {
+  "held-amount-not-reserved": holdOperation,
+  "expired-hold-keeps-amounts": holdOperation,
+  "settled-hold-keeps-amounts": holdOperation,
+  "hold-knows-only-the-key": holdOperation,
+  "late-settle-without-room": holdOperation,
+  "snapshot-without-holds": holdOperation,
+  "hold-moves-to-next-window": budgetCommand,
+  "overdue-grant-is-spent": budgetCommand,
+  "new-hold-keeps-ended-grant": budgetCommand,
+  "grant-id-forgotten": budgetCommand,
 };
 
 /** The last one has a test in locks.test.ts, because no record restores a backup. */
@@ -144,7 +149,7 @@ test.each(Object.entries(failpoints) as [CounterFailpoint, typeof commands][])("
 });
 
 test.each(Object.keys(holdFailpoints) as HoldFailpoint[])("%s is caught", (failpoint) => {
-  expect(check({ failpoint }, 500, holdOperation).failed).toBe(true);
+  expect(check({ failpoint }, 3_000, holdFailpoints[failpoint]).failed).toBe(true);
 });
 
 test.each(Object.keys(lockFailpoints) as LockFailpoint[])("%s is caught", (failpoint) => {

@@ -11,7 +11,7 @@ import type { WatchedRecord } from "../src/watch/key-watch.ts";
 import { bytesOf, epochMs, tameCommand, tameFlush, tameHashes, tameTransaction } from "./support/arbitraries.ts";
 import { applyRecord, buildRecord, Feed, runs, schedule } from "./support/harness.ts";
 import { hold, settle } from "./support/hold-commands.ts";
-import { holdOperation } from "./support/hold-operations.ts";
+import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { type Action, MemoryStore, restoreFrom } from "./support/memory-store.ts";
 import { showAll, stamped, view } from "./support/views.ts";
 import { add, get, remove } from "./transactions/shard-bench.ts";
@@ -43,6 +43,7 @@ const pace = fc.array(
 
 test.each([
   ["holds", holdOperation],
+  ["budgets", budgetOperation],
   ["hashes", fc.oneof(tameHashes, tameHashes, tameHashes, fc.constantFrom(remove("a"), remove("b")))],
 ])("%s: a replica that sweeps late has the replies, sizes and checkpoints of one that sweeps at once", (_, drawn) => {
   const schedules = fc.array(schedule(mixed(drawn)), { minLength: 3, maxLength: 3 });
@@ -95,7 +96,7 @@ test("a large flush changes no counter and no hold, and all are gone at once", (
     [size, get("k1"), add("k2", 1), settle("{k2}h"), get("k2"), get("{k2}name"), size],
     epochMs,
   );
-  expect(showAll(replies)).toEqual(["i:0", "nil", "i:1", "[b:GONE,nil,nil]", "i:1", "nil", "i:1"]);
+  expect(showAll(replies)).toEqual(["i:0", "nil", "i:1", "e:GONE", "i:1", "nil", "i:1"]);
   const hash = feed.machine.stateHash();
   expect([feed.machine.hasBacklog, restoreFrom(feed.machine.snapshot()).stateHash()]).toEqual([false, hash]);
 });

@@ -64,7 +64,7 @@ test("a settle books nothing on an expired counter that is still in the tables, 
   }
   bench.timeMs += 1_000;
   for (const name of names) bench.builder.command(settle(`of ${name}`));
-  expect(bench.applyAll()).toEqual(names.map(() => ["GONE", null]));
+  expect(bench.applyAll()).toEqual(names.map(() => "GONE"));
 });
 
 describe("a late command for a hold whose end and whose hour afterwards are over, while many others end first", () => {

@@ -6,15 +6,17 @@ import { isFullEffort } from "@quipu/processes/testing";
 import { Model, replyText } from "@quipu/state/testing";
 import { expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
+import type { Command } from "../src/record/command.ts";
 import { tameFlush, tameRules } from "./support/arbitraries.ts";
 import { buildRecord, Feed, readsOfKeys, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
-import { holdOperation, hugeHoldOperation } from "./support/hold-operations.ts";
+import { budgetCommand, holdOperation, hugeHoldOperation } from "./support/hold-operations.ts";
 import { compare, compareReads, stamped } from "./support/views.ts";
 
 const hourMs = 3_600_000;
 
 /** The kinds of replies that were seen, so that the test cannot pass because nothing happens. */
 function kindOf(operation: Operation, reply: string): string {
+  if (operation.type === "settle" && reply.endsWith("]]")) return "settle for a past window";
   return `${operation.type} ${reply.startsWith("e:") ? reply : reply.startsWith("[b:") ? reply.slice(1, 7) : "done"}`;
 }
 
@@ -23,7 +25,7 @@ function kindOf(operation: Operation, reply: string): string {
  * each record is ahead of log time.
  */
 function compareWithModel(
-  drawn: fc.Arbitrary<Operation>,
+  drawn: fc.Arbitrary<Command>,
   count: number,
   aheadMs: fc.Arbitrary<readonly number[]> = fc.constant([]),
 ): ReadonlySet<string> {
@@ -67,7 +69,12 @@ test("also under rules that change, and if everything is deleted meanwhile", () 
     { weight: 3, arbitrary: tameRules },
     { weight: 1, arbitrary: tameFlush },
   );
-  expectKinds(compareWithModel(drawn, 100), "settle b:GONE");
+  expectKinds(compareWithModel(drawn, 100), "settle e:GONE");
+});
+
+test("also with grants and windows that end, and in transactions", () => {
+  const wanted = ["grant done", "grant e:IDEMPOTENCY_MISMATCH", "settle for a past window"];
+  expectKinds(compareWithModel(budgetCommand, 600), ...wanted);
 });
 
 test("also if the amounts held of a counter have more than 64 bits together", () => {
@@ -101,7 +108,7 @@ const kinds = [
   "hold e:IDEMPOTENCY_MISMATCH",
   "settle b:SETT",
   "settle b:LATE",
-  "settle b:GONE",
+  "settle e:GONE",
   "settle e:OUT_OF_BOUNDS",
   "settle e:HOLD_ENDED",
   "settle e:NO_HOLD",

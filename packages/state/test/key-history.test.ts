@@ -16,7 +16,7 @@ import { modelScripts } from "../src/testing/model-scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
 import { hold } from "./support/hold-commands.ts";
-import { holdOperation } from "./support/hold-operations.ts";
+import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { stamped } from "./support/views.ts";
 import * as steps from "./transactions/shard-bench.ts";
 
@@ -44,6 +44,7 @@ test.each([
   ["all commands", tameCommand, 20, 0.02],
   ["sessions and idempotency keys", fc.oneof(tameOnce, tameSession), 20, 0.02],
   ["holds", holdOperation, 20, 0],
+  ["budgets", budgetOperation, 20, 0],
 ])("%s: the values are those of a replica", (_, command, count, leastPart) => {
   let [parts, all] = [0, 0];
   fc.assert(

@@ -11,7 +11,7 @@ import { HoldSearch } from "../src/searches/hold-search.ts";
 import { OldestHoldsSearch } from "../src/searches/oldest-holds.ts";
 import { bytesOf, epochMs, keyNames, tameCommand, tameFlush, tameHashes, tameOnce } from "./support/arbitraries.ts";
 import { everyRead, Feed, readsOfKeys, runs, schedule, type Step } from "./support/harness.ts";
-import { holdOperation } from "./support/hold-operations.ts";
+import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { restoreFrom } from "./support/memory-store.ts";
 import { isOn, withoutPositions } from "./support/views.ts";
 
@@ -133,6 +133,7 @@ test.each([
   ["idempotency keys", tameOnce],
   ["hashes", tameHashes],
   ["holds", seldom(holdOperation, tameFlush)],
+  ["budgets", seldom(budgetOperation, tameFlush)],
 ])("clients see what they would see without the merge: %s", (_, command) => {
   fc.assert(
     fc.property(schedule(command), plan, (steps, { ofTarget, bytes, restartAt, restartsFrozen }) => {

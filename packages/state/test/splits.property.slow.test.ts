@@ -15,7 +15,7 @@ import { RecordBuilder } from "../src/record/record.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameOperation, tameRetries } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule, type Step } from "./support/harness.ts";
 import { hold } from "./support/hold-commands.ts";
-import { holdOperation } from "./support/hold-operations.ts";
+import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { MemoryStore, restoreFrom } from "./support/memory-store.ts";
 import { compare, compareReads, isOn, shown, stamped, view } from "./support/views.ts";
 
@@ -129,6 +129,7 @@ describe("both halves go on as the model's", () => {
     ["all commands", tameCommand, 25],
     ["sessions and idempotency keys", tameRetries, 25],
     ["holds, which get parts", holdOperation, 40],
+    ["budgets", budgetOperation, 40],
   ])("%s", (_, command, count) => {
     fc.assert(fc.property(schedule(command), cut, compareHalves), runs(count));
   });
@@ -261,6 +262,7 @@ test("checkpoints before, during and after a split, and a replay over it, come t
 test.each([
   ["all commands", fc.oneof(tameCommand, tameOnce), 40],
   ["holds", holdOperation, 15],
+  ["budgets", budgetOperation, 15],
 ])("no command can tell how far a replica has copied or swept: %s", (_, command, count) => {
   // Small limits show a size that is wrong, and entries that take the turn of others to expire.
   const limits = fc.record({

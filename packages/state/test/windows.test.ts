@@ -270,7 +270,7 @@ test("a counter whose old window ends with a later one of the new rule ends with
   ]);
   const amounts = [{ key: bytes("new"), delta: 1 }];
   const hold = { type: "hold", database: 0, key: bytes("h"), lifetimeMs: 100, owner: null, upTo: false } as const;
-  expect([bench.run({ ...hold, amounts, spread: null }), bench.get("new")]).toEqual([["1"], null]);
+  expect([bench.run({ ...hold, amounts, spread: null }), bench.get("new")]).toEqual([["1"], "0"]);
   expect([bench.run(settleHold("h")), bench.get("new")]).toEqual([["SETTLED", "1"], "1"]);
 });
 

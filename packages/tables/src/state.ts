@@ -6,6 +6,7 @@ import type { CounterFailpoint } from "./common/failpoint.ts";
 import { firstFeatureLevel } from "./common/feature-level.ts";
 import { firstFieldDatabase } from "./common/field-name.ts";
 import { HashSum } from "./common/hash.ts";
+import type { KeyName } from "./common/keys.ts";
 import type { MachineLimits } from "./common/limits.ts";
 import { outcomeBytes, type OutcomeValue } from "./common/outcome.ts";
 import { resourceBits, type StateResource } from "./common/owners.ts";
@@ -14,6 +15,7 @@ import type { ShortageEnds } from "./common/shortage.ts";
 import type { SplitCommand } from "./common/split-command.ts";
 import type { EntryCursor } from "./common/store-entry.ts";
 import { CounterStore } from "./counters/counter-store.ts";
+import type { PastBooking } from "./holds/hold.ts";
 import { HoldStore } from "./holds/hold-store.ts";
 import { FencingTokens } from "./locks/fencing-tokens.ts";
 import { LockStore } from "./locks/lock-store.ts";
@@ -87,7 +89,7 @@ export class State implements EndContext, Meta {
    * (apply-once.ts).
    */
   keyLagMs: number = Infinity;
-  /** True while the tables contain expired keys, or keys that do not have their window yet: see overdue.ts. */
+  /** True while the tables contain expired keys or grants, or keys that do not have their window yet: see overdue.ts. */
   hasOverdue = false;
   /** True if more was due than the last record could end. It may differ between replicas, and only speeds up ticks. */
   hasMoreToEnd = false;
@@ -101,6 +103,8 @@ export class State implements EndContext, Meta {
   appliedMerge: ShardMerge | undefined = undefined;
   /** Set if the machine replays only this slot, for the history of a key. */
   onlySlot: number | undefined = undefined;
+  /** For the history of a key: called with each settlement, which may still be rolled back. */
+  onSettle: ((hold: KeyName, past: readonly PastBooking[]) => void) | undefined = undefined;
   /** The record that is being applied, or was applied last. */
   lsn: Lsn = 0 as Lsn;
   /** Index in the record of the operation being applied; 0 before the first. */
@@ -137,6 +141,7 @@ export class State implements EndContext, Meta {
     this.pendingReplies = new PendingReplies(seed);
     this.counters = store(new CounterStore(seed, writer, this.sum, failpoint));
     this.counters.fields.leftoverCame = () => this.noteOverdue();
+    this.counters.grants.onDue = () => this.noteOverdue();
     store(this.counters.removals);
     store(this.counters.rules);
     this.retained = new RetainedTable(this, seed);
@@ -165,6 +170,8 @@ export class State implements EndContext, Meta {
     this.endings = [
       ...endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters)),
       this.holds.dueParts,
+      // After the holds, whose ends free what they have kept of ended grants.
+      { expiry: this.counters.grants.expiry, table: this.counters.grants },
     ];
   }
 
@@ -230,8 +237,9 @@ export class State implements EndContext, Meta {
 
   /** Call this after log time has moved and a record has ended what is due, and after a change of rules. */
   noteOverdue(): void {
-    const { expiry, rules } = this.counters;
-    this.hasOverdue = (expiry.nextMs <= this.logTimeMs || !rules.areWindowsSettled) && !this.expiresLazily;
+    const { expiry, rules, grants } = this.counters;
+    const isDue = Math.min(expiry.nextMs, grants.expiry.nextMs) <= this.logTimeMs || grants.expiry.asideCount > 0;
+    this.hasOverdue = (isDue || !rules.areWindowsSettled) && !this.expiresLazily;
   }
 
   /** Moves log time within a record, because a transaction has seen a later time on another shard. */

@@ -124,12 +124,11 @@ export class UndoJournal {
     this.#counters.open();
     this.#holds.open();
     this.#removals.open();
-    this.#counterStore.held.openJournal();
   }
 
   /** Keeps the changes. A journal around this one can still take them back. */
   commit(): void {
-    this.#close(false);
+    this.#close();
   }
 
   /** Takes back every change since the matching `begin`. The state hash is then the same as it was. */
@@ -149,11 +148,10 @@ export class UndoJournal {
       if (before !== null) holds.putImage(holds.database(id), holds.name(id), before);
     }
     for (const [place, { before }] of this.#removals.saved) counters.removals.set(place, before.lsn, before.index);
-    this.#close(true);
+    this.#close();
   }
 
-  #close(isRolledBack: boolean): void {
-    this.#counterStore.held.closeJournal(isRolledBack);
+  #close(): void {
     this.#holds.close();
     this.#removals.close();
     this.#counters.close();

@@ -23,7 +23,7 @@ Your application inserts commands in the transactions that change its own rows:
   COMMIT;
 
 Each command runs once, right after the commit, whatever crashes. Then its row is deleted. If Quipu refuses the command, or replies no
-(GONE, a failed Q.CAS or SET NX), the row stays, with the reason in the column error. Commands on the same key run in the order of their rows.
+(a failed Q.CAS or SET NX), the row stays, with the reason in the column error. Commands on the same key run in the order of their rows.
 
 To read the result, put an id of your own into the column reference. Such a row stays until you delete it, with done_at or error, and
 the reply as JSON. So does the row of a command whose reply only you can judge, such as a script.

@@ -318,7 +318,7 @@ export class Round {
 }
 
 // Tells whether a reply that is not an error means that the command succeeded. Many commands decline with an ordinary
-// reply: `SET … NX` with null, `Q.CAS` with `[0, value]`, `Q.SETTLE` with `GONE`.
+// reply: `SET … NX` with null, `Q.CAS` with `[0, value]`.
 
 /**
  * The meaning of a reply. It is `unknown` if only the application can tell, as for a script or a command that may
@@ -376,8 +376,6 @@ function meaningOfOne(name: string, words: CommandArguments, reply: ReplyValue):
       return noIf(isZero(namedResult("addWithin", items).applied ?? null), has("SATURATE", 2) ? "unknown" : "yes");
     case "q.hold":
       return has("UPTO", 3) ? "unknown" : "yes";
-    case "q.settle":
-      return replyText(namedResult("settle", items).state ?? null) === "GONE" ? { no: goneText } : "yes";
     case "eval":
     case "evalsha":
       return "unknown";
@@ -385,9 +383,6 @@ function meaningOfOne(name: string, words: CommandArguments, reply: ReplyValue):
       return "yes";
   }
 }
-
-const goneText =
-  "GONE A counter of the hold has expired or was flushed, so nothing was booked there. Counters with a value in the reply were booked";
 
 function isZero(reply: ReplyValue): boolean {
   return reply === 0 || Number(replyText(reply) ?? Number.NaN) === 0;

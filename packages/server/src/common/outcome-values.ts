@@ -9,7 +9,7 @@ import {
   QuipuError,
   type ResultName,
 } from "@quipu/core";
-import { type OutcomeValue, resourceBits, shortageBits, stateResources } from "@quipu/state";
+import { grantLimits, type OutcomeValue, resourceBits, shortageBits, stateResources } from "@quipu/state";
 import { wordOf } from "./user-limits.ts";
 
 export function integerText(outcome: OutcomeValue | undefined): string | null {
@@ -121,7 +121,13 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
         ? `there is no hold ${shown(detail.id)}, or it ended more than an hour ago`
         : `the open hold ${shown(detail.id)} was made by a different request`;
     case "goneCounter":
-      return `${shown(detail.id)} holds nothing of ${shown(detail.key)} any more, which was deleted or has expired; release it, and use a new id`;
+      return `${shown(detail.id)} holds nothing of ${shown(detail.key)} any more, which was deleted or has expired; ${code === "GONE" ? "nothing was booked. Settle it without this counter, or release it" : "release it, and use a new id"}`;
+    case "oppositeSign":
+      return `the hold has ${detail.held} of ${shown(detail.key)}, so settle it with a ${detail.held < 0 ? "negative" : "positive"} amount or 0; nothing was booked`;
+    case "grant":
+      return grantText(detail);
+    case "usedGrant":
+      return `the grant ${shown(detail.id)} was made already, with the amount ${detail.granted}; use a new id for a new payment`;
     case "ruledBound":
       return `only admins may set a bound of ${shown(detail.key)} past that of its rule; see Q.RULE SHOW`;
     case "forbiddenHold":
@@ -135,6 +141,17 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.id)} ${how}`;
     }
   }
+}
+
+function grantText({ key, problem }: Extract<ErrorDetail, { readonly type: "grant" }>): string {
+  return {
+    ended: `the grant for ${shown(key)} has ended already; give its end as a date, or as Unix time in milliseconds`,
+    tooLong: `a grant for ${shown(key)} lasts at most ten years; leave out the end for credit that never expires`,
+    rule: `${shown(key)} takes no grants, because its rule has EVERY, ONLYUP or a minimum above 0; see Q.RULE SHOW`,
+    tooMany: `${shown(key)} has ${grantLimits.perCounterMax} grants already; wait until one is used up or has ended`,
+    tooMuch: `the grants of ${shown(key)} may have at most ${Number.MAX_SAFE_INTEGER} left together`,
+    rename: `${shown(key)} has grants, so it cannot be renamed or replaced`,
+  }[problem];
 }
 
 function counterText(detail: Extract<ErrorDetail, { readonly type: "counter" }>, nowMs: number): string {

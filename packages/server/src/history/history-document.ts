@@ -17,6 +17,8 @@ export interface ListedChange {
   readonly session: { readonly id: string; readonly batch: number } | null;
   readonly transaction: string | null;
   readonly holds: readonly { readonly id: string; readonly owner: string | null }[];
+  readonly grant?: string | undefined;
+  readonly pastWindow?: { readonly amount: string; readonly endedAt: string } | undefined;
   readonly position: string;
 }
 
@@ -38,7 +40,7 @@ const text = z.string();
 const value = text.nullable().describe("An integer in decimal, or any other text; null: the counter did not exist");
 const time = text.describe("UTC");
 const operation =
-  'What the request did, such as "add"; "end": an expiry or the end of a hold; "unknown": these changes are not in the archive';
+  'What the request did, such as "add"; "end": an expiry, or the end of a hold or a grant; "unknown": these changes are not in the archive';
 
 const listedChange: z.ZodType<ListedChange> = z.object({
   at: time,
@@ -52,6 +54,11 @@ const listedChange: z.ZodType<ListedChange> = z.object({
   session: z.object({ id: text, batch: z.number().int() }).nullable().describe("Of an SDK"),
   transaction: text.nullable().describe("Its id, if it was over several shards"),
   holds: z.array(z.object({ id: text, owner: text.nullable() })),
+  grant: text.optional().describe("The id of the grant that was added"),
+  pastWindow: z
+    .object({ amount: text, endedAt: time })
+    .optional()
+    .describe("The amount was settled for the window that admitted its hold, and did not change the present one"),
   position: text.describe("The record in the log of the shard"),
 });
 
@@ -88,7 +95,7 @@ export function historyDocument(
 }
 
 function listed({ position, atMs, cause, requests, before, after, held }: KeyChange): ListedChange {
-  const { type, user, request, session, transaction, holds } = cause;
+  const { type, user, request, session, transaction, holds, grant, past } = cause;
   return {
     at: timeText(atMs),
     change: difference(before, after),
@@ -101,6 +108,8 @@ function listed({ position, atMs, cause, requests, before, after, held }: KeyCha
     session: session === null ? null : { id: Buffer.from(session.session).toString("hex"), batch: session.number },
     transaction,
     holds: holds.map(({ id, owner }) => ({ id: bytesText(id), owner: owner === null ? null : bytesText(owner) })),
+    ...(grant && { grant: bytesText(grant) }),
+    ...(past && { pastWindow: { amount: String(past.delta), endedAt: timeText(past.windowEndMs) } }),
     position: String(position),
   };
 }
@@ -164,11 +173,16 @@ function byText({
   session,
   transaction,
   holds,
+  grant,
+  pastWindow,
+  change,
   value: after,
 }: ListedChange): string {
-  const isHoldOver = operation === "end" && after !== null;
+  const ended = change === "0" ? "the hold" : holds.length > 0 ? "a grant and of the hold" : "a grant";
   return [
-    isHoldOver ? "end of the hold" : (texts[operation] ?? operation),
+    operation === "end" && after !== null ? `end of ${ended}` : (texts[operation] ?? operation),
+    ...(grant === undefined ? [] : [grant]),
+    ...(pastWindow === undefined ? [] : [`${pastWindow.amount} for the window until ${pastWindow.endedAt},`]),
     ...(requests > 1 ? [`in ${requests} requests`] : []),
     ...holds.map(({ id, owner }) => `${id}${owner === null ? "" : ` of ${owner}`}`),
     ...(idempotencyKey === null ? [] : [`request ${idempotencyKey}`]),

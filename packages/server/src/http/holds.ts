@@ -53,14 +53,10 @@ const settledReply = z
   .object({
     id: z.string(),
     isLate: z.boolean().describe("True: the hold had expired, and its amounts were taken anew"),
-    isGone: z
-      .boolean()
-      .describe(
-        "True: a counter of the hold was deleted or has expired, so nothing was booked there; its value is null",
-      ),
-    values: z
-      .array(int64Text.nullable())
-      .describe("The new values in the order of the amounts; null: the counter does not exist any more"),
+    values: z.array(int64Text).describe("The new values in the order of the amounts"),
+    pastWindows: z
+      .array(z.object({ key: z.string(), amount: int64Text, windowEndMs: timeText }))
+      .describe("The amounts that count for the window that admitted the hold, which has ended; they changed no value"),
   })
   .meta({ id: "SettledHold" });
 
@@ -122,7 +118,16 @@ export const holdRoutes: readonly Route[] = [
     words: ({ params, query, body }) => ["Q.SETTLE", params.id, ...amountWords(query.database, body?.amounts ?? [])],
     answer({ outcome }, { params: { id } }) {
       const { state, rest } = fieldsOf("settle", outcome);
-      return { id, isLate: textOf(state) === "LATE", isGone: textOf(state) === "GONE", values: rest.map(integerText) };
+      const values = rest.flatMap((item) => integerText(item) ?? []);
+      const pastWindows = rest.slice(values.length).map((item) => {
+        const { key, amount, windowEndMs } = fieldsOf("pastBooking", item);
+        return {
+          key: textOf(key) ?? "",
+          amount: integerText(amount) ?? "0",
+          windowEndMs: integerText(windowEndMs) ?? "0",
+        };
+      });
+      return { id, isLate: textOf(state) === "LATE", values, pastWindows };
     },
   }),
   commandRoute({

@@ -64,13 +64,13 @@ function ownerHandler(handler: RequestHandler, { owner }: User): RequestHandler 
 }
 
 function needsOwner({ type }: Operation): boolean {
-  return type === "loadScript" || type === "hold";
+  return type === "loadScript" || type === "hold" || type === "grant";
 }
 
 /** Names the user in an operation that may store something toward its limits. */
 function withOwner(operation: Operation, owner: string): Operation {
   if (operation.type === "loadScript") return { ...operation, owner };
-  return operation.type === "hold" ? { ...operation, user: owner } : operation;
+  return operation.type === "hold" || operation.type === "grant" ? { ...operation, user: owner } : operation;
 }
 
 class OwnerHandler extends DelegatingHandler {

@@ -18,7 +18,7 @@ import {
   type ReadOperation,
   sharesOfHold,
 } from "@quipu/state";
-import { itemsOf, numberOf } from "./outcome-parts.ts";
+import { bytesOf, itemsOf, numberOf } from "./outcome-parts.ts";
 import type { Shares } from "./reply-plan.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
@@ -170,8 +170,4 @@ export function lastingHold(head: OutcomeValue | undefined, nowMs: number): Know
 /** Returns the operation that reads the head of a hold. */
 export function askHold({ database, key }: KeyName): ReadOperation & KeyName {
   return { type: "holdHead", database, key };
-}
-
-function bytesOf(outcome: OutcomeValue | undefined): Uint8Array {
-  return outcome?.type === "bytes" ? outcome.value : new Uint8Array(0);
 }

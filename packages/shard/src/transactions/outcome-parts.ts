@@ -8,3 +8,7 @@ export function itemsOf(outcome: OutcomeValue | undefined): readonly OutcomeValu
 export function numberOf(outcome: OutcomeValue | undefined): number {
   return outcome?.type === "integer" ? Number(outcome.value) : 0;
 }
+
+export function bytesOf(outcome: OutcomeValue | undefined): Uint8Array {
+  return outcome?.type === "bytes" ? outcome.value : new Uint8Array(0);
+}

@@ -5,9 +5,9 @@
  * A plan needs nothing but the outcomes. A client that repeats a request under an idempotency key gets the stored
  * outcomes of the first time, and so the same reply.
  */
-import { unreachable } from "@quipu/core";
+import { stringOfBytes, unreachable } from "@quipu/core";
 import type { Operation, OutcomeValue } from "@quipu/state";
-import { itemsOf, numberOf } from "./outcome-parts.ts";
+import { bytesOf, itemsOf, numberOf } from "./outcome-parts.ts";
 
 /** The way in which the outcomes of a command's operations become its reply. */
 type Combination =
@@ -154,27 +154,27 @@ function inOrder(places: readonly (readonly number[])[], own: readonly OutcomeVa
 }
 
 /**
- * Builds the reply to Q.SETTLE. Each entry of the hold has answered [SETTLED, LATE or GONE, place, value, place, value,
- * …]. If one was late, the whole hold is; GONE outranks both, because the client has to know first that a counter is
- * gone. Integers are outcomes of amounts that the hold did not name; they take the remaining places.
+ * Builds the reply to Q.SETTLE. Each entry of the hold has answered [SETTLED or LATE, place, value, place, value, …,
+ * past bookings]. If one was late, the whole hold is. Integers are outcomes of amounts that the hold did not name; they
+ * take the remaining places.
  */
 function settled(own: readonly OutcomeValue[]): OutcomeValue {
   const values: OutcomeValue[] = [];
+  const past: OutcomeValue[] = [];
   let state = nil;
-  let rank = -1;
-  for (const [first, ...placed] of own.map(itemsOf)) {
+  for (const [first, ...items] of own.map(itemsOf)) {
     if (first?.type !== "bytes") continue;
-    const own = settleWords.indexOf(new TextDecoder().decode(first.value));
-    if (own > rank) [state, rank] = [first, own];
-    for (let at = 0; at + 1 < placed.length; at += 2) values[numberOf(placed[at])] = placed[at + 1] as OutcomeValue;
+    if (state === nil || stringOfBytes(first.value) === "LATE") state = first;
+    let at = 0;
+    for (; items[at]?.type === "integer"; at += 2) values[numberOf(items[at])] = items[at + 1] as OutcomeValue;
+    past.push(...items.slice(at));
   }
+  past.sort((left, right) => Buffer.compare(bytesOf(itemsOf(left)[0]), bytesOf(itemsOf(right)[0])));
   let place = 0;
   for (const outcome of own) {
     if (outcome.type !== "integer") continue;
     while (values[place] !== undefined) place++;
     values[place] = outcome;
   }
-  return { type: "array", items: [state, ...values] };
+  return { type: "array", items: [state, ...values, ...past] };
 }
-
-const settleWords = ["SETTLED", "LATE", "GONE"];

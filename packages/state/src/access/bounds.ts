@@ -41,6 +41,7 @@ export function refusalOfStep(
   next: Int64 | Uint8Array,
 ): ErrorCode | null {
   const { database, key } = name;
+  if (typeof next === "object" && id >= 0 && store.grants.has(id)) return "NOT_AN_INTEGER";
   const place = id < 0 ? heldPlace(store, name) : id;
   if (!store.rules.has(database) && (place < 0 || !store.isLimitedItself(place))) return null;
   const rule = id < 0 ? store.rules.find(database, key) : store.ruleOf(id);

@@ -25,7 +25,7 @@ export function detailOfRefusal(counters: CounterStore, id: number, key: Uint8Ar
     key: key.slice(),
     value: isPresent ? (counters.value(id) as Int64) : 0,
     held: id >= 0 ? amountHeld(counters.held, id, end) : 0,
-    untilMs: id >= 0 ? counters.held.untilMs(id) : 0,
+    untilMs: id >= 0 && counters.held.holds(id) > 0 ? counters.held.nextEndMs(id) : 0,
     end,
   };
 }

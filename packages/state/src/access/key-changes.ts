@@ -5,13 +5,15 @@
 import { type CounterContent, hashValue } from "@quipu/tables/common/counter-entry";
 import { firstFieldDatabase, hashNameOf, isFieldDatabase, isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
+import { grantReceipt } from "@quipu/tables/holds/hold";
+import { keyOfReceipt } from "@quipu/tables/holds/receipt";
 import type { State } from "@quipu/tables/state";
-import type { EntryChange, KeyChanges, ReservedRoom } from "@quipu/tables/transactions/branch";
+import type { EntryChange, HoldChange, KeyChanges, ReservedRoom } from "@quipu/tables/transactions/branch";
 import { putContent } from "./put-content.ts";
 
 interface Found {
   readonly entries: EntryChange[];
-  hold: Uint8Array | null;
+  readonly holds: HoldChange[];
   readonly room: { keys: number; bytes: number };
 }
 
@@ -21,7 +23,7 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
   const found = new Map<string, Found>();
   const under = ({ database, key }: KeyName): Found => {
     const text = keyText(database, key);
-    const known = found.get(text) ?? { entries: [], hold: null, room: { keys: 0, bytes: 0 } };
+    const known = found.get(text) ?? { entries: [], holds: [], room: { keys: 0, bytes: 0 } };
     found.set(text, known);
     return known;
   };
@@ -40,7 +42,11 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
   }
   for (const id of journal.changedHolds.keys()) {
     // A hold is removed only when it is due, and that happens without this transaction too.
-    if (holds.isPresent(id)) under({ database: holds.database(id), key: holds.name(id) }).hold = holds.image(id);
+    const image = holds.image(id);
+    if (image === null) continue;
+    const [database, name] = [holds.database(id), holds.name(id)];
+    if (holds.state(id) === grantReceipt) under({ database, key: keyOfReceipt(name) }).holds.push({ name, image });
+    else under({ database, key: name }).holds.push({ name: null, image });
   }
   return found;
 }
@@ -48,15 +54,15 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
 /** Returns the size of the names, texts and holds that a branch would store for these changes. */
 export function bytesOfChanges(changes: Iterable<KeyChanges>): number {
   let bytes = 0;
-  for (const { entries, hold } of changes) {
-    bytes += hold?.length ?? 0;
+  for (const { entries, holds } of changes) {
+    for (const { name, image } of holds) bytes += (name?.length ?? 0) + image.length;
     for (const { key, content } of entries) bytes += key.length + textBytes(content);
   }
   return bytes;
 }
 
 function textBytes(content: CounterContent | null): number {
-  return typeof content?.value === "object" ? content.value.length : 0;
+  return typeof content?.value === "object" ? content.value.length : (content?.grants?.list.length ?? 0);
 }
 
 /**
@@ -95,6 +101,7 @@ function redoContent(state: State, { database, key }: KeyName, content: CounterC
   // past it would miss the change.
   putContent(state, database, key, content);
   const id = counters.find(database, key);
+  counters.setGrants(id, content.grants);
   // A hold only marks its counter, which does not change the version.
   if (isSameVersion) counters.setVersion(id, versionLsn, versionIndex);
   // A hash keeps the birth that it has just been given. A counter with open holds was not removed, and still has its

@@ -12,6 +12,7 @@ import { type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 import { changeCodec, type EntryChange } from "@quipu/tables/transactions/branch";
+import { grantsForRead, valueForRead } from "./grant-ends.ts";
 import { redoEntries } from "./key-changes.ts";
 import { findForRead } from "./overdue.ts";
 
@@ -78,9 +79,19 @@ function entriesOf(state: State, id: number, bytes: number): readonly EntryChang
   const ids = fieldsOf(state, id);
   state.budget.spend((1 + ids.length) * entrySteps + (bytes >> 3));
   const entryOf = (each: number, heldMark: Position | null, expiresAtMs: number): EntryChange => {
-    const [value, maximum] = [counters.value(each), counters.ownBound(each, maximumEnd)];
+    const [value, maximum] = [valueForRead(state, each), counters.ownBound(each, maximumEnd)];
     const minimum = state.failpoint === "image-without-minimum" ? null : counters.ownBound(each, minimumEnd);
-    const content = { value, versionLsn: 0, versionIndex: 0, expiresAtMs, minimum, maximum, heldMark, warned: 0 };
+    const content = {
+      value,
+      versionLsn: 0,
+      versionIndex: 0,
+      expiresAtMs,
+      minimum,
+      maximum,
+      heldMark,
+      warned: 0,
+      grants: grantsForRead(state, each),
+    };
     return { database: counters.database(each), key: counters.key(each), wasRemoved: false, content };
   };
   const fields = ids.map((each) => entryOf(each, null, -1)).sort((left, right) => compareBytes(left.key, right.key));

@@ -13,6 +13,7 @@ import { clientDatabaseOf, clientKeyOf, firstFieldDatabase } from "@quipu/tables
 import { readRun } from "@quipu/tables/common/run-layout";
 import { enterWindow, hasEnded } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
+import { endDueGrants } from "./grant-ends.ts";
 
 /**
  * True if the live key `id` has expired and has no intent. A field is overdue if its hash is overdue or was deleted.
@@ -39,8 +40,30 @@ export function findForRead(
 
 /**
  * Removes the key if it has expired; otherwise gives it its window if a newer rule requires one. Call this before an
- * operation uses the key.
+ * operation uses the key. Returns the id of the key if it is still live, or -1.
  */
+export function removeExpiredKey(
+  state: State,
+  database: number,
+  bytes: Uint8Array,
+  start: number = 0,
+  end: number = bytes.length,
+): number {
+  if (database >= firstFieldDatabase) {
+    removeExpiredKey(state, clientDatabaseOf(database), clientKeyOf(database, bytes, start, end));
+  }
+  const id = state.counters.find(database, bytes, start, end);
+  if (id < 0) return -1;
+  if (!isOverdue(state, id)) {
+    enterWindow(state, id);
+    return id;
+  }
+  state.counters.remove(id, state.lsn, state.index + 1);
+  if (database < firstFieldDatabase) state.expiredKeys++;
+  return -1;
+}
+
+/** Like {@link removeExpiredKey}, but also ends the grants that are due. Call this before a write. */
 export function removeOverdueKey(
   state: State,
   database: number,
@@ -48,14 +71,8 @@ export function removeOverdueKey(
   start: number = 0,
   end: number = bytes.length,
 ): void {
-  if (database >= firstFieldDatabase) {
-    removeOverdueKey(state, clientDatabaseOf(database), clientKeyOf(database, bytes, start, end));
-  }
-  const id = state.counters.find(database, bytes, start, end);
-  if (id < 0) return;
-  if (!isOverdue(state, id)) return enterWindow(state, id);
-  state.counters.remove(id, state.lsn, state.index + 1);
-  if (database < firstFieldDatabase) state.expiredKeys++;
+  const id = removeExpiredKey(state, database, bytes, start, end);
+  if (id >= 0) endDueGrants(state, id, state.index + 1);
 }
 
 /**

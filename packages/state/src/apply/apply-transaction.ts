@@ -10,7 +10,7 @@ import type { State } from "@quipu/tables/state";
 import { removeOverdueKey } from "../access/overdue.ts";
 import { fenced } from "../access/present-lock.ts";
 import { versionAt } from "../access/version.ts";
-import { applyOperation, canBeUndone, eachKey, type Operation } from "../operations/operations.ts";
+import { applyOperation, canBeUndone, eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { TransactionCommand } from "../record/command.ts";
 import type { Condition, Watch } from "../record/step-commands.ts";
 import { mayBeTooLarge, SpreadSize } from "./spread-size.ts";
@@ -88,7 +88,11 @@ export function removeOverdueOfAll(
   { watches, conditions, operations }: Pick<TransactionCommand, "watches" | "conditions" | "operations">,
 ): void {
   for (const { database, key } of [...watches, ...conditions]) removeOverdueKey(state, database, key);
-  for (const operation of operations) eachKey(operation, (database, key) => removeOverdueKey(state, database, key));
+  const remove = (database: number, key: Uint8Array): void => removeOverdueKey(state, database, key);
+  for (const operation of operations) {
+    eachKey(operation, remove);
+    eachImpliedKey(state, operation, remove);
+  }
 }
 
 export function isUnchanged(state: State, watch: Watch): boolean {

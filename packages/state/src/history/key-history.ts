@@ -15,6 +15,7 @@ import { RecordHeader } from "@quipu/tables/common/record-header";
 import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-layout";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { transactionText } from "@quipu/tables/common/transaction-id";
+import { holdOpen, holdSettled, type PastBooking } from "@quipu/tables/holds/hold";
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
@@ -72,13 +73,26 @@ export class KeyHistory {
   readonly #waitingPrepares = new Set<string>();
   /** The holds that have reserved amounts of the key, by id. */
   readonly #holds = new Map<string, HoldName>();
+  /** By hold: a settlement for a past window of the key, until it is committed. */
+  readonly #pastBookings = new Map<string, PastChange & { readonly id: Uint8Array }>();
 
   /** `machine` must be empty. */
   constructor(machine: CounterMachine, options: KeyHistoryOptions) {
     this.#machine = machine;
     this.#options = options;
     this.#slot = keySlot(options.name.key);
-    if (!options.isWhole) machine.keepOnly(this.#slot);
+    this.#follow(machine);
+  }
+
+  #follow(machine: CounterMachine): void {
+    this.#machine = machine;
+    if (!this.#options.isWhole) machine.keepOnly(this.#slot);
+    machine.listenToSettlements(({ database, key: id }, past) => {
+      const own = past.find(({ key }) => this.#isKey(database, key, 0, key.length));
+      if (own !== undefined)
+        this.#pastBookings.set(textOf(id), { id: id.slice(), delta: own.delta, windowEndMs: own.windowEndMs });
+      else if (database === this.#options.name.database) this.#pastBookings.delete(textOf(id));
+    });
   }
 
   get machine(): CounterMachine {
@@ -163,8 +177,7 @@ export class KeyHistory {
     if (stateSplit === undefined) return undefined;
     while (stateSplit.next(splitStep));
     if (!stateSplit.split.leaving.has(slot)) return undefined;
-    this.#machine = stateSplit.child;
-    if (!this.#options.isWhole) this.#machine.keepOnly(this.#slot);
+    this.#follow(stateSplit.child);
     return stateSplit.split.child;
   }
 
@@ -214,7 +227,7 @@ export class KeyHistory {
       return machine.pass(this.#reader.position, 1, operationsOf(command).length, batch);
     }
     // The machine requires the record to be applied to its end, but none of its changes are reported.
-    if (relation === "tied" || this.#watchesAbsentKey(command)) this.#isTied = true;
+    if (relation === "tied" || this.#testsUnknownVersion(command)) this.#isTied = true;
     this.#hasPrepared ||= command.type === "prepare";
     // A command on whole databases waits for all transactions, and those on this slot wait behind it.
     if (this.#hasPrepared && !this.#options.isWhole && needsOf(command).everything) this.#isTied = true;
@@ -233,12 +246,14 @@ export class KeyHistory {
 
   /**
    * True if the command watches a missing key in this slot. The version of such a key depends on removals in other
-   * slots (removals.ts).
+   * slots (removals.ts). So does the version that the end of a grant gives, which may have waited for many others.
    */
-  #watchesAbsentKey(command: Command): boolean {
+  #testsUnknownVersion(command: Command): boolean {
     if (this.#options.isWhole) return false;
     const inner = command.type === "once" ? command.command : command;
     const watches = inner.type === "transaction" ? inner.watches : "work" in inner ? inner.work.watches : [];
+    const isByVersion = (each: Operation): boolean => each.type === "compareAndSet" && each.expected.type === "version";
+    if (this.#machine.hasHadGrants && (watches.length > 0 || operationsOf(command).some(isByVersion))) return true;
     return watches.some(
       ({ database, key }) => keySlot(key) === this.#slot && this.#machine.find(database, key, 0, key.length) < 0,
     );
@@ -327,12 +342,14 @@ export class KeyHistory {
 
   #hasChanged(): boolean {
     const { name } = this.#options;
+    if (this.#pastBookings.size > 0) return true;
     if (!samePosition(this.#machine.lastChangeOf(name).position, this.#version)) return true;
     return !isSame(this.#currentValue(), this.#value) || this.#machine.heldOf(name) !== this.#held;
   }
 
   /** Reports what has changed. Each addition of a transaction is a change, because transactions may have run as one. */
   #compare({ additions = [], ...cause }: ChangeCause, requests: number = 1): void {
+    if (this.#pastBookings.size > 0) this.#reportPastBookings(cause);
     const found = this.#currentValue();
     const { position } = this.#machine.lastChangeOf(this.#options.name);
     const values = samePosition(position, this.#version) ? [] : valuesAfter(this.#value ?? 0, additions);
@@ -340,9 +357,18 @@ export class KeyHistory {
     for (const value of values.at(-1) === found ? values : [found]) this.#report(cause, requests, value);
   }
 
+  #reportPastBookings(cause: ChangeCause): void {
+    for (const [text, { id, ...past }] of this.#pastBookings) {
+      const state = this.#machine.stateOfHold({ database: this.#options.name.database, key: id });
+      if (state !== holdOpen) this.#pastBookings.delete(text);
+      const holds = [{ id, owner: null }];
+      if (state === holdSettled) this.#report({ ...cause, type: "settle", holds, past }, 1, this.#value);
+    }
+  }
+
   #report(cause: ChangeCause, requests: number, found: Int64 | Uint8Array | null): void {
     const held = this.#machine.heldOf(this.#options.name);
-    if (isSame(found, this.#value) && held === this.#held) return;
+    if (isSame(found, this.#value) && held === this.#held && cause.past === undefined) return;
     const before = this.#value;
     const after = typeof found === "object" && found !== null ? found.slice() : found;
     const holds = this.#noteHolds(cause, held);
@@ -588,6 +614,8 @@ export interface HoldName {
   readonly owner: Uint8Array | null;
 }
 
+type PastChange = Omit<PastBooking, "key">;
+
 export interface ChangeCause {
   /**
    * The operation on the key. "end" means that an expiry or a deadline was reached; "unknown" means that records are
@@ -602,6 +630,10 @@ export interface ChangeCause {
   /** The id of the cross-shard transaction, or null. */
   readonly transaction: string | null;
   readonly holds: readonly HoldName[];
+  /** Set if the amount was settled for a window that has ended, so that the value stays as it is. */
+  readonly past?: PastChange;
+  /** The id of the grant that was added. */
+  readonly grant?: Uint8Array;
   /** Until the change is reported: the amounts that a transaction adds to the key. */
   readonly additions?: readonly Int64[];
 }
@@ -685,6 +717,7 @@ function causeOfAll(operations: readonly Operation[], name: KeyName): ChangeCaus
     operations.find((operation) => doesName(operation, hashNameOf(name))) ??
     operations[0];
   if (found === undefined) return ofTransaction;
+  if (found.type === "grant") return { type: "grant", ...nobody, grant: found.id.slice() };
   return { type: found.type, ...nobody, holds: holdOf(found) };
 }
 

@@ -2,7 +2,14 @@
 import { keySlot } from "@quipu/routing";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
-import { type FoundHold, holdReleased, holdSettled, partMark, partsOf } from "@quipu/tables/holds/hold";
+import {
+  type FoundHold,
+  type HeldAmount,
+  holdReleased,
+  holdSettled,
+  partMark,
+  partsOf,
+} from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 
 /** Finds a hold, open or ended. First ends it if it is due, which can be left over if many holds expired at once. */
@@ -91,9 +98,20 @@ export function unknownHold(name: Uint8Array): OutcomeValue {
   return failure("NO_HOLD", { type: "hold", id: idOf(name) });
 }
 
-/** Returns the error for an open hold whose counter no longer exists. */
-export function goneCounter(name: Uint8Array, key: Uint8Array): OutcomeValue {
-  return failure("HOLD_ENDED", { type: "goneCounter", id: idOf(name), key: key.slice() });
+/** Returns the error for a hold whose counter no longer exists. */
+export function goneCounter(code: "HOLD_ENDED" | "GONE", name: Uint8Array, key: Uint8Array): OutcomeValue {
+  return failure(code, { type: "goneCounter", id: idOf(name), key: key.slice() });
+}
+
+/**
+ * Returns the end of the window that admitted an amount, if that has passed; otherwise 0. A newer rule may have ended
+ * the window early, or have brought the first one.
+ */
+export function endedWindowMs(state: State, database: number, amount: HeldAmount, openedAtMs: number): number {
+  const { key, windowEndMs } = amount;
+  if (windowEndMs > 0 && windowEndMs <= state.logTimeMs) return windowEndMs;
+  const endMs = state.counters.rules.find(database, key).times?.at(openedAtMs).endMs ?? 0;
+  return endMs <= state.logTimeMs ? endMs : 0;
 }
 
 /** Returns HOLD_ENDED, with how and when the hold has ended. */

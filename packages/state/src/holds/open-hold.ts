@@ -18,16 +18,17 @@ import {
 import { endIn } from "@quipu/tables/holds/hold-ends";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
-import { effectiveBound } from "../access/bounds.ts";
+import { effectiveBound, isOutside } from "../access/bounds.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
+import { ensureCounter, isInWindow } from "../access/windows.ts";
 import type { Hold } from "./commands.ts";
-import { endedHold, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
+import { endedHold, endedWindowMs, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x68; // h
 
 /** Approximate size of an amount's encoding besides its key. */
-const amountBytes = 20;
+const amountBytes = 28;
 
 /** An ended hold counts like an idempotency key. Its end cannot be refused, so its opening is. */
 const resourcesOfHold = resourceBits.holds | resourceBits.idempotencyKeys | resourceBits.replyBytes;
@@ -116,10 +117,12 @@ function answerAgain(state: State, id: number, operation: Hold, fingerprint: Sha
   if (!holds.isOf(id, fingerprint)) return mismatchedHold(holds.name(id));
   const held = heldFor(state, id, operation);
   if (held === undefined) return mismatchedHold(holds.name(id));
-  const isGone = (amount: HeldAmount): boolean => holds.isGone(operation.database, amount);
+  const { database } = operation;
+  const isGone = (amount: HeldAmount): boolean =>
+    holds.isGone(database, amount) && endedWindowMs(state, database, amount, holds.openedAtMs(id)) === 0;
   // Name the counter that several shards would find first.
   const gone = held.some(isGone) ? inOrderOfShares(operation.key, held).find(isGone) : undefined;
-  if (gone !== undefined) return goneCounter(holds.name(id), gone.key);
+  if (gone !== undefined) return goneCounter("HOLD_ENDED", holds.name(id), gone.key);
   const outcome = outcomeOf(held);
   return state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
 }
@@ -200,10 +203,23 @@ function upTo({ counters }: State, { database, key }: KeyName, id: number, wante
  * Returns the amount with the mark of its counter. If the counter does not exist, the mark is null and the amount is
  * held under the name.
  */
-function marked({ counters, lsn, index }: State, database: number, { key, delta }: Amount): HeldAmount {
-  const id = counters.find(database, key);
-  if (id < 0) return { key, delta, mark: null };
-  const mark = counters.heldMark(id) ?? { lsn, index };
-  if (counters.heldMark(id) === null) counters.setHeldMark(id, mark);
-  return { key, delta, mark };
+function marked(state: State, database: number, { key, delta }: Amount): HeldAmount {
+  const { counters, lsn, index, failpoint } = state;
+  const found = counters.find(database, key);
+  const id = found < 0 ? openWindow(state, database, key) : found;
+  if (id < 0) return { key, delta, mark: null, windowEndMs: 0, afterGrantMs: 0 };
+  let mark = counters.heldMark(id);
+  if (mark === null) counters.setHeldMark(id, (mark = { lsn, index }));
+  const windowEndMs = isInWindow(state, id) ? Math.max(0, counters.expiresAt(id)) : 0;
+  const afterGrantMs = failpoint === "new-hold-keeps-ended-grant" ? 0 : counters.grants.lastEndedMs(id);
+  return { key, delta, mark, windowEndMs, afterGrantMs };
+}
+
+/** Creates a missing counter with the value 0 if its rule has windows, and allows 0. Returns its id, or -1. */
+function openWindow(state: State, database: number, key: Uint8Array): number {
+  const { times, minimum, maximum } = state.counters.rules.find(database, key);
+  if (times === null || isOutside(0, minimum, maximum) || state.failpoint === "hold-moves-to-next-window") return -1;
+  const id = ensureCounter(state, database, key);
+  state.counters.write(id, 0, state.lsn, state.index);
+  return id;
 }

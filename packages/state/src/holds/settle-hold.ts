@@ -1,11 +1,11 @@
 /**
  * Settles a hold: its amounts are added to the values. A held amount always fits, whatever happened to the counter
  * meanwhile. Everything else must fit the bounds: more than was held, counters that the hold did not name, and the
- * amounts of an expired hold.
+ * amounts of an expired hold. An amount that was held in a window that has ended counts for that window.
  */
-import { type ErrorCode, type Int64, stringOfBytes } from "@quipu/core";
+import { type ErrorCode, type Int64, int64Saturate, resultItems, stringOfBytes } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
-import { array, failure, integer, nil, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
+import { array, bytes, failure, integer, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   type Amount,
@@ -14,18 +14,22 @@ import {
   holdOpen,
   holdSettled,
   partsOf,
+  type PastBooking,
   sharesOfHold,
 } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
+import { endDueGrants, valueForRead } from "../access/grant-ends.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { admittedOf, afterSteps } from "../common/fold.ts";
 import { mayChangeAll, type Settle } from "./commands.ts";
 import {
   endedHold,
+  endedWindowMs,
   findHold,
   forbiddenHold,
+  goneCounter,
   isTooWideForBatch,
   spendOnHold,
   spreadHold,
@@ -33,10 +37,24 @@ import {
 } from "./known-hold.ts";
 import { areDistinct } from "./open-hold.ts";
 
-/** An addition to a counter. `next` is undefined if the held counter is gone, so that nothing is added. */
+/** An addition to a counter in its present window. */
 interface Booking extends Amount {
-  readonly next: Int64 | undefined;
+  /** The live counter, or -1. */
+  readonly counter: number;
+  readonly next: Int64;
+  /** What the open hold has reserved of this counter. */
+  readonly reserved: HeldAmount | undefined;
+  readonly past: PastBooking | undefined;
 }
+
+interface SettledHold {
+  readonly name: Uint8Array;
+  readonly isOpen: boolean;
+  readonly held: readonly HeldAmount[];
+  readonly openedAtMs: number;
+}
+
+const [settledWord, lateWord] = [textOutcome("SETTLED"), textOutcome("LATE")];
 
 export function settleHold(state: State, operation: Settle): OutcomeValue {
   const { database, key: name, amounts, parts, places } = operation;
@@ -52,16 +70,17 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   const { amounts: held, spread } = hold.content();
   if (isTooWideForBatch(hold, operation)) return failure("CROSS_SLOT");
   if (partsOf(spread) !== parts) return spreadHold(name);
-  if (before === holdOpen) holds.giveBack(id, held);
   const wanted = amounts ?? held;
+  if (before === holdOpen) holds.giveBack(id, held);
+  else if (state.hasOverdue) endFreedGrants(state, database, wanted);
   const isOpen = before === holdOpen || state.failpoint === "late-settle-without-room";
-  let bookings = plan(state, database, wanted, { isOpen, held });
+  const settled = { name, isOpen, held, openedAtMs: hold.openedAtMs };
+  let bookings = plan(state, database, wanted, settled);
   if (!Array.isArray(bookings) && wanted.length > 1) {
-    bookings = plan(state, database, inOrderOfShares(name, held, wanted), { isOpen, held });
+    bookings = plan(state, database, inOrderOfShares(name, held, wanted), settled);
   }
-  const outcome = Array.isArray(bookings)
-    ? outcomeOf(before === holdExpired, bookings, places)
-    : (bookings as OutcomeValue);
+  const isLate = before === holdExpired;
+  const outcome = Array.isArray(bookings) ? outcomeOf(isLate, bookings, places) : bookings;
   if (!Array.isArray(bookings) || !state.takesOutcome(outcome)) {
     if (before === holdOpen) holds.take(id, held);
     return Array.isArray(bookings) ? failure("VALUE_TOO_LARGE") : outcome;
@@ -69,7 +88,28 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   if (state.failpoint === "settled-hold-keeps-amounts" && before === holdOpen) holds.take(id, held);
   for (const booking of bookings) book(state, database, booking);
   holds.finish(operation, hold, holdSettled, state.clockMs);
-  return outcome;
+  state.onSettle?.(operation, pastBookingsOf(bookings));
+  return state.hasOverdue
+    ? outcomeOf(
+        isLate,
+        bookings.map((each) => withoutFreed(state, each)),
+        places,
+      )
+    : outcome;
+}
+
+/** Shows a booked value without what the hold has kept of ended grants, and not used. */
+function withoutFreed(state: State, booking: Booking): Booking {
+  const next = booking.counter < 0 ? booking.next : valueForRead(state, booking.counter);
+  return typeof next === "object" ? booking : { ...booking, next };
+}
+
+/** The hold may have expired in this very command, and have freed what it kept of ended grants. */
+function endFreedGrants(state: State, database: number, amounts: readonly Amount[]): void {
+  for (const { key } of amounts) {
+    const counter = state.counters.find(database, key);
+    if (counter >= 0) endDueGrants(state, counter, state.index);
+  }
 }
 
 /**
@@ -85,64 +125,93 @@ function inOrderOfShares(id: Uint8Array, held: readonly Amount[], amounts: reado
 
 /** Books an amount of a counter that the settled hold did not name. Returns the new value, or an error. */
 export function bookAmount(state: State, database: number, amount: Amount): OutcomeValue {
-  const bookings = plan(state, database, [amount], { isOpen: false, held: [] });
+  const bookings = plan(state, database, [amount], { name: amount.key, isOpen: false, held: [], openedAtMs: 0 });
   if (!Array.isArray(bookings)) return bookings as OutcomeValue;
   const booking = bookings[0] as Booking;
   book(state, database, booking);
-  return integer(booking.next as Int64);
+  return integer(booking.next);
 }
 
-/**
- * [SETTLED, LATE if the hold had expired, or GONE if one of its counters does not exist any more; the new value of each
- * counter, nil if it is gone].
- */
+/** Returns the result `settle` of `resultFields`. If there are `places`, each comes before its value. */
 function outcomeOf(isLate: boolean, bookings: readonly Booking[], places: readonly number[]): OutcomeValue {
-  const values = bookings.flatMap(({ next }, at) => {
-    const value = next === undefined ? nil : integer(next);
-    const place = places[at];
-    return place === undefined ? [value] : [integer(place), value];
+  const items: OutcomeValue[] = [isLate ? lateWord : settledWord];
+  bookings.forEach(({ next }, at) => {
+    if (at < places.length) items.push(integer(places[at] as number));
+    items.push(integer(next));
   });
-  const isGone = bookings.some(({ next }) => next === undefined);
-  return array([textOutcome(isGone ? "GONE" : isLate ? "LATE" : "SETTLED"), ...values]);
+  for (const { key, delta, windowEndMs } of pastBookingsOf(bookings)) {
+    const fields = { key: bytes(key.slice()), amount: integer(delta), windowEndMs: integer(windowEndMs) };
+    items.push(array(resultItems("pastBooking", fields)));
+  }
+  return array(items);
+}
+
+/** Returns them in the order of their keys, which does not depend on shards. */
+function pastBookingsOf(bookings: readonly Booking[]): readonly PastBooking[] {
+  const found: PastBooking[] = [];
+  for (const { past } of bookings) if (past !== undefined) found.push(past);
+  return found.length < 2 ? found : found.sort((left, right) => compareBytes(left.key, right.key));
 }
 
 /**
  * Computes the additions, or returns an error if one is not possible. The caller has already given back the held
  * amounts.
  */
-function plan(
-  state: State,
-  database: number,
-  amounts: readonly Amount[],
-  { isOpen, held }: { readonly isOpen: boolean; readonly held: readonly HeldAmount[] },
-): Booking[] | OutcomeValue {
-  const { holds, counters } = state;
+function plan(state: State, database: number, amounts: readonly Amount[], hold: SettledHold): Booking[] | OutcomeValue {
   const bookings: Booking[] = [];
   let newKeys = 0;
   let newBytes = 0;
   for (const amount of amounts) {
-    const { key, delta } = amount;
-    const own = held.find((each) => each === amount) ?? held.find((each) => compareBytes(each.key, key) === 0);
-    const counter = counters.lookup(database, key, 0, key.length);
-    if (own !== undefined && holds.isGone(database, own)) {
-      bookings.push({ key, delta, next: undefined });
-      continue;
-    }
-    const isNew = counter < 0 || !counters.isPresent(counter);
-    // A part of the amount may be too little for a new counter, which must not be outside its bounds.
-    const isPromised = own !== undefined && isOpen && isWithin(delta, own.delta) && (!isNew || delta === 0);
-    // The counters that a hold has named can be created also by a user that has reached its limits.
-    const exempted = own === undefined ? 0 : state.exhausted;
-    const refusal =
-      refusalOfIntent(state, amount, database) ??
-      (isPromised ? null : state.exempt(exempted, () => refusalOfAdd(state, counter, { database, key, delta })));
-    if (refusal !== null && !mayOverdraw(state, database, counter, amount, refusal))
-      return refusalOfAmount(state, counter, amount, refusal);
-    if (isNew && delta !== 0) newKeys++;
-    if (isNew && delta !== 0) newBytes += key.length;
-    bookings.push({ key, delta, next: afterSteps(isNew ? 0 : (counters.value(counter) as Int64), delta, 1) });
+    const isOwn = ({ key }: Amount): boolean => key === amount.key || compareBytes(key, amount.key) === 0;
+    // Most settlements name the counters in the order of the hold.
+    const usual = hold.held[bookings.length];
+    const own = usual !== undefined && isOwn(usual) ? usual : hold.held.find(isOwn);
+    const booking = planAmount(state, database, amount, own, hold);
+    if ("type" in booking) return booking;
+    bookings.push(booking);
+    if (booking.counter >= 0 || booking.delta === 0) continue;
+    newKeys++;
+    newBytes += amount.key.length;
   }
   return state.shardHasRoom(newKeys, newBytes) ? bookings : failure("OVERLOADED");
+}
+
+/** Plans one amount. `own` is what the hold has taken of the same counter. */
+function planAmount(
+  state: State,
+  database: number,
+  { key, delta: wanted }: Amount,
+  own: HeldAmount | undefined,
+  { name, isOpen, openedAtMs }: SettledHold,
+): Booking | OutcomeValue {
+  const { holds, counters } = state;
+  if (own !== undefined && wanted !== 0 && wanted < 0 !== own.delta < 0)
+    return failure("INVALID_ARGUMENT", { type: "oppositeSign", key: key.slice(), held: own.delta });
+  const heldCounter = own === undefined ? -1 : holds.counterOf(database, own);
+  const isGone = own !== undefined && own.mark !== null && heldCounter < 0;
+  let past: PastBooking | undefined;
+  if (isGone && wanted !== 0) {
+    const windowEndMs = endedWindowMs(state, database, own, openedAtMs);
+    if (windowEndMs === 0) return goneCounter("GONE", name, key);
+    if (isOpen) past = { key, delta: heldPartOf(wanted, own), windowEndMs };
+  }
+  const delta = past === undefined ? wanted : int64Saturate(BigInt(wanted) - BigInt(past.delta));
+  const place = heldCounter >= 0 ? heldCounter : counters.lookup(database, key, 0, key.length);
+  const counter = place >= 0 && counters.isPresent(place) ? place : -1;
+  const value = counter >= 0 && counters.isInteger(counter) ? (counters.value(counter) as Int64) : 0;
+  const reserved = isOpen && !isGone ? own : undefined;
+  if (isGone && delta === 0) return { key, delta, counter, next: value, reserved, past };
+  // A part of the amount may be too little for a new counter, which must not be outside its bounds.
+  const isPromised = reserved !== undefined && heldPartOf(delta, reserved) === delta && (counter >= 0 || delta === 0);
+  // The counters that a hold has named can be created also by a user that has reached its limits.
+  const exempted = own === undefined ? 0 : state.exhausted;
+  const amount = { database, key, delta };
+  const refusal =
+    refusalOfIntent(state, amount, database) ??
+    (isPromised ? null : state.exempt(exempted, () => refusalOfAdd(state, place, amount)));
+  if (refusal !== null && !mayOverdraw(state, database, place, amount, refusal))
+    return refusalOfAmount(state, place, amount, refusal);
+  return { key, delta, counter, next: afterSteps(value, delta, 1), reserved, past };
 }
 
 /**
@@ -162,9 +231,9 @@ function mayOverdraw(
   return admittedOf(value, delta, 1, lowest, highest) === 1;
 }
 
-/** True if `delta` is not more than what was held, and in the same direction. */
-function isWithin(delta: Int64, held: Int64): boolean {
-  return held < 0 ? delta <= 0 && delta >= held : delta >= 0 && delta <= held;
+/** Returns as much of `delta` as is held. Both have the same sign. */
+function heldPartOf(delta: Int64, { delta: held }: HeldAmount): Int64 {
+  return (held < 0 ? delta >= held : delta <= held) ? delta : held;
 }
 
 /**
@@ -176,7 +245,13 @@ function refusalOfIntent({ intents }: State, { key }: Amount, database: number):
   return intents.find(database, key)?.admits("add") === false ? "CONFLICT" : null;
 }
 
-function book(state: State, database: number, { key, delta, next }: Booking): void {
-  if (next === undefined || delta === 0) return;
-  state.counters.write(ensureCounter(state, database, key), next, state.lsn, state.index);
+function book(state: State, database: number, { key, delta, counter, next, reserved }: Booking): void {
+  if (delta === 0) return;
+  const { counters } = state;
+  const id = counter < 0 ? ensureCounter(state, database, key) : counter;
+  if (reserved === undefined || delta > 0 || counters.grants.lastEndedMs(id) === 0)
+    return counters.write(id, next, state.lsn, state.index);
+  const grants = counters.grants.afterSettling(id, delta, heldPartOf(delta, reserved), reserved.afterGrantMs);
+  counters.write(id, next, state.lsn, state.index);
+  counters.setGrants(id, grants);
 }

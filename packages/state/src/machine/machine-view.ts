@@ -11,9 +11,12 @@ import type { CommandPlace } from "@quipu/tables/common/resumed";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
 import type { Removal, UnnamedRemovals } from "@quipu/tables/counters/removals";
+import type { HoldState } from "@quipu/tables/holds/hold";
+import { receiptName } from "@quipu/tables/holds/receipt";
 import type { RuleTable } from "@quipu/tables/rules/rule-table";
 import type { State } from "@quipu/tables/state";
 import type { WarningStore } from "@quipu/tables/warnings/warning-store";
+import { valueForRead } from "../access/grant-ends.ts";
 import { findForRead } from "../access/overdue.ts";
 import { versionAt } from "../access/version.ts";
 import { scopeOf } from "../apply/apply-once.ts";
@@ -113,7 +116,9 @@ export abstract class MachineView {
     // An entry has room for 24 bytes of its key.
     const ofCounters = 69 * counters.size + Math.max(0, counters.storedBytes - 24 * counters.size);
     const ofOthers = 100 * holds.size + holds.storedBytes + 300 * locks.places;
-    return ofCounters + 20 * counters.expiry.size + 200 * counters.objectCount + ofOthers;
+    return (
+      ofCounters + 20 * counters.expiry.size + 48 * counters.grants.expiry.size + 200 * counters.objectCount + ofOthers
+    );
   }
 
   /** Estimates the memory for the retained entries that are on disk. */
@@ -200,6 +205,21 @@ export abstract class MachineView {
 
   get openHolds(): number {
     return this.state.holds.ownSize;
+  }
+
+  /** True if a counter has had a grant since this state was loaded. */
+  get hasHadGrants(): boolean {
+    return this.state.counters.grants.wasUsed;
+  }
+
+  /** Returns the state of a hold, or undefined if there is none with this name. */
+  stateOfHold({ database, key }: KeyName): HoldState | undefined {
+    return this.state.holds.lookUp(database, key)?.state;
+  }
+
+  /** See {@link State.onSettle}. */
+  listenToSettlements(listener: State["onSettle"]): void {
+    this.state.onSettle = listener;
   }
 
   /** True if more was due than the last record could end. */
@@ -317,6 +337,7 @@ export abstract class MachineView {
     }
     for (const each of operationsOf(command)) {
       if (namingHolds.has(each.type) && "key" in each) holds.closed.find(each.database, each.key)?.content();
+      if (each.type === "grant") holds.closed.find(each.database, receiptName(each.key, each.id));
     }
   }
 
@@ -349,7 +370,7 @@ export abstract class MachineView {
 
   /** Returns the value for a handle from `find`. Do not change the returned bytes: they are the stored ones. */
   valueOf(handle: number): Int64 | Uint8Array {
-    return this.state.counters.value(handle);
+    return valueForRead(this.state, handle);
   }
 
   /** Returns a hash of the state as 16 hexadecimal digits. It is equal on replicas at the same position. */

@@ -75,6 +75,7 @@ function takeOver(state: State, merge: ShardMerge): void {
   state.slots = targetSlots.with(sourceSlots);
   state.retained.takeOver();
   state.holds.takeOver();
+  state.counters.grants.expiry.putBack(state.counters.idLimit);
   state.counters.expiry.putBack(state.counters.idLimit);
   beginEpoch(state, merge);
   // From now on, a vote of this shard also counts for the slots of the source. That has no branch, so it has aborted

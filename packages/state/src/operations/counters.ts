@@ -40,6 +40,7 @@ import {
 } from "@quipu/tables/common/outcome";
 import { opcodeRun, readRun, writeRun } from "@quipu/tables/common/run-layout";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import { type Grant, listGrants } from "@quipu/tables/counters/grants";
 import { amountHeld } from "@quipu/tables/counters/held-counters";
 import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
@@ -47,6 +48,7 @@ import type { State } from "@quipu/tables/state";
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { applyRun } from "../access/apply-run.ts";
 import { effectiveBound, goesPast, refusalOfWrite } from "../access/bounds.ts";
+import { grantsForRead, valueForRead } from "../access/grant-ends.ts";
 import { refusalOfValue } from "../access/hold-refusal.ts";
 import { findForRead } from "../access/overdue.ts";
 import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../access/steps.ts";
@@ -580,7 +582,7 @@ export const describe: ReadKind<Describe> = {
 function descriptionOf(state: State, id: number): ResultFields<"describe", OutcomeValue> {
   const { counters } = state;
   return {
-    value: valueOutcome(counters.value(id)),
+    value: valueOutcome(valueForRead(state, id)),
     version: textOutcome(positionText(counters.versionLsn(id), counters.versionIndex(id))),
     min: integerOrNil(counters.bound(id, minimumEnd)),
     max: integerOrNil(counters.bound(id, maximumEnd)),
@@ -613,7 +615,7 @@ export const available: ReadKind<Available> = {
     return array(
       keys.map((key) => {
         const id = findForRead(state, database, key);
-        const amount = id < 0 ? availableOfNone(state.counters, { database, key }) : availableOf(state.counters, id);
+        const amount = id < 0 ? availableOfNone(state.counters, { database, key }) : availableOf(state, id);
         return amount === null ? nil : integer(amount);
       }),
     );
@@ -631,8 +633,9 @@ function availableOfNone(counters: CounterStore, { database, key }: KeyName): In
 }
 
 /** Returns the available amount of a live counter, or null if its value is not an integer. */
-export function availableOf(counters: CounterStore, id: number): Int64 | null {
-  const value = counters.value(id);
+export function availableOf(state: State, id: number): Int64 | null {
+  const { counters } = state;
+  const value = valueForRead(state, id);
   if (typeof value === "object") return null;
   // The sum held towards the minimum is negative.
   const left = BigInt(value) + BigInt(counters.held.sum(id, minimumEnd));
@@ -640,11 +643,12 @@ export function availableOf(counters: CounterStore, id: number): Int64 | null {
 }
 
 /** Returns how much can be added to a live counter, or null if it has no maximum. */
-export function roomOf(counters: CounterStore, id: number): Int64 | null {
+export function roomOf(state: State, id: number): Int64 | null {
+  const { counters } = state;
   const maximum = counters.bound(id, maximumEnd);
   if (maximum === null) return null;
   return int64Saturate(
-    BigInt(maximum) - BigInt(counters.value(id) as Int64) - BigInt(counters.held.sum(id, maximumEnd)),
+    BigInt(maximum) - BigInt(valueForRead(state, id) as Int64) - BigInt(counters.held.sum(id, maximumEnd)),
   );
 }
 
@@ -667,15 +671,21 @@ export const info: ReadKind<Info> = {
     const isInteger = counters.isInteger(id);
     const amounts = {
       held: isInteger ? integer(amountHeld(held, id, minimumEnd)) : nil,
-      available: integerOrNil(availableOf(counters, id)),
+      available: integerOrNil(availableOf(state, id)),
       adding: isInteger ? integer(amountHeld(held, id, maximumEnd)) : nil,
-      room: isInteger ? integerOrNil(roomOf(counters, id)) : nil,
+      room: isInteger ? integerOrNil(roomOf(state, id)) : nil,
       holds: integer(held.holds(id)),
+      grants: array(listGrants(grantsForRead(state, id)).map(describeGrant)),
     };
     return array(resultItems("info", { ...descriptionOf(state, id), ...amounts }));
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };
+
+function describeGrant({ id, amount, left, endsAtMs }: Grant): OutcomeValue {
+  const amounts = { amount: integer(amount), left: integer(left) };
+  return array(resultItems("listedGrant", { id: bytes(id.slice()), endsAtMs: integer(endsAtMs), ...amounts }));
+}
 
 export type CounterKind =
   | typeof add

@@ -90,7 +90,7 @@ export function takeAmounts(amounts: readonly Amount[], take: TakeKey): void {
 }
 
 /**
- * Q.SETTLE: settles a hold. array [SETTLED | LATE | GONE, new value of each counter or nil if it is gone] | error,
+ * Q.SETTLE: settles a hold. The result `settle` of `resultFields` | error,
  * which leaves the hold unchanged.
  */
 export const settle: WriteKind<Settle> = {

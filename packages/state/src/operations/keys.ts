@@ -281,8 +281,12 @@ export const rename: WriteKind<Rename> = {
     const tooLarge = state.refusalOfLength(target);
     if (tooLarge !== null) return failure(tooLarge);
     const source = counters.find(database, key);
-    if (source < 0) return failure("NOT_FOUND");
     const replaced = counters.find(database, target);
+    // The ids of grants belong to the key, so a payment could be granted again under a new one.
+    const granted = [source, replaced].find((id) => id >= 0 && counters.grants.has(id));
+    if (granted !== undefined)
+      return failure("WRONG_TYPE", { type: "grant", key: counters.key(granted), problem: "rename" });
+    if (source < 0) return failure("NOT_FOUND");
     if (ifAbsent && replaced >= 0) return zero;
     if (compareBytes(key, target) === 0) return ok;
     const held =

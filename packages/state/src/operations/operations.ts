@@ -15,9 +15,10 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 import type { State } from "@quipu/tables/state";
 import type { IntentMode } from "@quipu/tables/storage/intents";
 import { mayHaveField } from "../access/apply-run.ts";
-import { findForRead, removeOverdueKey } from "../access/overdue.ts";
+import { findForRead, removeExpiredKey, removeOverdueKey } from "../access/overdue.ts";
 import { type CounterKind, counterKinds } from "./counters.ts";
 import { type DatabaseKind, databaseKinds } from "./databases.ts";
+import { type GrantKind, grantKinds } from "./grants.ts";
 import { type HashKind, hashKinds } from "./hashes.ts";
 import { type HoldKind, holdKinds } from "./holds.ts";
 import { type KeyKind, keyKinds } from "./keys.ts";
@@ -32,6 +33,7 @@ type EveryKind =
   | StringKind
   | KeyKind
   | DatabaseKind
+  | GrantKind
   | HashKind
   | HoldKind
   | LockKind
@@ -47,6 +49,7 @@ const table: Kinds<EveryKind> = {
   ...stringKinds,
   ...keyKinds,
   ...databaseKinds,
+  ...grantKinds,
   ...hashKinds,
   ...holdKinds,
   ...lockKinds,
@@ -275,7 +278,9 @@ function mayOnlyGrow({ counters }: State, operation: Operation): boolean {
 
 /** Removes expired keys that the operation names or implies. Reads of whole databases remove nothing. */
 function removeOverdueOf(state: State, operation: Operation): void {
-  eachKey(operation, (database, key) => removeOverdueKey(state, database, key));
+  // A release makes grants due in the middle of a transaction, whose reads have no right to change their counters.
+  const remove = isRead(operation) ? removeExpiredKey : removeOverdueKey;
+  eachKey(operation, (database, key) => remove(state, database, key));
   eachImpliedKey(state, operation, (database, key) => removeOverdueKey(state, database, key));
 }
 

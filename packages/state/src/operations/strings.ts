@@ -20,6 +20,7 @@ import { entriesOfNew, type State } from "@quipu/tables/state";
 import { changeExpiry, clearExpiry, keepExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { refusalOfStep, refusalOfWrite } from "../access/bounds.ts";
 import { refusalOfRemoval, refusalOfValue } from "../access/hold-refusal.ts";
+import { valueForRead } from "../access/grant-ends.ts";
 import { findForRead } from "../access/overdue.ts";
 import { storedForm } from "../access/steps.ts";
 import { ensureCounter } from "../access/windows.ts";
@@ -40,7 +41,7 @@ export const get: ReadKind<Get> = {
   encoding: keyFields,
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
-    return id < 0 ? nil : valueOutcome(state.counters.value(id));
+    return id < 0 ? nil : valueOutcome(valueForRead(state, id));
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };
@@ -59,7 +60,7 @@ export const lengthOf: ReadKind<LengthOf> = {
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
     if (id < 0) return nil;
-    const value = state.counters.value(id);
+    const value = valueForRead(state, id);
     return integer((typeof value === "object" ? value : value.toString()).length);
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
@@ -111,7 +112,7 @@ export const getAndDelete: WriteKind<GetAndDelete> = {
     if (id < 0) return nil;
     const held = refusalOfRemoval(state.counters, id);
     if (held !== undefined) return held;
-    const value = valueOutcome(state.counters.value(id));
+    const value = valueOutcome(valueForRead(state, id));
     if (!state.takesOutcome(value)) return failure("VALUE_TOO_LARGE");
     state.counters.remove(id, state.lsn, state.index);
     return value;

@@ -148,6 +148,7 @@ const infoNames = [
   "adding",
   "room",
   "holds",
+  "grants",
 ] as const;
 
 /**
@@ -229,7 +230,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     syntax: "key",
     flags: ["readonly", "fast"],
     since: "0.1.0",
-    summary: "Show value, held and available amount, bounds and number of open holds of a counter",
+    summary: "Show value, held and available amount, bounds, grants and number of open holds of a counter",
     plan: (args, { database }) => ({
       operation: { type: "info", database, key: keyAt(args, 1) },
       format: formatByContext,

@@ -1,6 +1,7 @@
 /** The table of the Redis commands on data. Clients, transactions, batches, HTTP and scripts all use these rows. */
 import { counterCommands } from "./counters.ts";
 import { expiryCommands } from "./expiry.ts";
+import { grantCommands } from "./grants.ts";
 import { hashCommands } from "./hashes.ts";
 import { holdCommands } from "./holds.ts";
 import { keyCommands } from "./keys.ts";
@@ -15,5 +16,6 @@ export const operationCommands: readonly OperationCommand[] = [
   ...expiryCommands,
   ...hashCommands,
   ...holdCommands,
+  ...grantCommands,
   ...lockCommands,
 ];

@@ -45,7 +45,7 @@ export class LeastLeftSearch {
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
       if (!state.owns(id) || counters.database(id) >= firstFieldDatabase || !counters.isInteger(id)) continue;
-      this.#take(counters, id);
+      this.#take(state, id);
     }
     return this.#id < counters.idLimit;
   }
@@ -55,10 +55,11 @@ export class LeastLeftSearch {
     this.#id = 0;
   }
 
-  #take(counters: CounterStore, id: number): void {
+  #take(state: State, id: number): void {
+    const { counters } = state;
     const end = endOf(counters, id);
     if (end === undefined) return;
-    const left = end === minimumEnd ? availableOf(counters, id) : roomOf(counters, id);
+    const left = end === minimumEnd ? availableOf(state, id) : roomOf(state, id);
     if (left === null || this.#isWanted?.(counters.key(id)) === false) return;
     const isEmpty = left <= 0;
     if (isEmpty) this.emptyCount++;

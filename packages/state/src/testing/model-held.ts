@@ -11,6 +11,9 @@ interface Amount {
    * the name.
    */
   readonly born: number | null;
+  /** Orders the hold among the ends of grants. */
+  readonly serial: number;
+  readonly windowEndMs: number | undefined;
 }
 
 export interface ModelHold {
@@ -48,11 +51,13 @@ function isFrom(hold: ModelHold, { key, born }: Amount, place: Place): boolean {
 
 /** Returns the sums that open holds will subtract from the counter (0 or less) and add to it. */
 export function heldOf(state: Holds, place: Place): { readonly down: bigint; readonly up: bigint } {
-  const deltas = openHoldsOn(state, place).flatMap((hold) =>
-    hold.amounts.filter((amount) => isFrom(hold, amount, place)).map(({ delta }) => delta),
-  );
+  const deltas = amountsHeldOf(state, place).map(({ delta }) => delta);
   const sum = (of: readonly bigint[]): bigint => of.reduce((total, delta) => total + delta, 0n);
   return { down: sum(deltas.filter((delta) => delta < 0n)), up: sum(deltas.filter((delta) => delta > 0n)) };
+}
+
+export function amountsHeldOf(state: Holds, place: Place): readonly Amount[] {
+  return openHoldsOn(state, place).flatMap((hold) => hold.amounts.filter((amount) => isFrom(hold, amount, place)));
 }
 
 export function openHoldsOn(state: Holds, place: Place): readonly ModelHold[] {

@@ -1,9 +1,10 @@
 /** A naive model of the commands on holds. */
 import { int64Max, int64Min } from "@quipu/core";
 import type { Operation } from "../operations/operations.ts";
+import { integerAfterEnds } from "./model-grants.ts";
 import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf } from "./model-held.ts";
-import { ruled } from "./model-rules.ts";
-import { type Counter, fits, type ModelState } from "./model-state.ts";
+import { isOutside, ruled } from "./model-rules.ts";
+import { type Counter, fits, type ModelState, spent } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, ok, text, valueReply } from "./replies.ts";
 import { commandText, textOf } from "./text.ts";
 
@@ -65,6 +66,12 @@ function isGone(state: ModelState, database: number, { key, born }: ModelHold["a
   return born !== null && state.get(database, key)?.born !== born;
 }
 
+/** Returns the end of the amount's window if that has passed, also under a newer rule. */
+function endedWindow(state: ModelState, hold: ModelHold, amount: ModelHold["amounts"][number]): number | undefined {
+  const ends = [amount.windowEndMs, state.windowEndMs(hold.database, amount.key, hold.openedAtMs)];
+  return ends.find((endMs) => endMs !== undefined && endMs <= state.logTimeMs);
+}
+
 function partCount({ spread }: ModelHold): number {
   return spread?.type === "primary" ? spread.parts.length : 0;
 }
@@ -107,7 +114,12 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
   const request = commandText(operation);
   if (known !== undefined && known.state !== "open") return error("HOLD_ENDED");
   if (known !== undefined && known.request !== request) return error("IDEMPOTENCY_MISMATCH");
-  if (known?.amounts.some((amount) => isGone(state, database, amount)) === true) return error("HOLD_ENDED");
+  if (
+    known?.amounts.some(
+      (amount) => isGone(state, database, amount) && endedWindow(state, known, amount) === undefined,
+    ) === true
+  )
+    return error("HOLD_ENDED");
   if (known !== undefined) return array(...known.amounts.map(({ delta }) => integer(delta)));
 
   const taken: { readonly key: string; readonly delta: bigint }[] = [];
@@ -125,7 +137,14 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
     refusals,
   );
   if (refusal !== undefined) return refusal;
-  const held = taken.map(({ key, delta }) => ({ key, delta, born: state.get(database, key)?.born ?? null }));
+  const held = taken.map(({ key, delta }) => {
+    const hasWindows = state.windowEndMs(database, key) !== undefined;
+    const isMissing = state.get(database, key) === undefined;
+    if (hasWindows && isMissing && !isOutside(0n, state.boundsOf(database, key)))
+      state.put(database, key, 0n, undefined);
+    const { born = null, expiresAtMs } = state.get(database, key) ?? {};
+    return { key, delta, born, serial: state.nextSerial(), windowEndMs: hasWindows ? expiresAtMs : undefined };
+  });
   state.holds.set(`${database}/${id}`, {
     database,
     id,
@@ -164,27 +183,17 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   if (partCount(known) !== parts) return error("CONFLICT");
   state.holds.set(name, { ...known, state: "settled" }); // From here on, its amounts are available again.
   const booked = amounts?.map((amount) => ({ key: textOf(amount.key), delta: BigInt(amount.delta) })) ?? known.amounts;
-  const values: Expected[] = [];
   const changes: (() => void)[] = [];
   const refusals = new Map<string, Expected>();
-  for (const { key: counterKey, delta } of booked) {
-    const counter = state.get(database, counterKey);
-    const own = known.amounts.find((amount) => amount.key === counterKey);
-    if (own !== undefined && isGone(state, database, own)) {
-      values.push(nil);
+  const past = new Map<string, Expected>();
+  for (const amount of booked) {
+    const booking = planBooking(state, known, amount.key, amount.delta);
+    if ("type" in booking) {
+      refusals.set(amount.key, booking);
       continue;
     }
-    const isHeld =
-      own !== undefined && (own.delta < 0n ? delta <= 0n && delta >= own.delta : delta >= 0n && delta <= own.delta);
-    const isPromised = known.state === "open" && isHeld && (counter !== undefined || delta === 0n);
-    const refused = isPromised ? undefined : refusalOfAdd(state, database, counterKey, delta);
-    if (refused !== undefined && !mayOverdraw(state, database, counterKey, delta, refused)) {
-      refusals.set(counterKey, refused);
-      continue;
-    }
-    const next = ((counter?.value ?? 0n) as bigint) + delta;
-    values.push(integer(next));
-    if (delta !== 0n) changes.push(() => state.put(database, counterKey, next, counter?.expiresAtMs));
+    changes.push(booking.change);
+    if (booking.past !== undefined) past.set(amount.key, booking.past);
   }
   const refusal = firstRefusal(
     known.id,
@@ -197,9 +206,39 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   }
   for (const change of changes) change();
   state.holds.set(name, closed(known, "settled", state));
+  const values = booked.map((amount) => integer(integerAfterEnds(state, state.get(database, amount.key))));
   const placed = values.flatMap((value, at) => (at < places.length ? [integer(places[at] as number), value] : [value]));
-  const word = values.includes(nil) ? "GONE" : known.state === "open" ? "SETTLED" : "LATE";
-  return array(text(word), ...placed);
+  const inOrder = [...past].sort(([left], [right]) => (left < right ? -1 : 1)).map(([, item]) => item);
+  return array(text(known.state === "open" ? "SETTLED" : "LATE"), ...placed, ...inOrder);
+}
+
+interface Booking {
+  readonly past: Expected | undefined;
+  readonly change: () => void;
+}
+
+function planBooking(state: ModelState, known: ModelHold, key: string, wanted: bigint): Booking | Expected {
+  const { database } = known;
+  const counter = state.get(database, key);
+  const own = known.amounts.find((amount) => amount.key === key);
+  if (own !== undefined && own.delta * wanted < 0n) return error("INVALID_ARGUMENT");
+  const promised = known.state === "open" ? (own?.delta ?? 0n) : 0n;
+  const held = wanted ** 2n < promised ** 2n ? wanted : promised;
+  const isLost = own !== undefined && isGone(state, database, own);
+  const endMs = isLost ? endedWindow(state, known, own) : undefined;
+  if (isLost && wanted !== 0n && endMs === undefined) return error("GONE");
+  const past = endMs === undefined || held === 0n ? undefined : array(text(key), integer(held), integer(endMs));
+  const delta = isLost ? wanted - held : wanted;
+  const isFree = isLost ? delta === 0n : promised !== 0n && held === delta && (counter !== undefined || delta === 0n);
+  const refused = isFree ? undefined : refusalOfAdd(state, database, key, delta);
+  if (refused !== undefined && !mayOverdraw(state, database, key, delta, refused)) return refused;
+  const next = (typeof counter?.value === "bigint" ? counter.value : 0n) + delta;
+  const change = (): void => {
+    if (delta !== 0n) state.put(database, key, next, counter?.expiresAtMs);
+    if (delta >= 0n || own === undefined || isLost) return;
+    state.setGrants(database, key, spent(counter?.grants ?? [], -delta, { serial: own.serial, held: -held }));
+  };
+  return { past, change };
 }
 
 /** Books an amount of a counter that the settled hold did not name. */
@@ -374,5 +413,10 @@ export function info(state: ModelState, { database, key }: Variant<"info">): Exp
     isText ? nil : integer(within64Bits(up)),
     orNil(room),
     integer(openHoldsOn(state, counter).length),
+    array(
+      ...(counter.grants ?? []).map((each) =>
+        array(text(each.id), ...[each.amount, each.left, each.endsAtMs].map(integer)),
+      ),
+    ),
   );
 }

@@ -5,6 +5,7 @@ import { encodeRules, type Rule, type RuleList } from "@quipu/tables/rules/rule"
 import { encodeWindow } from "@quipu/tables/rules/window";
 import { hashText } from "@quipu/tables/scripts/script-store";
 import type { ReadOperation } from "../operations/operations.ts";
+import { withoutEndedGrants } from "./model-grants.ts";
 import { available, headOf, info, listHolds } from "./model-holds.ts";
 import { listLocks } from "./model-locks.ts";
 import { longestWith } from "./model-rules.ts";
@@ -19,6 +20,10 @@ type Variant<Type extends ReadOperation["type"]> = Extract<ReadOperation, { read
 const boundReply = (bound: bigint | undefined): Expected => (bound === undefined ? nil : integer(bound));
 
 export function answerRead(state: ModelState, operation: ReadOperation): Expected {
+  return withoutEndedGrants(state, operation, () => answer(state, operation));
+}
+
+function answer(state: ModelState, operation: ReadOperation): Expected {
   if (hasWrongType(state, operation)) return error("WRONG_TYPE");
   const { database } = operation;
   const get = (key: Uint8Array): Expected => {

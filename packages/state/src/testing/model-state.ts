@@ -22,6 +22,31 @@ export interface Counter extends Exceptions {
   readonly isHash?: true;
   /** The properties of its rule that have warned, and will not do so again yet. */
   readonly warned?: readonly string[];
+  readonly grants?: readonly ModelGrant[];
+}
+
+export interface ModelGrant {
+  readonly id: string;
+  readonly amount: bigint;
+  readonly left: bigint;
+  readonly endsAtMs: number;
+  /** The serial number of its end, once that has come. */
+  readonly endedAt: number | undefined;
+}
+
+/** Takes `amount` from the first grants. A hold with this serial number takes up to `held` of those that ended after it. */
+export function spent(
+  grants: readonly ModelGrant[],
+  amount: bigint,
+  hold: { readonly serial: number; readonly held: bigint } = { serial: Infinity, held: 0n },
+): readonly ModelGrant[] {
+  let [rest, held] = [amount, hold.held];
+  return grants.flatMap((grant) => {
+    const most = grant.endedAt === undefined ? rest : grant.endedAt > hold.serial ? held : 0n;
+    const taken = [most, rest, grant.left].reduce((least, each) => (each < least ? each : least));
+    [rest, held] = [rest - taken, held - taken];
+    return taken === grant.left ? [] : [{ ...grant, left: grant.left - taken }];
+  });
 }
 
 /** The place of a client that holds a lock, has lost it, or waits for it. */
@@ -64,6 +89,9 @@ export class ModelState {
   readonly changed: Set<string> = new Set();
   /** Open and ended holds, by `database/id`. */
   readonly holds: Map<string, ModelHold> = new Map();
+  /** The ids of grants. */
+  readonly receipts: Map<string, { readonly key: string; readonly amount: bigint; readonly untilMs: number }> =
+    new Map();
   /** The seats of each lock in the order of their tokens, by `database/name`. */
   readonly locks: Map<string, readonly Seat[]> = new Map();
   /** The highest token of each slot. */
@@ -99,6 +127,8 @@ export class ModelState {
     for (const [place, position] of saved.removals) this.removals.set(place, position);
     this.holds.clear();
     for (const [name, hold] of saved.holds) this.holds.set(name, hold);
+    this.receipts.clear();
+    for (const [name, receipt] of saved.receipts) this.receipts.set(name, receipt);
     this.scripts.clear();
     for (const [hash, source] of saved.scripts) this.scripts.set(hash, source);
   }
@@ -107,10 +137,19 @@ export class ModelState {
     return this.counters.get(`${database}/${key}`);
   }
 
+  nextSerial(): number {
+    return ++this.#born;
+  }
+
+  setGrants(database: number, key: string, grants: readonly ModelGrant[]): void {
+    const counter = this.get(database, key) as Counter;
+    this.counters.set(`${database}/${key}`, { ...counter, grants: grants.filter(({ left }) => left > 0n) });
+  }
+
   /** Returns the end of the key's current window, or undefined if its rule has no windows. */
-  windowEndMs(database: number, key: string): number | undefined {
+  windowEndMs(database: number, key: string, atMs: number = this.logTimeMs): number | undefined {
     const window = ruled(this.rules, database, key, "window") ?? null;
-    return window === null ? undefined : new WindowTimes(window).at(this.logTimeMs).endMs;
+    return window === null ? undefined : new WindowTimes(window).at(atMs).endMs;
   }
 
   /** Returns the bounds in force for a key, whether it exists or not. */
@@ -132,6 +171,7 @@ export class ModelState {
     const bounds = this.boundsOf(database, key);
     const { minimum, maximum } = bounds;
     const { down, up } = heldOf(this, counter ?? { database, key });
+    if (typeof next === "string" && (counter?.grants ?? []).length > 0) return "NOT_AN_INTEGER";
     if (ruled(this.rules, database, key, "onlyUp") === true) {
       if (typeof next === "string") return "NOT_AN_INTEGER";
       if (typeof counter?.value !== "string" && next < (counter?.value ?? 0n)) return "ONLY_UP";
@@ -192,7 +232,18 @@ export class ModelState {
     this.changed.add(`${database}/${key}`);
     const born = present?.born ?? ++this.#born;
     const warned = present?.warned ?? [];
-    this.counters.set(`${database}/${key}`, { database, key, ...content, version: this.position, born, warned });
+    const [before, { value }] = [present?.value, content];
+    const areIntegers = typeof before === "bigint" && typeof value === "bigint";
+    const grants = areIntegers ? spent(present?.grants ?? [], value < before ? before - value : 0n) : [];
+    this.counters.set(`${database}/${key}`, {
+      database,
+      key,
+      ...content,
+      version: this.position,
+      born,
+      warned,
+      grants,
+    });
     if (database >= 32) this.#changeHash(hashOf(database, key));
     // A counter whose expiry has passed already is removed at once.
     if (content.expiresAtMs !== undefined && content.expiresAtMs <= this.logTimeMs) this.remove(database, key);
@@ -259,6 +310,11 @@ export class ModelState {
       from.holds.delete(name);
       for (const entry of entries)
         (leaves(slotOf(entry.id)) ? this : from).holds.set(`${hold.database}/${entry.id}`, entry);
+    }
+    for (const [name, receipt] of from.receipts) {
+      if (!leaves(slotOf(receipt.key))) continue;
+      this.receipts.set(name, receipt);
+      from.receipts.delete(name);
     }
     for (const [slot, token] of from.tokens) this.tokens.set(slot, token);
     for (const [name, seats] of from.locks) {

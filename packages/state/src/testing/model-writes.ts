@@ -12,6 +12,7 @@ import {
   parse,
 } from "./decimals.ts";
 import { adoptRules } from "./model-adopt-rules.ts";
+import { endGrantsOf, grant } from "./model-grants.ts";
 import { heldOf } from "./model-held.ts";
 import { book, extend, followPrimary, hold, release, settle } from "./model-holds.ts";
 import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
@@ -29,7 +30,7 @@ type Variant<Type extends WriteOperation["type"]> = Extract<WriteOperation, { re
 const freeTypes: readonly string[] = [
   ...["add", "addDecimal", "bound", "persist", "enterWindows", "runScript", "loadScript"],
   // These operations check the additions that they make.
-  ...["hold", "settle", "release", "extend", "followPrimary", "book"],
+  ...["hold", "settle", "release", "extend", "followPrimary", "book", "grant"],
   ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
 ];
 
@@ -44,6 +45,7 @@ function isForbidden(state: ModelState, operation: WriteOperation): boolean {
 }
 
 export function applyWrite(state: ModelState, operation: WriteOperation): Expected {
+  endGrantsOf(state, operation);
   if (hasWrongType(state, operation)) return error("WRONG_TYPE");
   if (isForbidden(state, operation)) return error("ONLY_UP");
   switch (operation.type) {
@@ -110,6 +112,8 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return rename(state, operation);
     case "putEntry":
       return putEntry(state, operation);
+    case "grant":
+      return grant(state, operation);
     case "hold":
       return hold(state, operation);
     case "settle":
@@ -406,6 +410,7 @@ function compareAndSet(state: ModelState, operation: Variant<"compareAndSet">): 
 function rename(state: ModelState, { database, key, target, ifAbsent }: Variant<"rename">): Expected {
   const [from, to] = [textOf(key), textOf(target)];
   const found = state.get(database, from);
+  if ([found, state.get(database, to)].some((each) => (each?.grants ?? []).length > 0)) return error("WRONG_TYPE");
   if (found === undefined) return error("NOT_FOUND");
   if (ifAbsent && state.get(database, to) !== undefined) return integer(0);
   if (from === to) return ok;

@@ -14,6 +14,7 @@ import type {
   TransactionCommand,
 } from "../record/command.ts";
 import type { Condition, TransactionStep } from "../record/step-commands.ts";
+import { endGrants, endGrantsOf } from "./model-grants.ts";
 import { endHolds } from "./model-holds.ts";
 import { endLocks, isLockedBy } from "./model-locks.ts";
 import { answerRead } from "./model-reads.ts";
@@ -135,6 +136,7 @@ export class Model {
       entry.expiresAtMs !== undefined && entry.expiresAtMs <= state.logTimeMs;
     for (const counter of [...state.counters.values()]) if (due(counter)) state.remove(counter.database, counter.key);
     endHolds(state);
+    for (const counter of state.counters.values()) endGrants(state, counter);
     endLocks(state);
     for (const [id, entry] of this.#once) if (due(entry)) this.#once.delete(id);
     for (const [id, entry] of this.#sessions) if (due(entry)) this.#sessions.delete(id);
@@ -161,6 +163,10 @@ export class Model {
   }
 
   #transaction({ watches, conditions, atomicity, operations }: TransactionCommand): Expected {
+    const { state } = this;
+    state.position = `${this.#lsn}-${this.#index + 1}`;
+    for (const { database, key } of [...watches, ...conditions]) endGrants(state, state.get(database, textOf(key)));
+    for (const operation of operations) endGrantsOf(state, operation);
     const intact = watches.every(
       ({ database, key, version }) => this.state.version(database, textOf(key)) === `${version.lsn}-${version.index}`,
     );

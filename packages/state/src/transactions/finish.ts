@@ -80,8 +80,9 @@ export function settle(state: State, branch: Branch, commit: boolean): void {
 function applyReservations(state: State, branch: Branch, reservations: readonly Reservation[]): void {
   const holds: (KeyName & { readonly hold: Uint8Array })[] = [];
   for (const each of reservations) {
-    if (each.mode === "write" && each.hold !== null)
-      holds.push({ database: each.database, key: each.key, hold: each.hold });
+    if (each.mode !== "write") continue;
+    for (const { name, image } of each.holds)
+      holds.push({ database: each.database, key: name ?? each.key, hold: image });
   }
   // Holds refer to counters, so they are removed before the counters change, and restored afterwards.
   for (const { database, key } of holds) state.holds.drop(database, key);
@@ -114,10 +115,11 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
   return undefined;
 }
 
-/** Removes the key if it has expired. It only stayed because it was reserved. */
+/** Removes the key if it has expired, and lets its grants end. They only stayed because it was reserved. */
 export function expireIfDue(state: State, { database, key }: Reservation): void {
   const id = state.counters.find(database, key);
   if (id < 0) return;
+  if (state.counters.grants.isDue(id, state.logTimeMs)) state.counters.grants.reschedule(id);
   const expiresAtMs = state.counters.expiresAt(id);
   if (expiresAtMs < 0 || expiresAtMs > state.logTimeMs) return;
   state.counters.remove(id, state.lsn, state.index);

@@ -128,9 +128,9 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
     }
     const { reservations } = branch.in(slots[at] as number);
     const key = need.key.slice();
-    const { entries, hold, room } = changed ?? same;
+    const { entries, holds, room } = changed ?? same;
     reservations.push(
-      mode === "write" ? { mode, database, key, entries, hold, room } : { mode, database, key, room: noRoom },
+      mode === "write" ? { mode, database, key, entries, holds, room } : { mode, database, key, room: noRoom },
     );
   }
   for (const { entries } of changes.values()) invariant(entries.length === 0, "changed a key that is not claimed");
@@ -225,7 +225,7 @@ export function placedOutcomes(outcomes: readonly OutcomeValue[], places: readon
 
 const noRoom: ReservedRoom = { keys: 0, bytes: 0 };
 /** The changes of a key with an exclusive intent that the transaction does not change. */
-const same = { entries: [], hold: null, room: noRoom } as const;
+const same = { entries: [], holds: [], room: noRoom } as const;
 
 /**
  * Returns the slot under which the outcome is stored. Undefined for a script without keys, which runs on the primary

@@ -91,12 +91,13 @@ function fits(state: State, { database, key }: KeyIntents, delta: Int64): boolea
 }
 
 /**
- * True if the key has expired, and stays only because of its intents. If more transactions could join them, a busy key
+ * True if the key or one of its grants has expired, and stays only because of its intents. If more transactions could join them, a busy key
  * would never expire, and their reservations might not fit the new counter.
  */
 function isOverdue({ counters, logTimeMs }: State, { isOwned, database, key }: KeyIntents): boolean {
-  if (!isOwned || counters.expiry.size === 0) return false;
+  if (!isOwned || counters.expiry.size + counters.grants.expiry.size === 0) return false;
   const id = counters.find(database, key);
+  if (id >= 0 && counters.grants.isDue(id, logTimeMs)) return true;
   const expiresAtMs = id < 0 ? -1 : counters.expiresAt(id);
   return expiresAtMs >= 0 && expiresAtMs <= logTimeMs;
 }

@@ -130,6 +130,17 @@ function holds(fields: Fields): fc.WeightedArbitrary<Operation>[] {
   const on = { database, key };
   return [
     {
+      weight: 4,
+      arbitrary: fc.record({
+        type: fc.constant("grant" as const),
+        database,
+        key: fields.key,
+        id: key,
+        amount: fc.constantFrom(0, 3, 3, 7, Number.MAX_SAFE_INTEGER),
+        endsAtMs: orNull(fields.timeMs.map((ms) => Math.abs(absolute(ms)))),
+      }),
+    },
+    {
       weight: 8,
       arbitrary: fc.record({
         type: fc.constant("hold" as const),

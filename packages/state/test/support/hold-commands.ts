@@ -1,5 +1,6 @@
 /** Commands on holds for tests, with ids and counters as text. */
 import type { Int64 } from "@quipu/core";
+import type { RuleProperties } from "@quipu/tables/rules/rule";
 import type { Hold, Settle } from "../../src/holds/commands.ts";
 import type { Operation } from "../../src/operations/operations.ts";
 import { bytes } from "../bench.ts";
@@ -35,3 +36,20 @@ export const release = (id: string): Extract<Operation, { readonly type: "releas
   key: bytes(id),
   parts: 0,
 });
+
+export const settleWith = (id: string, amounts: Record<string, Int64>): Settle => ({
+  ...settle(id),
+  amounts: hold(id, 1, amounts).amounts,
+});
+
+export function grant(key: string, id: string, amount: number, endsAtMs: number | null): Operation {
+  return { type: "grant", database: 0, key: bytes(key), id: bytes(id), amount, endsAtMs };
+}
+
+/** Replaces all rules by one with windows of `count` ms. */
+export function windowRule(prefix: string, count: number, more: RuleProperties, version: number = 1): Operation {
+  const offsets = [{ fromMs: 0, offsetMs: 0 }];
+  const window = { unit: "ms", count, anchorMs: 0, zone: "UTC", offsets, knownUntilMs: 2 ** 42 } as const;
+  const rules = [{ database: 0, prefix: bytes(prefix), window, ...more }];
+  return { type: "adoptRules", database: null, list: { version, rules } };
+}

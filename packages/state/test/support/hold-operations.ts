@@ -2,7 +2,9 @@
 import fc from "fast-check";
 import { type Int64, int64Max, int64Min } from "@quipu/core";
 import type { Operation } from "../../src/operations/operations.ts";
-import { bytesOf, ofUser, tameHolds, tameOperation } from "./arbitraries.ts";
+import type { Command } from "../../src/record/command.ts";
+import { bytesOf, epochMs, ofUser, tameHolds, tameOperation } from "./arbitraries.ts";
+import { windowRule } from "./hold-commands.ts";
 
 const database = fc.constant(0);
 const stock = fc.constantFrom("a", "a", "a", "b").map(bytesOf);
@@ -72,6 +74,58 @@ export const holdOperation: fc.Arbitrary<Operation> = fc.oneof<fc.WeightedArbitr
   },
   { weight: 3, arbitrary: tameHolds.map((drawn): Operation => ({ ...drawn, database: 0 }) as Operation) },
   { weight: 1, arbitrary: tameOperation },
+);
+
+const grant: fc.Arbitrary<Operation> = fc.record({
+  type: fc.constant("grant" as const),
+  ...on,
+  id: fc.nat(9).map((number) => bytesOf(`g${number}`)),
+  amount: fc.constantFrom(2, 2, 5),
+  endsAtMs: fc.constantFrom(null, ...[1, 5, 20, 50, 200, 1_000, 2_500].map((ms) => epochMs + ms)),
+});
+
+const ofJob = { database, key: fc.nat(4).map((number) => bytesOf(`h${number}`)) };
+const asJob = (operation: fc.Arbitrary<Operation>): fc.Arbitrary<Operation> =>
+  fc.tuple(operation, ofJob.key).map(([drawn, key]) => ({ ...drawn, key }) as Operation);
+
+/** Gives counter `b` short windows. */
+const windows = fc.constantFrom(windowRule("b", 500, { minimum: -5 }), windowRule("b", 10, { minimum: -5 }));
+
+/** Holds that outlive the grants of one counter, and the windows of another. */
+const jobOperation: fc.Arbitrary<Operation> = fc.oneof<fc.WeightedArbitrary<Operation>[]>(
+  { weight: 8, arbitrary: grant },
+  { weight: 8, arbitrary: asJob(hold.map((drawn) => ({ ...drawn, lifetimeMs: 3_000 }))) },
+  { weight: 3, arbitrary: asJob(settle) },
+  { weight: 3, arbitrary: fc.record({ type: fc.constant("release" as const), ...ofJob, parts: fc.constant(0) }) },
+  { weight: 2, arbitrary: fc.record({ type: fc.constant("info" as const), ...on }) },
+  { weight: 8, arbitrary: holdOperation },
+);
+
+export const budgetOperation: fc.Arbitrary<Operation> = fc.oneof({ weight: 16, arbitrary: jobOperation }, windows);
+
+/** The model gives all counters their windows at once, and the versions of missing keys would show the difference. */
+const settledWindows = windows.map((rule): Command => ({
+  type: "transaction",
+  watches: [],
+  conditions: [],
+  atomicity: "each",
+  operations: [rule, { type: "enterWindows", database: 0, keys: [bytesOf("b")] }],
+}));
+
+/** The same, some of it in transactions, which are often rolled back. */
+export const budgetCommand: fc.Arbitrary<Command> = fc.oneof<fc.WeightedArbitrary<Command>[]>(
+  { weight: 16, arbitrary: jobOperation },
+  { weight: 1, arbitrary: settledWindows },
+  {
+    weight: 4,
+    arbitrary: fc.record({
+      type: fc.constant("transaction" as const),
+      watches: fc.constant([]),
+      conditions: fc.constant([]),
+      atomicity: fc.constantFrom("all" as const, "each" as const),
+      operations: fc.array(jobOperation, { minLength: 2, maxLength: 4 }),
+    }),
+  },
 );
 
 const setToEnd: fc.Arbitrary<Operation> = fc.record({

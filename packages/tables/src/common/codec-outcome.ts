@@ -11,7 +11,7 @@ import {
   type ErrorCode,
   unreachable,
 } from "@quipu/core";
-import { type ErrorDetail, nil, ok, type OutcomeValue } from "./outcome.ts";
+import { type ErrorDetail, grantProblems, nil, ok, type OutcomeValue } from "./outcome.ts";
 
 /**
  * First byte of a stored outcome. These numbers, and those of errors, never change: new code reads old logs and stores.
@@ -72,6 +72,7 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   HELD: 41,
   HOLD_ENDED: 42,
   NO_HOLD: 43,
+  GONE: 56,
   ONLY_UP: 44,
   BACKUP_CORRUPT: 45,
   READ_ONLY: 46,
@@ -108,6 +109,9 @@ const detailCodec = codec.union<ErrorDetail>("type", {
   largeHash: [10, { key: copied, max: codec.varint }],
   userLimit: [11, { resources: codec.varint }],
   holdParts: [12, { max: codec.varint }],
+  oppositeSign: [13, { key: copied, held: codec.int64 }],
+  grant: [14, { key: copied, problem: codec.oneOf(grantProblems) }],
+  usedGrant: [15, { id: copied, granted: codec.varint }],
 });
 const optionalDetail = codec.unionOr(undefined, detailCodec);
 

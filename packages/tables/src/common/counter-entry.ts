@@ -21,6 +21,14 @@ export function isUnbounded(bound: Int64 | null, end: BoundEnd): boolean {
   return bound === unbounded[end];
 }
 
+/** The grants of a counter (counters/grants.ts). */
+export interface StoredGrants {
+  /** The encoded grants, as they were when the last one was added or ended. */
+  readonly list: Uint8Array;
+  /** What is left now of those that have not ended. */
+  readonly spendable: number;
+}
+
 export interface CounterContent {
   /** The value, or `hashValue` for a hash, whose fields are separate counters. */
   readonly value: Int64 | Uint8Array;
@@ -38,6 +46,7 @@ export interface CounterContent {
   readonly heldMark: Position | null;
   /** The warning marks of the counter (watch/crossing-watch.ts); 0 if it has none. */
   readonly warned: number;
+  readonly grants: StoredGrants | null;
 }
 
 /** The first byte of an integer that has nothing but its version. */
@@ -50,17 +59,19 @@ const hasHeldMark = 16;
 const isHash = 32;
 /** The warning marks use the two bits above the other flags. */
 const warnedShift = 6;
+const hasGrants = 256;
 
 export function writeContent(writer: ByteWriter, content: CounterContent): void {
-  const { value, minimum, maximum, expiresAtMs, heldMark } = content;
+  const { value, minimum, maximum, expiresAtMs, heldMark, grants } = content;
   const bytes = typeof value === "object" && value !== hashValue;
-  writer.u8(
+  writer.varint(
     (bytes ? isBytes : 0) |
       (value === hashValue ? isHash : 0) |
       (expiresAtMs >= 0 ? hasExpiry : 0) |
       (minimum === null ? 0 : hasMinimum) |
       (maximum === null ? 0 : hasMaximum) |
       (heldMark === null ? 0 : hasHeldMark) |
+      (grants === null ? 0 : hasGrants) |
       (content.warned << warnedShift),
   );
   if (bytes) writer.bytesWithLength(value);
@@ -71,11 +82,14 @@ export function writeContent(writer: ByteWriter, content: CounterContent): void 
   if (minimum !== null) writer.int64(minimum);
   if (maximum !== null) writer.int64(maximum);
   if (heldMark !== null) positionCodec.write(writer, heldMark);
+  if (grants === null) return;
+  writer.bytesWithLength(grants.list);
+  writer.varint(grants.spendable);
 }
 
 /** Byte strings are copied. Throws DecodeError. */
 export function readContent(reader: ByteReader): CounterContent {
-  const flags = reader.u8();
+  const flags = reader.varint();
   return {
     value: readValue(reader, flags),
     versionLsn: reader.varint(),
@@ -84,7 +98,8 @@ export function readContent(reader: ByteReader): CounterContent {
     minimum: (flags & hasMinimum) === 0 ? null : reader.int64(),
     maximum: (flags & hasMaximum) === 0 ? null : reader.int64(),
     heldMark: (flags & hasHeldMark) === 0 ? null : positionCodec.read(reader),
-    warned: flags >>> warnedShift,
+    warned: (flags >>> warnedShift) & 3,
+    grants: (flags & hasGrants) === 0 ? null : { list: reader.bytes().slice(), spendable: reader.varint() },
   };
 }
 

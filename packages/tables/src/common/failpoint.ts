@@ -44,6 +44,13 @@ export type HoldFailpoint =
   | "hold-knows-only-the-key"
   /** Settling an expired hold does not check that its amounts still fit. */
   | "late-settle-without-room"
+  /** A hold on a missing counter is booked in the window in which it is settled. */
+  | "hold-moves-to-next-window"
+  /** Commands can spend a grant between its end and the record that removes it. */
+  | "overdue-grant-is-spent"
+  /** Holds that come after the end of a grant keep it alive. */
+  | "new-hold-keeps-ended-grant"
+  | "grant-id-forgotten"
   | "snapshot-without-holds";
 
 /** Bugs in locks. */

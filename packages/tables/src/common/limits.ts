@@ -150,3 +150,15 @@ export const defaultLimits: MachineLimits = {
   waitingCommandsMax: 100_000, // A few seconds of writes to one key.
   waitingBytesMax: 64 * 1024 * 1024, // As much as a replica queues before it refuses commands.
 };
+
+/** The limits of grants. */
+export const grantLimits = {
+  /** A new grant, and the end of one, write the whole list of the counter. A grant for each day of half a year fits. */
+  perCounterMax: 200,
+  /** Room for the ids of payment providers. */
+  idBytesMax: 128,
+  /** The receipt of each grant has a copy of the key. */
+  keyBytesMax: 1_024,
+  /** Ten years. A later end is probably in the wrong unit. */
+  lifetimeMaxMs: 316_224_000_000,
+} as const;

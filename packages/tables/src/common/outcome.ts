@@ -27,6 +27,11 @@ export type ErrorDetail =
     }
   /** The counter does not exist any more, so hold `id` holds nothing of it. */
   | { readonly type: "goneCounter"; readonly id: Uint8Array; readonly key: Uint8Array }
+  /** A settlement has the opposite sign of the amount that is held. */
+  | { readonly type: "oppositeSign"; readonly key: Uint8Array; readonly held: Int64 }
+  | { readonly type: "grant"; readonly key: Uint8Array; readonly problem: GrantProblem }
+  /** The id was used for a grant of another amount. */
+  | { readonly type: "usedGrant"; readonly id: Uint8Array; readonly granted: number }
   /** The rule of the counter does not allow the bound. */
   | { readonly type: "ruledBound"; readonly key: Uint8Array }
   /** The token does not hold the lock. */
@@ -45,6 +50,10 @@ export type ErrorDetail =
       readonly how: "settled" | "released" | "expired";
       readonly atMs: number;
     };
+
+/** The reasons to refuse a grant, or the RENAME of a counter that has one. */
+export const grantProblems = ["ended", "tooLong", "rule", "tooMany", "tooMuch", "rename"] as const;
+export type GrantProblem = (typeof grantProblems)[number];
 
 /** A self-contained outcome: its byte strings are never views of a buffer that changes. */
 export type OutcomeValue =

@@ -17,6 +17,7 @@ import {
   minimumEnd,
   plainContent,
   readContent,
+  type StoredGrants,
   writeContent,
 } from "../common/counter-entry.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
@@ -44,6 +45,7 @@ import {
   fieldVersionLsn,
   hasBounds,
   hasExpiry,
+  hasGrants,
   hasHeldMark,
   hasMinimum,
   hasReserved,
@@ -62,6 +64,7 @@ import { FlushedDatabases } from "../storage/flushed-databases.ts";
 import { SlotLists } from "../storage/slot-lists.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
 import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
+import { CounterGrants } from "./grants.ts";
 import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
 import type { Lookahead } from "./lookahead.ts";
 import { OwnBounds } from "./own-bounds.ts";
@@ -105,6 +108,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly rules: RuleTable;
   readonly tracker: ChangeTracker;
   readonly fields: HashFields;
+  readonly grants: CounterGrants;
   /** Called before a live key gets a new value or version, or is removed alone. */
   onChange: ((id: number) => void) | undefined = undefined;
   departed: CopiedEntries | undefined = undefined;
@@ -125,6 +129,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.expiry = new ExpiryHeap(this.#table);
     this.tracker = new ChangeTracker(this, sum);
     this.fields = new HashFields(this, this.#table);
+    this.grants = new CounterGrants(this, this.#table);
   }
 
   /** Live keys. */
@@ -274,6 +279,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   drop(id: number): void {
     this.tracker.beforeChange(id);
     const isDeparted = this.departed?.has(id) === true;
+    this.setGrants(id, null);
     this.#clearValue(id);
     if ((this.#words.word(id, fieldFlags) & hasHeldMark) !== 0) this.#dropHolds(id);
     // The other entries of its hash are departed too, and are swept separately.
@@ -319,6 +325,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.setBound(id, maximumEnd, content.maximum);
     if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
     this.setWarned(id, content.warned);
+    this.setGrants(id, content.grants);
     // The mark does not change while holds are open.
     if (this.#held.holds(id) === 0) this.setHeldMark(id, content.heldMark);
   }
@@ -358,8 +365,9 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     }
   }
 
-  /** Length of a byte string; 0 for an integer. */
+  /** The size of a byte string, or of the grants of an integer. */
   textBytes(id: number): number {
+    if (this.#hasGrants(id)) return this.grants.bytesOf(id);
     return this.isInteger(id) ? 0 : (this.#texts.get(id) ?? hashValue).length;
   }
 
@@ -428,8 +436,9 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   setValue(id: number, value: Int64 | Uint8Array): void {
     this.tracker.beforeChange(id);
     this.onChange?.(id);
+    const flags = this.#words.word(id, fieldFlags);
+    if ((flags & hasGrants) !== 0) this.#spendGrants(id, value);
     if (typeof value === "number") {
-      const flags = this.#words.word(id, fieldFlags);
       if ((flags & kindMask) !== kindNumber) this.#setKind(id, kindNumber);
       this.#words.setDouble(id, fieldValue, value);
     } else if (typeof value === "bigint") {
@@ -468,6 +477,25 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     const flag = hasMinimum << end;
     this.#words.setWord(id, fieldFlags, bound === null ? flags & ~flag : flags | flag);
     this.#bounds.set(id, end, bound);
+  }
+
+  #hasGrants(id: number): boolean {
+    return (this.#words.word(id, fieldFlags) & hasGrants) !== 0;
+  }
+
+  #spendGrants(id: number, next: Int64 | Uint8Array): void {
+    if (typeof next === "object") this.setGrants(id, null);
+    else this.grants.spend(id, this.value(id) as Int64, next);
+  }
+
+  /** Replaces the grants of an integer. Call it after a write of the value, which spends the earlier ones. */
+  setGrants(id: number, grants: StoredGrants | null): void {
+    if (grants === null && !this.#hasGrants(id)) return;
+    this.tracker.beforeChange(id);
+    this.#addBytes(this.database(id), (grants?.list.length ?? 0) - this.grants.bytesOf(id));
+    const flags = this.#words.word(id, fieldFlags);
+    this.#words.setWord(id, fieldFlags, grants === null ? flags & ~hasGrants : flags | hasGrants);
+    this.grants.set(id, grants);
   }
 
   /** Returns the marks of the warnings that were raised and are still active: see {@link CrossingWatch}. */
@@ -514,12 +542,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   /** Adds (`sign` 1) or removes (-1) a hold of `delta` on a live counter that has a mark. */
   changeHeld(id: number, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
-    this.#held.change(id, delta, sign);
-    if (sign === 1) this.#held.noteEnd(id, endsAtMs);
+    this.#held.change(id, delta, sign, endsAtMs);
     this.#changeReserved(id, delta, sign);
-  }
-  noteHeldUntil(id: number, endsAtMs: number): void {
-    this.#held.noteEnd(id, endsAtMs);
   }
 
   /** Drops the held amounts of a counter that is being removed. Reservations of transactions stay. */
@@ -528,6 +552,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     invariant(!this.tracker.isRecording || this.#held.holds(id) === 0, "a held counter goes under an undo journal");
     for (const end of [minimumEnd, maximumEnd] as const) this.#changeReserved(id, this.#held.sum(id, end), -1);
     this.#held.clear(id);
+    this.grants.dropHolds(id);
   }
 
   /** Sets the expiry time; -1 removes the expiry. */
@@ -600,6 +625,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       maximum: this.ownBound(id, maximumEnd),
       heldMark: this.heldMark(id),
       warned: this.warned(id),
+      grants: this.#hasGrants(id) ? this.grants.get(id) : null,
     };
   }
 
@@ -688,6 +714,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     if (content.expiresAtMs >= 0) this.setExpiry(id, content.expiresAtMs);
     if (content.heldMark !== null) this.setHeldMark(id, content.heldMark);
     if (content.warned !== 0) this.setWarned(id, content.warned);
+    this.setGrants(id, content.grants);
   }
 
   /** Lets lookups find the keys that {@link CounterStore.loadNext} has added. */
@@ -769,7 +796,7 @@ function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: Co
   hash.word(chunk[offset + fieldVersionIndex] as number);
   hash.word(flags);
   hash.words(chunk, offset + fieldValue, offset + table.inlineField + (isInline ? keyWords : 0));
-  const isPlain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark)) === kindNumber;
+  const isPlain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark | hasGrants)) === kindNumber;
   if (!isPlain || !isInline) hashRest(store, table, id, hash);
 }
 
@@ -785,6 +812,7 @@ function hashRest(store: CounterStore, table: ByteTable, id: number, hash: Conte
     if (typeof bound === "bigint") hash.bigint(bound);
     else if (bound !== null) hash.double(bound);
   }
+  store.grants.hash(id, hash);
   const mark = store.heldMark(id);
   if (mark === null) return;
   hash.double(mark.lsn);

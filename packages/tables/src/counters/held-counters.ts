@@ -6,7 +6,8 @@
  * Only the mark is stored, with the counter. Everything else is derived from the open holds.
  *
  * A hold on a missing key has no counter to belong to. It reserves under the name: until it ends, it affects whichever
- * counter has that key. So it creates no counter, and leaves none behind.
+ * counter has that key. So it creates no counter, and leaves none behind. Only under a rule with windows does a hold
+ * create its counter, so that both belong to the same window.
  */
 import { type Int64, int64Max, int64Min, int64Saturate, NumberMap } from "@quipu/core";
 import { databaseCount } from "../common/codec-fields.ts";
@@ -18,7 +19,9 @@ import { Float64Column, Int32Column } from "../storage/columns.ts";
 const fieldMarkLsn = 0;
 const fieldMarkIndex = 1;
 const fieldHolds = 2;
-const fieldUntilMs = 3;
+/** The end of all its holds, or {@link differentEnds}. */
+const fieldCommonEndMs = 3;
+const differentEnds = -1;
 const fields = 4;
 
 /** Returns the amount held towards one end, for outcomes and messages: from 0 up to the highest 64-bit integer. */
@@ -30,10 +33,8 @@ export function amountHeld(held: Pick<HeldCounters, "sum">, id: number, end: Bou
 export class HeldCounters {
   readonly #fields = new Float64Column(fields);
   readonly #sums = new ReservedSums();
-  /** The values of {@link HeldCounters.untilMs} before each change, kept while an undo journal is open. */
-  #earlierEnds: { readonly id: number; readonly untilMs: number }[] = [];
-  /** For each open journal, the length of `#earlierEnds` at its start. */
-  readonly #journals: number[] = [];
+  /** The ends of the holds of each counter that has had different ones since it was last without holds. */
+  readonly #ends = new NumberMap<EndTimes>();
 
   /** The position of the counter's first hold. */
   mark(id: number): Position {
@@ -50,13 +51,19 @@ export class HeldCounters {
     this.#fields.set(id, index, fieldMarkIndex);
   }
 
-  /** Adds (`sign` 1) or removes (-1) a hold of `delta`. */
-  change(id: number, delta: Int64, sign: 1 | -1): void {
+  /** Adds (`sign` 1) or removes (-1) a hold of `delta`, both times with the same end. */
+  change(id: number, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
     this.#fields.ensure(id);
     this.#sums.change(id, delta, sign);
-    const holds = this.#fields.get(id, fieldHolds) + sign;
-    this.#fields.set(id, holds, fieldHolds);
-    if (holds === 0) this.#setUntil(id, 0);
+    const before = this.holds(id);
+    const commonMs = this.#fields.get(id, fieldCommonEndMs);
+    this.#fields.set(id, before + sign, fieldHolds);
+    if (before === 0) return this.#fields.set(id, endsAtMs, fieldCommonEndMs);
+    if (commonMs === endsAtMs) return;
+    if (before + sign === 0) return void this.#ends.delete(id);
+    if (commonMs !== differentEnds) this.#ends.set(id, new EndTimes(commonMs, before));
+    this.#fields.set(id, differentEnds, fieldCommonEndMs);
+    this.#ends.get(id)?.change(endsAtMs, sign);
   }
 
   /** Open holds on the counter. */
@@ -64,38 +71,10 @@ export class HeldCounters {
     return this.#fields.get(id, fieldHolds);
   }
 
-  /** Records that a hold on the counter ends at this time. */
-  noteEnd(id: number, endsAtMs: number): void {
-    if (endsAtMs > this.untilMs(id)) this.#setUntil(id, endsAtMs);
-  }
-
-  #setUntil(id: number, untilMs: number): void {
-    if (this.#journals.length > 0) this.#earlierEnds.push({ id, untilMs: this.untilMs(id) });
-    this.#fields.set(id, untilMs, fieldUntilMs);
-  }
-
-  openJournal(): void {
-    this.#journals.push(this.#earlierEnds.length);
-  }
-
-  /**
-   * Closes a journal, and after a rollback restores the end times. The sums are restored with the holds, but a latest
-   * time cannot be subtracted: without this, messages would keep showing the end of a hold that was rolled back.
-   */
-  closeJournal(isRolledBack: boolean): void {
-    const start = this.#journals.pop();
-    for (const { id, untilMs } of isRolledBack ? this.#earlierEnds.splice(start ?? 0).reverse() : []) {
-      if (untilMs > 0 && this.holds(id) > 0) this.#fields.set(id, untilMs, fieldUntilMs);
-    }
-    if (this.#journals.length === 0 && this.#earlierEnds.length > 0) this.#earlierEnds = [];
-  }
-
-  /**
-   * Returns a time by which all current holds will have ended, unless one is extended. It is only for messages: it may
-   * reflect holds that have ended, and so differs between replicas.
-   */
-  untilMs(id: number): number {
-    return this.#fields.get(id, fieldUntilMs);
+  /** Returns the time at which the next hold on the counter ends; Infinity if it has none. */
+  nextEndMs(id: number): number {
+    if (this.holds(id) === 0) return Infinity;
+    return this.#ends.get(id)?.earliestMs ?? this.#fields.get(id, fieldCommonEndMs);
   }
 
   /**
@@ -110,7 +89,64 @@ export class HeldCounters {
   /** Clears the data of a counter that is removed. */
   clear(id: number): void {
     this.#sums.clear(id);
+    this.#ends.delete(id);
     for (let field = 0; field < fields; field++) this.#fields.set(id, 0, field);
+  }
+}
+
+/** The ends of the holds on one counter. A busy counter may have millions. */
+class EndTimes {
+  /** The number of holds for each time in the heap; 0 for a time that is no longer used. */
+  #counts = new Map<number, number>();
+  /** A binary heap, whose first time is in use. */
+  #heap: number[] = [];
+  #used = 0;
+
+  constructor(timeMs: number, count: number) {
+    this.change(timeMs, count);
+  }
+
+  get earliestMs(): number {
+    return this.#heap[0] ?? Infinity;
+  }
+
+  change(timeMs: number, by: number): void {
+    const known = this.#counts.get(timeMs);
+    const before = known ?? 0;
+    this.#counts.set(timeMs, before + by);
+    this.#used += Number(before === 0) - Number(before + by === 0);
+    if (known === undefined) this.#push(timeMs);
+    while (this.#counts.get(this.earliestMs) === 0) this.#pop();
+    // A hold that nobody settles would keep all later times.
+    if (this.#heap.length > 2 * this.#used + 64) this.#dropUnused();
+  }
+
+  #dropUnused(): void {
+    const counts = this.#counts;
+    [this.#counts, this.#heap, this.#used] = [new Map(), [], 0];
+    for (const [timeMs, count] of counts) if (count > 0) this.change(timeMs, count);
+  }
+
+  #push(timeMs: number): void {
+    const heap = this.#heap;
+    let at = heap.length;
+    for (; at > 0 && (heap[(at - 1) >> 1] as number) > timeMs; at = (at - 1) >> 1)
+      heap[at] = heap[(at - 1) >> 1] as number;
+    heap[at] = timeMs;
+  }
+
+  #pop(): void {
+    const heap = this.#heap;
+    this.#counts.delete(this.earliestMs);
+    const last = heap.pop() as number;
+    let at = 0;
+    for (let child = 1; child < heap.length; child = 2 * at + 1) {
+      if (child + 1 < heap.length && (heap[child + 1] as number) < (heap[child] as number)) child++;
+      if ((heap[child] as number) >= last) break;
+      heap[at] = heap[child] as number;
+      at = child;
+    }
+    if (heap.length > 0) heap[at] = last;
   }
 }
 
@@ -124,16 +160,6 @@ export class HeldTotals {
     this.#ofNames = ofNames;
   }
 
-  openJournal(): void {
-    this.#ofCounters.openJournal();
-    this.#ofNames.openJournal();
-  }
-
-  closeJournal(isRolledBack: boolean): void {
-    this.#ofCounters.closeJournal(isRolledBack);
-    this.#ofNames.closeJournal(isRolledBack);
-  }
-
   holds(id: number): number {
     return this.#ofCounters.holds(id) + this.#ofNames.holds(id);
   }
@@ -143,8 +169,9 @@ export class HeldTotals {
     return this.#ofCounters.holds(id);
   }
 
-  untilMs(id: number): number {
-    return Math.max(this.#ofCounters.untilMs(id), this.#ofNames.untilMs(id));
+  /** Returns the time at which the next hold ends, or Infinity. It is the same on all replicas. */
+  nextEndMs(id: number): number {
+    return Math.min(this.#ofCounters.nextEndMs(id), this.#ofNames.nextEndMs(id));
   }
 
   /** May have more than 64 bits: see {@link HeldCounters.sum}. */
@@ -196,13 +223,12 @@ export class HeldNames {
     // The reservation keeps an entry in the table for a key that does not exist.
     if (sign === 1) this.#counters.reserve(database, key, delta, 1);
     const id = this.#counters.lookup(database, key, 0, key.length);
-    this.amounts.change(id, delta, sign);
+    this.amounts.change(id, delta, sign, endsAtMs);
     this.#flushes.ensure(id);
     this.#flushes.set(id, share.flushes);
     this.keys += sign;
     this.bytes += sign * key.length;
-    if (sign === 1) this.amounts.noteEnd(id, endsAtMs);
-    else this.#counters.reserve(database, key, delta, -1);
+    if (sign === -1) this.#counters.reserve(database, key, delta, -1);
   }
 
   #shareOf(database: number): { keys: number; bytes: number; flushes: number } {
@@ -231,11 +257,6 @@ export class HeldNames {
     this.lost -= this.amounts.holds(id);
     this.amounts.clear(id);
     return sums;
-  }
-
-  /** Records the new end of a hold on the key. */
-  noteEnd({ database, key }: KeyName, endsAtMs: number): void {
-    this.amounts.noteEnd(this.#counters.lookup(database, key, 0, key.length), endsAtMs);
   }
 }
 
@@ -283,6 +304,7 @@ export class ReservedSums {
   limit(id: number, end: BoundEnd, bound: Int64 | null): Int64 | null {
     const sum = this.#sums.get(id * 2 + end);
     if (sum === undefined) return bound;
+    if (typeof bound === "number" && typeof sum === "number" && Number.isSafeInteger(bound - sum)) return bound - sum;
     return int64Saturate(BigInt(bound ?? (end === minimumEnd ? int64Min : int64Max)) - BigInt(sum));
   }
 }

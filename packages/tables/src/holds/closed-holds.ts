@@ -4,6 +4,7 @@
  *
  *     name      database + 1 | id
  *     payload   user, if any | state | if expired: varint flushes | varint opened at | varint size of the content | content
+ *                                    | if a receipt: varint amount
  */
 import { ByteReader, ByteWriter, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -13,6 +14,7 @@ import { closedHoldPrefix } from "../retained/retained-entry.ts";
 import type { RetainedTable, RetainingShard } from "../retained/retained-table.ts";
 import {
   type FoundHold,
+  grantReceipt,
   type HoldContent,
   holdContentCodec,
   holdExpired,
@@ -58,7 +60,9 @@ export class ClosedHolds {
     const { payload, endMs } = found;
     const user = readOwnerPrefix(payload);
     const [state, endsAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];
-    if (state !== holdExpired) return { id: -1, state, user, endsAtMs, contentBytes: 0, content: noContent };
+    const granted = state === grantReceipt ? payload.varint() : 0;
+    if (state !== holdExpired)
+      return { id: -1, state, user, openedAtMs: 0, granted, endsAtMs, contentBytes: 0, content: noContent };
     const [flushes, openedAtMs, contentBytes] = [payload.varint(), payload.varint(), payload.varint()];
     const inline = payload.source.subarray(payload.position, payload.end);
     const content = (): HoldContent => {
@@ -69,7 +73,7 @@ export class ClosedHolds {
       const own = this.#afterSplits(id, holdContentCodec.read(reader), openedAtMs);
       return flushes === this.#shard.flushes[database] ? own : withoutNames(own);
     };
-    return { id: -1, state, user, endsAtMs, contentBytes, content };
+    return { id: -1, state, user, openedAtMs, granted, endsAtMs, contentBytes, content };
   }
 
   /** Returns the content as the primary entry of its spare parts, if a split has taken one of its counters away. */
@@ -91,22 +95,23 @@ export class ClosedHolds {
   }
 
   /** Reads no file: it runs between commands, where a damaged block would be a failure that nobody can void. */
-  add(database: number, id: Uint8Array, hold: FoundHold, openedAtMs: number): void {
+  add(database: number, id: Uint8Array, hold: FoundHold): void {
     if (hold.state !== holdExpired) {
-      this.#startPayload(hold);
+      const payload = this.#startPayload(hold);
+      if (hold.state === grantReceipt) payload.varint(hold.granted);
       return this.#add(database, id, hold, 0);
     }
     const content = hold.content();
-    this.#addExpired(database, id, hold, content, openedAtMs);
+    this.#addExpired(database, id, hold, content);
     if (content.spread !== null) return;
     // A split cannot cut a retained entry, so the parts that it would make are written now. With the time in their
     // names, nothing finds them until this very hold names them.
     const spread = { type: "part", primary: id } as const;
-    for (const { key, amounts } of sharesOfHold(id, content.amounts, `${openedAtMs}`))
-      if (key !== id) this.#addExpired(database, key, hold, { owner: content.owner, amounts, spread }, 0);
+    for (const { key, amounts } of sharesOfHold(id, content.amounts, `${hold.openedAtMs}`))
+      if (key !== id) this.#addExpired(database, key, hold, { owner: content.owner, amounts, spread });
   }
 
-  #addExpired(database: number, id: Uint8Array, hold: FoundHold, content: HoldContent, openedAtMs: number): void {
+  #addExpired(database: number, id: Uint8Array, hold: FoundHold, content: HoldContent): void {
     const encoded = this.#content;
     encoded.reset();
     holdContentCodec.write(encoded, content);
@@ -120,7 +125,7 @@ export class ClosedHolds {
     }
     const payload = this.#startPayload(hold);
     payload.varint(this.#shard.flushes[database] as number);
-    payload.varint(openedAtMs);
+    payload.varint(hold.openedAtMs);
     payload.varint(encoded.length);
     if (isInline) payload.append(encoded);
     this.#add(database, id, hold, hold.user.length > 0 ? encoded.length : 0);

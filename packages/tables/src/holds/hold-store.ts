@@ -26,6 +26,7 @@ import { ClosedHolds, type ShardOfHolds } from "./closed-holds.ts";
 import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
 import {
   type FoundHold,
+  grantReceipt,
   type HeldAmount,
   type HoldContent,
   holdContentCodec,
@@ -44,6 +45,8 @@ const prefix = 0x68; // h
 // The fields of an entry in the table. The fingerprint of the request comes first.
 const fieldLow: number = ownerField;
 const fieldHigh: number = ownerField + 1;
+/** Double. A receipt has its amount instead of a fingerprint. */
+const fieldGranted: number = ownerField;
 /** Double. */
 const fieldOpenedAtMs: number = ownerField + 2;
 /** The state of the hold and, while it is open, the flags for shares; 0 for a tombstone. */
@@ -171,7 +174,18 @@ export class HoldStore implements EndingTable, TrackedEntries {
   found(id: number): FoundHold {
     const contentBytes = this.hasContent(id) ? this.contentBytes(id) : 0;
     const content = (): HoldContent => this.content(id);
-    return { id, state: this.state(id), user: this.#userOf(id), endsAtMs: this.endsAtMs(id), contentBytes, content };
+    const [state, user] = [this.state(id), this.#userOf(id)];
+    const granted = state === grantReceipt ? this.#words.double(id, fieldGranted) : 0;
+    return {
+      id,
+      state,
+      user,
+      openedAtMs: this.openedAtMs(id),
+      granted,
+      endsAtMs: this.endsAtMs(id),
+      contentBytes,
+      content,
+    };
   }
 
   #userOf(id: number): Uint8Array {
@@ -335,26 +349,29 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Takes the amounts of an open hold, from those counters that still exist. */
   take(id: number, amounts: readonly HeldAmount[]): void {
-    const endsAtMs = this.endsAtMs(id);
-    for (const amount of amounts) if (!this.isGone(this.database(id), amount)) this.#change(id, amount, 1, endsAtMs);
+    this.#change(id, amounts, 1);
   }
 
   /** Gives back what {@link HoldStore.take} has taken. Returns the number of counters that got something back. */
   giveBack(id: number, amounts: readonly HeldAmount[]): number {
-    let count = 0;
-    for (const amount of amounts) {
-      if (this.isGone(this.database(id), amount)) continue;
-      this.#change(id, amount, -1, 0);
-      count++;
-    }
-    return count;
+    return this.#change(id, amounts, -1);
   }
 
-  #change(id: number, amount: HeldAmount, sign: 1 | -1, endsAtMs: number): void {
-    if (this.#failpoint === "held-amount-not-reserved") return;
-    const { key, delta, mark } = amount;
-    if (mark === null) this.#counters.heldNames.change({ database: this.database(id), key }, delta, sign, endsAtMs);
-    else this.#counters.changeHeld(this.counterOf(this.database(id), amount), delta, sign, endsAtMs);
+  #change(id: number, amounts: readonly HeldAmount[], sign: 1 | -1): number {
+    const counters = this.#counters;
+    const [database, endsAtMs] = [this.database(id), this.endsAtMs(id)];
+    let count = 0;
+    for (const amount of amounts) {
+      const { key, delta, mark } = amount;
+      const counter = mark === null ? counters.find(database, key) : this.counterOf(database, amount);
+      if (mark !== null && counter < 0) continue;
+      count++;
+      if (this.#failpoint === "held-amount-not-reserved") continue;
+      if (mark === null) counters.heldNames.change({ database, key }, delta, sign, endsAtMs);
+      else counters.changeHeld(counter, delta, sign, endsAtMs);
+      if (counter >= 0 && delta < 0) counters.grants.changeHeld(counter, delta, sign, amount.afterGrantMs);
+    }
+    return count;
   }
 
   get outdated(): LostNames | undefined {
@@ -373,15 +390,16 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Extends an open hold, so that it does not end before `end`. */
   extend(id: number, end: HoldEnd): void {
+    this.#moveEnd(id, this.#ends.extended(id, end));
+  }
+
+  /** Changes the end of an open hold, also at its counters. */
+  #moveEnd(id: number, end: HoldEnd): void {
+    const { amounts } = this.content(id);
     this.tracker.beforeChange(id);
-    this.#setEnd(id, this.#ends.extended(id, end));
-    const endsAtMs = this.endsAtMs(id);
-    for (const amount of this.content(id).amounts) {
-      const counter = this.counterOf(this.database(id), amount);
-      if (counter >= 0) this.#counters.noteHeldUntil(counter, endsAtMs);
-      if (amount.mark === null)
-        this.#counters.heldNames.noteEnd({ database: this.database(id), key: amount.key }, endsAtMs);
-    }
+    this.giveBack(id, amounts);
+    this.#setEnd(id, end);
+    this.take(id, amounts);
   }
 
   /** Postpones the ends of open holds by `byMs`. */
@@ -418,12 +436,20 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#justClosed.push(id);
   }
 
+  /** Remembers the id of a grant until `untilMs`. There must be no entry with this name. */
+  addReceipt({ database, key }: KeyName, amount: number, user: Uint8Array, untilMs: number): void {
+    const id = this.#insert(database, key, grantReceipt, { openedAtMs: 0, fingerprint: { low: 0, high: 0 }, user });
+    this.#words.setDouble(id, fieldGranted, amount);
+    this.#setEnd(id, endAt(untilMs));
+    this.#justClosed.push(id);
+  }
+
   /** Moves the holds that have ended out of this table. Call it between commands. */
   moveClosed(): void {
     while (this.#justClosed.length > 0) {
       const id = this.#justClosed.pop() as number;
       if (!this.isPresent(id) || this.isOpen(id)) continue;
-      this.closed.add(this.database(id), this.name(id), this.found(id), this.openedAtMs(id));
+      this.closed.add(this.database(id), this.name(id), this.found(id));
       this.#remove(id);
     }
   }
@@ -441,8 +467,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     if (!this.isOpen(id)) return this.#remove(id);
     if (this.isImported(id)) return keepImported(this.expiry, id, context, this);
     if (this.#ends.hasTwoTimes(id)) {
-      this.tracker.beforeChange(id);
-      this.#setEnd(id, this.#ends.revised(id, context));
+      this.#moveEnd(id, this.#ends.revised(id, context));
       if (this.#ends.timeOf(id) > context.logTimeMs) return;
     }
     if (this.isPart(id)) return this.#noteOverdue(id);

@@ -10,6 +10,11 @@ export interface Amount {
   readonly delta: Int64;
 }
 
+/** A settled amount that counts for a window that has ended. It changes no counter. */
+export interface PastBooking extends Amount {
+  readonly windowEndMs: number;
+}
+
 /** The amount that a hold has reserved of one counter. */
 export interface HeldAmount extends Amount {
   /**
@@ -17,6 +22,10 @@ export interface HeldAmount extends Amount {
    * name.
    */
   readonly mark: Position | null;
+  /** The end of the window that admitted the amount, or 0 if the counter had none. */
+  readonly windowEndMs: number;
+  /** The grants up to this end had ended before the hold came, so it cannot spend them. Usually 0. */
+  readonly afterGrantMs: number;
 }
 
 /**
@@ -44,7 +53,7 @@ export interface HoldPart {
 export const partMark = 0;
 
 /** Returns the name of the part for the counters in a slot. Its hash tag places it in that slot. */
-function partName(of: number, id: Uint8Array, stamp: string): Uint8Array {
+export function partName(of: number, id: Uint8Array, stamp: string): Uint8Array {
   const head = `${stamp}{${tagOfSlot(slot(of))}}`;
   const name = new Uint8Array(1 + head.length + id.length);
   name[0] = partMark;
@@ -156,8 +165,15 @@ export const holdSettled = 2;
 export const holdReleased = 3;
 /** The hold has expired and given its amounts back. It can still be settled, if they fit. */
 export const holdExpired = 4;
+/** The entry is not a hold, but the id of a grant: see receipt.ts. */
+export const grantReceipt = 5;
 
-export type HoldState = typeof holdOpen | typeof holdSettled | typeof holdReleased | typeof holdExpired;
+export type HoldState =
+  | typeof holdOpen
+  | typeof holdSettled
+  | typeof holdReleased
+  | typeof holdExpired
+  | typeof grantReceipt;
 
 /** A hold, wherever it is stored. Valid until the hold changes. */
 export interface FoundHold {
@@ -166,6 +182,10 @@ export interface FoundHold {
   readonly state: HoldState;
   /** The `ownerPrefix` of the user who opened it. */
   readonly user: Uint8Array;
+  /** The log time at which it was opened. Only open and expired holds have one. */
+  readonly openedAtMs: number;
+  /** The amount of the grant, if this is a receipt; otherwise 0. */
+  readonly granted: number;
   /** The time at which it ends, or has ended. */
   readonly endsAtMs: number;
   /** The size of the encoded content; 0 if it was settled or released, and so has none. */
@@ -176,7 +196,7 @@ export interface FoundHold {
 
 /** Throws DecodeError. */
 export function holdStateOf(state: number): HoldState {
-  if (state < holdOpen || state > holdExpired) throw new DecodeError(`unknown state ${state} of a hold`);
+  if (state < holdOpen || state > grantReceipt) throw new DecodeError(`unknown state ${state} of a hold`);
   return state as HoldState;
 }
 
@@ -206,7 +226,14 @@ export function spreadCodec<More>(more: codec.Fields<More>): Codec<(Spread & Mor
 
 /** The amounts come first, because they are read most often. Byte strings are views. */
 export const holdContentCodec: Codec<HoldContent> = codec.struct<HoldContent>({
-  amounts: listOf(codec.struct<HeldAmount>({ ...amountFields, mark: markCodec })),
+  amounts: listOf(
+    codec.struct<HeldAmount>({
+      ...amountFields,
+      mark: markCodec,
+      windowEndMs: codec.varint,
+      afterGrantMs: codec.varint,
+    }),
+  ),
   owner: bytesOrNull,
   spread: spreadCodec<unknown>({}),
 });
@@ -221,6 +248,6 @@ const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
 export function withoutNames(content: HoldContent): HoldContent {
   return {
     ...content,
-    amounts: content.amounts.map(({ key, delta, mark }) => ({ key, delta, mark: mark ?? lostMark })),
+    amounts: content.amounts.map((amount) => ({ ...amount, mark: amount.mark ?? lostMark })),
   };
 }

@@ -3,12 +3,12 @@ import { ownerField } from "./byte-table.ts";
 
 // The fields of a counter in its table entry. Those for the content hash are next to each other, in two ranges.
 export const fieldVersionIndex: number = ownerField;
-/** warned << 22 | slot << 8 | flags. */
+/** warned << 23 | hasGrants | slot << 8 | flags. */
 export const fieldFlags: number = ownerField + 1;
 /** Slots have 14 bits. */
 export const slotMask = 0x3fff;
 /** The lowest bit of the warning marks: see {@link CrossingWatch}. */
-export const warnedShift = 22;
+export const warnedShift = 23;
 /** The links to the next and previous key of the slot, for {@link SlotLists}. */
 export const fieldNextOfSlot: number = ownerField + 2;
 export const fieldPreviousOfSlot: number = ownerField + 3;
@@ -35,3 +35,5 @@ export const hasReserved = 32;
 export const hasHeldMark = 64;
 /** The entry is a hash, a field, or the leftover of a deleted hash: see {@link HashFields}. */
 export const isOfHash = 128;
+/** See {@link CounterGrants}. */
+export const hasGrants: number = 1 << 22;

@@ -36,9 +36,17 @@ export interface EntryChange extends KeyName {
 export interface KeyChanges {
   /** The entry of the key, and those of its fields if it is or was a hash. */
   readonly entries: readonly EntryChange[];
-  /** The new entry of the hold with this id, or null if it does not change. */
-  readonly hold: Uint8Array | null;
+  /** The new entries of the hold with this id, and of the receipts of this counter. */
+  readonly holds: readonly HoldChange[];
 }
+
+export interface HoldChange {
+  /** The name of the entry, or null if that is the key itself. */
+  readonly name: Uint8Array | null;
+  readonly image: Uint8Array;
+}
+
+const holdChangeCodec = codec.struct<HoldChange>({ name: codec.nullable(codec.copiedBytes), image: codec.copiedBytes });
 
 /** The keys and bytes that a reservation counts against the limits of the shard. */
 export interface ReservedRoom {
@@ -192,7 +200,7 @@ const reservationsCodec = listOf(
   codec.union<Reservation, "mode">("mode", {
     add: [0, { ...reserved, delta: codec.int64, place: varint }],
     read: [1, reserved],
-    write: [2, { ...reserved, entries: listOf(changeCodec), hold: codec.nullable(codec.copiedBytes) }],
+    write: [2, { ...reserved, entries: listOf(changeCodec), holds: listOf(holdChangeCodec) }],
     fields: [3, reserved],
   }),
 );

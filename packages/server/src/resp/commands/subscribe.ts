@@ -132,6 +132,8 @@ const ofValues: Readonly<Partial<Record<ChangedBy, string>>> = {
   add: "incrby",
   addWithin: "incrby",
   settle: "incrby",
+  grant: "incrby",
+  end: "grant_expired",
   addDecimal: "incrbyfloat",
   append: "append",
   expire: "expire",

@@ -1,0 +1,179 @@
+/** Credit that expires, and holds that outlive their windows. */
+import { describe, expect, test } from "vitest";
+import type { Operation } from "../src/operations/operations.ts";
+import { type Bench, bytes, type Plain } from "./bench.ts";
+import { grant, hold, release, settle, settleWith, windowRule } from "./support/hold-commands.ts";
+import { add, bound, finish, get, prepare, remove, set, ShardBench } from "./transactions/shard-bench.ts";
+
+const dayMs = 86_400_000;
+const together = { type: "transaction", watches: [], conditions: [], atomicity: "all" } as const;
+
+/** Returns what is left of each grant of `c`, by id. */
+function left(bench: Bench): Record<string, Plain> {
+  const grants = bench.read({ type: "info", database: 0, key: bytes("c") })?.at(-1) as string[][];
+  return Object.fromEntries(grants.map(([id, , rest]) => [id as string, rest as string]));
+}
+
+/** At time 1,000: 100 that end at 2,000, and 100 that never end. */
+function withCredit(): ShardBench {
+  const bench = new ShardBench();
+  for (const each of [bound("c", 0, 1_000), add("c", 100), grant("c", "g", 100, 2_000)]) bench.run(each);
+  return bench;
+}
+
+test("the grant that ends first is spent first, and a refund never ends", () => {
+  const bench = withCredit();
+  expect(bench.run(grant("c", "soon", 10, 1_500))).toEqual(["1", "210"]);
+  bench.run(add("c", -4));
+  expect(left(bench)).toEqual({ soon: "6", g: "100" });
+  for (const each of [set("c", "190"), add("c", 5)]) bench.run(each);
+  expect(left(bench)).toEqual({ g: "90" });
+  expect(bench.run(set("c", "1.5"))).toBe("NOT_AN_INTEGER");
+  bench.tick(1_000);
+  expect([bench.get("c"), left(bench)]).toEqual(["105", {}]);
+});
+
+test("a grant first pays off a negative value", () => {
+  const bench = new ShardBench();
+  for (const each of [add("c", -30), grant("c", "g", 100, 2_000)]) bench.run(each);
+  bench.tick(1_000);
+  expect(bench.get("c")).toBe("0");
+});
+
+test("an id grants once for thirty days, also after DEL and a restart", () => {
+  const first = withCredit();
+  first.run(remove("c"));
+  const bench = first.restored();
+  bench.tick(30 * dayMs - 1);
+  expect(bench.run(grant("c", "g", 100, 2_000))).toEqual(["0", "0"]);
+  expect(bench.run(grant("c", "g", 99, null))).toBe("IDEMPOTENCY_MISMATCH");
+  expect(bench.run(grant("d", "g", 99, null))).toEqual(["1", "99"]);
+  bench.tick(dayMs);
+  expect(bench.run(grant("c", "g", 99, null))).toEqual(["1", "99"]);
+});
+
+test("a refused grant changes nothing, and does not use up its id", () => {
+  const bench = new ShardBench();
+  bench.run(windowRule("q", 1_000, {}));
+  for (let number = 0; number < 200; number++) bench.run(grant("c", `g${number}`, 1, 2_000));
+  for (const each of [
+    grant("c", "x", 1, 2_000),
+    grant("d", "x", 0, null),
+    grant("d", "x", 1, 1_000),
+    grant("q", "x", 1, 2_000),
+  ])
+    expect(bench.run(each)).toBe("INVALID_ARGUMENT");
+  expect(bench.run(add("c", -1))).toBe("199");
+  expect(bench.run(grant("c", "x", 1, 2_000))).toEqual(["1", "200"]);
+});
+
+test("what is held survives the end, but only for the holds from before it", () => {
+  const first = withCredit();
+  first.run(hold("old", 9_000, { c: -60 }));
+  first.tick(1_000);
+  first.run(hold("new", 9_000, { c: -50 }));
+  for (const bench of [first.restored(), first]) {
+    expect([bench.get("c"), bench.run(add("c", -51))]).toEqual(["160", "OUT_OF_BOUNDS"]);
+    expect(bench.run(settleWith("old", { c: -20 }))).toEqual(["SETTLED", "100"]);
+    expect(bench.run(settle("new"))).toEqual(["SETTLED", "50"]);
+  }
+});
+
+test("grants that wait for their turn to end can be neither seen nor spent", () => {
+  const bench = new ShardBench({ expiriesPerRecordMax: 1 });
+  const keys = Array.from({ length: 50 }, (_, number) => `c${number}`);
+  for (const key of keys) for (const each of [bound(key, 0, 9), grant(key, "g", 5, 2_000)]) bench.run(each);
+  bench.tick(1_000);
+  expect(new Set(keys.map((key) => bench.get(key)))).toEqual(new Set(["0"]));
+  expect(new Set(keys.map((key) => bench.run(add(key, -1))))).toEqual(new Set(["OUT_OF_BOUNDS"]));
+});
+
+describe("over shards", () => {
+  test.each([true, false])("a reserved amount outlives the end; commit: %s", (commit) => {
+    const first = withCredit();
+    first.step(prepare(1, [add("c", -150)]));
+    first.tick(1_000);
+    for (const bench of [first.restored(), first]) {
+      expect(bench.run(add("c", -1))).toBe("waits");
+      bench.step(finish(1, commit));
+      expect(bench.get("c")).toBe(commit ? "49" : "99");
+    }
+  });
+
+  test.each([true, false])("a grant and its id count together; commit: %s", (commit) => {
+    const first = new ShardBench();
+    first.step(prepare(1, [grant("c", "a", 1, 2_000), grant("c", "b", 2, 3_000)]));
+    const bench = first.restored();
+    bench.step(finish(1, commit));
+    expect(bench.run(grant("c", "b", 2, 3_000))).toEqual(commit ? ["0", "3"] : ["1", "2"]);
+    expect(left(bench)).toEqual(commit ? { a: "1", b: "2" } : { b: "2" });
+  });
+
+  test.each<Operation>([get("c"), add("c", 0), set("c", "100")])("a release ends the rest, beside $type", (other) => {
+    const bench = withCredit();
+    bench.run(hold("h", 9_000, { c: -60 }));
+    bench.tick(1_000);
+    expect(bench.step(prepare(1, [release("h"), other]))).toMatchObject({ type: "prepared" });
+    bench.step(finish(1, true));
+    expect([bench.get("c"), left(bench)]).toEqual(["100", {}]);
+  });
+});
+
+describe("a hold whose window has ended", () => {
+  function afterMidnight(): ShardBench {
+    const bench = withCredit();
+    bench.run(windowRule("q", 500, { maximum: 10 }));
+    bench.run(hold("job", 1_000, { c: -8, q: 8 }));
+    bench.tick(500);
+    expect(bench.run(add("q", 9))).toBe("9");
+    return bench;
+  }
+
+  test("counts for that window, and only its excess for the new one", () => {
+    const bench = afterMidnight();
+    expect(bench.run(hold("job", 1_000, { c: -8, q: 8 }))).toEqual(["-8", "8"]);
+    expect(bench.run(settleWith("job", { c: -10, q: 10 }))).toBe("OUT_OF_BOUNDS");
+    expect(bench.run(settleWith("job", { c: 9, q: 9 }))).toBe("INVALID_ARGUMENT");
+    expect(bench.run(settleWith("job", { c: -9, q: 9 }))).toEqual(["SETTLED", "191", "10", ["q", "8", "1500"]]);
+  });
+
+  test("needs room in the present window once it has expired", () => {
+    const bench = afterMidnight();
+    bench.tick(500);
+    expect(bench.run(settle("job"))).toEqual(["LATE", "92", "8"]);
+  });
+
+  test("can be settled in a transaction while many windows still have to end", () => {
+    const bench = new ShardBench({ expiriesPerRecordMax: 1 });
+    bench.run(windowRule("q", 500, {}));
+    for (let number = 0; number < 20; number++) bench.run(hold(`h${number}`, 9_000, { [`q${number}`]: 1 }));
+    bench.tick(500);
+    for (let number = 0; number < 20; number++) {
+      const reply = bench.run({ ...together, operations: [settle(`h${number}`), add("jobs", 1)] });
+      expect(reply?.[0]).toEqual(["SETTLED", "0", [`q${number}`, "1", "1500"]]);
+    }
+  });
+});
+
+test("if a counter is gone, nothing is booked, and the hold can be settled without it", () => {
+  const bench = withCredit();
+  bench.run(set("d", "5", 10));
+  bench.run(hold("job", 9_000, { c: -8, d: -1 }));
+  bench.tick(10);
+  expect([bench.run(settle("job")), bench.get("c")]).toEqual(["GONE", "200"]);
+  expect(bench.run(settleWith("job", { c: -8 }))).toEqual(["SETTLED", "192"]);
+});
+
+test("a refusal names the end of the next hold", () => {
+  const bench = withCredit();
+  const ends = new Map<string, number>();
+  for (let number = 0; number < 600; number++) {
+    const lifetimeMs = number === 200 ? 1 : 10 + ((number * 7_919) % 401);
+    bench.run(hold(`h${number}`, lifetimeMs, { c: -1 }));
+    ends.set(`h${number}`, 1_000 + lifetimeMs);
+    const ended = `h${number === 500 ? 200 : number - 9}`;
+    if (number !== 209 && ends.delete(ended)) bench.run(release(ended));
+    bench.run(add("c", -500));
+    expect(bench.machine.run.detail).toMatchObject({ untilMs: Math.min(...ends.values()) });
+  }
+});
