@@ -36,6 +36,7 @@ import { benchmarkSteps } from "./bench/groups/steps.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
 import { benchmarkTransactionCosts } from "./bench/groups/transaction-costs.ts";
+import { benchmarkBudgetEnds, benchmarkBudgets } from "./bench/groups/budgets.ts";
 import { benchmarkOtherTransfers, benchmarkTransfers } from "./bench/groups/transfers.ts";
 import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
@@ -84,6 +85,8 @@ const groups = {
     "logs in etcd and ZooKeeper, beside a lock per key there (a target was missed when last measured)",
   ],
   "engine-switch": [benchmarkEngineSwitch, "time without a write while the log switches its engine"],
+  budgets: [benchmarkBudgets, "jobs against credit and three limits, beside Lua in Redis"],
+  "budgets-ends": [benchmarkBudgetEnds, "the wait while a million windows or grants end"],
   transfers: [benchmarkTransfers, "transactions, beside PostgreSQL"],
   "transfers-others": [benchmarkOtherTransfers, "transactions, beside etcd and Redis' MULTI"],
   holds: [

@@ -9,8 +9,8 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import crypto from "node:crypto";
 import { namedResult, QuipuError } from "@quipu/core";
-import { replyText, utf8Length } from "@quipu/protocol";
-import { checkKey, checkRecord, checkText } from "./arguments.ts";
+import { replyText } from "@quipu/protocol";
+import { checkKey, checkRecord, checkText, isLonger } from "./arguments.ts";
 import {
   type ChangeOptions,
   digitsOf,
@@ -143,7 +143,7 @@ export class Hold implements AsyncDisposable {
     more: Amounts = {},
   ): Promise<Result> {
     checkRecord(options);
-    const keys = [...this.amounts.keys(), ...Object.keys(more)];
+    const keys = [...this.amounts.keys(), ...Object.keys(more).filter((key) => !this.amounts.has(key))];
     const isTogether = this.amounts.size > 0 && areTogether([this.id, ...keys]);
     // A session detects a retry only within one shard.
     const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : crypto.randomUUID());
@@ -154,7 +154,8 @@ export class Hold implements AsyncDisposable {
 
 /** True if the keys have the same hash slot, and so are certainly on the same shard. */
 function areTogether(keys: readonly string[]): boolean {
-  return new Set(keys.map(slotOf)).size === 1;
+  const slot = slotOf(keys[0] ?? "");
+  return keys.every((key, at) => at === 0 || slotOf(key) === slot);
 }
 
 /**
@@ -167,10 +168,12 @@ function givenWords(options: ChangeOptions): readonly string[] {
 
 function amountWords(amounts: Amounts): readonly string[] {
   checkRecord(amounts, "the amounts");
-  return Object.entries(amounts).flatMap(([key, amount]) => {
+  const words: string[] = [];
+  for (const key of Object.keys(amounts)) {
     checkKey(key);
-    return ["ADD", key, digitsOf(amount)];
-  });
+    words.push("ADD", key, digitsOf(amounts[key] as bigint | number));
+  }
+  return words;
 }
 
 export async function openHold(
@@ -188,9 +191,11 @@ export async function openHold(
   checkText(id, "the id of a hold");
   if (owner !== undefined) checkText(owner, "the owner of a hold");
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
-  const words = [...givenWords(terms), "Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)];
-  // While the hold is open, a retry gets the same reply.
-  const held = await sendAlone<readonly bigint[]>(lanes, holdCommand, withFence([id, ...keys], terms.fence), words);
+  const words = ["Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)] as const;
+  // A session covers only one slot. Outside of it, a retry gets the same reply while the hold is open.
+  const held: readonly bigint[] = await (needsOwnRequest(terms) || areTogether([id, ...keys])
+    ? sendChange<readonly bigint[]>(lanes, holdCommand, words, terms, keys)
+    : sendAlone<readonly bigint[]>(lanes, holdCommand, [id, ...keys], words));
   return new Hold(id, new Map(keys.map((key, index) => [key, held[index] as bigint])), lanes);
 }
 
@@ -202,9 +207,12 @@ const idStartBytesMax = 218;
  * also has the key's slot, so that a hold on one counter needs only one shard.
  */
 function newId(key: string): string {
-  const fitting = [key, `${key}:{${key}}`].filter((start) => utf8Length(start) <= idStartBytesMax);
-  const ids = fitting.map((start) => `${start}:${crypto.randomUUID()}`);
-  return ids.find((id) => areTogether([id, key])) ?? `${startOf(key)}:${crypto.randomUUID()}`;
+  const suffix = crypto.randomUUID();
+  for (const start of [key, `${key}:{${key}}`]) {
+    const id = `${start}:${suffix}`;
+    if (!isLonger(start, idStartBytesMax) && areTogether([id, key])) return id;
+  }
+  return `${startOf(key)}:${suffix}`;
 }
 
 /** Returns as many whole characters of the key as fit at the start of an id. */

@@ -8,7 +8,7 @@
  * Order: a lane keeps the order of its own calls on a slot. If the last call on a slot is still open in another lane,
  * the batch of the next one is held until that is settled. A batch only waits for older ones, so never for itself.
  */
-import { encodeUtf8, type RespWriter } from "@quipu/protocol";
+import { encodeUtf8, type RespWriter, unitAt } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import type { Batch, Reject, Resolve } from "./batch.ts";
 import type { ClusterNode } from "./discovery.ts";
@@ -216,10 +216,11 @@ const asciiMax = 0x7f;
 
 export function slotOf(key: Key): number {
   if (typeof key !== "string") return keySlot(key);
-  for (let at = 0; at < key.length; at++) {
-    const unit = key.charCodeAt(at);
+  const { length } = key;
+  for (let at = 0; at < length; at++) {
+    const unit = unitAt(key, at);
     if (unit > asciiMax || at === scratch.length) return keySlot(encodeUtf8(key));
     scratch[at] = unit;
   }
-  return keySlot(scratch, 0, key.length);
+  return keySlot(scratch, 0, length);
 }

@@ -8,13 +8,13 @@ export function utf8Length(text: string): number {
   const units = text.length;
   let bytes = units;
   for (let index = 0; index < units; index++) {
-    const unit = text.charCodeAt(index);
+    const unit = unitAt(text, index);
     if (unit < 0x80) continue;
     if (unit < 0x800) bytes += 1;
     else {
       bytes += 2;
       // A surrogate pair takes four bytes for its two units: three are counted for the first and one for the second.
-      if (isHighSurrogate(unit) && index + 1 < units && isLowSurrogate(text.charCodeAt(index + 1))) index++;
+      if (isHighSurrogate(unit) && index + 1 < units && isLowSurrogate(unitAt(text, index + 1))) index++;
     }
   }
   return bytes;
@@ -25,7 +25,7 @@ export function writeUtf8(text: string, into: Uint8Array, at: number): number {
   const units = text.length;
   let to = at;
   for (let index = 0; index < units; index++) {
-    let point = text.charCodeAt(index);
+    let point = unitAt(text, index);
     if (point < 0x80) {
       into[to++] = point;
       continue;
@@ -33,7 +33,7 @@ export function writeUtf8(text: string, into: Uint8Array, at: number): number {
     if (point < 0x800) {
       into[to++] = 0xc0 | (point >> 6);
     } else {
-      const low = index + 1 < units ? text.charCodeAt(index + 1) : 0;
+      const low = index + 1 < units ? unitAt(text, index + 1) : 0;
       if (isHighSurrogate(point) && isLowSurrogate(low)) {
         index++;
         point = 0x10000 + ((point - 0xd800) << 10) + (low - 0xdc00);
@@ -102,4 +102,12 @@ function isHighSurrogate(unit: number): boolean {
 
 function isLowSurrogate(unit: number): boolean {
   return unit >= 0xdc00 && unit <= 0xdfff;
+}
+
+/**
+ * Returns a UTF-16 unit of the text. V8 has many kinds of strings, and after it has seen five, `text.charCodeAt` looks
+ * the method up again for each character.
+ */
+export function unitAt(text: string, index: number): number {
+  return String.prototype.charCodeAt.call(text, index);
 }

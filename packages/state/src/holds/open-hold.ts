@@ -33,6 +33,11 @@ const amountBytes = 28;
 /** An ended hold counts like an idempotency key. Its end cannot be refused, so its opening is. */
 const resourcesOfHold = resourceBits.holds | resourceBits.idempotencyKeys | resourceBits.replyBytes;
 
+interface FoundAmount extends Amount {
+  /** The live counter, or -1. */
+  readonly found: number;
+}
+
 export function openHold(state: State, operation: Hold): OutcomeValue {
   const { database, key: name, owner } = operation;
   const { holds, counters, limits } = state;
@@ -43,7 +48,7 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   if (known?.state === holdOpen) return answerAgain(state, known.id, operation, fingerprint);
   if (known !== undefined) return endedHold(name, known);
 
-  const amounts: Amount[] = [];
+  const amounts: FoundAmount[] = [];
   let newKeys = 0;
   let newBytes = name.length + (owner?.length ?? 0);
   for (const wanted of operation.amounts) {
@@ -54,7 +59,7 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
     const isNew = id < 0 || !counters.isPresent(id);
     if (isNew) newKeys++;
     newBytes += key.length * (isNew ? 2 : 1) + amountBytes;
-    amounts.push({ key, delta });
+    amounts.push({ key, delta, found: isNew ? -1 : id });
   }
   const isFull = holds.size >= limits.holdsMax || (state.exhausted & resourcesOfHold) !== 0;
   if (isFull || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
@@ -164,9 +169,18 @@ function isValid({ limits }: State, { key: name, owner, lifetimeMs, amounts, spr
   );
 }
 
+/** Up to this number, comparing all pairs is quicker than sorting. */
+const fewAmountsMax = 8;
+
 /** True if each counter is named once. */
 export function areDistinct(amounts: readonly Amount[]): boolean {
-  if (amounts.length <= 1) return true;
+  if (amounts.length <= fewAmountsMax) {
+    const isFirst = ({ key }: Amount, at: number): boolean =>
+      amounts.every(
+        (other, place) => place >= at || other.key.length !== key.length || compareBytes(other.key, key) !== 0,
+      );
+    return amounts.every(isFirst);
+  }
   const keys = amounts.map(({ key }) => key).sort(compareBytes);
   return keys.every((key, at) => at === 0 || compareBytes(keys[at - 1] as Uint8Array, key) !== 0);
 }
@@ -203,9 +217,8 @@ function upTo({ counters }: State, { database, key }: KeyName, id: number, wante
  * Returns the amount with the mark of its counter. If the counter does not exist, the mark is null and the amount is
  * held under the name.
  */
-function marked(state: State, database: number, { key, delta }: Amount): HeldAmount {
+function marked(state: State, database: number, { key, delta, found }: FoundAmount): HeldAmount {
   const { counters, lsn, index, failpoint } = state;
-  const found = counters.find(database, key);
   const id = found < 0 ? openWindow(state, database, key) : found;
   if (id < 0) return { key, delta, mark: null, windowEndMs: 0, afterGrantMs: 0 };
   let mark = counters.heldMark(id);

@@ -4,10 +4,10 @@
  *
  *   Q.HOLD cart:17:a 600000 ADD stock:7 -2      Q.SETTLE cart:17:a      Q.RELEASE cart:17:a
  */
-import { stringOfBytes } from "@quipu/core";
 import { defaultLimits } from "@quipu/tables/common/limits";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import type { Amount } from "@quipu/tables/holds/hold";
+import { areDistinct } from "../holds/open-hold.ts";
 import {
   type CommandArguments,
   int64At,
@@ -32,16 +32,13 @@ const {
 /** Parses repeated `ADD key increment`, from index `from` to the end. */
 function amountsFrom(args: CommandArguments, from: number): readonly Amount[] {
   const amounts: Amount[] = [];
-  const seen = new Set<string>();
   for (let at = from; at < args.length; at += 3) {
     if (keywordAt(args, at) !== "ADD") throw new Refusal(`ERR expected ADD key increment, not ${textAt(args, at)}`);
     if (at + 2 >= args.length) throw new Refusal("ERR ADD needs a key and an increment");
-    const key = keyAt(args, at + 1);
-    const name = stringOfBytes(key);
-    if (seen.has(name)) throw new Refusal("ERR a hold names each counter once; add up the amounts");
-    seen.add(name);
-    amounts.push({ key, delta: int64At(args, at + 2) });
+    amounts.push({ key: keyAt(args, at + 1), delta: int64At(args, at + 2) });
   }
+  checkCount(amounts);
+  if (!areDistinct(amounts)) throw new Refusal("ERR a hold names each counter once; add up the amounts");
   return amounts;
 }
 
@@ -81,7 +78,6 @@ function planHold(args: CommandArguments, { database }: PlanContext): Plan {
   const amounts = amountsFrom(args, at);
   if (amounts.length === 0) throw new Refusal("ERR a hold needs at least one ADD key increment");
   if (amounts.some(({ delta }) => delta === 0)) throw new Refusal("ERR a hold of 0 holds nothing");
-  checkCount(amounts);
   const spread = null;
   return {
     operation: { type: "hold", database, key, lifetimeMs, owner, upTo, amounts, spread },
@@ -98,7 +94,6 @@ function checkCount(amounts: readonly Amount[]): void {
 
 function planSettle(args: CommandArguments, { database }: PlanContext): Plan {
   const amounts = args.length === 2 ? null : amountsFrom(args, 2);
-  if (amounts !== null) checkCount(amounts);
   const alone = { counters: [], places: [], parts: 0 };
   return { operation: { type: "settle", database, key: idAt(args, 1), amounts, ...alone }, format: formatInteger };
 }

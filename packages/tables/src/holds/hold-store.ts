@@ -293,7 +293,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#flagShare(id, hold);
     this.#writer.reset();
     holdContentCodec.write(this.#writer, hold);
-    this.#setContent(id, this.#writer.copy(), hold);
+    this.#setContent(id, this.#writer.buffer.subarray(0, this.#writer.length), hold);
     this.summaries.set(id, hold);
     this.#ends.set(id, hold.end);
     this.take(id, hold.amounts);

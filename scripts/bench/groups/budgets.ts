@@ -1,0 +1,99 @@
+/** Groups `budgets` and `budgets-ends`: metered jobs of a million customers, and a million periods that end together. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { connect } from "quipudb-client";
+import { type JobClient, openQuipuJobs, openRedisJobs, usedByJob } from "../clients/jobs.ts";
+import { fill } from "../fill.ts";
+import { interleaved } from "../pairs.ts";
+import { quipuAddress, startCluster } from "../peers/quipu-cluster.ts";
+import { startRedisWithReplicas } from "../peers/services.ts";
+import { type BenchOptions, heading, print, row } from "../report.ts";
+import { SteadyLoad } from "../steady-load.ts";
+
+const callers = 64;
+const secondsPerRun = 5;
+
+/** Runs jobs of random customers, and checks that each was counted once. */
+async function perSecond(client: JobClient, customers: number, seconds: number): Promise<number> {
+  const before = await client.used();
+  const startMs = performance.now();
+  let jobs = 0;
+  const call = async (): Promise<void> => {
+    for (; performance.now() < startMs + 1_000 * seconds; jobs++)
+      await client.run(Math.floor(Math.random() * customers));
+  };
+  await Promise.all(Array.from({ length: callers }, call));
+  const rate = (1_000 * jobs) / (performance.now() - startMs);
+  const used = (await client.used()) - before;
+  if (used !== jobs * usedByJob) throw new Error(`${jobs} jobs have used ${used}`);
+  return rate;
+}
+
+const variants = [
+  { name: "one server", nodes: 1, shards: 1, isTagged: true, target: "≥ 1" },
+  { name: "three nodes, one shard", nodes: 3, shards: 1, isTagged: true, target: "≥ 0.5" },
+  { name: "three nodes, three shards, with a hash tag", nodes: 3, shards: 3, isTagged: true, target: "≥ 0.5" },
+  { name: "the same without a hash tag", nodes: 3, shards: 3, isTagged: false, target: "–" },
+] as const;
+
+export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<void> {
+  const [count, seconds] = [1_000_000 * scale, secondsPerRun * scale];
+  const redis = await startRedisWithReplicas(0);
+  try {
+    const theirs = await openRedisJobs(redis.ports, { count, isTagged: true });
+    heading(
+      `Hold and settle against credit and three limits, ${count} customers, ${callers} callers`,
+      "redis Lua, AOF always",
+    );
+    for (const { name, nodes, shards, isTagged, target } of variants) {
+      const cluster = await startCluster(nodes, undefined, shards);
+      try {
+        const ours = await openQuipuJobs(cluster.ports, { count, isTagged });
+        // Node.js compiles the code of each node first, and the nodes write the checkpoint of the customers.
+        await perSecond(ours, count, nodes * seconds);
+        const [ofOurs, ofTheirs] = [() => perSecond(ours, count, seconds), () => perSecond(theirs, count, seconds)];
+        row(name, await interleaved(pairs, ofOurs, ofTheirs), target);
+        await ours.close();
+      } finally {
+        await cluster.stop();
+      }
+    }
+    await theirs.close();
+  } finally {
+    await redis.stop();
+  }
+}
+
+export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void> {
+  const count = 1_000_000 * scale;
+  print(`\n### ${count} that end in the same millisecond, on one server\n`);
+  print("| what | longest wait of an addition in the next 15 s, ms (goal: 100) | in the 5 s before |\n|---|--:|--:|");
+  await measureEnds("windows", async (port, endMs) => {
+    await fill(port, 1, () => `Q.RULE SET c: EVERY day FROM ${new Date(endMs).toISOString().slice(0, 16)}\r\n`);
+    await fill(port, count, (at) => `INCR c:${at}\r\n`);
+  });
+  await measureEnds("grants", (port, endMs) =>
+    fill(port, count, (at) => `Q.GRANT c:${at} pay-${at} 1 EXPIRES ${endMs}\r\n`, 3),
+  );
+}
+
+async function measureEnds(name: string, prepare: (port: number, endMs: number) => Promise<void>): Promise<void> {
+  const cluster = await startCluster(1);
+  try {
+    const endMs = Math.ceil((Date.now() + 40_000) / 60_000) * 60_000;
+    await prepare(cluster.port("n1"), endMs);
+    if (Date.now() > endMs - 7_000) throw new Error(`it took too long to make the ${name}`);
+    const client = await connect(quipuAddress(cluster.ports));
+    const load = new SteadyLoad(client, "other");
+    await sleep(endMs - 5_200 - Date.now());
+    load.take();
+    await sleep(5_000);
+    const [before, value] = [load.take(), await client.counter("c:0").get()];
+    await sleep(15_000);
+    print(`| ${name} | ${load.take().longestMs.toFixed(0)} | ${before.longestMs.toFixed(0)} |`);
+    await load.stop();
+    if (value !== 1n || (await client.counter("c:0").get()) !== 0n) throw new Error(`the ${name} did not end on time`);
+    await client.close();
+  } finally {
+    await cluster.stop();
+  }
+}
