@@ -3,6 +3,7 @@
  * ZooKeeper, in interleaved pairs and with the same tool. Quipu syncs before every reply; a cluster does so on a
  * majority.
  */
+import { benchmarkBudgetsMemory } from "./bench/groups/budgets-memory.ts";
 import { parseArgs } from "node:util";
 import { benchmarkClusterCpu } from "./bench/groups/cluster-cpu.ts";
 import { benchmarkClusterProtocols } from "./bench/groups/cluster-protocols.ts";
@@ -100,6 +101,7 @@ const groups = {
   "transaction-costs": [benchmarkTransactionCosts, "the commit protocols, one shard, and a hot counter"],
   raft: [benchmarkCores, "the consensus cores alone, in memory"],
   groups: [benchmarkGroups, "1,000 idle consensus groups; twelve busy ones beside one"],
+  "budgets-memory": [benchmarkBudgetsMemory, "memory of a limit and a billing day for each of a million customers"],
   "open-holds": [benchmarkOpenHolds, "memory of a million holds, and additions beside them"],
   steps: [
     benchmarkSteps,

@@ -12,7 +12,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   OVERFLOW: "Use a smaller step, or a second counter.",
   OUT_OF_BOUNDS: "Treat it as an answer: sold out, or quota used up. `Q.BOUND key` shows the bounds.",
   BOUND_EXCLUDES_VALUE:
-    "Change the value first. Or repeat with `FORCE`; then Quipu accepts only changes towards the allowed range.",
+    "Change their values first. Or repeat with `FORCE`; then Quipu accepts only changes towards the allowed range.",
   HELD: "Settle or release them; `Q.HOLDS KEY key` lists them. Or set the counter instead of deleting it.",
   HOLD_ENDED: "The message says which. Use a new id for a new hold.",
   GONE: "Settle the hold with the amounts of its other counters, or release it.",
@@ -41,7 +41,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
     "Retry with growing pauses. If a user has reached a [limit](../operate/configuration.md#limits-of-users), it has to free something, or an admin has to raise the limit.",
   UNAUTHENTICATED: "Send a token: `AUTH token`, or the header `Authorization: Bearer token`.",
   NOT_PERMITTED:
-    "Ask an admin for the right: `quipu user add NAME --write PREFIX`. Only admins change rules, or go past one with `Q.BOUND`.",
+    "Ask an admin for the right: `quipu user add NAME --write PREFIX`. The rule for one key needs `--rules PREFIX`; only admins change those of prefixes.",
   ORIGIN_REFUSED: "If the page is yours, add its host to `--allowed-hosts`, or set `--admin-secret-file`.",
   READ_ONLY:
     "Send changes to the other cluster, or [promote](../operate/standby-clusters.md#promote-the-standby) this one.",

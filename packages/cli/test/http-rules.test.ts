@@ -56,7 +56,7 @@ test("a file becomes the rules, which come back as they were written", async () 
   const refused = await http.send("POST", "/v1/counters/stock:1:add", { delta: "-1" });
   expect([refused.status, refused.body?.["code"]]).toEqual([409, "OUT_OF_BOUNDS"]);
   const bound = (min: string): ReturnType<TestApplication["send"]> =>
-    http.send("POST", "/v1/counters/stock:1:bound", { min });
+    http.send("PATCH", "/v1/key-rules/stock:1", { min });
   expect((await bound("-5")).body).toMatchObject({ min: "-5" });
   expect((await bound("rule")).body).toMatchObject({ min: "0" });
   const reset = await http.send("PUT", "/v1/counters/invoice:1", { value: "1" });

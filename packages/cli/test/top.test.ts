@@ -6,7 +6,7 @@ import { afterKey, OpenedCounter, type TopScreen, topText, type TopView } from "
 const nowMs = 1_800_000_000_000;
 const counter = (key: string, value: string) => ({ database: 0, key, value });
 const overview: Overview = {
-  user: { name: "admin", isAdmin: true, read: [], write: [""] },
+  user: { name: "admin", isAdmin: true, read: [], rules: [], write: [""] },
   backup: { state: "off" },
   health: {
     level: "warning",

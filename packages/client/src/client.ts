@@ -18,7 +18,16 @@ import { Pool } from "./pool.ts";
 import { makePresence, type Presence, type PresenceOptions } from "./presence.ts";
 import { foundInfoOf, type FoundKeys, readMany, scan } from "./reads.ts";
 import { type CounterInfo, withJson } from "./results.ts";
-import { deleteRule, type ListedRule, listRules, type RuleOptions, type RuleProperties, setRule } from "./rules.ts";
+import {
+  deleteRule,
+  type KeyRule,
+  type ListedRule,
+  listRules,
+  readKeyRule,
+  type RuleOptions,
+  type RuleProperties,
+  setRule,
+} from "./rules.ts";
 import { lockWaitsMax, searchesMax, SlowRequests, watchesMax } from "./slow-requests.ts";
 import {
   checkSteps,
@@ -259,7 +268,22 @@ export class Client {
    * Lists counters, in no particular order. A counter that exists during the whole iteration appears exactly once;
    * others may be missing. A user without rights to all keys must give one of their own prefixes.
    */
-  async *list(options: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
+  list(options: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
+    return this.#scan<CounterInfo>(["SCAN"], options, (key) =>
+      sendAlone(this.#lanes, foundInfoOf(key), key, ["Q.INFO", key]),
+    );
+  }
+
+  /** Lists the rules for single keys ({@link Counter.setRule}), in the same way as {@link list}. */
+  keyRules(options: ListOptions = {}): AsyncGenerator<KeyRule, void, undefined> {
+    return this.#scan(["Q.RULE", "SCAN"], options, (key) => readKeyRule(this.#lanes, key));
+  }
+
+  async *#scan<Item>(
+    command: readonly string[],
+    options: ListOptions,
+    read: (key: string) => Promise<Item | null>,
+  ): AsyncGenerator<Item, void, undefined> {
     checkRecord(options);
     const { prefix = "" } = options;
     checkText(prefix, "a prefix");
@@ -267,11 +291,9 @@ export class Client {
     let cursor = "0";
     let count = searchedKeysMin;
     do {
-      const words = ["SCAN", cursor, ...match, "COUNT", String(count)];
+      const words = [...command, cursor, ...match, "COUNT", String(count)];
       const found = await sendAlone<FoundKeys>(this.#lanes, scan, [], words);
-      const infos = found.keys.map((key) =>
-        sendAlone<CounterInfo | null>(this.#lanes, foundInfoOf(key), key, ["Q.INFO", key]),
-      );
+      const infos = found.keys.map(read);
       for (const info of await Promise.all(infos)) if (info !== null) yield info;
       // If few keys have the prefix, scan more at a time.
       count = infos.length < searchedKeysMin ? Math.min(searchedKeysMax, count * 2) : searchedKeysMin;

@@ -94,10 +94,11 @@ export async function sendChange<Result>(
   words: readonly [name: string, key: string, ...rest: readonly string[]],
   options: ChangeOptions,
   otherKeys: readonly string[] = [],
+  key: string = words[1],
 ): Promise<Result> {
-  if (!needsOwnRequest(options)) return await send(lanes, operation, words[1], [`*${words.length}`, ...words], false);
+  if (!needsOwnRequest(options)) return await send(lanes, operation, key, [`*${words.length}`, ...words], false);
   const all = [...outerWords(options), ...words];
-  return await sendAlone(lanes, operation, withFence([words[1], ...otherKeys], options.fence), all);
+  return await sendAlone(lanes, operation, withFence([key, ...otherKeys], options.fence), all);
 }
 
 /**

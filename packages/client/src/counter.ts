@@ -1,4 +1,5 @@
 /** One counter: an exact signed 64-bit integer under a key, always returned as a bigint. */
+import { type KeyRule, type KeyRuleOptions, readKeyRule, setKeyRule, wordsOf } from "./rules.ts";
 import { type Int64, QuipuError } from "@quipu/core";
 import { checkKey, checkRecord, notInt64, toInt64 } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
@@ -22,17 +23,16 @@ import {
   keepExpiry,
   type Operation,
   set,
-  setBounds,
   throttle,
   whether,
 } from "./operations.ts";
 import { infoOf } from "./reads.ts";
 import type {
   AddWithinResult,
-  Bounds,
   CompareAndSetResult,
   CounterHistory,
   CounterInfo,
+  RuleResult,
   ThrottleResult,
 } from "./results.ts";
 import type { SlowRequests } from "./slow-requests.ts";
@@ -66,17 +66,6 @@ export interface ThrottleOptions extends ChangeOptions {
   readonly maxBurst?: bigint | number;
   /** The number of tokens to take; 1 by default. 0 only reads the state, and a negative number returns tokens. */
   readonly quantity?: bigint | number;
-}
-
-export interface BoundsOptions extends ChangeOptions {
-  /**
-   * The new bound. Null removes the bound, `"rule"` resets it to the bound of the counter's rule, and undefined leaves
-   * it unchanged.
-   */
-  readonly min?: bigint | number | "rule" | null;
-  readonly max?: bigint | number | "rule" | null;
-  /** If true, sets the bounds even if the current value is outside them. The value can then only move towards them. */
-  readonly force?: boolean;
 }
 
 export interface ExpireOptions extends ChangeOptions, ExpiryOptions {
@@ -206,25 +195,29 @@ export class Counter {
     return this.#submit<CompareAndSetResult>(compareAndSet, 2, exact, toInt64(value));
   }
 
-  /** Removes the counter with its bounds and expiry. Resolves to true if it existed. */
+  /** Removes the counter with its expiry; the rule of its key stays. Resolves to true if it existed. */
   delete(options?: ChangeOptions): Promise<boolean> {
     if (needsOwnRequest(options)) return this.#change(deleteCounter, options, () => ["DEL"]);
     return this.#submit<boolean>(deleteCounter, 0);
   }
 
   /**
-   * Sets or removes the bounds, outside which no change can move the value. A counter that does not exist is created
-   * with the value 0. Only admins may exceed the bounds of the counter's rule; others get NOT_PERMITTED.
-   * @throws QuipuError BOUND_EXCLUDES_VALUE (the current value is outside, and there is no `force`), NOT_AN_INTEGER
+   * Changes the rule for this one key: its bounds, its warnings, and the day on which its windows begin. The rule
+   * outlives windows, expiry and `delete`. The value stays, also outside the new bounds, and no counter is created.
+   * @throws QuipuError NOT_AN_INTEGER; NOT_PERMITTED without the right `--rules` for the key
    */
-  async setBounds(options: BoundsOptions): Promise<Bounds> {
-    const { min, max, force = false } = options;
-    return await this.#change(setBounds, options, () => [
-      "Q.BOUND",
-      ...(min === undefined ? [] : ["MIN", boundWord(min)]),
-      ...(max === undefined ? [] : ["MAX", boundWord(max)]),
-      ...(force ? ["FORCE"] : []),
-    ]);
+  setRule(options: KeyRuleOptions): Promise<RuleResult> {
+    return this.#change(setKeyRule, options, () => ["Q.BOUND", ...wordsOf(options)]);
+  }
+
+  /** Reads the rule for this one key; null if only those of its prefixes apply. */
+  rule(): Promise<KeyRule | null> {
+    return readKeyRule(this.#lanes, this.key);
+  }
+
+  /** Deletes the rule for this one key. Resolves to false if there was none. */
+  deleteRule(options: ChangeOptions = {}): Promise<boolean> {
+    return sendChange(this.#lanes, whether, ["Q.RULE", "DEL", this.key, "EXACT"], options, [], this.key);
   }
 
   /** Sets when the counter expires. Resolves to false if it does not exist, or if the condition is not met. */
@@ -245,7 +238,7 @@ export class Counter {
   }
 
   /**
-   * Gives the counter another key, with its value, bounds and expiry. Resolves to false if there is a counter with the
+   * Gives the counter another key, with its value and expiry, but not its rule. Resolves to false if there is a counter with the
    * new key and the options have `onlyIfAbsent`.
    * @throws QuipuError NOT_FOUND: there is no counter with this key
    */
@@ -294,11 +287,6 @@ export class Counter {
       if (second !== undefined) words.bulkInteger(second);
     });
   }
-}
-
-function boundWord(bound: bigint | number | "rule" | null): string {
-  if (bound === null) return "NONE";
-  return bound === "rule" ? "RULE" : digitsOf(bound);
 }
 
 type Words = readonly [name: string, ...rest: readonly string[]];

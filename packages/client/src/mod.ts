@@ -6,7 +6,6 @@ export { type Client, connect, type ListOptions } from "./client.ts";
 export type { ChangeOptions, CommandWords, ExpiryOptions, Fence, Word } from "./commands.ts";
 export type {
   AddWithinOptions,
-  BoundsOptions,
   Counter,
   ExpireOptions,
   RenameOptions,
@@ -32,6 +31,7 @@ export { batchesInFlightMax, type ClientOptions, keyBytesMax, operationsPerBatch
 export type {
   AddWithinResult,
   Bounds,
+  RuleResult,
   ChangeAuthor,
   CompareAndSetResult,
   CounterChange,
@@ -41,6 +41,6 @@ export type {
   ThrottleResult,
 } from "./results.ts";
 export type { CounterChanged, CounterWarning, EventsMissing, WatchEvent, WatchOptions } from "./watch.ts";
-export type { ListedRule, RuleOptions, RuleProperties } from "./rules.ts";
+export type { KeyRule, KeyRuleOptions, ListedRule, RuleOptions, RuleProperties } from "./rules.ts";
 export type { Requirement, Step, StepResults, TransactionBuilder, TransactionOptions } from "./transaction.ts";
 export type { ClientPorts, ClientSocket, ConnectSocket, SocketEvents, TlsSettings } from "./ports.ts";

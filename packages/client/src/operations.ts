@@ -79,8 +79,6 @@ export const throttle: Operation = operation("CL.THROTTLE", (reply) => {
   return new ThrottleResult(namedResult("throttle", numbers) as ResultFields<"throttle", bigint>);
 });
 
-export const setBounds: Operation = operation("Q.BOUND", (reply) => boundsOf(integersIn(reply)) ?? invalidReply);
-
 /** Any command, with its reply converted to a {@link CommandReply}. */
 export const command: Operation = operation("command", readReply);
 
@@ -135,7 +133,7 @@ export function integersIn(reply: ReplyValue): readonly (bigint | null | undefin
 }
 
 export function boundsOf(items: readonly (bigint | null | undefined)[]): Bounds | undefined {
-  const { min, max } = namedResult("bound", items);
+  const { min, max } = namedResult("keyRule", items);
   return min === undefined || max === undefined ? undefined : new Bounds(min, max);
 }
 

@@ -48,7 +48,7 @@ const codeOfErrText: readonly (readonly [RegExp, ErrorCode])[] = [
 const noToken = "the server requires a token: put it in the address, as in quipu://shop:TOKEN@host:7379";
 
 /** Matches the texts with which OUTOFBOUNDS means BOUND_EXCLUDES_VALUE. */
-const excludesValue = /outside the new bounds|breaks? the rule/;
+const excludesValue = /breaks? the rule/;
 
 /** Returns the error code of an error reply. An unknown first word may mean anything, so it becomes INDOUBT. */
 export function replyErrorCode(error: ReplyError): ErrorCode {

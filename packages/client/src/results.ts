@@ -12,19 +12,20 @@ function forJson(value: unknown): unknown {
 
 abstract class Result {
   toJSON(): object {
-    return Object.fromEntries(Object.entries(this).map(([name, value]) => [name, forJson(value)]));
+    return toJSON.call(this);
   }
 }
 
-function toJSON(this: readonly unknown[]): unknown {
-  return this.map(forJson);
+function toJSON(this: object): object {
+  if (Array.isArray(this)) return this.map(forJson);
+  return Object.fromEntries(Object.entries(this).map(([name, value]) => [name, forJson(value)]));
 }
 
 /**
- * Gives an array a `toJSON` that writes each bigint as a decimal string. It is not enumerable, so loops and comparisons
+ * Gives an array or object a `toJSON` that writes each bigint as a decimal string. It is not enumerable, so loops and comparisons
  * do not see it.
  */
-export function withJson<Items extends readonly unknown[]>(items: Items): Items {
+export function withJson<Items extends object>(items: Items): Items {
   return Object.defineProperty(items, "toJSON", { value: toJSON });
 }
 
@@ -118,6 +119,20 @@ export class Bounds extends Result {
     super();
     this.min = min;
     this.max = max;
+  }
+}
+
+/** What holds for a key after {@link Counter.setRule}. */
+export class RuleResult extends Bounds {
+  /** 0n if the counter does not exist. It may be outside the bounds, and can then only move towards them. */
+  readonly value: bigint;
+  /** The end of the present window, in milliseconds since 1970. Null if the key has no windows. */
+  readonly windowEndsAtMs: number | null;
+
+  constructor({ min, max }: Bounds, value: bigint, windowEndsAtMs: number | null) {
+    super(min, max);
+    this.value = value;
+    this.windowEndsAtMs = windowEndsAtMs;
   }
 }
 

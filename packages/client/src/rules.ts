@@ -1,9 +1,11 @@
-/** Rules: settings for all counters whose key begins with a prefix. */
-import type { ReplyValue } from "@quipu/protocol";
+/** Rules: settings for all counters whose key begins with a prefix, or for one key. */
+import { namedResult } from "@quipu/core";
+import { RuleResult, withJson } from "./results.ts";
+import { replyText, type ReplyValue } from "@quipu/protocol";
 import { checkText } from "./arguments.ts";
-import { digitsOf, sendAlone } from "./commands.ts";
+import { type ChangeOptions, digitsOf, sendAlone } from "./commands.ts";
 import { everyKey, type Lanes } from "./lanes.ts";
-import { invalidReply, type Operation, operation } from "./operations.ts";
+import { boundsOf, integersIn, invalidReply, itemsOf, operation, type Operation, readInteger } from "./operations.ts";
 
 /**
  * The properties of a rule. An omitted property stays as it is. Null means no value, even if the rule of a shorter
@@ -52,6 +54,27 @@ export interface ListedRule {
   readonly properties: string;
 }
 
+/**
+ * A change of the rule for one key. An omitted property stays as it is, `"rule"` leaves it to the rule of the prefix
+ * again, and null means none, whatever the prefix says.
+ */
+export interface KeyRuleOptions extends ChangeOptions, Pick<RuleProperties, "warnBelow" | "warnAbove"> {
+  readonly min?: bigint | number | "rule" | null;
+  readonly max?: bigint | number | "rule" | null;
+  /** A day on which a window begins, such as `2027-01-17`. The counter's present window ends as before. */
+  readonly from?: string;
+}
+
+/** The rule of one key. A missing property comes from its prefixes, and null means none. */
+export interface KeyRule {
+  readonly key: string;
+  readonly min?: bigint | null;
+  readonly max?: bigint | null;
+  readonly warnBelow?: string | null;
+  readonly warnAbove?: string | null;
+  readonly from?: string;
+}
+
 const none = "NONE";
 const setCommand: Operation = operation("Q.RULE", (reply) => (reply === "OK" ? undefined : invalidReply));
 const deleteCommand: Operation = operation("Q.RULE", (reply) =>
@@ -75,7 +98,9 @@ export function setRule(
   return sendAlone(lanes, setCommand, everyKey, ["Q.RULE", "SET", prefix, ...words, ...(force ? ["FORCE"] : [])]);
 }
 
-function wordsOf(rule: RuleProperties): readonly string[] {
+export function wordsOf(
+  rule: Omit<RuleProperties, "min" | "max"> & Pick<KeyRuleOptions, "min" | "max">,
+): readonly string[] {
   const value = (word: string, given: bigint | number | string | null | undefined): readonly string[] => {
     if (given === undefined) return [];
     return [...word.split(" "), given === null ? none : typeof given === "string" ? given : digitsOf(given)];
@@ -110,4 +135,30 @@ export async function listRules(lanes: Lanes, prefix: string): Promise<readonly 
     const [name, properties] = (rule as readonly Uint8Array[]).map((text) => decoder.decode(text));
     return { prefix: name ?? "", properties: properties ?? "" };
   });
+}
+
+export const setKeyRule: Operation = operation("Q.BOUND", (reply) => {
+  const items = integersIn(reply);
+  const [bounds, { value, windowEndsAtMs }] = [boundsOf(items), namedResult("keyRule", items)];
+  if (bounds === undefined || typeof value !== "bigint" || windowEndsAtMs === undefined) return invalidReply;
+  return new RuleResult(bounds, value, windowEndsAtMs === null ? null : Number(windowEndsAtMs));
+});
+
+const keyRuleNames: Readonly<Record<string, keyof KeyRule>> = {
+  MIN: "min",
+  MAX: "max",
+  "WARN BELOW": "warnBelow",
+  "WARN ABOVE": "warnAbove",
+  FROM: "from",
+};
+
+export async function readKeyRule(lanes: Lanes, key: string): Promise<KeyRule | null> {
+  const lines = await sendAlone<readonly ReplyValue[]>(lanes, listCommand, key, ["Q.RULE", "SHOW", key]);
+  const own = lines.flatMap((line) => {
+    const { property = null, value = null, prefix } = namedResult("ruleLine", itemsOf(line));
+    const [name, text] = [keyRuleNames[replyText(property) ?? ""], replyText(value)];
+    if (prefix !== null || name === undefined) return [];
+    return [[name, text === none ? null : name === "min" || name === "max" ? readInteger(value) : text] as const];
+  });
+  return own.length === 0 ? null : withJson({ key, ...Object.fromEntries(own) });
 }

@@ -32,7 +32,7 @@ const diverge = async (cluster: TestCluster): Promise<void> => {
   handler.submit(caller, 1, { type: "write", command: { ...set, expiry: { type: "clear" } } });
   handler.submit(caller, 2, {
     type: "write",
-    command: { type: "bound", ...key, minimum: 0, maximum: 9, force: false },
+    command: { type: "setKeyRule", ...key, change: { minimum: 0, maximum: 9 } },
   });
   handler.submit(caller, 3, { type: "write", command: { ...set, expiry: { type: "clear" } } });
   await cluster.until(() => caller.replies.length === 3);

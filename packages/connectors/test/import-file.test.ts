@@ -52,12 +52,13 @@ async function fill(client: Client): Promise<void> {
   await client.setRule("invoice:", { onlyUp: true, retention: "7d" });
   await client.setRule("day:", { max: 1000n, every: "day", zone: "Europe/Berlin" });
   await client.counter("stock:1").add(5n);
-  await client.counter("stock:vip").setBounds({ min: -10n, max: 100n });
+  await client.counter("stock:vip").setRule({ min: -10n, max: 100n });
   await client.counter("stock:vip").add(-7n);
-  await client.counter("stock:free").setBounds({ min: null });
+  await client.counter("stock:free").setRule({ min: null });
   await client.counter("stock:free").add(-1n);
   await client.counter("invoice:2026").add(917n);
   await client.counter("day:anna").add(3n);
+  await client.counter("day:anna").setRule({ max: 2n }); // Less than is used.
   await client.counter("largest").set(9_223_372_036_854_775_807n);
   await client.counter("ends").set(-4n, { expiresAtMs: 4_000_000_000_000 });
   await client.run(["HSET", "cart", "count", "9223372036854775807", "name, and more", "Anna", "zeros", "007"]);
@@ -74,6 +75,8 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
       const from = await openQuipu(shards);
       await fill(from.client);
       if (format === "jsonl") {
+        await from.client.counter("day:idle").setRule({ max: 5n, from: "2027-01-17", warnAbove: "90%" });
+        await from.client.run(["Q.BOUND", new Uint8Array([255]), "MAX", "1"]);
         await from.client.run(["SET", new Uint8Array([255, 10]), new Uint8Array([0, 254])]);
         await from.client.run(["HSET", "bytes", new Uint8Array([255, 10]), new Uint8Array([0, 254]), "", "1"]);
       }
@@ -85,6 +88,8 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
         for (const { prefix, properties } of await from.client.rules()) await to.client.setRule(prefix, properties);
       const count = format === "jsonl" ? 19 : 16;
       expect(await load(to, file, format)).toMatchObject({ created: count, problems: [], badLines: [] });
+      if (format === "jsonl")
+        expect(await to.client.counter("day:idle").rule()).toMatchObject({ max: 5n, from: "2027-01-17" });
       expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));
       expect(await load(to, file, format)).toMatchObject({ unchanged: count, problems: [], badLines: [] });
       expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));

@@ -110,7 +110,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   BOUND_EXCLUDES_VALUE: definite(
     409,
     "OUTOFBOUNDS",
-    "The current value is outside the new bounds; repeat with FORCE to set them anyway.",
+    "Counters break the rule for their prefix; repeat with FORCE to set it anyway.",
   ),
   HELD: definite(409, "HELD", "The counter has open holds, so it cannot be deleted or renamed; nothing changed."),
   HOLD_ENDED: definite(

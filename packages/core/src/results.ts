@@ -5,8 +5,8 @@
 
 /** The fields of each result, in the order of its items. A field that has no value is nil. */
 export const resultFields = {
-  /** `version` is text, and `expiresAtMs` is -1 if there is no expiry. The own bounds override those of the rule. */
-  describe: ["value", "version", "min", "max", "expiresAtMs", "ownMin", "ownMax"],
+  /** `version` is text, and `expiresAtMs` is -1 if there is no expiry. */
+  describe: ["value", "version", "min", "max", "expiresAtMs"],
   /** Q.INFO. `adding` is what open holds will add, `room` what fits below the maximum, and `holds` their number. `grants` is an array. */
   info: ["value", "version", "min", "max", "expiresAtMs", "held", "available", "adding", "room", "holds", "grants"],
   /** One grant of Q.INFO. After its end, `left` is what open holds can still spend of it. */
@@ -19,8 +19,8 @@ export const resultFields = {
   compareAndSet: ["isSet", "value"],
   /** CL.THROTTLE. `isLimited` is 0 or 1, and `retryAfterSeconds` is -1 if there is nothing to wait for. */
   throttle: ["isLimited", "limit", "remaining", "retryAfterSeconds", "resetAfterSeconds"],
-  /** Q.BOUND. */
-  bound: ["min", "max"],
+  /** Q.RULE SET … EXACT and Q.BOUND: what now holds. `value` is 0 for a missing counter, and may be outside the bounds. */
+  keyRule: ["min", "max", "value", "windowEndsAtMs"],
   /** SCAN. `keys` is an array. */
   scan: ["cursor", "keys"],
   /** Q.SETTLE. `state` is SETTLED or LATE. The new values follow, and then a `pastBooking` for each ended window. */
@@ -31,7 +31,7 @@ export const resultFields = {
   listedHold: ["id", "owner", "openedAtMs", "endsAtMs"],
   /** One item of Q.LOCKS. `permits` is 0 if the lock is shared. */
   listedLock: ["name", "token", "state", "permits", "owner", "sinceMs", "endsAtMs"],
-  /** One item of Q.RULE SHOW. `prefix` is that of the rule, or nil for a bound of the counter itself. */
+  /** One item of Q.RULE SHOW. `prefix` is that of the rule, or nil for the rule of the key itself. */
   ruleLine: ["property", "value", "prefix"],
   /** Q.SESSION. */
   session: ["id", "expiresAtMs"],

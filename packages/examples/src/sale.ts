@@ -115,7 +115,7 @@ class Sale {
   async open(): Promise<void> {
     for (const { name, seats } of this.blocks) {
       await this.#client.counter(name).set(seats);
-      await this.#client.counter(name).setBounds({ min: 0n });
+      await this.#client.counter(name).setRule({ min: 0n });
     }
   }
 

@@ -8,6 +8,10 @@ import { quipuCommand, reachable, redisCommand } from "./format.ts";
 import type { OpenHold, Overview, UserSection } from "./overview.ts";
 import { ask, hasToken } from "./server.ts";
 
+export function maySetRule({ isAdmin, rules }: UserSection, key: string): boolean {
+  return isAdmin || rules.some((prefix) => key.startsWith(prefix));
+}
+
 export function mayChange({ isAdmin, write }: UserSection, key: string): boolean {
   return isAdmin || write.some((prefix) => key.startsWith(prefix));
 }

@@ -11,15 +11,13 @@ export interface BoundChoice {
 export interface BoundsChoice {
   readonly min: BoundChoice;
   readonly max: BoundChoice;
-  /** True if the bounds are set even if the current value is outside them. */
-  readonly isForced: boolean;
 }
 
 export interface BoundsChange {
   /** The words of `Q.BOUND` after the name of the counter. */
   readonly words: readonly string[];
-  /** The body of `POST /v1/counters/{key}:bound`. */
-  readonly body: Readonly<Record<string, string | boolean | null>>;
+  /** The body of `PATCH /v1/key-rules/{key}`. */
+  readonly body: Readonly<Record<string, string | null>>;
 }
 
 /**
@@ -28,15 +26,14 @@ export interface BoundsChange {
  */
 export function boundsChange(before: BoundsChoice, now: BoundsChoice): BoundsChange | undefined {
   const words: string[] = [];
-  const body: Record<string, string | boolean | null> = {};
+  const body: Record<string, string | null> = {};
   for (const end of ["min", "max"] as const) {
     const value = boundOf(now[end]);
     if (value === boundOf(before[end])) continue;
     words.push(end.toUpperCase(), value ?? "NONE");
     body[end] = value === "RULE" ? "rule" : value;
   }
-  if (words.length === 0) return undefined;
-  return now.isForced ? { words: [...words, "FORCE"], body: { ...body, force: true } } : { words, body };
+  return words.length === 0 ? undefined : { words, body };
 }
 
 /** Returns the bound as digits or "RULE", or null for no bound. */

@@ -10,7 +10,7 @@ export interface ChangeBoundsProps {
   readonly database: number;
   readonly name: string;
   /** The bounds at the time when the dialog is opened. */
-  readonly bounds: Omit<BoundsChoice, "isForced">;
+  readonly bounds: BoundsChoice;
   /** Formats the equivalent command line. */
   readonly commandOf: (words: readonly string[]) => string;
   readonly onDone: () => void;
@@ -21,13 +21,12 @@ export function ChangeBounds(props: ChangeBoundsProps): JSX.Element {
   return <DialogButton name="Change bounds" title={title} dialog={<BoundsDialog {...props} />} />;
 }
 
-function BoundsDialog({ database, name, bounds, commandOf, onDone }: ChangeBoundsProps): JSX.Element {
-  const before: BoundsChoice = { ...bounds, isForced: false };
+function BoundsDialog({ database, name, bounds: before, commandOf, onDone }: ChangeBoundsProps): JSX.Element {
   const [choice, setChoice] = useState(before);
   const change = changeOrProblem(before, choice);
   const run = async (): Promise<string> => {
     if (change === undefined || change instanceof Error) return "Nothing is different.";
-    await ask("POST", `/v1/counters/${encodeURIComponent(name)}:bound?database=${database}`, change.body);
+    await ask("PATCH", `/v1/key-rules/${encodeURIComponent(name)}?database=${database}`, change.body);
     onDone();
     return "The bounds are changed.";
   };
@@ -44,14 +43,7 @@ function BoundsDialog({ database, name, bounds, commandOf, onDone }: ChangeBound
         <Bound name="Minimum" choice={choice.min} onChange={(min) => setChoice({ ...choice, min })} />
         <Bound name="Maximum" choice={choice.max} onChange={(max) => setChoice({ ...choice, max })} />
       </div>
-      <label>
-        <input
-          type="checkbox"
-          checked={choice.isForced}
-          onChange={(event) => setChoice({ ...choice, isForced: event.currentTarget.checked })}
-        />{" "}
-        Also if the present value is outside. Then it can only change towards the bounds.
-      </label>
+      <p class="note">They hold in later windows too. A value outside them stays, and can only change towards them.</p>
       {change instanceof Error && <p role="alert">{change.message}</p>}
     </Action>
   );

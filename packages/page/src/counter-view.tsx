@@ -1,7 +1,7 @@
 /** The view of one counter: its value, available amount, holds, rules and history. */
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { commandOf, mayChange } from "./actions.tsx";
+import { commandOf, maySetRule } from "./actions.tsx";
 import { Alike } from "./alike.tsx";
 import type { BoundChoice } from "./bound-change.ts";
 import { ChangeBounds } from "./bounds-dialog.tsx";
@@ -107,7 +107,7 @@ export function CounterView({
         <Section title="Bounds and rules">
           <Rules amounts={amounts} />
           {expiresAtMs !== null && <p>Expires {new Date(Number(expiresAtMs)).toLocaleString()}.</p>}
-          {user !== undefined && cluster !== undefined && mayChange(user, name) && (
+          {user !== undefined && cluster !== undefined && maySetRule(user, name) && (
             <ChangeBounds
               {...{ database, name }}
               bounds={{ min: presentBound(amounts, "min"), max: presentBound(amounts, "max") }}

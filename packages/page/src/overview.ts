@@ -136,6 +136,7 @@ export interface UserSection {
   readonly read: readonly string[];
   /** Prefixes of the keys that the user may change. */
   readonly write: readonly string[];
+  readonly rules: readonly string[];
 }
 
 export interface ClusterEvent {

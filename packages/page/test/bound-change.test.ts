@@ -7,15 +7,15 @@ const at = (text: string): BoundChoice => ({ text, isNone: false });
 const none: BoundChoice = { text: "", isNone: true };
 
 test("an empty field returns to the rule; no bound at all is a choice of its own", () => {
-  const before = { min: at("30"), max: none, isForced: false };
+  const before = { min: at("30"), max: none };
   expect(boundsChange(before, { ...before, min: at(" ") })).toEqual({ words: ["MIN", "RULE"], body: { min: "rule" } });
   expect(boundsChange(before, { ...before, min: none })).toEqual({ words: ["MIN", "NONE"], body: { min: null } });
-  expect(boundsChange(before, { min: at("5"), max: at("1 000"), isForced: true })).toEqual({
-    words: ["MIN", "5", "MAX", "1000", "FORCE"],
-    body: { min: "5", max: "1000", force: true },
+  expect(boundsChange(before, { min: at("5"), max: at("1 000") })).toEqual({
+    words: ["MIN", "5", "MAX", "1000"],
+    body: { min: "5", max: "1000" },
   });
   // A bound that looks the same goes on following its rule.
-  expect(boundsChange(before, { ...before, min: at("030"), isForced: true })).toBeUndefined();
+  expect(boundsChange(before, { ...before, min: at("030") })).toBeUndefined();
 });
 
 test("numbers are accepted as the page writes them; others get a reason", () => {

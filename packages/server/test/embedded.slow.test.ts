@@ -27,7 +27,7 @@ test("counters survive the process, and transactions are atomic", async () => {
 test("has everything that the SDK has: limits, lists, idempotency keys", async () => {
   const quipu = await open({ data: temporaryDirectory() });
   const stock = quipu.counter("stock:a");
-  await stock.setBounds({ min: 0n });
+  await stock.setRule({ min: 0n });
   expect(await stock.add(5n, { idempotencyKey: "delivery" })).toBe(5n);
   expect(await stock.add(5n, { idempotencyKey: "delivery" })).toBe(5n);
   expect(await stock.addWithin(-9n, { min: 0n, saturate: true })).toEqual({ value: 0n, applied: -5n });

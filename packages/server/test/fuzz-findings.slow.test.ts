@@ -38,7 +38,7 @@ const fencedOnce: Request = {
 test.each([
   {
     name: "both values of a key that MSET names twice are checked against its old value",
-    steps: [send("SET c -5", "Q.BOUND c MIN 0 FORCE", "MSET c 10 c -1 b 1", "MGET c b")],
+    steps: [send("SET c -5", "Q.BOUND c MIN 0", "MSET c 10 c -1 b 1", "MGET c b")],
   },
   {
     name: "if MSET names a key twice and two keys are refused, the error is that of the key that it names first",

@@ -21,7 +21,9 @@ beforeEach(() => {
 
 const at = (name: string, verb = ""): string => `/v1/counters/${encodeURIComponent(name)}${verb}`;
 const post = (verb: string, body?: unknown, headers?: Record<string, string>): Promise<HttpReply> =>
-  http.send("POST", at(key, verb), body, headers);
+  verb === "rule"
+    ? http.send("PATCH", `/v1/key-rules/${key}`, body, headers)
+    : http.send("POST", at(key, verb), body, headers);
 const read = async (name = key): Promise<unknown> => (await http.send("GET", at(name))).body;
 
 describe.each(["one shard", "five shards"])("%s", (shards) => {
@@ -42,14 +44,13 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
   });
 
   test("bounds are set, kept, removed and enforced", async () => {
-    expect(await post(":bound", { min: "0", max: "10" })).toMatchObject({ status: 200, body: { min: "0", max: "10" } });
-    expect(await read()).toMatchObject({ value: "0", min: "0", max: "10" });
+    expect(await post("rule", { min: "0", max: "10" })).toMatchObject({ status: 200, body: { min: "0", max: "10" } });
+    expect((await http.send("GET", `/v1/key-rules/${key}`)).body).toEqual({ key, min: "0", max: "10" });
     expect(await post(":add", { delta: "11" })).toMatchObject({ status: 409, body: { code: "OUT_OF_BOUNDS" } });
-    expect((await post(":bound", { max: null })).body).toMatchObject({ min: "0", max: null });
+    expect((await post("rule", { max: null })).body).toMatchObject({ min: "0", max: null });
     expect((await post(":add", { delta: "11" })).body).toMatchObject({ value: "11" });
-    expect((await post(":bound", { max: "5" })).body).toMatchObject({ code: "BOUND_EXCLUDES_VALUE" });
-    expect((await post(":bound", { max: "5", force: true })).body).toMatchObject({ min: "0", max: "5" });
-    expect((await post(":bound", { min: "5", max: "4" })).status).toBe(400);
+    expect((await post("rule", { max: "5" })).body).toMatchObject({ min: "0", max: "5", value: "11" });
+    expect((await post("rule", { min: "5", max: "4" })).status).toBe(400);
   });
 
   test("an expiry is set, kept, replaced and removed", async () => {
@@ -102,14 +103,15 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(await post(":throttle", { count: "0", periodSeconds: "1" })).toMatchObject({ status: 400 });
   });
 
-  test("a rename takes bounds and expiry along", async () => {
+  test("a rename leaves the rule with its key", async () => {
     const target = `${key}-renamed`;
     expect((await post(":rename", { to: target })).body).toMatchObject({ code: "NOT_FOUND" });
-    await post(":bound", { max: "7" });
+    await post("rule", { max: "7" });
+    await post(":add", { delta: "0" });
     const once = { "idempotency-key": `${key}-rename` };
     expect((await post(":rename", { to: target }, once)).body).toMatchObject({ key: target, changed: true });
     expect((await post(":rename", { to: target }, once)).body).toMatchObject({ key: target, changed: true });
-    expect(await read(target)).toMatchObject({ value: "0", max: "7" });
+    expect(await read(target)).toMatchObject({ value: "0", max: null });
     await post(":add", { delta: "1" });
     expect((await post(":rename", { to: target, onlyIfAbsent: true })).body).toMatchObject({ changed: false });
   });
@@ -118,7 +120,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     const { body } = await post(":add", { delta: "1" });
     const stale = { "if-match": '"1-1"' };
     const requests = [
-      [":bound", { max: "9" }],
+      ["rule", { max: "9" }],
       [":expire", { expiresInMs: "60000" }],
       [":addWithin", { delta: "1" }],
       [":persist", undefined],

@@ -17,7 +17,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
       replica?.close();
     };
     await http.send("PUT", "/v1/counters/stock:7", { value: "5" });
-    await http.send("POST", "/v1/counters/stock:7:bound", { min: "0" });
+    await http.send("PATCH", "/v1/key-rules/stock:7", { min: "0" });
   });
   afterAll(async () => {
     await http.application.close();

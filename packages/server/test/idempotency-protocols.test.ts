@@ -89,8 +89,8 @@ const requests: readonly {
   },
   {
     command: "Q.BOUND a MIN 0 MAX NONE",
-    reply: "*2\r\n:0\r\n$-1\r\n",
-    request: { method: "POST", path: "counters/a:bound", body: { min: "0", max: null } },
+    reply: "*4\r\n:0\r\n$-1\r\n:10\r\n$-1\r\n",
+    request: { method: "PATCH", path: "key-rules/a", body: { min: "0", max: null } },
     answer: { min: "0", max: null },
     after: "$2\r\n10\r\n",
   },

@@ -90,7 +90,7 @@ test("so do the charts of the ten counters with the least left, and of those tha
   const stock = async (name: string, left: number): Promise<void> => {
     const of = { database: 0, key: keyOf(name) };
     await submit(replica, { type: "add", ...of, delta: left });
-    await submit(replica, { type: "bound", ...of, minimum: 0, maximum: "clear", force: false });
+    await submit(replica, { type: "setKeyRule", ...of, change: { minimum: 0, maximum: null } });
   };
   for (let left = 0; left <= 30; left++) await stock(`stock:${left}`, left);
   const clock = clockAt(beginMs);

@@ -69,7 +69,7 @@ const database = 0;
 const key = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (name: string, delta: number): Operation => ({ type: "add", database, key: key(name), delta });
 const atLeast = (name: string, minimum: number): Operation => {
-  return { type: "bound", database, key: key(name), minimum, maximum: "clear", force: false };
+  return { type: "setKeyRule", database, key: key(name), change: { minimum, maximum: null } };
 };
 
 test("the node looks at itself once in a second, however many users look, and however often pages are opened", async () => {

@@ -108,10 +108,10 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   const [maximum, submit] = [dialog.getByRole("textbox", { name: "Maximum" }), "Change bounds"];
   await maximum.fill("1.5");
   await dialog.getByRole("alert").getByText("no whole number").waitFor();
-  await maximum.fill("4");
-  expect(await dialog.locator("code").innerText()).toContain("Q.BOUND stock:shirt MAX 4");
+  await maximum.fill("-4");
+  expect(await dialog.locator("code").innerText()).toContain("Q.BOUND stock:shirt MAX -4");
   await dialog.getByRole("button", { name: submit, exact: true }).click();
-  // The server's own words: the value is 5.
+  // The server's own words: the minimum is 0.
   await dialog.getByRole("alert").waitFor();
   await maximum.fill("10");
   await dialog.getByRole("button", { name: submit, exact: true }).click();
@@ -119,7 +119,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await row(page, "Bounds and rules", "Maximum").getByText("of this counter").waitFor();
   await dialog.getByRole("button", { name: "Close" }).click();
   expect(await page.evaluate(focused)).toBe("Change bounds of stock:shirt");
-  expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10]);
+  expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10, 5, null]);
   // An own minimum, and back to that of the rule.
   await ask("Q.BOUND", "stock:shirt", "MIN", "2");
   await row(page, "Bounds and rules", "Minimum").getByText("of this counter").waitFor();
@@ -129,7 +129,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await dialog.getByRole("button", { name: submit, exact: true }).click();
   await dialog.getByRole("status").waitFor();
   await dialog.getByRole("button", { name: "Close" }).click();
-  expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10]);
+  expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10, 5, null]);
 
   // Changes of others appear by themselves.
   await ask("DECRBY", "stock:shirt", "2");

@@ -98,7 +98,7 @@ describe("node-redis", () => {
     const found: string[] = [];
     for await (const keys of client.scanIterator()) found.push(...keys);
     expect(found.toSorted()).toEqual(["a", "b"]);
-    expect(await client.sendCommand(["Q.BOUND", "a", "MAX", "6"])).toEqual([null, 6]);
+    expect(await client.sendCommand(["Q.BOUND", "a", "MAX", "6"])).toEqual([null, 6, expect.any(Number), null]);
     await expect(client.incr("a")).rejects.toThrow("OUTOFBOUNDS");
     await expect(client.sendCommand(["NOPE"])).rejects.toThrow("unknown command");
     expect(await client.commandCount()).toBe((await client.commandList()).filter((name) => !name.includes("|")).length);

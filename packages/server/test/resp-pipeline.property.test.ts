@@ -22,7 +22,7 @@ const command = fc.oneof(
   { weight: 1, arbitrary: fc.constantFrom("SELECT 1", "SELECT 0", "HELLO", "HELLO 3", "HELLO 2", "RESET", "WAIT 0 0") },
   {
     weight: 1,
-    arbitrary: fc.constantFrom("NONSENSE", "INCR", "SET a b XX NX", "Q.BOUND a MAX 5", "Q.BOUND a MAX 5 FORCE"),
+    arbitrary: fc.constantFrom("NONSENSE", "INCR", "SET a b XX NX", "Q.BOUND a MAX 5", "Q.RULE DEL a EXACT"),
   },
   { weight: 1, arbitrary: fc.tuple(key, fc.nat(3)).map(([name, id]) => `Q.ONCE id:${id} INCR ${name}`) },
   { weight: 1, arbitrary: fc.constantFrom("CLIENT REPLY SKIP", "Q.READMODE session", "Q.READMODE linearizable") },

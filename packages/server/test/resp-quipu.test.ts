@@ -90,13 +90,12 @@ describe("Q.ONCE", () => {
 describe("Q.BOUND and INCREX", () => {
   test("bounds apply to every command that adds", async () => {
     const caller = await connected();
-    expect(await caller.ask("Q.BOUND a MIN 0 MAX 2")).toBe("*2\r\n:0\r\n:2\r\n");
+    expect(await caller.ask("Q.BOUND a MIN 0 MAX 2")).toBe("*4\r\n:0\r\n:2\r\n:0\r\n$-1\r\n");
     caller.lines("INCR a", "INCR a", "INCR a", "GET a");
     expect(await caller.takeThrough("$1\r\n2\r\n")).toMatch(/^:1\r\n:2\r\n-OUTOFBOUNDS [^\r]*\r\n\$1\r\n2\r\n$/);
-    expect(await caller.ask("Q.BOUND a MAX 1")).toMatch(/^-OUTOFBOUNDS /);
-    expect(await caller.ask("Q.BOUND a MAX 1 FORCE")).toBe("*2\r\n:0\r\n:1\r\n");
-    expect(await caller.ask("Q.BOUND a MIN NONE MAX NONE")).toBe("*2\r\n$-1\r\n$-1\r\n");
-    expect(await caller.ask("Q.BOUND a MIN 5 MAX 1")).toBe("-ERR MIN can't be greater than MAX\r\n");
+    expect(await caller.ask("Q.BOUND a MAX 1")).toBe("*4\r\n:0\r\n:1\r\n:2\r\n$-1\r\n");
+    expect(await caller.ask("Q.BOUND a MIN NONE MAX NONE")).toBe("*4\r\n$-1\r\n$-1\r\n:2\r\n$-1\r\n");
+    expect(await caller.ask("Q.BOUND a MIN 5 MAX 1")).toMatch(/^-ERR the minimum 5 would be above the maximum 1/);
     expect(await caller.ask("Q.BOUND a MIN")).toBe("-ERR syntax error\r\n");
   });
 

@@ -87,9 +87,9 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     const client = await open(shards);
     const seats = client.counter("seats");
     expect(await seats.info()).toBeNull();
-    expect(await seats.setBounds({ min: 0n, max: 10 })).toEqual({ min: 0n, max: 10n });
+    expect(await seats.setRule({ min: 0n, max: 10 })).toMatchObject({ min: 0n, max: 10n });
     await expect(seats.add(11n)).rejects.toMatchObject({ code: "OUT_OF_BOUNDS", outcome: "definite" });
-    expect(await seats.setBounds({ max: null })).toEqual({ min: 0n, max: null });
+    expect(await seats.setRule({ max: null })).toMatchObject({ min: 0n, max: null });
     const later = Date.now() + 3_600_000;
     await seats.set(11n, { expiresAtMs: later });
     await seats.set(12n);
@@ -153,7 +153,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     const client = await open(shards);
     const [stock, coupons] = [client.counter("stock"), client.counter("coupons")];
     await stock.add(5n);
-    await stock.setBounds({ min: 0n });
+    await stock.setRule({ min: 0n });
     const options = { forMs: 60_000, owner: "web" };
     const order = async (isPaid: boolean): Promise<void> => {
       await using basket = await client.hold({ stock: -2n, coupons: 1 }, options);
@@ -188,7 +188,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
       add: (idempotencyKey) => counter.add(5n, { idempotencyKey }),
       addWithin: (idempotencyKey) => counter.addWithin(5n, { max: 100n, idempotencyKey }),
       set: (idempotencyKey) => counter.set(7n, { idempotencyKey }),
-      setBounds: (idempotencyKey) => counter.setBounds({ max: 1000n, idempotencyKey }),
+      setRule: (idempotencyKey) => counter.setRule({ max: 1000n, idempotencyKey }),
       compareAndSet: (idempotencyKey) => counter.compareAndSet(7n, 8n, { idempotencyKey }),
       expire: (idempotencyKey) => counter.expire({ expiresInMs: 60_000, idempotencyKey }),
       persist: (idempotencyKey) => counter.persist({ idempotencyKey }),
@@ -216,10 +216,9 @@ test("bounds are an exception from a rule until they return to it; what a rule f
   afterTest(() => client.close());
   const stock = client.counter("stock:a");
   await expect(stock.add(-1n)).rejects.toMatchObject({ code: "OUT_OF_BOUNDS" });
-  expect(await stock.setBounds({ min: -5n })).toEqual({ min: -5n, max: null });
+  expect(await stock.setRule({ min: -5n })).toMatchObject({ min: -5n, max: null });
   expect(await stock.add(-1n)).toBe(-1n);
-  await expect(stock.setBounds({ min: "rule" })).rejects.toMatchObject({ code: "BOUND_EXCLUDES_VALUE" });
-  expect(await stock.setBounds({ min: "rule", force: true })).toEqual({ min: 0n, max: null });
+  expect(await stock.setRule({ min: "rule" })).toMatchObject({ min: 0n, max: null, value: -1n, windowEndsAtMs: null });
   const invoice = client.counter("invoice:a");
   await expect(invoice.set(5n)).rejects.toMatchObject({ code: "ONLY_UP", outcome: "definite" });
   await expect(invoice.set(5n, { idempotencyKey: "k" })).rejects.toMatchObject({
@@ -236,7 +235,7 @@ test("results become JSON with exact decimal strings, as over HTTP", async () =>
   await counter.set(large);
   const json = async (result: Promise<unknown>): Promise<unknown> => JSON.parse(JSON.stringify(await result));
   expect(await json(counter.compareAndSet(1n, 2n))).toEqual({ ok: false, value: String(large) });
-  expect(await json(counter.setBounds({ max: large }))).toEqual({ min: null, max: String(large) });
+  expect(await json(counter.setRule({ max: large }))).toMatchObject({ min: null, max: String(large) });
   expect(await json(counter.addWithin(0n, { max: large }))).toEqual({ value: String(large), applied: "0" });
   expect(await json(counter.info())).toEqual({
     ...{ key: "large", value: String(large), min: null, max: String(large), expiresAtMs: null },
@@ -252,7 +251,7 @@ test("results become JSON with exact decimal strings, as over HTTP", async () =>
 describe("each method fails with the codes that its type names", () => {
   type Attempt = (client: Client) => Promise<unknown>;
   const max = 2n ** 63n - 1n;
-  const bounded: Attempt = (client) => client.counter("a").setBounds({ min: 0n, max: 10n });
+  const bounded: Attempt = (client) => client.counter("a").setRule({ min: 0n, max: 10n });
   const words: Attempt = (client) => client.transaction((t) => [t.run("SET", "a", "words")]);
   const nothing: Attempt = () => Promise.resolve();
   const held: Attempt = async (client) => {
@@ -303,10 +302,8 @@ describe("each method fails with the codes that its type names", () => {
       HELD: [held, (client) => client.counter("b").delete()],
       ONLY_UP: [grown, (client) => client.counter("up:a").delete()],
     },
-    setBounds: {
-      BOUND_EXCLUDES_VALUE: [bounded, (client) => client.counter("a").setBounds({ min: 1n })],
-      NOT_AN_INTEGER: [words, (client) => client.counter("a").setBounds({ min: 1n })],
-    },
+    rule: {},
+    keyRules: {},
     expire: {
       HELD: [held, (client) => client.counter("b").expire({ expiresAtMs: 1 })],
       ONLY_UP: [grown, (client) => client.counter("up:a").expire({ expiresInMs: 60_000 })],
@@ -372,6 +369,7 @@ describe("each method fails with the codes that its type names", () => {
       NOT_AN_INTEGER: [words, (client) => client.transaction((t) => [t.add("a")])],
     },
     setRule: {
+      NOT_AN_INTEGER: [words, (client) => client.counter("a").setRule({ min: 1n })],
       BOUND_EXCLUDES_VALUE: [(client) => client.counter("a").set(-1n), (client) => client.setRule("a", { min: 0n })],
     },
     deleteRule: {

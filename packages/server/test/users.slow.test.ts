@@ -32,7 +32,7 @@ test("a list needs a prefix of the user, also if that has characters with a mean
 
 const noKey = /^-NOPERM user \S+ may (not|only list) /;
 
-test.each([1, 3])("who is no admin cannot lift a rule, with %d shards", async (shards) => {
+test.each([1, 3])("the rule of a key needs a right of its own, with %d shards", async (shards) => {
   const server = await openSecured({ shards });
   const admin = await server.client(adminSecret);
   await admin("MSET", "stock:7", "1", "tmp:1", "1");
@@ -41,17 +41,22 @@ test.each([1, 3])("who is no admin cannot lift a rule, with %d shards", async (s
     const token = await server.add(name, { write });
     const client = await server.client(token);
     const wider = ["Q.BOUND", "stock:7", "MIN", "-5"];
-    const refused = [wider, ["Q.BOUND", "stock:7", "MIN", "NONE", "FORCE"], ["Q.ONCE", `${name}-1`, ...wider]];
-    for (const words of refused) expect(await client(...words), words.join(" ")).toMatch(/^-NOPERM only admins/);
+    const refused = [
+      wider,
+      ["Q.BOUND", "stock:7", "MIN", "1"],
+      ["Q.RULE", "DEL", "stock:7", "EXACT"],
+      ["Q.ONCE", `${name}-1`, ...wider],
+    ];
+    for (const words of refused)
+      expect(await client(...words), words.join(" ")).toMatch(/^-NOPERM user \w+ may not change the rule of stock:7/);
     await client("MULTI");
     await client(...wider);
-    expect(String(await client("EXEC"))).toMatch(/NOPERM only admins/);
-    expect(await client("Q.BOUND", "stock:7", "MIN", "1", "MAX", "9")).toEqual([1, 9]);
-    expect(await client("Q.BOUND", "stock:7", "MIN", "RULE", "MAX", "NONE")).toEqual([0, null]);
-    const overHttp = await server.ask(token, "POST", "/v1/counters/stock:7:bound", { min: null });
+    expect(String(await client("EXEC"))).toMatch(/NOPERM/);
+    expect(await client("Q.BOUND", "stock:7")).toEqual([0, null, 1, null]);
+    const overHttp = await server.ask(token, "PATCH", "/v1/key-rules/stock:7", { min: null });
     expect(overHttp).toMatchObject([403, { code: "NOT_PERMITTED" }]);
-    // Neither by way of a counter without a rule.
-    expect(await client("Q.BOUND", "tmp:1", "MIN", "-5")).toEqual([-5, null]);
+    // Neither by way of a key with a wider rule.
+    await admin("Q.BOUND", "tmp:1", "MIN", "-5");
     expect(await client("RENAME", "tmp:1", "stock:8")).toBe("OK");
     expect([await client("DECR", "stock:8"), await client("DECR", "stock:8")]).toEqual([
       0,
@@ -59,7 +64,20 @@ test.each([1, 3])("who is no admin cannot lift a rule, with %d shards", async (s
     ]);
     await client("SET", "tmp:1", "1");
   }
-  expect(await admin("Q.BOUND", "stock:7", "MIN", "-5")).toEqual([-5, null]);
+  const token = await server.add("billing", { rules: ["stock:"] });
+  const billing = await server.client(token);
+  expect(await billing("Q.RULE", "SET", "stock:7", "EXACT", "MIN", "-5")).toEqual([-5, null, 1, null]);
+  for (const line of [
+    "INCR stock:7",
+    "Q.BOUND tmp:1 MAX 1",
+    "Q.RULE GET tmp:1",
+    "Q.RULE SCAN 0",
+    "Q.RULE SET stock: MIN -1",
+  ])
+    expect(await billing(...line.split(" ")), line).toMatch(/^-NOPERM/);
+  const rules = [{ key: "stock:7", min: "-5" }];
+  expect(await server.ask(token, "GET", "/v1/key-rules?prefix=stock:")).toEqual([200, { rules, cursor: null }]);
+  expect(await server.ask(token, "DELETE", "/v1/key-rules/stock:7")).toMatchObject([200, { deleted: true }]);
 });
 
 test.each([1, 3])("a user reaches the keys with its prefixes, by every command, with %d shards", async (shards) => {
@@ -251,8 +269,8 @@ test("HTTP: the same rights, and everything but counters is for admins", async (
     ["DELETE", "/v1/counters/other"],
     ["POST", "/v1/counters/other:addWithin", add],
     ["POST", "/v1/counters/other:throttle", { count: "1", periodSeconds: "1" }],
-    ["POST", "/v1/counters/other:bound", { min: "0" }],
-    ["POST", "/v1/counters/price:a:bound", { min: "0" }],
+    ["PATCH", "/v1/key-rules/other", { min: "0" }],
+    ["PATCH", "/v1/key-rules/price:a", { min: "0" }],
     ["POST", "/v1/counters/other:expire", { expiresInMs: "1" }],
     ["POST", "/v1/counters/other:persist"],
     ["POST", "/v1/counters/other:rename", { to: "stock:b" }],
@@ -321,8 +339,7 @@ test("the SDK uses a user's rights, and says what is missing", async () => {
   await expect(move).rejects.toMatchObject({ code: "NOT_PERMITTED" });
   expect(await client.counter("stock:a").get()).toBe(2n);
   await server.ask(adminSecret, "PUT", "/v1/rules", { rules: [{ prefix: "stock:", min: "0" }] });
-  await expect(client.counter("stock:a").setBounds({ min: null })).rejects.toMatchObject({ code: "NOT_PERMITTED" });
-  expect(await client.counter("stock:a").setBounds({ min: 1n })).toMatchObject({ min: 1n });
+  await expect(client.counter("stock:a").setRule({ min: null })).rejects.toMatchObject({ code: "NOT_PERMITTED" });
   const refused = { code: "NOT_PERMITTED", outcome: "definite" };
   await expect(client.counter("other").info()).rejects.toMatchObject(refused);
   await expect(client.counter("other").add(1n, { idempotencyKey: "k" })).rejects.toMatchObject(refused);

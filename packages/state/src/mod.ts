@@ -155,3 +155,4 @@ export { noChanges, type ScriptOperation, spansSlots } from "./operations/script
 export { type ImagedKey, type ScriptRun, ScriptSandbox } from "./scripts/sandbox.ts";
 export type { MergeCommand, MergeStep } from "@quipu/tables/common/merge-command";
 export type { MergeExport } from "./merge/merge-export.ts";
+export { isEmptyRule, type KeyRuleChange } from "@quipu/tables/rules/key-rule";

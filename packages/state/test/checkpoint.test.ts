@@ -49,7 +49,7 @@ function change(bench: Bench, kind: number, which: number): void {
     builder.command({ type: "set", database: 0, key, value, condition: "always", returnPrevious: false, expiry });
   else if (kind === 3) builder.onceAdd(key, 0, key.length, 30, null, 0, key, 0, key.length, 1);
   else if (kind === 4)
-    builder.command({ type: "bound", database: 0, key, minimum: 0, maximum: 2n ** 60n, force: true });
+    builder.command({ type: "setKeyRule", database: 0, key, change: { minimum: 0, maximum: 2n ** 60n } });
   else if (kind === 5) {
     const operations = [{ type: "add", database: 0, key, delta: 1 } as const];
     builder.command({

@@ -112,7 +112,7 @@ describe("a lock whose lease is a second", () => {
 describe("a hold of the last piece for a second", () => {
   beforeEach(() => {
     bench.run({ type: "add", database: 0, key, delta: 1 });
-    bench.run({ type: "bound", database: 0, key, minimum: 0, maximum: "keep", force: false });
+    bench.run({ type: "setKeyRule", database: 0, key, change: { minimum: 0 } });
     expect(bench.run(hold("cart", 1_000, { k: -1 }))).toEqual(["-1"]);
   });
 

@@ -16,9 +16,9 @@ describe("idempotency keys", () => {
     expect(once(bench, "b", add(1))).toBe("6");
     expect(once(bench, "a", add(5))).toBe("5");
     expect(once(bench, "a", add(6))).toBe("IDEMPOTENCY_MISMATCH");
-    bench.run({ type: "bound", database: 0, key: bytes("k"), minimum: "keep", maximum: 6, force: false });
+    bench.run({ type: "setKeyRule", database: 0, key: bytes("k"), change: { maximum: 6 } });
     expect(once(bench, "c", add(1))).toBe("OUT_OF_BOUNDS");
-    bench.run({ type: "bound", database: 0, key: bytes("k"), minimum: "keep", maximum: "clear", force: false });
+    bench.run({ type: "setKeyRule", database: 0, key: bytes("k"), change: { maximum: null } });
     expect(once(bench, "c", add(1))).toBe("OUT_OF_BOUNDS");
     expect(bench.get("k")).toBe("6");
   });

@@ -117,6 +117,7 @@ const failpoints: Readonly<
   "writer-gap-accepted": commands,
   "snapshot-without-rules": underRules,
   "rules-ignore-absent-keys": underRules,
+  "counters-miss-new-key-rules": underRules,
   "counters-remember-old-rules": underRules,
 };
 

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
 import { hold, release, settle } from "./support/hold-commands.ts";
-import { add, bound, exists, set, ShardBench } from "./transactions/shard-bench.ts";
+import { add, exists, set, ShardBench } from "./transactions/shard-bench.ts";
 
 const rule = (minimum: Int64, maximum: Int64): Operation => ({
   type: "adoptRules",
@@ -51,7 +51,6 @@ test("what is held narrows the bounds of each way to create the counter, also af
     expect(available(bench, "j:1")).toBe("0");
     for (const command of [add("j:1", -1), set("j:1", "-1")]) expect(bench.run(command)).toBe("OUT_OF_BOUNDS");
     expect(bench.run(set("j:1", "text"))).toBe("NOT_AN_INTEGER");
-    expect(bench.run(bound("j:1", 0, 9))).toBe("BOUND_EXCLUDES_VALUE");
     const rename = { type: "rename", database: 0, key: bytes("other"), target: bytes("j:1"), ifAbsent: false } as const;
     expect(bench.run(rename)).toBe("HELD");
     expect(bench.run(add("j:1", 1))).toBe("1");

@@ -11,28 +11,28 @@ const shown = (found: readonly LeftOfCounter[]): readonly string[] =>
   found.map(({ key, left, end }) => `${new TextDecoder().decode(key)} ${left} ${end}`);
 
 const set = (key: string, value: number): Operation => ({ type: "add", database: 0, key: bytes(key), delta: value });
-const bound = (key: string, minimum: number | "clear", maximum: number | "clear"): Operation => {
-  return { type: "bound", database: 0, key: bytes(key), minimum, maximum, force: false };
+const bound = (key: string, minimum: number | null, maximum: number | null): Operation => {
+  return { type: "setKeyRule", database: 0, key: bytes(key), change: { minimum, maximum } };
 };
 
 test("it is what is available above the minimum, or fits below the only maximum; the last ones to run out come first", () => {
   const bench = new Bench();
   for (let index = 0; index < 3_000; index++) bench.run(set(`stock:${index}`, 5_000 - index));
-  for (let index = 0; index < 3_000; index++) bench.run(bound(`stock:${index}`, 0, "clear"));
+  for (let index = 0; index < 3_000; index++) bench.run(bound(`stock:${index}`, 0, null));
   bench.run(set("free", 1));
   bench.run(set("quota", 93));
-  bench.run(bound("quota", "clear", 100));
+  bench.run(bound("quota", null, 100));
   bench.run(set("sold out first", 0));
-  bench.run(bound("sold out first", 0, "clear"));
+  bench.run(bound("sold out first", 0, null));
   bench.run(set("held", 4));
-  bench.run(bound("held", 0, "clear"));
+  bench.run(bound("held", 0, null));
   bench.run(hold("cart", 1_000, { held: -4 }));
   bench.run(set("sold out last", 0));
-  bench.run(bound("sold out last", 0, "clear"));
+  bench.run(bound("sold out last", 0, null));
   const search = new LeastLeftSearch(3);
   let slices = 1;
   while (bench.machine.search(search)) slices++;
-  expect(slices).toBe(2);
+  expect(slices).toBe(4);
   expect(shown(search.scarce)).toEqual(["quota 7 maximum", "stock:2999 2001 minimum", "stock:2998 2002 minimum"]);
   expect(shown(search.empty)).toEqual(["sold out last 0 minimum", "held 0 minimum", "sold out first 0 minimum"]);
   expect(search.emptyCount).toBe(3);
@@ -61,7 +61,7 @@ test("counters that the reader may not see take no place from others", () => {
   const bench = new Bench();
   for (const [index, key] of ["secret:1", "secret:2", "own"].entries()) {
     bench.run(set(key, index));
-    bench.run(bound(key, 0, "clear"));
+    bench.run(bound(key, 0, null));
   }
   const search = new LeastLeftSearch(1, (key) => !shownKey(key).startsWith("secret"));
   bench.machine.search(search);

@@ -50,7 +50,10 @@ const onOneKey: fc.Arbitrary<Operation> = fc
     { weight: 3, arbitrary: fc.record({ type: fc.constant("add"), delta: tameInt64 }) },
     {
       weight: 2,
-      arbitrary: fc.record({ type: fc.constant("bound"), minimum: tameInt64, maximum: tameInt64, force: fc.boolean() }),
+      arbitrary: fc.record({
+        type: fc.constant("setKeyRule"),
+        change: fc.record({ minimum: tameInt64, maximum: tameInt64 }),
+      }),
     },
     {
       weight: 1,

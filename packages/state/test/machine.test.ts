@@ -17,24 +17,8 @@ describe("runs", () => {
     expect(machine.run).toMatchObject({ first: 1, delta: 1, count: 2, admitted: 2 });
     expect(machine.applyNext()).toBe(0);
     machine.endRecord();
-    expect(bench.read({ type: "describe", database: 0, key: bytes("visits") })).toEqual([
-      "2",
-      "1-2",
-      null,
-      null,
-      "-1",
-      null,
-      null,
-    ]);
-    expect(bench.read({ type: "describe", database: 0, key: bytes("other") })).toEqual([
-      "1",
-      "1-3",
-      null,
-      null,
-      "-1",
-      null,
-      null,
-    ]);
+    expect(bench.read({ type: "describe", database: 0, key: bytes("visits") })).toEqual(["2", "1-2", null, null, "-1"]);
+    expect(bench.read({ type: "describe", database: 0, key: bytes("other") })).toEqual(["1", "1-3", null, null, "-1"]);
   });
 
   test("a run ends at another delta of its key, at any other command, and where a read rides", () => {

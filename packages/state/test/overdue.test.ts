@@ -94,9 +94,9 @@ const writes: readonly (readonly [name: string, command: () => Command, reply: P
   ],
   [
     "Q.BOUND, which the old counter would not fit",
-    () => ({ type: "bound", database: 0, key, minimum: 0, maximum: 5, force: false }),
-    ["0", "5"],
-    "0",
+    () => ({ type: "setKeyRule", database: 0, key, change: { minimum: 0, maximum: 5 } }),
+    ["0", "5", "0", null],
+    null,
   ],
   [
     "Q.ONCE",

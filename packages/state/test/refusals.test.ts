@@ -31,7 +31,7 @@ function once(
 
 function stock(value: number): Bench {
   const bench = new Bench();
-  bench.run({ type: "bound", ...key, minimum: 0, maximum: "keep", force: false });
+  bench.run({ type: "setKeyRule", ...key, change: { minimum: 0 } });
   if (value !== 0) bench.run(add(value));
   return bench;
 }
@@ -122,9 +122,9 @@ describe("a reply that describes the counter", () => {
   test("is the same after changes by others and after a restart, and the plain request has the plain reply", () => {
     const bench = stock(5);
     const first = once(bench, add(1), described);
-    expect(first).toEqual(["6", ["6", "3-1", "0", null, "-1", "0", null], "0"]);
+    expect(first).toEqual(["6", ["6", "3-1", "0", null, "-1"], "0"]);
     bench.run(add(1));
-    const again = ["6", ["6", "3-1", "0", null, "-1", "0", null], "1"];
+    const again = ["6", ["6", "3-1", "0", null, "-1"], "1"];
     expect(once(bench, add(1), described)).toEqual(again);
     expect(once(bench, add(1))).toBe("6");
     const copy = new CounterMachine();
@@ -137,11 +137,11 @@ describe("a reply that describes the counter", () => {
     const bench = stock(5);
     once(bench, add(1));
     bench.run(add(1));
-    expect(once(bench, add(1), described)).toEqual(["6", ["7", "4-1", "0", null, "-1", "0", null], "1"]);
+    expect(once(bench, add(1), described)).toEqual(["6", ["7", "4-1", "0", null, "-1"], "1"]);
   });
 
   test("a refusal stays a refusal", () => {
     expect(once(stock(0), add(-1), described)).toBe("OUT_OF_BOUNDS");
-    expect(once(stock(0), set("ifAbsent"), described)).toBe(null);
+    expect(once(stock(1), set("ifAbsent"), described)).toBe(null);
   });
 });

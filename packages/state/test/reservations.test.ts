@@ -1,4 +1,6 @@
 /** Tests that an addition reserved by a transaction narrows the bounds of its counter, and affects no other key. */
+import { packKeyRule } from "@quipu/tables/rules/key-rule";
+import { ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import { ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { HashSum } from "@quipu/tables/common/hash";
@@ -19,7 +21,7 @@ test("sums go beyond 64 bits and come back exactly, each towards its own end", (
   const counters = store();
   const key = bytes("a");
   const id = create(counters, key);
-  counters.setBound(id, maximumEnd, 100);
+  counters.setValue(counters.ensure(ruleDatabaseOf(0), key), packKeyRule({ maximum: 100 }));
   const deltas: Int64[] = [7, int64Max, int64Max, -3, int64Min];
   for (const delta of deltas) counters.reserve(0, key, delta, 1);
   expect([counters.limit(id, minimumEnd), counters.limit(id, maximumEnd)]).toEqual([3, int64Min]);
@@ -27,7 +29,6 @@ test("sums go beyond 64 bits and come back exactly, each towards its own end", (
   expect([counters.limit(id, maximumEnd), counters.bound(id, maximumEnd)]).toEqual([93, 100]);
   for (const delta of [7, -3, int64Min]) counters.reserve(0, key, delta, -1);
   expect([counters.limit(id, minimumEnd), counters.limit(id, maximumEnd)]).toEqual([null, 100]);
-  counters.setBound(id, maximumEnd, null);
   expect(counters.isLimitedItself(id)).toBe(false);
 });
 

@@ -22,13 +22,11 @@ const adopt = (version: number, rules: Rules): Operation => ({
   database: null,
   list: listOf(version, rules),
 });
-const bound = (key: string, minimum: Int64 | "clear" | "rule", force = false): Operation => ({
-  type: "bound",
+const bound = (key: string, minimum: Int64 | null | "rule"): Operation => ({
+  type: "setKeyRule",
   database: 0,
   key: bytes(key),
-  minimum,
-  maximum: "keep",
-  force,
+  change: { minimum },
 });
 const remove = (key: string): Operation => ({ type: "delete", database: 0, keys: [bytes(key)] });
 const rename = (key: string, target: string): Operation => ({
@@ -114,21 +112,21 @@ test("a counter is never created outside, also if 0 is outside", () => {
   ]);
 });
 
-test("Q.BOUND is an exception at one end, which goes with the counter, and RULE returns to the rule", () => {
+test("Q.BOUND is an exception at one end, which outlives the counter, and RULE returns to the rule", () => {
   const bench = benchWith({ "stock:": { minimum: 0, maximum: 9 } });
-  expect(bench.run(bound("stock:1", -2))).toEqual(["-2", "9"]);
+  expect(bench.run(bound("stock:1", -2))).toEqual(["-2", "9", "0", null]);
   expect(bench.run(add("stock:1", -2))).toBe("-2");
-  expect(bench.run(bound("stock:1", "rule"))).toBe("BOUND_EXCLUDES_VALUE");
-  expect(bench.run(bound("stock:1", "clear"))).toEqual([null, "9"]);
+  expect(bench.run(bound("stock:1", null))).toEqual([null, "9", "-2", null]);
   expect(bench.run(add("stock:1", -5))).toBe("-7");
   // The exception outlives a change of the rule.
   bench.run(adopt(2, { "stock:": { minimum: 1, maximum: 9 } }));
   expect(bench.run(add("stock:1", -1))).toBe("-8");
-  expect(bench.run(bound("stock:1", "rule", true))).toEqual(["1", "9"]);
+  expect(bench.run(bound("stock:1", "rule"))).toEqual(["1", "9", "-8", null]);
   expect(bench.run(add("stock:1", -1))).toBe("OUT_OF_BOUNDS");
-  bench.run(bound("stock:2", "clear"));
+  bench.run(bound("stock:2", null));
+  bench.run(add("stock:2", 1));
   bench.run(remove("stock:2"));
-  expect(bench.run(add("stock:2", -1))).toBe("OUT_OF_BOUNDS");
+  expect(bench.run(add("stock:2", -1))).toBe("-1");
 });
 
 test("what can be taken of a counter that does not exist follows from its rule", () => {
@@ -136,14 +134,6 @@ test("what can be taken of a counter that does not exist follows from its rule",
   const available = (): Plain => bench.read({ type: "available", database: 0, keys: ["preorder:1", "a"].map(bytes) });
   expect([available(), bench.run(add("preorder:1", -101))]).toEqual([["100", "0"], "OUT_OF_BOUNDS"]);
   expect([bench.run(add("preorder:1", -100)), available()]).toEqual(["-100", ["0", "0"]]);
-});
-
-test("a bound that was cleared before there was a rule is no exception from it", () => {
-  const bench = new Bench();
-  bench.run(bound("stock:1", -3));
-  bench.run(bound("stock:1", "clear"));
-  bench.run(adopt(1, { "stock:": { minimum: 0 } }));
-  expect(bench.run(add("stock:1", -1))).toBe("OUT_OF_BOUNDS");
 });
 
 test("what holds for a key, and from which rule", () => {

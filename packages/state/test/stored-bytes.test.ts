@@ -66,7 +66,7 @@ test("nothing that creates a key or grows a value goes past the limit; everythin
   const key = bytes("new");
   const expected = { type: "absent" } as const;
   expect(bench.run({ type: "compareAndSet", database: 0, key, expected, value: 1 })).toBe("OVERLOADED");
-  expect(bench.run({ type: "bound", database: 0, key, minimum: 0, maximum: "keep", force: false })).toBe("OVERLOADED");
+  expect(bench.run({ type: "setKeyRule", database: 0, key, change: { minimum: 0 } })).toBe("OVERLOADED");
   expect(bench.run({ type: "addDecimal", database: 0, key: bytes("n"), increment: bytes("0.25") })).toBe("OVERLOADED");
   expect(once(bench, "long id", add("new"))).toBe("OVERLOADED");
   for (let index = 0; index < 3; index++) bench.builder.add(0, key, 0, key.length, 1);

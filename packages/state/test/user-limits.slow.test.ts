@@ -337,7 +337,7 @@ describe("a user that has exhausted a resource", () => {
 
   /** Returns the command that a RENAME from another shard applies here. */
   const arrival = (key: string, value: string): Command => {
-    return { type: "putEntry", ...at(key), value: bytesOf(value), minimum: null, maximum: null, expiresAtMs: -1 };
+    return { type: "putEntry", ...at(key), value: bytesOf(value), expiresAtMs: -1 };
   };
   const longer = (key: string): Command => {
     return { type: "rename", ...at(key), target: bytesOf(key.padEnd(100, "x")), ifAbsent: false };

@@ -111,9 +111,8 @@ describe("WARN ABOVE 90%", () => {
       "stock:1 901 above 900",
       "stock:1 950 above 900",
     ]);
-    const own = { minimum: "keep", maximum: 10, force: true } as const;
     bench.run(set("stock:2", "1"));
-    bench.run({ type: "bound", database: 0, key: bytes("stock:2"), ...own });
+    bench.run({ type: "setKeyRule", database: 0, key: bytes("stock:2"), change: { maximum: 10 } });
     bench.run(set("stock:2", "10"));
     expect(bench.machine.warnings.afterRecord(bench.lsn - 1).map(shown)).toEqual(["stock:2 10 above 9"]);
   });

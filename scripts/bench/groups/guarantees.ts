@@ -11,7 +11,7 @@ export async function benchmarkBounds({ quipu, pairs, scale }: SingleServers): P
     quipu.port,
     keys,
     (index) => `Q.BOUND bounded:${String(index).padStart(12, "0")} MIN 0 MAX 1000000000000\r\n`,
-    3,
+    5,
   );
   for (const spreadOver of [1, keys]) {
     const load = (prefix: string): string[] => {

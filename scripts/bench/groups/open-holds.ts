@@ -48,7 +48,7 @@ export function benchmarkOpenHolds(): void {
  * Creates a state machine. Returns a function that applies one record to it and returns the milliseconds that this
  * took.
  */
-function measuredMachine(): (operations: Iterable<Operation>) => number {
+export function measuredMachine(): (operations: Iterable<Operation>) => number {
   const machine = new CounterMachine();
   let number = 0;
   return (operations) => {
@@ -77,7 +77,7 @@ function holdOf(number: number, encoder: InstanceType<typeof TextEncoder>): Oper
   };
 }
 
-function usedBytes(): number {
+export function usedBytes(): number {
   setFlagsFromString("--expose-gc");
   (runInNewContext("gc") as () => void)();
   const { heapUsed, external } = process.memoryUsage();

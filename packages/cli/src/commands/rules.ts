@@ -1,4 +1,5 @@
-/** `quipu rules …`: lists the rules for key prefixes, and applies rules from a file. */
+/** `quipu rules …`: lists the rules for key prefixes, and applies rules from a file; manages the rules for single keys. */
+import type { KeyRuleDocument, KeyRuleList } from "quipudb/http/key-rules";
 import { readFile } from "node:fs/promises";
 import { QuipuError } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
@@ -21,7 +22,7 @@ interface ApplyOptions extends CommonOptions {
 
 export function rulesCommand(): Command {
   return new Command("rules")
-    .description("show and change the rules for key prefixes")
+    .description("show and change the rules for key prefixes and for single keys")
     .addHelpText(
       "after",
       `
@@ -39,10 +40,16 @@ A file of rules:
 Examples:
   quipu rules apply rules.yaml --dry-run         # shows what would change
   quipu rules apply rules.yaml --prune stock:    # deletes rules for stock: that are not in the file
-  quipu rules list`,
+  quipu rules list
+  quipu rules set api:42 --max 500 --from 2027-01-17    # for this one key
+  quipu rules keys api:`,
     )
     .addCommand(applyCommand())
-    .addCommand(listCommand());
+    .addCommand(listCommand())
+    .addCommand(setCommand())
+    .addCommand(getCommand())
+    .addCommand(deleteCommand())
+    .addCommand(keysCommand());
 }
 
 function common(name: string, description: string): Command {
@@ -72,13 +79,78 @@ function applyCommand(): Command {
 }
 
 function listCommand(): Command {
-  return common("list", "list the rules")
+  return common("list", "list the rules of prefixes")
     .argument("[PREFIX]", "only rules whose prefix begins with this", "")
     .action(async (prefix: string, { endpoint, output, database }: CommonOptions) => {
       const query = new URLSearchParams({ database: String(database), prefix });
       const list = await askNode<RuleListReply>(endpoint, "GET", `/v1/rules?${query.toString()}`);
       printResult(output, list, () => describeList(list));
     });
+}
+
+const pathOf = (key: string, database: number): string =>
+  `/v1/key-rules/${encodeURIComponent(key)}?database=${database}`;
+
+type Bounds = Readonly<Record<"min" | "max" | "value" | "windowEndsAtMs", string | null>>;
+
+function setCommand(): Command {
+  return common("set", "change the rule of one key; what is used stays")
+    .argument("<KEY>", "the whole key")
+    .option("--min <NUMBER>", "lowest value")
+    .option("--max <NUMBER>", "highest value")
+    .option("--warn-below <LIMIT>", "warn below this number, or this part of the maximum such as 10%")
+    .option("--warn-above <LIMIT>", "warn above this")
+    .option("--from <DAY>", "a day on which a window begins, such as 2027-01-17; the present window ends as before")
+    .addHelpText("after", '\n"rule" leaves a property to the prefix again; "none" switches a bound or a warning off.')
+    .action(async (key: string, options: CommonOptions & Omit<KeyRuleDocument, "key">) => {
+      const { endpoint, output, database, min, max, warnBelow, warnAbove, from } = options;
+      const now = await askNode<Bounds>(endpoint, "PATCH", pathOf(key, database), {
+        min,
+        max,
+        warnBelow,
+        warnAbove,
+        from,
+      });
+      const end = now.windowEndsAtMs === null ? "" : ` until ${new Date(Number(now.windowEndsAtMs)).toISOString()}`;
+      printResult(output, now, () => `min: ${now.min ?? "none"}, max: ${now.max ?? "none"}, value: ${now.value}${end}`);
+    });
+}
+
+function getCommand(): Command {
+  return common("get", "show the rule of one key")
+    .argument("<KEY>", "the whole key")
+    .action(async (key: string, { endpoint, output, database }: CommonOptions) => {
+      const rule = await askNode<KeyRuleDocument>(endpoint, "GET", pathOf(key, database));
+      printResult(output, rule, () => describeKeyRule(rule));
+    });
+}
+
+function deleteCommand(): Command {
+  return common("delete", "delete the rule of one key")
+    .argument("<KEY>", "the whole key")
+    .action(async (key: string, { endpoint, output, database }: CommonOptions) => {
+      const reply = await askNode<{ readonly deleted: boolean }>(endpoint, "DELETE", pathOf(key, database));
+      printResult(output, reply, () => (reply.deleted ? "deleted" : `${quoted(key)} has no rule of its own`));
+    });
+}
+
+function keysCommand(): Command {
+  return common("keys", "list the rules of single keys, in no order; as JSON, one document for each")
+    .argument("[PREFIX]", "only keys that begin with this", "")
+    .action(async (prefix: string, { endpoint, output, database }: CommonOptions) => {
+      const query = new URLSearchParams({ database: String(database), prefix, limit: "1000" });
+      for (;;) {
+        const { rules, cursor } = await askNode<KeyRuleList>(endpoint, "GET", `/v1/key-rules?${query.toString()}`);
+        for (const rule of rules) printResult(output, rule, () => describeKeyRule(rule));
+        if (cursor === null) return;
+        query.set("cursor", cursor);
+      }
+    });
+}
+
+function describeKeyRule({ key, ...properties }: KeyRuleDocument): string {
+  const shown = Object.entries(properties).map(([name, value]) => `${name}: ${value ?? "none"}`);
+  return `${quoted(key)} ${shown.join(", ")}`;
 }
 
 async function readText(file: string): Promise<string> {

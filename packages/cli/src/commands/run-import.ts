@@ -174,7 +174,7 @@ async function compareFile(file: string, format: FileFormat, options: ImportComm
     const stores: ComparedStores = { quipu: (keys) => reader.read(keys), expiryToleranceMs: 0 };
     let page: BoundedEntry[] = [];
     for await (const record of readRecords({ file, format, onBytes }, report)) {
-      if ("rule" in record) continue;
+      if ("properties" in record) continue;
       page.push(record);
       if (page.length < linesPerPage) continue;
       await comparePage(result, page, stores);

@@ -222,7 +222,8 @@ function userNotes(restored: readonly UserAccess[], later: readonly (readonly Us
         ),
       ),
     );
-  const rightsOf = ({ read, write, isAdmin }: UserAccess): string => JSON.stringify([read, write, isAdmin]);
+  const rightsOf = ({ read, write, rules, isAdmin }: UserAccess): string =>
+    JSON.stringify([read, write, rules, isAdmin]);
   const changes = [
     [since((_, last) => last === undefined), "were removed after this moment, and are back", "quipu user remove NAME"],
     [

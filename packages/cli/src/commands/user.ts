@@ -9,6 +9,7 @@ import { askNode, type NodeOptions, type OutputForm, printResult, withNodeOption
 interface AddOptions extends NodeOptions {
   readonly read?: readonly string[];
   readonly write?: readonly string[];
+  readonly rules?: readonly string[];
   readonly admin?: boolean;
 }
 
@@ -46,17 +47,31 @@ function addCommand(): Command {
       parsePrefixes,
     )
     .option("--write <PREFIXES>", "keys that the user may change and read", parsePrefixes)
+    .option(
+      "--rules <PREFIXES>",
+      "keys that the user may give rules of their own, such as a limit, and read",
+      parsePrefixes,
+    )
     .option("--admin", "the user may do everything, also change the cluster and its users")
-    .action(async (name: string, { endpoint, output, read = [], write = [], admin = false }: AddOptions) => {
-      if (read.length === 0 && write.length === 0 && !admin) {
-        throw new QuipuError("INVALID_ARGUMENT", `${name} would have no rights: give --read, --write or --admin`);
-      }
-      const rights = { read, write, isAdmin: admin };
-      const { users } = await askNode<UserList>(endpoint, "GET", "/v1/users");
-      const before = describeList({ users: users.filter((user) => user.name === name) });
-      const answer = await askNode<UserToken>(endpoint, "PUT", pathOf(name), rights);
-      printToken(output, answer, `the rights of ${name} are replaced; the token stays the same. They were:\n${before}`);
-    });
+    .action(
+      async (name: string, { endpoint, output, read = [], write = [], rules = [], admin = false }: AddOptions) => {
+        if (read.length === 0 && write.length === 0 && rules.length === 0 && !admin) {
+          throw new QuipuError(
+            "INVALID_ARGUMENT",
+            `${name} would have no rights: give --read, --write, --rules or --admin`,
+          );
+        }
+        const rights = { read, write, rules, isAdmin: admin };
+        const { users } = await askNode<UserList>(endpoint, "GET", "/v1/users");
+        const before = describeList({ users: users.filter((user) => user.name === name) });
+        const answer = await askNode<UserToken>(endpoint, "PUT", pathOf(name), rights);
+        printToken(
+          output,
+          answer,
+          `the rights of ${name} are replaced; the token stays the same. They were:\n${before}`,
+        );
+      },
+    );
 }
 
 function renewCommand(): Command {
@@ -197,11 +212,12 @@ function describeList({ users }: UserList): string {
       { title: "user" },
       { title: "reads" },
       { title: "writes" },
+      { title: "rules" },
       { title: "admin" },
       { title: "tokens", align: "right" },
     ],
-    users.map(({ name, read, write, isAdmin, tokens }) => [
-      ...[name, show([...read, ...write]), show(write)],
+    users.map(({ name, read, write, rules, isAdmin, tokens }) => [
+      ...[name, show([...new Set([...read, ...write, ...rules])]), show(write), show(rules)],
       ...[isAdmin ? "yes" : "no", String(tokens)],
     ]),
   );

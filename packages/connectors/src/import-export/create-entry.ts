@@ -1,4 +1,5 @@
 /** Creates counters, strings and fields of hashes in Quipu, unless they exist, and replaces fields. */
+import { decodeUtf8 } from "@quipu/protocol";
 import { QuipuError } from "@quipu/core";
 import type { Bulk, Client, CommandWords } from "quipudb-client";
 import { type Entry, integerOf, isEqual } from "./entry.ts";
@@ -62,24 +63,27 @@ async function createByAdding(target: Target, entry: Entry): Promise<Result> {
   }
 }
 
-/** Creates an entry together with its own bounds, which are exceptions from the rules. */
+/** Creates an entry together with the bounds of its key's own rule. */
 export async function createBounded(target: Target, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
   const { key, value, min, max } = entry;
-  const result = await create(target, entry, overwrites);
+  let result = await create(target, entry, overwrites);
   if (min === null && max === null) return result;
-  const words = [...(min === null ? [] : ["MIN", min]), ...(max === null ? [] : ["MAX", max])];
+  const setBounds = (lowest: string | null, highest: string | null): Promise<unknown> =>
+    target.run([
+      "Q.BOUND",
+      key,
+      ...(lowest === null ? [] : ["MIN", lowest]),
+      ...(highest === null ? [] : ["MAX", highest]),
+    ]);
   try {
-    if (typeof result === "string") {
-      await target.run(["Q.BOUND", key, ...words, "FORCE"]);
-      return result;
+    if (typeof result !== "string") {
+      if (result.next === "left alone" || integerOf(value) === undefined) return result;
+      // The prefix excludes the value, or the key's own limit is below what is used. For a moment, it is the limit.
+      await setBounds(min && decodeUtf8(value), max && decodeUtf8(value));
+      result = await create(target, entry, overwrites);
     }
-    if (result.next === "left alone") return result;
-    // The rule excludes the value, but the counter's own bounds allow it. So set the bounds first, which creates the
-    // counter with 0.
-    await target.run(["Q.BOUND", key, ...words, "FORCE"]);
-    await target.run(["Q.CAS", key, "0", value]);
-    if (entry.expiresAtMs !== null) await target.run(expiryWords(entry));
-    return "created";
+    await setBounds(min, max);
+    return result;
   } catch (error) {
     return refused(entry, error);
   }

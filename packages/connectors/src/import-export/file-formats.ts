@@ -5,7 +5,7 @@ import { int64Parse, QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8, utf8Length } from "@quipu/protocol";
 import { z } from "zod";
 import { keyBytesMax, stringBytesMax } from "./limits.ts";
-import type { BoundedEntry } from "./quipu-reader.ts";
+import type { BoundedEntry, KeyRuleRecord } from "./quipu-reader.ts";
 
 // The content of one line of a file: a counter, a string, a field of a hash, or a rule. Both formats have the same
 // fields, and `quipu export` writes them as `quipu import` reads them.
@@ -16,7 +16,7 @@ export interface RuleRecord {
   readonly properties: string;
 }
 
-export type FileRecord = BoundedEntry | RuleRecord;
+export type FileRecord = BoundedEntry | RuleRecord | KeyRuleRecord;
 
 const fieldNames = ["key", "value", "expiresAtMs", "min", "max", "field"] as const;
 type FieldName = (typeof fieldNames)[number];
@@ -230,6 +230,10 @@ const text = z.union([z.string(), z.int().transform(String)], {
 const bytes = z.base64();
 
 const ruleSchema = z.strictObject({ rule: z.string(), properties: z.string() });
+const keyRuleSchema = z.union([
+  z.strictObject({ key: z.string(), properties: z.string() }),
+  z.strictObject({ keyBase64: bytes, properties: z.string() }),
+]);
 const entrySchema = z.object({
   key: z.string().optional(),
   field: z.string().optional(),
@@ -251,6 +255,11 @@ export function readJsonLine(line: string): FileRecord {
     throw new LineProblem(`not JSON: ${(error as Error).message}`);
   }
   if (typeof document === "object" && document !== null && "rule" in document) return checked(ruleSchema, document);
+  if (typeof document === "object" && document !== null && "properties" in document && !("value" in document)) {
+    const rule = checked(keyRuleSchema, document);
+    const key = "key" in rule ? bytesOf(rule.key, keyBytesMax, "key") : Buffer.from(rule.keyBase64, "base64");
+    return { key, properties: rule.properties };
+  }
   const { keyBase64, fieldBase64, valueBase64, expiresAtMs, min, max, ...rest } = checked(entrySchema, document);
   const entry = entryFrom({
     key: keyBase64 === undefined ? rest.key : "",
@@ -285,6 +294,10 @@ export function writeJsonLine({ key, field, value, expiresAtMs, min, max }: Boun
     ...(min === null ? {} : { min }),
     ...(max === null ? {} : { max }),
   })}\n`;
+}
+
+export function writeKeyRuleLine({ key, properties }: KeyRuleRecord): string {
+  return `${JSON.stringify({ ...(isText(key) ? { key: decodeUtf8(key) } : { keyBase64: base64(key) }), properties })}\n`;
 }
 
 function base64(value: Uint8Array): string {

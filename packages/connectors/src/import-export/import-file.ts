@@ -1,4 +1,5 @@
 /** Imports a CSV or JSON lines file as a stream. Unusable lines are reported, and the others are imported. */
+import { decodeUtf8 } from "@quipu/protocol";
 import { QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
@@ -6,7 +7,7 @@ import { hasEnded } from "./make-changes.ts";
 import { createBounded, createField, isField, type Target } from "./create-entry.ts";
 import { CsvReader, type FileRecord, LineProblem, readJsonLine, readLines } from "./file-formats.ts";
 import { changesOpenMax, weightOf } from "./limits.ts";
-import type { BoundedEntry } from "./quipu-reader.ts";
+import type { BoundedEntry, KeyRuleRecord } from "./quipu-reader.ts";
 import { Report } from "./report.ts";
 
 /** The reason reported for expired entries. They may mean that the file has seconds instead of milliseconds. */
@@ -83,13 +84,23 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
       (error: unknown) => window.fail(error),
     );
   };
+  // The SDK keeps the order of the changes of a key, so a counter that follows gets the window of its rule.
+  const setKeyRule = async ({ key, properties }: KeyRuleRecord): Promise<void> => {
+    if (!window.hasRoom) await window.room();
+    window.enter(1);
+    target.run(["Q.BOUND", key, ...properties.split(" ")]).then(
+      () => window.leave(1),
+      (error: unknown) => window.fail(errorOfRule(decodeUtf8(key), error)),
+    );
+  };
   for await (const record of readRecords(options, report)) {
-    if ("rule" in record) {
-      await target.setRule(record.rule, record.properties).catch((error: unknown) => {
-        if (!(error instanceof QuipuError)) throw error;
-        const text = `cannot set the rule for ${record.rule}: ${error.message}`;
-        throw new QuipuError(error.code, text, { outcome: error.outcome, cause: error });
-      });
+    if ("properties" in record) {
+      if ("key" in record) await setKeyRule(record);
+      else {
+        await target.setRule(record.rule, record.properties).catch((error: unknown) => {
+          throw errorOfRule(record.rule, error);
+        });
+      }
       report.rules += 1;
       continue;
     }
@@ -100,4 +111,12 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
   }
   await window.empty();
   return report;
+}
+
+function errorOfRule(name: string, error: unknown): unknown {
+  if (!(error instanceof QuipuError)) return error;
+  return new QuipuError(error.code, `cannot set the rule for ${name}: ${error.message}`, {
+    outcome: error.outcome,
+    cause: error,
+  });
 }

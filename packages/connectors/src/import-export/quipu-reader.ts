@@ -10,12 +10,18 @@ const keysPerPage = 1000;
 const searchedKeysMax = 10_000;
 
 /**
- * An entry with its own bounds, which `Q.BOUND` sets as exceptions from the rules. "NONE" means no bound, although the
- * rule has one.
+ * An entry with the bounds of its key's own rule. "NONE" means no bound, although the
+ * prefix has one.
  */
 export interface BoundedEntry extends Entry {
   readonly min: string | null;
   readonly max: string | null;
+}
+
+/** The rule for one key. `properties` are words of `Q.RULE SET key EXACT`. */
+export interface KeyRuleRecord {
+  readonly key: Uint8Array;
+  readonly properties: string;
 }
 
 export class QuipuReader {
@@ -63,21 +69,36 @@ export class QuipuReader {
    * different hashes. An entry that exists the whole time appears exactly once.
    */
   async *pages(prefix: string): AsyncGenerator<readonly BoundedEntry[], void, undefined> {
+    for await (const keys of this.#scan(["SCAN"], prefix)) {
+      const { entries, hashes } = await this.#describe(keys);
+      yield entries;
+      for await (const fields of readHashes(this.#hashes, hashes)) {
+        yield fields.map((entry) => ({ ...entry, min: null, max: null }));
+      }
+    }
+  }
+
+  /** Reads the rules of the single keys that begin with `prefix`, whether they exist or not. */
+  async *keyRules(prefix: string): AsyncGenerator<readonly KeyRuleRecord[], void, undefined> {
+    for await (const keys of this.#scan(["Q.RULE", "SCAN"], prefix)) {
+      const replies = await this.#ask(keys, [["Q.RULE", "GET"]]);
+      yield keys.flatMap((key, index) => {
+        const properties = replyText(replies[1 + index] ?? null);
+        return properties === undefined ? [] : [{ key, properties }];
+      });
+    }
+  }
+
+  async *#scan(command: readonly string[], prefix: string): AsyncGenerator<readonly Uint8Array[], void, undefined> {
     let cursor = "0";
     let count = keysPerPage;
     do {
       const pattern = prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];
       const [next = null, keys = null] = itemsOf(
-        await this.#link.run("SCAN", cursor, ...pattern, "COUNT", String(count)),
+        await this.#link.run(...command, cursor, ...pattern, "COUNT", String(count)),
       );
       const found = itemsOf(keys).filter((key) => key instanceof Uint8Array);
-      if (found.length > 0) {
-        const { entries, hashes } = await this.#describe(found);
-        yield entries;
-        for await (const fields of readHashes(this.#hashes, hashes)) {
-          yield fields.map((entry) => ({ ...entry, min: null, max: null }));
-        }
-      }
+      if (found.length > 0) yield found;
       count = found.length < keysPerPage / 2 ? Math.min(searchedKeysMax, count * 2) : keysPerPage;
       cursor = replyText(next) ?? "0";
     } while (cursor !== "0");
@@ -119,7 +140,7 @@ export class QuipuReader {
       const entry = entryOf(key, replies, index);
       const lines = itemsOf(replies[1 + keys.length + index] ?? null).map(itemsOf);
       const own = (property: string): string | null => {
-        // A property without a prefix belongs to the counter itself, not to a rule.
+        // A property without a prefix belongs to the key's own rule.
         const line = lines.find(([name = null, , prefix]) => replyText(name) === property && prefix === null);
         return replyText(line?.[1] ?? null) ?? null;
       };

@@ -35,7 +35,7 @@ export function truthOfFile(options: ReadOptions): Truth {
       const report = new Report();
       for await (const record of readRecords(options, report)) {
         checkLines(options.file, report);
-        if ("rule" in record) continue;
+        if ("properties" in record) continue;
         const key = decodeUtf8(record.key);
         if (record.field !== undefined)
           throw unusable(options.file, `${key} is a hash, and only counters are compared`);

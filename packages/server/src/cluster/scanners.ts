@@ -32,7 +32,10 @@ export class Scanners {
     const pattern = "pattern" in operation ? operation.pattern : null;
     // With a hash tag, a client may ask only one master.
     if (pattern?.includes(openingBrace) === true) return;
-    const listing = crc32(pattern ?? "", crc32(operation.type));
+    const listing = crc32(
+      pattern ?? "",
+      crc32("of" in operation && operation.of === "rule" ? "rules" : operation.type),
+    );
     scanner.hasRepeated ||= scanner.listings.has(listing);
     if (scanner.listings.size < listingsMax) scanner.listings.add(listing);
   }

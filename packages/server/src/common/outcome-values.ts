@@ -128,8 +128,8 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return grantText(detail);
     case "usedGrant":
       return `the grant ${shown(detail.id)} was made already, with the amount ${detail.granted}; use a new id for a new payment`;
-    case "ruledBound":
-      return `only admins may set a bound of ${shown(detail.key)} past that of its rule; see Q.RULE SHOW`;
+    case "crossedBounds":
+      return `the minimum ${detail.minimum} would be above the maximum ${detail.maximum}; see Q.RULE SHOW`;
     case "forbiddenHold":
       return `${shown(detail.id)} holds counters that this user may not change`;
     case "spreadHold":

@@ -49,8 +49,8 @@ import {
   type RouteSchema,
 } from "./route.ts";
 
-const positionText = z.string().describe("The record in the log that this reply reflects");
-const shard = z.number().int().describe("The shard that answered");
+export const positionText: z.ZodString = z.string().describe("The record in the log that this reply reflects");
+export const shard: z.ZodNumber = z.number().int().describe("The shard that answered");
 const versionText = z.string().describe("Where the value was last changed, as lsn-index; also the ETag");
 
 /** The query of routes that also work on a field of a hash. */
@@ -91,23 +91,6 @@ const addWithinBody = z.strictObject({
   onlyIfNoExpiry: z.boolean().default(false).describe("Set the expiry only if the counter has none"),
 });
 
-const bound = z
-  .union([int64Text, z.literal("rule")])
-  .nullable()
-  .optional();
-
-const boundChoices =
-  "null removes this bound, and rule returns to that of the rule for such counters; if it is missing, the bound stays. Only admins may go past the rule";
-
-const boundsBody = z.strictObject({
-  min: bound.describe(`The lowest value. ${boundChoices}`),
-  max: bound.describe(`The highest value. ${boundChoices}`),
-  force: z
-    .boolean()
-    .default(false)
-    .describe("Set the bounds even if the present value is outside. Then it can only change towards them"),
-});
-
 const expiryConditions = { none: "NX", some: "XX", later: "GT", earlier: "LT" } as const;
 
 const onlyIf = z
@@ -132,7 +115,15 @@ const readBody = z.strictObject({
   keys: z.array(z.string().min(1)).min(1).max(readKeysMax),
 });
 
-const listQuery = z.strictObject({
+interface ListQuery {
+  readonly database: number;
+  readonly prefix: string;
+  readonly contains: string;
+  readonly cursor?: string | undefined;
+  readonly limit: number;
+}
+
+export const listQuery: z.ZodType<ListQuery> = z.strictObject({
   database,
   prefix: z.string().default("").describe("What the keys begin with"),
   contains: z.string().default("").describe("What the keys have somewhere after the prefix"),
@@ -180,16 +171,6 @@ const addedWithinReply = z
     applied: int64Text.describe("How much was added. 0: nothing, because the result would be outside min and max"),
   })
   .meta({ id: "AddedWithin" });
-
-const boundsReply = z
-  .object({
-    key: z.string(),
-    min: int64Text.nullable().describe("Lower bound"),
-    max: int64Text.nullable().describe("Upper bound"),
-    shard,
-    position: positionText,
-  })
-  .meta({ id: "Bounds" });
 
 const whetherChangedReply = z
   .object({
@@ -342,7 +323,7 @@ export const counterRoutes: readonly Route[] = [
     method: "DELETE",
     url: "/v1/counters/:key",
     operationId: "deleteCounter",
-    summary: "Delete a counter with its bounds and expiry",
+    summary: "Delete a counter; the rule of its key stays",
     querystring: fieldQuery,
     reply: deleteReply,
     plan: planDelete,
@@ -369,27 +350,9 @@ export const counterRoutes: readonly Route[] = [
     },
   }),
   changeRoute({
-    url: "/v1/counters/:key(.+)::bound",
-    operationId: "boundCounter",
-    summary: "Set or remove the bounds of a counter; one that does not exist is created with the value 0",
-    body: boundsBody,
-    reply: boundsReply,
-    plan: ({ database, key }, { min, max, force }) =>
-      planCommand(database, [
-        ...["Q.BOUND", key],
-        ...(min === undefined ? [] : ["MIN", min ?? "NONE"]),
-        ...(max === undefined ? [] : ["MAX", max ?? "NONE"]),
-        ...(force ? ["FORCE"] : []),
-      ]),
-    answer({ place, outcome }) {
-      const { min, max } = fieldsOf("bound", outcome);
-      return { ...place, min: integerText(min), max: integerText(max) };
-    },
-  }),
-  changeRoute({
     url: "/v1/counters/:key(.+)::expire",
     operationId: "expireCounter",
-    summary: "Set when a counter expires; it is deleted then, with its bounds",
+    summary: "Set when a counter expires; it is deleted then",
     body: expireBody,
     reply: whetherChangedReply,
     plan: ({ database, key }, body) =>
@@ -411,7 +374,7 @@ export const counterRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/counters/:key(.+)::rename",
     operationId: "renameCounter",
-    summary: "Rename a counter, with its bounds and expiry",
+    summary: "Rename a counter, with its expiry; rules stay with their keys",
     params: keyParameters,
     body: renameBody,
     reply: whetherChangedReply,
@@ -495,18 +458,21 @@ interface CounterChange extends Changed {
   readonly reply: FastifyReply;
 }
 
-type KeyQuery = z.infer<typeof fieldQuery>;
+interface KeyQuery {
+  readonly database: number;
+  readonly field?: string | undefined;
+}
 
 interface ChangeRoute<Body, Reply> extends Omit<RouteSchema<unknown, KeyQuery, Body, Reply>, "method" | "params"> {
   /** The default is POST. */
-  readonly method?: "PUT" | "DELETE";
+  readonly method?: "PUT" | "PATCH" | "DELETE";
   readonly plan: (name: CounterName, body: Body) => Plan;
   /** Converts the result of the change to the body of the reply. */
   readonly answer: (change: CounterChange, body: Body) => Frozen<NoInfer<Reply>>;
 }
 
 /** Returns a route that changes the counter in its path, with preconditions, a fence and an idempotency key. */
-function changeRoute<Body, Reply>({ plan, answer, ...schema }: ChangeRoute<Body, Reply>): Route {
+export function changeRoute<Body, Reply>({ plan, answer, ...schema }: ChangeRoute<Body, Reply>): Route {
   return route<{ readonly key: string }, KeyQuery, Body, Reply>({
     ...{ method: "POST", params: keyParameters, querystring: databaseQuery, headers: changeHeaders, ...schema },
     async handle({ params, query, body, headers, handler, reply }) {
@@ -645,10 +611,18 @@ async function readAmounts(
 /** The maximum number of scans for one page, so that a request ends soon even if few keys match. */
 const scansMax = 16;
 
-async function readPage(
+async function readPage(handler: RequestHandler, query: ListQuery): Promise<z.infer<typeof listReply>> {
+  const { keys, cursor } = await scanKeys(handler, query);
+  const counters = await Promise.all(keys.map((key) => readListed(handler, query.database, key)));
+  return { counters: counters.filter((counter) => counter !== undefined), cursor };
+}
+
+/** Finds the keys of one page of a list. */
+export async function scanKeys(
   handler: RequestHandler,
-  { database, prefix, contains, cursor, limit }: z.infer<typeof listQuery>,
-): Promise<z.infer<typeof listReply>> {
+  { database, prefix, contains, cursor, limit }: ListQuery,
+  kind: { readonly of?: "rule" } = {},
+): Promise<{ readonly keys: readonly Uint8Array[]; readonly cursor: string | null }> {
   const wanted = prefixPattern(prefix) + (contains === "" ? "" : prefixPattern(contains));
   const pattern = wanted === "*" ? null : encodeText(wanted);
   const keys: Uint8Array[] = [];
@@ -658,15 +632,14 @@ async function readPage(
     // Estimate how many keys to scan from the share that has matched so far.
     const count = Math.min(scanCountMax, Math.ceil(((limit - keys.length) * (checked + 1)) / (keys.length + 1)));
     checked += count;
-    const { outcome } = await readNow(handler, { type: "scan", database, cursor: next, count, pattern });
+    const { outcome } = await readNow(handler, { type: "scan", database, cursor: next, count, pattern, ...kind });
     const { cursor: end, keys: found } = fieldsOf("scan", outcome);
     if (end?.type !== "integer" || found?.type !== "array") throw unexpected(outcome);
     for (const item of found.items) if (item.type === "bytes") keys.push(item.value);
     next = Number(end.value);
     if (next === 0) break;
   }
-  const counters = await Promise.all(keys.map((key) => readListed(handler, database, key)));
-  return { counters: counters.filter((counter) => counter !== undefined), cursor: next === 0 ? null : String(next) };
+  return { keys, cursor: next === 0 ? null : String(next) };
 }
 
 /**

@@ -1,4 +1,5 @@
 /** The HTTP server: counters, status and metrics on one port. */
+import { keyRuleRoutes } from "./key-rules.ts";
 import type { AddressInfo } from "node:net";
 import type { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
@@ -65,7 +66,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
   addRoutes(application, options, "transactions", transactionRoutes);
   registerStatus(application, options.status, options.metrics, options.watched);
   addRoutes(application, options, "node", clusterRoutes);
-  addRoutes(application, options, "rules", ruleRoutes);
+  addRoutes(application, options, "rules", [...ruleRoutes, ...keyRuleRoutes]);
   addRoutes(application, options, "users", userRoutes);
   addRoutes(application, options, "node", openTransactionRoutes);
   registerBackup(application, options.backup);

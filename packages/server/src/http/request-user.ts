@@ -23,7 +23,7 @@ export const openPaths: ReadonlySet<string> = new Set(["/healthz", "/readyz", "/
 export const pagePaths: ReadonlySet<string> = new Set(["/", "/page.js", "/page.css"]);
 
 /** Matches the routes whose commands the user's request handler checks key by key. */
-const onKeys = / \/v1\/(?:counters|holds|locks)\b/;
+const onKeys = / \/v1\/(?:counters|key-rules|holds|locks)\b/;
 
 /**
  * The routes for Redis commands written as a path, such as `/incr/visits`. No command has a digit in its name, so `/v1`

@@ -16,6 +16,7 @@ const prefixes = z
 const rights = {
   read: prefixes.default([]),
   write: prefixes.default([]).describe("Key prefixes that the user may change, and read"),
+  rules: prefixes.default([]).describe("Prefixes of the keys that the user may give rules of their own, and read"),
   isAdmin: z.boolean().default(false).describe("May do everything"),
 };
 const limits = userLimitsSchema.describe("Those that an admin has set; connections and readers count on each node");
@@ -48,6 +49,7 @@ const listSchema = z
         name: z.string(),
         read: z.array(z.string()),
         write: z.array(z.string()),
+        rules: z.array(z.string()),
         isAdmin: z.boolean(),
         limits,
         exhausted,

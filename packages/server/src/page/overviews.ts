@@ -166,7 +166,13 @@ export class Overviews {
     const status = this.#status;
     invariant(status !== undefined, "a page is read before the first tick");
     return {
-      user: { name: user.name, isAdmin: user.isAdmin, read: user.rights.read, write: user.rights.write },
+      user: {
+        name: user.name,
+        isAdmin: user.isAdmin,
+        read: user.rights.read,
+        write: user.rights.write,
+        rules: user.rights.rules ?? [],
+      },
       health: healthSection(status),
       cluster: clusterSection(status),
       backup: backupSection(status),

@@ -2,6 +2,7 @@
 import { type Int64, int64Format } from "@quipu/core";
 import {
   isWarningLevel,
+  type KeyRuleChange,
   retentionMsMax,
   type RuleProperties,
   type WarningLevel,
@@ -136,10 +137,58 @@ export function readRuleWords(args: CommandArguments, from: number, nowMs: numbe
       properties[word.name] = isOff ? null : word.read(args, index);
     }
   }
-  if (Object.keys(properties).length === 0) {
-    throw new Refusal(`ERR the rule says nothing; name what it sets: ${rulePropertySyntax}`);
-  }
+  if (Object.keys(properties).length === 0) throw sayingNothing(rulePropertySyntax);
   return { properties: properties as RuleProperties, window: windowWords, force };
+}
+
+export function sayingNothing(syntax: string): Refusal {
+  return new Refusal(`ERR the rule says nothing; name what it sets: ${syntax}`);
+}
+
+export const keyRuleSyntax: string = `[MIN minimum] [MAX maximum] ${warningSyntax} [FROM day]`;
+
+/** Parses a change of the rule for one key, from index `from` on. `RULE` leaves a property to the prefixes again. */
+export function readKeyRuleWords(args: CommandArguments, from: number): KeyRuleChange {
+  const change: KeyRuleChange = {};
+  for (let index = from; index < args.length;) {
+    const { given, next } = keyPropertyAt(args, index);
+    if (Object.keys(given).some((name) => name in change))
+      throw new Refusal(`ERR ${keywordAt(args, index)} comes twice`);
+    Object.assign(change, given);
+    index = next;
+  }
+  return change;
+}
+
+function keyPropertyAt(
+  args: CommandArguments,
+  index: number,
+): { readonly given: KeyRuleChange; readonly next: number } {
+  const keyword = keywordAt(args, index);
+  if (!["MIN", "MAX", "WARN", "FROM"].includes(keyword)) {
+    throw new Refusal(`ERR ${keyword} is not a property of the rule for one key; expected ${keyRuleSyntax}`);
+  }
+  const [word, next] = [keywordAt(args, requireOptionValue(args, index)), index + 2];
+  if (keyword === "FROM") return { given: { fromDay: word === "RULE" ? "rule" : dayAt(args, index + 1) }, next };
+  if (keyword === "WARN") {
+    const end = ends.find(([each]) => each === word);
+    const isReset = end !== undefined && keywordAt(args, requireOptionValue(args, index + 1)) === "RULE";
+    return isReset ? { given: { [end[1]]: "rule" }, next: next + 1 } : warningsAt(args, index);
+  }
+  const value = word === "RULE" ? "rule" : word === "NONE" ? null : int64At(args, index + 1);
+  return { given: keyword === "MIN" ? { minimum: value } : { maximum: value }, next };
+}
+
+function dayAt(args: CommandArguments, index: number): number {
+  const text = textAt(args, index);
+  const ms = parseDate(`${text}T00:00`);
+  if (ms !== undefined && ms >= 0) return ms / dayMs;
+  throw new Refusal(`ERR FROM takes a day from 1970 on, such as 2027-01-17, or RULE, and not ${text}`);
+}
+
+/** Formats a day that is counted from 1970-01-01. */
+export function dayText(day: number): string {
+  return new Date(day * dayMs).toISOString().slice(0, 10);
 }
 
 /** Parses `EVERY window [ZONE zone] [FROM date]` at `index`. `next` is the index after it. */
@@ -163,6 +212,7 @@ export function windowOf(words: WindowWords, nowMs: number): Window {
 }
 
 function unknownWord(keyword: string): Refusal {
+  if (keyword === "EXACT") return new Refusal("ERR EXACT stands right behind the key");
   const belongsToEvery = keyword === "ZONE" || keyword === "FROM";
   if (belongsToEvery) return new Refusal(`ERR ${keyword} stands behind EVERY, as in: EVERY day ZONE Europe/Berlin`);
   return new Refusal(`ERR ${keyword} is not a property of a rule; expected ${rulePropertySyntax}`);

@@ -15,6 +15,7 @@ import {
   type Command,
   eachKey,
   firstFieldDatabase,
+  isEmptyRule,
   isRead,
   isSlotChange,
   isStep,
@@ -25,20 +26,35 @@ import {
 } from "@quipu/state";
 import type { User } from "./rights.ts";
 
-// A request handler that keeps users other than admins from lifting the rules. Their `Q.BOUND` may only narrow what a
-// counter's rule allows, even inside transactions, batches and idempotent requests. The state machine does the check,
-// because rules can change.
+/** The handler of a user who may write all keys. That does not include their rules. */
+class RuleGuardHandler extends DelegatingHandler {
+  readonly #user: User;
 
-export class RuleGuardHandler extends DelegatingHandler {
+  constructor(handler: RequestHandler, user: User) {
+    super(handler);
+    this.#user = user;
+  }
+
   override submit(caller: Caller, tag: number, request: HandlerRequest): void {
-    super.submit(caller, tag, withinRules(request));
+    if (request.type === "write") {
+      for (const operation of operationsOf(request.command)) {
+        const error = refusalOfOperation(this.#user, operation);
+        if (error !== undefined) return refuse(caller, tag, error);
+      }
+    }
+    super.submit(caller, tag, request);
   }
 }
 
-/** Marks all `bound` operations of a request, so that they may not exceed the rules. */
-function withinRules(request: HandlerRequest): HandlerRequest {
-  if (request.type !== "write" || !operationsOf(request.command).some(({ type }) => type === "bound")) return request;
-  return withOperations(request, (each) => (each.type === "bound" ? { ...each, withinRule: true } : each));
+function refuse(caller: Caller, tag: number, error: QuipuError): void {
+  if (caller.refuse === undefined) caller.fail(tag, error);
+  else caller.refuse(tag, error);
+  caller.flush();
+}
+
+/** True if the operation needs the right to set the rule of its key, instead of the right to write. */
+export function changesRule(operation: Operation): boolean {
+  return operation.type === "deleteKeyRule" || (operation.type === "setKeyRule" && !isEmptyRule(operation.change));
 }
 
 /** Returns the request with `change` applied to each operation, wherever it is nested in the command. */
@@ -130,16 +146,16 @@ const none = new Uint8Array(0);
 export function authorizingHandler(handler: RequestHandler, user: User): RequestHandler {
   const owned = ownerHandler(handler, user);
   if (user.isAdmin) return owned;
-  return user.reachesAllKeys ? new RuleGuardHandler(owned) : new AuthorizingHandler(owned, user);
+  return user.reachesAllKeys ? new RuleGuardHandler(owned, user) : new AuthorizingHandler(owned, user);
 }
 
 /** Returns the error if the user may not run the operation, and undefined otherwise. */
 export function refusalOfOperation(user: User, operation: Operation): QuipuError | undefined {
-  if (user.reachesAllKeys || mayRun(user, operation)) return undefined;
+  if ((user.reachesAllKeys && !changesRule(operation)) || mayRun(user, operation)) return undefined;
   return new QuipuError("NOT_PERMITTED", refusalText(user, forbiddenKeyOf(user, operation)));
 }
 
-class AuthorizingHandler extends RuleGuardHandler {
+class AuthorizingHandler extends DelegatingHandler {
   readonly #handler: RequestHandler;
   readonly #user: User;
 
@@ -151,10 +167,7 @@ class AuthorizingHandler extends RuleGuardHandler {
 
   override submit(caller: Caller, tag: number, request: HandlerRequest): void {
     if (this.#isAllowed(request)) return super.submit(caller, tag, this.#toHandler(request));
-    const error = new QuipuError("NOT_PERMITTED", this.#refusalOf(request));
-    if (caller.refuse === undefined) caller.fail(tag, error);
-    else caller.refuse(tag, error);
-    caller.flush();
+    refuse(caller, tag, new QuipuError("NOT_PERMITTED", this.#refusalOf(request)));
   }
 
   /**
@@ -250,15 +263,14 @@ class AuthorizingHandler extends RuleGuardHandler {
 
 function mayRun(user: User, operation: Operation): boolean {
   if (bringsScript(operation)) return user.isWriter;
-  const isReading = isRead(operation);
+  const need = needOf(operation);
   let isAllowed = true;
   const isOnKeys = eachKey(operation, (database, name) => {
-    const key = clientKeyOf(database, name);
-    isAllowed &&= isReading ? user.mayRead(key) : user.mayWrite(key);
+    isAllowed &&= hasRight(user, need, clientKeyOf(database, name));
   });
   if (isOnKeys) return isAllowed;
   if (operation.type === "knownScripts") return true;
-  if (!isReading) return user.mayWrite(none);
+  if (need !== "read") return user.mayWrite(none);
   if (operation.type === "listRules") return user.mayRead(operation.prefix);
   // With a counter, the list shows no amounts of other counters.
   if (operation.type === "holdsList") return user.mayRead(operation.counter ?? none);
@@ -266,16 +278,26 @@ function mayRun(user: User, operation: Operation): boolean {
 }
 
 interface ForbiddenKey {
-  readonly need: "read" | "change";
+  readonly need: "read" | "change" | "change the rule of";
   readonly key: Uint8Array;
 }
 
+function needOf(operation: Operation): ForbiddenKey["need"] {
+  if (changesRule(operation)) return "change the rule of";
+  return isRead(operation) || operation.type === "setKeyRule" ? "read" : "change";
+}
+
+function hasRight(user: User, need: ForbiddenKey["need"], key: Uint8Array): boolean {
+  if (need === "read") return user.mayRead(key);
+  return need === "change" ? user.mayWrite(key) : user.maySetRule(key);
+}
+
 function forbiddenKeyOf(user: User, operation: Operation): ForbiddenKey | undefined {
-  const need = isRead(operation) ? "read" : "change";
+  const need = needOf(operation);
   let first: ForbiddenKey | undefined;
   eachKey(operation, (database, name) => {
     const key = clientKeyOf(database, name);
-    if (need === "read" ? !user.mayRead(key) : !user.mayWrite(key)) first ??= { need, key };
+    if (!hasRight(user, need, key)) first ??= { need, key };
   });
   return first;
 }

@@ -109,5 +109,5 @@ class LimitCheck {
 }
 
 function termsOf(list: readonly ListedUser[]): string {
-  return JSON.stringify(list.map(({ name, write, isAdmin, limits }) => [name, write, isAdmin, limits]));
+  return JSON.stringify(list.map(({ name, write, rules, isAdmin, limits }) => [name, write, rules, isAdmin, limits]));
 }

@@ -1,4 +1,4 @@
-/** The rights of a user: to read and write keys with certain prefixes, and to administer the cluster. */
+/** The rights of a user: to read, write and set the rules of keys with certain prefixes, and to administer the cluster. */
 import { encodeUtf8 } from "@quipu/protocol";
 import { resourceBits, senderOf, type StateResource } from "@quipu/state";
 import type { UserLimits } from "../common/user-limits.ts";
@@ -10,6 +10,8 @@ export interface Rights {
   readonly read: readonly string[];
   /** The prefixes of the keys that the user may change and read. */
   readonly write: readonly string[];
+  /** The prefixes of the keys that the user may give rules of their own, and read. Default: none. */
+  readonly rules?: readonly string[];
   /** True if the user may access everything: all keys, the server's settings, the cluster's nodes, and other users. */
   readonly isAdmin: boolean;
 }
@@ -41,6 +43,7 @@ export class User {
   /** Sessions that were issued up to this log time are refused. 0 if none were ended. */
   readonly sessionsEndedAtMs: number;
   readonly #read: readonly Uint8Array[];
+  readonly #rules: readonly Uint8Array[];
   readonly #write: readonly Uint8Array[];
 
   constructor(
@@ -57,7 +60,8 @@ export class User {
     this.sender = tokenHash === undefined ? undefined : senderOf(name, exhausted);
     this.owner = tokenHash === undefined || name === adminName ? undefined : name;
     this.#write = rights.write.map(encodeUtf8);
-    this.#read = [...rights.read.map(encodeUtf8), ...this.#write];
+    this.#rules = (rights.rules ?? []).map(encodeUtf8);
+    this.#read = this.readable.map(encodeUtf8);
   }
 
   get isAdmin(): boolean {
@@ -66,10 +70,10 @@ export class User {
 
   /** The prefixes of the keys that the user may read. */
   get readable(): readonly string[] {
-    return [...this.rights.read, ...this.rights.write];
+    return [...new Set([...this.rights.read, ...this.rights.write, ...(this.rights.rules ?? [])])];
   }
 
-  /** True if no key is forbidden. */
+  /** True if the user may read and write every key. */
   get reachesAllKeys(): boolean {
     return this.isAdmin || this.rights.write.includes("");
   }
@@ -91,6 +95,10 @@ export class User {
     return this.isAdmin || beginsWithOne(this.#read, bytes, start, end);
   }
 
+  maySetRule(key: Uint8Array): boolean {
+    return this.isAdmin || beginsWithOne(this.#rules, key, 0, key.length);
+  }
+
   mayWrite(bytes: Uint8Array, start = 0, end: number = bytes.length): boolean {
     return this.isAdmin || beginsWithOne(this.#write, bytes, start, end);
   }
@@ -109,7 +117,7 @@ function beginsWith(bytes: Uint8Array, start: number, end: number, prefix: Uint8
 }
 
 export function haveSameRights({ rights: left }: User, { rights: right }: User): boolean {
-  const text = ({ isAdmin, read, write }: Rights): string => JSON.stringify([isAdmin, read, write]);
+  const text = ({ isAdmin, read, write, rules }: Rights): string => JSON.stringify([isAdmin, read, write, rules]);
   return text(left) === text(right);
 }
 

@@ -112,8 +112,11 @@ export async function measureUsers(
   limits: PoolLimits,
   resources: readonly StateResource[],
 ): Promise<readonly MeasuredUser[]> {
-  const counted = users.map(({ name, isAdmin, write }): CountedUser => {
-    return { name, prefixes: resources.some(isByPrefix) ? (isAdmin ? [""] : write).map(encodeUtf8) : [] };
+  const counted = users.map(({ name, isAdmin, write, rules }): CountedUser => {
+    return {
+      name,
+      prefixes: resources.some(isByPrefix) ? (isAdmin ? [""] : [...write, ...rules]).map(encodeUtf8) : [],
+    };
   });
   const bits = resources.reduce((all, resource) => all | resourceBits[resource], 0);
   const shards = (await searchAllShards(port, { type: "usage", users: counted, resources: bits })).map(
@@ -163,7 +166,7 @@ export function mayBeExhausted(
   const totals = totalsOf(port, resource);
   const sum = totals.reduce((all, each) => all + each, 0);
   if (users.some((user) => sum >= (user.limits[resource] ?? Infinity))) return true;
-  const someHaveShares = users.some((user) => hasShare(user) && user.write.length > 0);
+  const someHaveShares = users.some((user) => hasShare(user) && user.write.length + user.rules.length > 0);
   if (someHaveShares && fillsMachines(port, limits, resource, sum)) return true;
   return someHaveShares && totals.some((each) => !isWithinShare(each, each, limits[pools[resource].max]));
 }

@@ -17,6 +17,7 @@ import { UserConnections } from "./user-connections.ts";
 
 export interface ListedUser extends Rights, Limited {
   readonly name: string;
+  readonly rules: readonly string[];
   /** The number of valid tokens. */
   readonly tokens: number;
 }
@@ -42,6 +43,7 @@ const storedUser = z.object({
   name: z.string(),
   read: z.array(z.string()),
   write: z.array(z.string()),
+  rules: z.array(z.string()).default([]),
   isAdmin: z.boolean(),
   /** The SHA-256 of each token in hexadecimal, with the newest last. */
   tokenHashes: z.array(z.string()),
@@ -216,7 +218,13 @@ export class Users {
         // A removed user may have had this name, and its sessions must not carry over.
         sessionsEndedAtMs: this.#afterAllSessionsMs(),
       };
-      const next = { ...kept, read: [...rights.read], write: [...rights.write], isAdmin: rights.isAdmin };
+      const next = {
+        ...kept,
+        read: [...rights.read],
+        write: [...rights.write],
+        rules: [...(rights.rules ?? [])],
+        isAdmin: rights.isAdmin,
+      };
       return [...users.filter((user) => user.name !== name), next].toSorted(byName);
     });
     return isNew ? token : undefined;

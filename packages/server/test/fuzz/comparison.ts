@@ -68,7 +68,10 @@ export function differingKey(
 ): readonly [ours: string, theirs: string] | undefined {
   const byName = (keys: readonly StoredKey[]): Map<string, StoredKey> =>
     new Map(
-      keys.map((each) => [`${each.database} ${each.key.length} ${each.key} ${each.field?.length} ${each.field}`, each]),
+      keys.map((each) => [
+        `${each.database} ${each.isRule} ${each.key.length} ${each.key} ${each.field?.length} ${each.field}`,
+        each,
+      ]),
     );
   const [left, right] = [byName(ours), byName(theirs)];
   const describe = (key: StoredKey | undefined): string =>
@@ -79,7 +82,7 @@ export function differingKey(
     const isSame =
       one !== undefined &&
       other !== undefined &&
-      (["value", "minimum", "maximum", "held"] as const).every((property) => one[property] === other[property]) &&
+      (["value", "held"] as const).every((property) => one[property] === other[property]) &&
       Math.abs(one.expiresAtMs - other.expiresAtMs) <= toleranceMs;
     if (!isSame) return [describe(one), describe(other)];
   }

@@ -66,7 +66,7 @@ export class RedisPeer {
       const [database, key, field = null, value = null, expiresAtMs] = items.map(({ type, text }) =>
         type === "_" ? null : text,
       );
-      const unbounded = { minimum: null, maximum: null, held: "0" };
+      const unbounded = { isRule: false, held: "0" };
       return {
         database: Number(database),
         key: key ?? "",

@@ -20,7 +20,7 @@ export function busyRecord(number: number): Uint8Array {
   const commands: readonly Command[] = [
     add,
     { ...set, returnPrevious: false, expiry },
-    { type: "bound", database: 0, key, minimum: -1_000_000, maximum: "clear", force: true },
+    { type: "setKeyRule", database: 0, key, change: { minimum: -1_000_000, maximum: null } },
     { type: "delete", database: 0, keys: [text(`counter ${(number * 7) % 17}`)] },
     {
       type: "session",

@@ -110,11 +110,9 @@ function shareRename(operation: Variant<"rename">, probed: Probed, isOnOneShard:
   // The shard moves the value itself. Two operations here too, so that stored outcomes have the same places after a
   // split.
   if (isOnOneShard) return { operations: [{ type: "typeOf", database, key }, operation], reply };
-  const [value, , , , expiry, minimum, maximum] = itemsOf(description);
+  const [value, , , , expiry] = itemsOf(description);
   const entry = {
     value: value?.type === "bytes" ? value.value : (integerOf(value) ?? 0),
-    minimum: integerOf(minimum),
-    maximum: integerOf(maximum),
     expiresAtMs: numberOf(expiry),
   };
   return {

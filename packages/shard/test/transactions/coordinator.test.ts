@@ -133,7 +133,7 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     });
     const read: Operation = { type: "getMany", database: 0, keys: ["a", "b", "c", "d"].map(bytes) };
     for (const key of ["a", "c"]) {
-      const bound = { type: "bound", database: 0, key: bytes(key), minimum: "keep", maximum: 9, force: false } as const;
+      const bound = { type: "setKeyRule", database: 0, key: bytes(key), change: { maximum: 9 } } as const;
       expect(await world.run(bound)).toBe("[nil 9]");
     }
     const multi: TransactionCommand = {

@@ -59,7 +59,7 @@ export function compoundFrom(random: Random): Operation {
 /** Later, some values are refused because of these bounds. */
 export function boundFrom(random: Random): Operation {
   const maximum = 20 + random.below(60);
-  return { type: "bound", database, key: keyFrom(random), minimum: "keep", maximum, force: true };
+  return { type: "setKeyRule", database, key: keyFrom(random), change: { maximum } };
 }
 
 /** They run on KEYS[1]. The second fails half way, and the last has no keys. */

@@ -45,5 +45,6 @@ export const loneFailpoints: readonly (readonly [failpoint: ClusterFailpointSet,
   [{ counters: "snapshot-without-idempotency" }, "start-refused", checkpoints],
   [{ counters: "snapshot-without-rules" }, "start-refused", { ...checkpoints, changesRules: true }],
   [{ counters: "rules-ignore-absent-keys" }, "reply-differs", { changesRules: true }],
+  [{ counters: "counters-miss-new-key-rules" }, "reply-differs", { changesRules: true }],
   [{ counters: "counters-remember-old-rules" }, "reply-differs", { changesRules: true }],
 ];

@@ -1,14 +1,14 @@
 /**
  * Rules that change while clients write. Keys of the family `q` are quotas: they begin anew in every window, and
- * clients only add to them, set and read them.
+ * clients only add to them, set and read them, and give them limits and first days of their own.
  */
 import type { Random } from "@quipu/core";
 import type { Command, Operation, Rule, WriteOperation } from "@quipu/state";
 import { bytesOf } from "../text.ts";
 
 const quotaKeys = ["q0", "q1", "q2"] as const;
-/** The length of a quota's window: short, so that many end during a run. */
-const windowMs = 200;
+/** The length of a quota's window: short, so that many end during a run. It does not divide a day, so FROM moves it. */
+const windowMs = 210;
 const quota = 12;
 /**
  * The number of recent rule versions that are settled together. A shard refuses some lists, so its version may be
@@ -36,7 +36,15 @@ export class RuleWorkload {
     // A node sends this command after a change of the rules.
     if (kind === 1) return this.#settling();
     const on = { database: 0, key: bytesOf(quotaKeys[random.below(quotaKeys.length)] as string) } as const;
-    if (kind > 2) return { type: "add", ...on, delta: 1 + random.below(3) };
+    if (kind === 3) {
+      if (random.chance(1, 3)) return { type: "deleteKeyRule", ...on };
+      return {
+        type: "setKeyRule",
+        ...on,
+        change: { maximum: random.below(2 * quota), fromDay: 20_000 + random.below(7) },
+      };
+    }
+    if (kind > 3) return { type: "add", ...on, delta: 1 + random.below(3) };
     const value = bytesOf(String(random.below(quota + 2)));
     return { type: "set", ...on, value, condition: "always", returnPrevious: true, expiry: { type: "in", ms: 5 } };
   }

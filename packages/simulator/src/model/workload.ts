@@ -71,12 +71,10 @@ export class Workload {
     return Array.from({ length: boundedKeys }, (_, i) => ({
       key: `b${i}`,
       operation: {
-        type: "bound",
+        type: "setKeyRule",
         database: 0,
         key: bytesOf(`b${i}`),
-        minimum: 0,
-        maximum: boundedMaximum,
-        force: true,
+        change: { minimum: 0, maximum: boundedMaximum },
       },
     }));
   }
@@ -119,7 +117,9 @@ export class Workload {
       case 11:
         return { type: "persist", database, key };
       case 12:
-        return { type: "bound", database, key, minimum: -50, maximum: 50, force: random.chance(1, 2) };
+        return random.chance(1, 2)
+          ? { type: "deleteKeyRule", database, key }
+          : { type: "setKeyRule", database, key, change: { minimum: -50, maximum: 50 } };
       case 13:
         return this.#compareAndSet(database, key);
       case 14:

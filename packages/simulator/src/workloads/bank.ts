@@ -64,7 +64,7 @@ export class BankWorkload implements MixedWorkload {
   async open(): Promise<void> {
     const open = async (key: Uint8Array, number: number): Promise<void> => {
       const amount = { type: "add", database: 0, key, delta: openingBalance } as const;
-      const floor = { type: "bound", database: 0, key, minimum: 0, maximum: "keep", force: false } as const;
+      const floor = { type: "setKeyRule", database: 0, key, change: { minimum: 0 } } as const;
       const outcome = await this.#asker.askUntilKnown(`open${number}`, transaction("all", [amount, floor]));
       check(outcome.type === "array", "reply-differs", () => `an account was not opened: ${JSON.stringify(outcome)}`);
     };

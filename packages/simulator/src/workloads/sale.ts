@@ -45,7 +45,7 @@ export class SaleWorkload implements MixedWorkload {
     for (const [row, key] of this.#rows.entries()) {
       const operations = [
         { type: "add", database: 0, key, delta: seatsOfRow },
-        { type: "bound", database: 0, key, minimum: 0, maximum: seatsOfRow, force: false },
+        { type: "setKeyRule", database: 0, key, change: { minimum: 0, maximum: seatsOfRow } },
       ] as const;
       const outcome = await this.#asker.askUntilKnown(`row${row}`, transaction("all", operations));
       check(outcome.type === "array", "reply-differs", () => `a row was not opened: ${JSON.stringify(outcome)}`);

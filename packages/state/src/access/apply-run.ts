@@ -109,7 +109,7 @@ function ruleAt(
   return id >= 0 ? counters.ruleOf(id) : counters.rules.find(database, bytes, start, end);
 }
 
-/** Returns how many of `count` additions fit the rule, the key's own bounds and the reservations. */
+/** Returns how many of `count` additions fit the rule and the reservations. */
 function admittedWithin(
   { counters, failpoint }: State,
   rule: EffectiveRule,

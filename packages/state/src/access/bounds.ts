@@ -1,18 +1,12 @@
 /**
  * Checks the bounds of counters for every way to write one value.
  *
- * Bounds come from the counter itself or from its rule ({@link CounterStore.bound}); reservations narrow them ({@link
- * CounterStore.limit}). A value can be outside its bounds if they were forced on it; it may then only move towards
+ * Bounds come from the rules of the key and its prefixes ({@link CounterStore.bound}); reservations narrow them ({@link
+ * CounterStore.limit}). A value can be outside its bounds if they came later; it may then only move towards
  * them. A new counter is always within its bounds.
  */
 import type { ErrorCode, Int64 } from "@quipu/core";
-import {
-  type BoundEnd,
-  type CounterContent,
-  isUnbounded,
-  maximumEnd,
-  minimumEnd,
-} from "@quipu/tables/common/counter-entry";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
@@ -80,46 +74,11 @@ export function refusalOfWrite(state: State, name: KeyName, id: number, next: In
   );
 }
 
-/** True if a counter's own bound allows values that the rule does not. */
-export function goesPast(own: Int64, rule: EffectiveRule, end: BoundEnd): boolean {
-  const bound = effectiveBound(rule, end, null);
-  if (bound === null) return false;
-  return end === minimumEnd ? own < bound : own > bound;
-}
-
-/**
- * Returns the own bounds that an entry keeps when it moves to this key. A bound that goes past the key's rule is
- * dropped: such an exception belongs to one counter, and otherwise any user who may rename could move it to any
- * counter.
- */
-export function ownBoundsAt(
-  store: CounterStore,
-  { database, key }: KeyName,
-  { minimum, maximum }: Pick<CounterContent, "minimum" | "maximum">,
-): Pick<CounterContent, "minimum" | "maximum"> {
-  const rule = store.rules.find(database, key);
-  return {
-    minimum: minimum !== null && goesPast(minimum, rule, minimumEnd) ? null : minimum,
-    maximum: maximum !== null && goesPast(maximum, rule, maximumEnd) ? null : maximum,
-  };
-}
-
-/**
- * Returns the error code if a whole entry cannot move to this key, whose rule may differ from that of its old key;
- * otherwise null. The entry's own bounds are not checked, because its value may already have been outside them.
- */
+/** Returns the error code if a value cannot move to this key, whose rule may differ from that of its old key. */
 export function refusalOfEntry(
   store: CounterStore,
   { database, key }: KeyName,
-  { value, minimum, maximum }: Pick<CounterContent, "value" | "minimum" | "maximum">,
+  value: Int64 | Uint8Array,
 ): ErrorCode | null {
-  const rule = store.rules.find(database, key);
-  const atEnd = (own: Int64 | null, bound: Int64 | null): Int64 | null => (own === null ? bound : null);
-  return refusalOfNew({ minimum: atEnd(minimum, rule.minimum), maximum: atEnd(maximum, rule.maximum) }, value);
-}
-
-/** Returns the bound in force at one end, given the key's rule and its own bound `own`. Null if there is none. */
-export function effectiveBound(rule: EffectiveRule, end: BoundEnd, own: Int64 | null): Int64 | null {
-  if (own !== null) return isUnbounded(own, end) ? null : own;
-  return end === minimumEnd ? rule.minimum : rule.maximum;
+  return refusalOfNew(store.rules.find(database, key), value);
 }

@@ -3,7 +3,7 @@
  * journal, and `finish` redoes them. Nobody else changes the key in between, so redoing them cannot fail.
  */
 import { type CounterContent, hashValue } from "@quipu/tables/common/counter-entry";
-import { firstFieldDatabase, hashNameOf, isFieldDatabase, isLeftoverDatabase } from "@quipu/tables/common/field-name";
+import { firstFieldDatabase, hashNameOf, isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import { grantReceipt } from "@quipu/tables/holds/hold";
 import { keyOfReceipt } from "@quipu/tables/holds/receipt";
@@ -34,7 +34,7 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
     const name = { database, key: counters.key(id) };
     const exists = counters.isPresent(id) && !counters.fields.isLeft(id);
     const content = exists ? counters.content(id) : null;
-    const { entries, room } = under(isFieldDatabase(database) ? hashNameOf(name) : name);
+    const { entries, room } = under(database >= firstFieldDatabase ? hashNameOf(name) : name);
     entries.push({ database, key: name.key, wasRemoved: wasRemoved || !exists, content });
     const isNew = exists && before === null;
     room.keys += Number(isNew);
@@ -72,7 +72,7 @@ function textBytes(content: CounterContent | null): number {
 export function redoEntries(state: State, entries: readonly EntryChange[]): void {
   for (const change of entries) if (change.wasRemoved && !isOfField(change)) redoRemoval(state, change);
   for (const change of entries) if (change.wasRemoved && isOfField(change)) redoRemoval(state, change);
-  // Fields come first: the first field creates its hash, which then gets its expiry.
+  // Fields and the rule come first: the first field creates its hash, which then gets its expiry.
   for (const change of entries)
     if (change.content !== null && isOfField(change)) redoContent(state, change, change.content);
   for (const change of entries)

@@ -26,7 +26,7 @@ export const entrySteps = 40;
 export interface KeyImage {
   /** See {@link sizeOfKey}. Above {@link imagesBytesMax}, the image has no entries. */
   readonly bytes: number;
-  /** The key, and then its fields by name. Empty if it does not exist. Versions are left out. */
+  /** The key, its fields by name, and its own rule, as far as they exist. Versions are left out. */
   readonly entries: readonly EntryChange[];
   /** Amounts that reserve as much as all open holds on the key. Empty if it has none. */
   readonly held: readonly Int64[];
@@ -71,31 +71,34 @@ export function imageOf(state: State, name: KeyName): KeyImage {
   const rules = all.filter((rule) => rule.database === database && rule.prefix.every((byte, at) => key[at] === byte));
   const id = bytes > imagesBytesMax ? -1 : findForRead(state, database, key);
   const entries = id < 0 ? [] : entriesOf(state, id, bytes);
+  const ruleId = state.failpoint === "image-without-minimum" ? -1 : state.counters.keyRules.idOf(database, key);
+  if (ruleId >= 0) entries.push(entryOf(state, ruleId, null, -1));
   return { bytes, entries, held: heldOf(state, name), rules: { version, rules } };
 }
 
-function entriesOf(state: State, id: number, bytes: number): readonly EntryChange[] {
-  const { counters } = state;
+function entriesOf(state: State, id: number, bytes: number): EntryChange[] {
   const ids = fieldsOf(state, id);
   state.budget.spend((1 + ids.length) * entrySteps + (bytes >> 3));
-  const entryOf = (each: number, heldMark: Position | null, expiresAtMs: number): EntryChange => {
-    const [value, maximum] = [valueForRead(state, each), counters.ownBound(each, maximumEnd)];
-    const minimum = state.failpoint === "image-without-minimum" ? null : counters.ownBound(each, minimumEnd);
-    const content = {
-      value,
-      versionLsn: 0,
-      versionIndex: 0,
-      expiresAtMs,
-      minimum,
-      maximum,
-      heldMark,
-      warned: 0,
-      grants: grantsForRead(state, each),
-    };
-    return { database: counters.database(each), key: counters.key(each), wasRemoved: false, content };
+  const fields = ids
+    .map((each) => entryOf(state, each, null, -1))
+    .sort((left, right) => compareBytes(left.key, right.key));
+  return [entryOf(state, id, someMark, expiresAt(state, id)), ...fields];
+}
+
+function entryOf(state: State, id: number, heldMark: Position | null, expiresAtMs: number): EntryChange {
+  const { counters } = state;
+  const [value, keepsWindow] = [valueForRead(state, id), counters.keepsWindow(id) && expiresAtMs >= 0];
+  const content = {
+    value,
+    versionLsn: 0,
+    versionIndex: 0,
+    expiresAtMs,
+    keepsWindow,
+    heldMark,
+    warned: 0,
+    grants: grantsForRead(state, id),
   };
-  const fields = ids.map((each) => entryOf(each, null, -1)).sort((left, right) => compareBytes(left.key, right.key));
-  return [entryOf(id, someMark, expiresAt(state, id)), ...fields];
+  return { database: counters.database(id), key: counters.key(id), wasRemoved: false, content };
 }
 
 function heldOf({ counters }: State, { database, key }: KeyName): readonly Int64[] {

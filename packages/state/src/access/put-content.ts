@@ -1,21 +1,20 @@
-/** Writes whole entries, with bounds and expiry. */
-import { type CounterContent, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+/** Writes whole entries, with their expiry. */
+import type { CounterContent } from "@quipu/tables/common/counter-entry";
 import type { State } from "@quipu/tables/state";
 import { expiryOfNew } from "./windows.ts";
 
-/** Gives the key this value, bounds and expiry. Its version is the present position. */
+/** Gives the key this value and expiry. Its version is the present position. */
 export function putContent(
   state: State,
   database: number,
   key: Uint8Array,
-  content: Pick<CounterContent, "value" | "minimum" | "maximum" | "expiresAtMs">,
+  content: Pick<CounterContent, "value" | "expiresAtMs" | "keepsWindow">,
 ): void {
   const { counters } = state;
   const id = counters.ensure(database, key);
   counters.write(id, content.value, state.lsn, state.index);
-  counters.setBound(id, minimumEnd, content.minimum);
-  counters.setBound(id, maximumEnd, content.maximum);
   counters.setExpiry(id, content.expiresAtMs);
+  counters.setKeepsWindow(id, content.keepsWindow);
 }
 
 /**
@@ -26,9 +25,9 @@ export function putEntryIn(
   state: State,
   database: number,
   key: Uint8Array,
-  content: Parameters<typeof putContent>[3],
+  content: Pick<CounterContent, "value" | "expiresAtMs">,
 ): void {
-  putContent(state, database, key, content);
-  const id = state.counters.find(database, key);
+  const id = state.counters.ensure(database, key);
+  state.counters.write(id, content.value, state.lsn, state.index);
   state.counters.setExpiry(id, expiryOfNew(state, id, content.expiresAtMs));
 }

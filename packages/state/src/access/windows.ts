@@ -16,7 +16,8 @@ import type { State } from "@quipu/tables/state";
 export function expiryOfNew({ counters, logTimeMs }: State, id: number, otherwise: number): number {
   if (!counters.rules.hasWindows) return otherwise;
   const { times } = counters.ruleOf(id);
-  return times === null ? otherwise : times.at(logTimeMs).endMs;
+  if (times === null) return otherwise;
+  return counters.keepsWindow(id) ? counters.expiresAt(id) : times.at(logTimeMs).endMs;
 }
 
 /** Creates a key with value 0, in its window. `found` is the result of the lookup that must come just before. */

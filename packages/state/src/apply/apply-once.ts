@@ -79,7 +79,7 @@ function setTerms(state: State, retentionMs: number, bornAtMs: number, terms: nu
 function followRule(state: State, database: number, bytes: Uint8Array, start: number, end: number): void {
   const { rules } = state.counters;
   if (!rules.hasRetention || (head.terms & termForgetsRefusals) === 0) return;
-  const { retentionMs, refusalRetentionMs } = rules.find(database, bytes, start, end);
+  const { retentionMs, refusalRetentionMs } = rules.inherited(database, bytes, start, end);
   if (retentionMs !== null) head.retentionMs = retentionMs;
   if (refusalRetentionMs !== null) head.refusalMs = refusalRetentionMs;
 }

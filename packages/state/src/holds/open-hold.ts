@@ -18,7 +18,7 @@ import {
 import { endIn } from "@quipu/tables/holds/hold-ends";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
-import { effectiveBound, isOutside } from "../access/bounds.ts";
+import { isOutside } from "../access/bounds.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter, isInWindow } from "../access/windows.ts";
 import type { Hold } from "./commands.ts";
@@ -206,7 +206,8 @@ function upTo({ counters }: State, { database, key }: KeyName, id: number, wante
   const value = id >= 0 && counters.isPresent(id) ? counters.value(id) : 0;
   if (typeof value === "object") return wanted; // Refused, because it is not an integer.
   const end = wanted > 0 ? maximumEnd : minimumEnd;
-  const bound = id < 0 ? effectiveBound(counters.rules.find(database, key), end, null) : counters.limit(id, end);
+  const bound =
+    id < 0 ? counters.rules.find(database, key)[end === minimumEnd ? "minimum" : "maximum"] : counters.limit(id, end);
   const limit = bound ?? (end === maximumEnd ? int64Max : int64Min);
   const room = BigInt(limit) - BigInt(value);
   if (wanted > 0 ? room >= wanted : room <= wanted) return wanted;

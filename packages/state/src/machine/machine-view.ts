@@ -3,7 +3,7 @@ import { type Int64, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMerge, type SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
-import { databaseEnd } from "@quipu/tables/common/field-name";
+import { databaseEnd, ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { MachineLimits } from "@quipu/tables/common/limits";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
@@ -443,7 +443,8 @@ function statisticsOf(state: State): MachineStatistics {
   }
   let hidden = counters.databaseSize(systemDatabase);
   for (let database = 0; database < systemDatabase; database++)
-    hidden += counters.databaseSize(database) - state.keysIn(database);
+    hidden +=
+      counters.databaseSize(database) - state.keysIn(database) + counters.databaseSize(ruleDatabaseOf(database));
   return {
     keys: counters.size - hidden,
     keysWithExpiry: counters.expiry.size - departedExpiring,

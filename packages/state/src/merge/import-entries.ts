@@ -2,6 +2,7 @@
  * Adds the entries of a merge's source to the tables of its target, and removes them if the attempt fails
  * (docs/design/sharding.md#merges).
  */
+import { databaseEnd } from "@quipu/tables/common/field-name";
 import { ByteReader, DecodeError } from "@quipu/core";
 import { keySlot, type ShardMerge } from "@quipu/routing";
 import { isDatabase, systemDatabase } from "@quipu/tables/common/codec-fields";
@@ -145,9 +146,9 @@ export function discardImported(state: State): boolean {
     if (slot !== undefined && state.isImporting(slot)) warnings.drop(id);
   }
   let left = discardedMax;
-  for (let database = 0; database < systemDatabase; database++) {
+  for (let database = 0; database < databaseEnd; database++) {
     const lists = counters.slotLists(database);
-    if (lists === undefined) continue;
+    if (lists === undefined || database === systemDatabase) continue;
     for (const [first, last] of importing.sourceSlots.ranges)
       for (let slot = first; slot <= last && left > 0; slot++) left = discardList(state, lists, slot, left);
   }

@@ -1,10 +1,8 @@
-/** The operations on counters: additions, bounds, token buckets, and what a counter has available. */
+/** The operations on counters: additions, token buckets, and what a counter has available. */
 import {
   codec,
-  type Codec,
   DecodeError,
   type Int64,
-  int64Compare,
   int64FromBigInt,
   int64Max,
   int64Min,
@@ -21,7 +19,7 @@ import {
   keyFields,
   positionCodec,
 } from "@quipu/tables/common/codec-fields";
-import { type BoundEnd, maximumEnd, minimumEnd, unbounded } from "@quipu/tables/common/counter-entry";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { type KeyName, type Position, positionText, samePosition } from "@quipu/tables/common/keys";
 import {
   array,
@@ -42,12 +40,11 @@ import { opcodeRun, readRun, writeRun } from "@quipu/tables/common/run-layout";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import { type Grant, listGrants } from "@quipu/tables/counters/grants";
 import { amountHeld } from "@quipu/tables/counters/held-counters";
-import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { applyRun } from "../access/apply-run.ts";
-import { effectiveBound, goesPast, refusalOfWrite } from "../access/bounds.ts";
+import { refusalOfWrite } from "../access/bounds.ts";
 import { grantsForRead, valueForRead } from "../access/grant-ends.ts";
 import { refusalOfValue } from "../access/hold-refusal.ts";
 import { findForRead } from "../access/overdue.ts";
@@ -163,7 +160,7 @@ const byCodec = codec.union<AddWithin["by"]>("type", {
 /**
  * INCREX (Redis 8.8): array [new value, applied increment] | error. If the result is outside the given range or 64
  * bits, the outcome is [current, 0] and nothing changes; with SATURATE, the value moves to the end of the range.
- * Leaving the counter's own bounds is an error.
+ * Leaving the counter's bounds is an error.
  */
 export const addWithin: WriteKind<AddWithin> = {
   opcode: 17,
@@ -255,7 +252,7 @@ const expectationCodec = codec.union<Expectation>("type", {
 
 /**
  * Q.CAS, the SDK's compareAndSet, and HTTP's If-Match: array [1, new value] or [0, present value | nil] | error
- * (bounds). Keeps bounds and expiry.
+ * (bounds). Keeps the expiry.
  */
 export const compareAndSet: WriteKind<CompareAndSet> = {
   opcode: 26,
@@ -431,139 +428,12 @@ function later(left: bigint, right: bigint): bigint {
   return left > right ? left : right;
 }
 
-/** The change to one bound. "clear": no bound, even if the rule has one. "rule": use the rule's bound. */
-type Change = Int64 | "keep" | "clear" | "rule";
-
-export interface Bound extends KeyName {
-  readonly type: "bound";
-  readonly minimum: Change;
-  readonly maximum: Change;
-  readonly force: boolean;
-  /** Set if the user is not an admin, and so may only set bounds within those of the rule. */
-  readonly withinRule?: true;
-}
-
-/** Undefined means that a number follows. */
-const changeTag = codec.oneOf(["keep", "clear", undefined, "rule"]);
-
-const changeCodec: Codec<Change> = {
-  bytesMin: 1,
-  write(writer, change) {
-    changeTag.write(writer, typeof change === "string" ? change : undefined);
-    if (typeof change !== "string") writer.int64(change);
-  },
-  read: (reader) => changeTag.read(reader) ?? reader.int64(),
-};
-
-/** The two flags share a byte. */
-const boundCodec = codec.mapped(
-  codec.struct<
-    Omit<Bound, "type" | "force" | "withinRule"> & { readonly flags: Record<"force" | "withinRule", boolean> }
-  >({
-    ...keyFields,
-    minimum: changeCodec,
-    maximum: changeCodec,
-    flags: codec.bits(["force", "withinRule"]),
-  }),
-  (operation: Bound) => ({
-    ...operation,
-    flags: { force: operation.force, withinRule: operation.withinRule === true },
-  }),
-  ({ flags: { force, withinRule }, ...fields }): Bound => ({
-    type: "bound",
-    ...fields,
-    force,
-    ...(withinRule && { withinRule }),
-  }),
-);
-
-/**
- * Q.BOUND: sets, keeps or clears each end. array [min | nil, max | nil], the bounds in force afterwards | error
- * BOUND_EXCLUDES_VALUE unless `force`, NOT_PERMITTED past the rule with `withinRule`. A counter's own bound overrides
- * the rule until the counter is deleted. Creates the key with value 0 if it gets a bound of its own.
- */
-export const bound: WriteKind<Bound> = {
-  opcode: 25,
-  level: 1,
-  mode: "write",
-  keys: oneKey,
-  growsOnly: () => true,
-  encoding: boundCodec,
-  apply(state, operation) {
-    const { counters } = state;
-    const { database, key } = operation;
-    const tooLarge = state.refusalOfLength(key);
-    if (tooLarge !== null) return failure(tooLarge);
-    const found = counters.find(database, key);
-    const value = found < 0 ? 0 : counters.value(found);
-    if (typeof value === "object") return failure("NOT_AN_INTEGER");
-    const rule = counters.rules.find(database, key);
-    const { withinRule } = operation;
-    if (
-      withinRule === true &&
-      (isPast(operation.minimum, rule, minimumEnd) || isPast(operation.maximum, rule, maximumEnd))
-    )
-      return failure("NOT_PERMITTED", { type: "ruledBound", key: key.slice() });
-    const ownMinimum = ownAfter(
-      operation.minimum,
-      found < 0 ? null : counters.ownBound(found, minimumEnd),
-      rule,
-      minimumEnd,
-    );
-    const ownMaximum = ownAfter(
-      operation.maximum,
-      found < 0 ? null : counters.ownBound(found, maximumEnd),
-      rule,
-      maximumEnd,
-    );
-    const minimum = effectiveBound(rule, minimumEnd, ownMinimum);
-    const maximum = effectiveBound(rule, maximumEnd, ownMaximum);
-    const bounds = array(resultItems("bound", { min: integerOrNil(minimum), max: integerOrNil(maximum) }));
-    if (operation.minimum === "keep" && operation.maximum === "keep") return bounds;
-    if (minimum !== null && maximum !== null && int64Compare(minimum, maximum) > 0) return failure("INVALID_ARGUMENT");
-    // The held amounts must fit too.
-    const place = counters.lookup(database, key, 0, key.length);
-    const lowest = place < 0 ? value : withHeld(value, counters.held.sum(place, minimumEnd));
-    const highest = place < 0 ? value : withHeld(value, counters.held.sum(place, maximumEnd));
-    const isExcluded = (minimum !== null && lowest < minimum) || (maximum !== null && highest > maximum);
-    if (!operation.force && isExcluded) return failure("BOUND_EXCLUDES_VALUE");
-    if (found < 0 && ownMinimum === null && ownMaximum === null) return bounds;
-    if (found < 0 && state.refusalOfStoring(-1, database, key.length, 0) !== null) return failure("OVERLOADED");
-    const id = found >= 0 ? found : ensureCounter(state, database, key);
-    counters.setBound(id, minimumEnd, ownMinimum);
-    counters.setBound(id, maximumEnd, ownMaximum);
-    counters.setVersion(id, state.lsn, state.index);
-    return bounds;
-  },
-};
-
-function withHeld(value: Int64, held: Int64): number | bigint {
-  return held === 0 ? value : BigInt(value) + BigInt(held);
-}
-
-/** True if the counter could leave the bounds of its rule at this end. */
-function isPast(change: Change, rule: EffectiveRule, end: BoundEnd): boolean {
-  if (change === "keep" || change === "rule") return false;
-  return goesPast(change === "clear" ? (unbounded[end] as Int64) : change, rule, end);
-}
-
-/** Returns the counter's own bound after the change. Null if it has none, so that the rule applies. */
-function ownAfter(change: Change, present: Int64 | null, rule: EffectiveRule, end: BoundEnd): Int64 | null {
-  if (change === "keep") return present;
-  if (change === "rule") return null;
-  if (change !== "clear") return change;
-  // "No bound" is stored only to override a rule. Otherwise nothing is stored, so that a later rule applies to this
-  // counter too.
-  return effectiveBound(rule, end, null) === null ? null : (unbounded[end] as Int64);
-}
-
 export interface Describe extends KeyName {
   readonly type: "describe";
 }
 
 /**
- * Reads value, version, bounds and expiry at once: nil, or the result `describe` of `resultFields`. The own bounds are in
- * the form that `putEntry` takes.
+ * Reads value, version, bounds and expiry at once: nil, or the result `describe` of `resultFields`.
  */
 export const describe: ReadKind<Describe> = {
   opcode: 73,
@@ -587,8 +457,6 @@ function descriptionOf(state: State, id: number): ResultFields<"describe", Outco
     min: integerOrNil(counters.bound(id, minimumEnd)),
     max: integerOrNil(counters.bound(id, maximumEnd)),
     expiresAtMs: integer(expiresAt(state, id)),
-    ownMin: integerOrNil(counters.ownBound(id, minimumEnd)),
-    ownMax: integerOrNil(counters.ownBound(id, maximumEnd)),
   };
 }
 
@@ -693,7 +561,6 @@ export type CounterKind =
   | typeof addWithin
   | typeof compareAndSet
   | typeof throttle
-  | typeof bound
   | typeof describe
   | typeof available
   | typeof info;
@@ -704,7 +571,6 @@ export const counterKinds: Kinds<CounterKind> = {
   addWithin,
   compareAndSet,
   throttle,
-  bound,
   describe,
   available,
   info,

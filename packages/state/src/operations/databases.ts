@@ -1,4 +1,5 @@
 /** The operations on whole databases: counting, listing and flushing keys, and ending sessions. */
+import { ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import { codec, DecodeError, tableWalkSteps } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import {
@@ -72,12 +73,12 @@ export interface Scan {
   readonly cursor: number;
   readonly count: number;
   readonly pattern: Uint8Array | null;
-  /** If set, lists only hashes, or only counters and strings. */
-  readonly of?: "hash" | "string";
+  /** If set, lists only hashes, only counters and strings, or the keys that have rules, whether they exist or not. */
+  readonly of?: "hash" | "string" | "rule";
 }
 
 /** The values of `of`, by their tag in the encoding. 0 means all types. */
-const types: readonly Scan["of"][] = [undefined, "hash", "string"];
+const types: readonly Scan["of"][] = [undefined, "hash", "string", "rule"];
 
 /**
  * Total size of keys after which a SCAN stops, whatever its COUNT, so that long keys do not make its reply too long.
@@ -125,12 +126,13 @@ export const scan: ReadKind<Scan> = {
 const noPage = { ids: [], end: positionEnd };
 
 function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue {
-  const { database, cursor, pattern } = operation;
+  const { cursor, pattern, of } = operation;
+  const database = of === "rule" ? ruleDatabaseOf(operation.database) : operation.database;
   const lists = state.counters.slotLists(database);
   if (lists === undefined) return array([integer(0), array([])]);
   const count = Math.max(1, operation.count);
   const pageBytes = Math.min(bytesMax, pageBytesMax);
-  const search = new Search(state, pattern, bytesMax, operation.of);
+  const search = new Search(state, pattern, bytesMax, of === "rule" ? undefined : of);
   let slot = slotOfCursor(cursor);
   let position = positionOfCursor(cursor);
   while (slot < slotCount && search.keys < count) {
@@ -214,7 +216,7 @@ export const notedKeysMax = 10_000;
 const notedBytesMax = 16 * 1024 * 1024;
 
 /**
- * FLUSHDB, FLUSHALL (database null): ok. Data of the cluster itself stays.
+ * FLUSHDB, FLUSHALL (database null): ok. The rules of single keys go too. Data of the cluster itself stays.
  *
  * The keys are hidden at once, however many there are, and each replica removes them later
  * (docs/design/state-machine.md#flush).

@@ -1,7 +1,6 @@
 /** The operations on keys with any value: existence, expiry, deletion, renaming, size. */
-import { codec, type Codec, type Int64, int64Compare, int64Parse } from "@quipu/core";
-import { int64OrNull, keyFields, type TimedExpiry, timedExpiryCodec } from "@quipu/tables/common/codec-fields";
-import { isUnbounded, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { codec, type Codec, type Int64, int64Parse } from "@quipu/core";
+import { keyFields, type TimedExpiry, timedExpiryCodec } from "@quipu/tables/common/codec-fields";
 import { fieldOf } from "@quipu/tables/common/field-name";
 import { type KeyName, positionText } from "@quipu/tables/common/keys";
 import {
@@ -20,7 +19,7 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
-import { ownBoundsAt, refusalOfEntry } from "../access/bounds.ts";
+import { refusalOfEntry } from "../access/bounds.ts";
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
@@ -264,8 +263,8 @@ export interface Rename extends KeyName {
 }
 
 /**
- * RENAME: ok | error NOT_FOUND, HELD. RENAMENX (ifAbsent): integer 1, or 0 if `target` exists. Moves value, own bounds
- * and expiry, and replaces those of the target. The value must satisfy the rule of the target.
+ * RENAME: ok | error NOT_FOUND, HELD. RENAMENX (ifAbsent): integer 1, or 0 if `target` exists. Moves value and
+ * expiry; rules stay with their keys. The value must satisfy the rule of the target.
  */
 export const rename: WriteKind<Rename> = {
   opcode: 28,
@@ -297,9 +296,8 @@ export const rename: WriteKind<Rename> = {
     const newBytes = target.length - key.length - freedBytes;
     if (!state.exempt(exemptionsOfRename(state, target), () => state.hasRoomFor(newBytes)))
       return failure("OVERLOADED");
-    const present = counters.content(source);
-    const content = { ...present, ...ownBoundsAt(counters, { database, key: target }, present) };
-    const refusal = refusalOfEntry(counters, { database, key: target }, content);
+    const content = counters.content(source);
+    const refusal = refusalOfEntry(counters, { database, key: target }, content.value);
     if (refusal !== null) return failure(refusal);
     counters.remove(source, state.lsn, state.index);
     // Ended holds on the replaced counter must not affect the new one.
@@ -313,9 +311,6 @@ export const rename: WriteKind<Rename> = {
 export interface PutEntry extends KeyName {
   readonly type: "putEntry";
   readonly value: Int64 | Uint8Array;
-  /** The entry's own bounds. Null if the rule of the new key applies. */
-  readonly minimum: Int64 | null;
-  readonly maximum: Int64 | null;
   /** The absolute expiry time, or -1 if the entry does not expire. */
   readonly expiresAtMs: number;
 }
@@ -333,7 +328,7 @@ const valueCodec: Codec<PutEntry["value"]> = {
 
 /**
  * Writes a whole entry, as `describe` has returned it for another key: the second half of a RENAME over shards.
- * Replaces bounds and expiry too. If the expiry has passed, deletes the key. ok.
+ * Replaces the expiry too. If the expiry has passed, deletes the key. ok.
  */
 export const putEntry: WriteKind<PutEntry> = {
   opcode: 29,
@@ -343,22 +338,15 @@ export const putEntry: WriteKind<PutEntry> = {
   encoding: {
     ...keyFields,
     value: valueCodec,
-    minimum: int64OrNull,
-    maximum: int64OrNull,
     expiresAtMs: codec.safeInteger,
   },
   apply(state, operation) {
     const { counters } = state;
-    const { database, key, minimum, maximum, expiresAtMs } = operation;
+    const { database, key, expiresAtMs } = operation;
     const bytes = typeof operation.value === "object" ? operation.value : undefined;
     const tooLarge = state.refusalOfLength(key, bytes);
     if (tooLarge !== null) return failure(tooLarge);
     const value = bytes === undefined ? operation.value : storedForm(bytes);
-    const isBounded =
-      (minimum !== null && !isUnbounded(minimum, minimumEnd)) ||
-      (maximum !== null && !isUnbounded(maximum, maximumEnd));
-    if (typeof value === "object" && isBounded) return failure("INVALID_ARGUMENT");
-    if (minimum !== null && maximum !== null && int64Compare(minimum, maximum) > 0) return failure("INVALID_ARGUMENT");
     const present = counters.find(database, key);
     const held = refusalOfRemoval(counters, counters.lookup(database, key, 0, key.length));
     if (held !== undefined) return held;
@@ -367,14 +355,13 @@ export const putEntry: WriteKind<PutEntry> = {
       if (present >= 0) counters.remove(present, state.lsn, state.index);
       return ok;
     }
-    const own = ownBoundsAt(counters, operation, operation);
     const refusal =
-      refusalOfEntry(counters, operation, { value, ...own }) ??
+      refusalOfEntry(counters, operation, value) ??
       state.exempt(exemptionsOfRename(state, key), () => state.refusalOfStoring(present, database, key.length, value));
     if (refusal !== null) return failure(refusal);
     // Ended holds on the replaced counter must not affect the new one.
     if (present >= 0) counters.setHeldMark(present, null);
-    putEntryIn(state, database, key, { value, ...own, expiresAtMs: Math.max(-1, expiresAtMs) });
+    putEntryIn(state, database, key, { value, expiresAtMs: Math.max(-1, expiresAtMs) });
     return ok;
   },
 };

@@ -271,7 +271,7 @@ function hasWrongType(state: State, operation: Operation, { on, keys, mode }: An
 function mayOnlyGrow({ counters }: State, operation: Operation): boolean {
   let mayOnly = false;
   eachKey(operation, (database, key) => {
-    mayOnly ||= counters.rules.find(database, key).onlyUp;
+    mayOnly ||= counters.rules.inherited(database, key).onlyUp;
   });
   return mayOnly;
 }

@@ -1,5 +1,20 @@
 /** The operations on rules, and on the windows and warnings that follow from them. */
-import { codec, int64Format } from "@quipu/core";
+import { isWarningLevel } from "@quipu/tables/rules/warning-level";
+import { isInWindow } from "../access/windows.ts";
+import type { State } from "@quipu/tables/state";
+import { ruleDatabaseOf } from "@quipu/tables/common/field-name";
+import {
+  changedRule,
+  fromDayMax,
+  isEmptyRule,
+  type KeyRule,
+  type KeyRuleChange,
+  keyRuleCodec,
+  packKeyRule,
+  warns,
+  withKeyRule,
+} from "@quipu/tables/rules/key-rule";
+import { codec, int64Format, resultItems } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import {
   databaseCodec,
@@ -8,7 +23,6 @@ import {
   positionCodec,
   systemDatabase,
 } from "@quipu/tables/common/codec-fields";
-import { type BoundEnd, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import type { Database, KeyName, Position } from "@quipu/tables/common/keys";
 import {
   array,
@@ -25,8 +39,6 @@ import {
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { encodeRules, type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
 import { encodeWindow } from "@quipu/tables/rules/window";
-import { effectiveBound } from "../access/bounds.ts";
-import { findForRead } from "../access/overdue.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface AdoptRules {
@@ -87,6 +99,84 @@ export const listRules: ReadKind<ListRules> = {
   },
 };
 
+export interface SetKeyRule extends KeyName {
+  readonly type: "setKeyRule";
+  readonly change: KeyRuleChange;
+}
+
+/**
+ * Q.RULE SET … EXACT and Q.BOUND: changes the rule of one key, which need not exist. The result `keyRule` of
+ * `resultFields` | error INVALID_ARGUMENT, NOT_AN_INTEGER, OVERLOADED. The value stays, also outside the new bounds.
+ */
+export const setKeyRule: WriteKind<SetKeyRule> = {
+  opcode: 25,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: { ...keyFields, change: keyRuleCodec },
+  apply(state, operation) {
+    const { counters } = state;
+    const { database, key, change } = operation;
+    const tooLarge = state.refusalOfLength(key);
+    if (tooLarge !== null) return failure(tooLarge);
+    const id = counters.find(database, key);
+    const value = id < 0 ? 0 : counters.value(id);
+    if (typeof value === "object") return failure("NOT_AN_INTEGER");
+    const own = changedRule(counters.keyRules.get(database, key), change);
+    const isValid = isWarningLevel(own.warnBelow) && isWarningLevel(own.warnAbove) && (own.fromDay ?? 0) <= fromDayMax;
+    if (database >= systemDatabase || !isValid) return failure("INVALID_ARGUMENT");
+    const { minimum, maximum, times } = withKeyRule(counters.rules.inherited(database, key), own);
+    if (!isEmptyRule(change)) {
+      if (minimum !== null && maximum !== null && minimum > maximum)
+        return failure("INVALID_ARGUMENT", { type: "crossedBounds", minimum, maximum });
+      if (!putKeyRule(state, operation, own)) return failure("OVERLOADED");
+    }
+    const windowEndsAtMs = times && (id < 0 ? times.at(state.logTimeMs).endMs : counters.expiresAt(id));
+    const items = resultItems("keyRule", { min: minimum, max: maximum, value, windowEndsAtMs });
+    return array(items.map((item) => (item === null ? nil : integer(item))));
+  },
+};
+
+export interface DeleteKeyRule extends KeyName {
+  readonly type: "deleteKeyRule";
+}
+
+/** Q.RULE DEL … EXACT: integer 1, or 0 if the key has no rule of its own. */
+export const deleteKeyRule: WriteKind<DeleteKeyRule> = {
+  opcode: 37,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  encoding: keyFields,
+  apply(state, name) {
+    if (state.counters.keyRules.idOf(name.database, name.key) < 0) return zero;
+    putKeyRule(state, name, {});
+    return one;
+  },
+};
+
+/** Replaces the rule of a key; an empty one is not stored. Returns false, and changes nothing, if there is no room. */
+function putKeyRule(state: State, { database, key }: KeyName, own: KeyRule): boolean {
+  const { counters, lsn, index } = state;
+  const [id, ruleId] = [counters.find(database, key), counters.keyRules.idOf(database, key)];
+  const { fromDay } = counters.keyRules.get(database, key);
+  const hadWarnings = id >= 0 && warns(counters.ruleOf(id));
+  if (!isEmptyRule(own)) {
+    const stored = packKeyRule(own);
+    if (state.refusalOfStoring(ruleId, database, key.length, stored) !== null) return false;
+    counters.write(counters.ensure(ruleDatabaseOf(database), key), stored, lsn, index);
+  } else if (ruleId >= 0) counters.remove(ruleId, lsn, index);
+  if (id < 0) return true;
+  if (own.fromDay !== fromDay && isInWindow(state, id)) counters.setKeepsWindow(id, true);
+  // The marks of warnings that were switched off must not silence new ones.
+  if (!hadWarnings) counters.setWarned(id, 0);
+  counters.setVersion(id, lsn, index);
+  return true;
+}
+
 export interface RuleOf extends KeyName {
   readonly type: "ruleOf";
 }
@@ -105,7 +195,7 @@ const warningsOfRules = [
 
 /**
  * Q.RULE SHOW: the settings that apply to a key, and their sources. array of [property, value, prefix of the rule | nil
- * for the counter's own bound]. The value of EVERY is a window that `decodeWindow` reads.
+ * for the key's own rule]. The value of EVERY is a window that `decodeWindow` reads, and that of FROM the number of a day.
  */
 export const ruleOf: ReadKind<RuleOf> = {
   opcode: 76,
@@ -117,18 +207,15 @@ export const ruleOf: ReadKind<RuleOf> = {
   evaluate(state, { database, key }) {
     const { counters } = state;
     const rule = counters.rules.find(database, key);
-    const id = findForRead(state, database, key);
+    const own = counters.keyRules.get(database, key);
     const lines: OutcomeValue[] = [];
-    const addBound = (name: "minimum" | "maximum", end: BoundEnd, word: string): void => {
-      const own = id < 0 ? null : counters.ownBound(id, end);
-      const source = own === null ? rule.sources[name] : undefined;
-      if (own === null && source === undefined) return;
-      const bound = effectiveBound(rule, end, own);
-      const from = source === undefined ? nil : bytes(source.prefix);
-      lines.push(array([textOutcome(word), bound === null ? textOutcome("NONE") : integer(bound), from]));
+    const addLine = (name: Exclude<keyof KeyRule, "fromDay">, word: string, value: OutcomeValue): void => {
+      const source = rule.sources[name];
+      if (own[name] !== undefined) lines.push(array([textOutcome(word), value, nil]));
+      else if (source !== undefined) lines.push(array([textOutcome(word), value, bytes(source.prefix)]));
     };
-    addBound("minimum", minimumEnd, "MIN");
-    addBound("maximum", maximumEnd, "MAX");
+    addLine("minimum", "MIN", rule.minimum === null ? textOutcome("NONE") : integer(rule.minimum));
+    addLine("maximum", "MAX", rule.maximum === null ? textOutcome("NONE") : integer(rule.maximum));
     for (const [name, word] of others) {
       const source = rule.sources[name];
       const value = rule[name];
@@ -137,17 +224,16 @@ export const ruleOf: ReadKind<RuleOf> = {
       lines.push(array([textOutcome(word), shown, bytes(source.prefix)]));
     }
     for (const [name, word] of warningsOfRules) {
-      const source = rule.sources[name];
       const level = rule[name];
-      if (source === undefined) continue;
       const shown = level === null ? "NONE" : `${int64Format(level.amount)}${level.isPercent ? "%" : ""}`;
-      lines.push(array([textOutcome(word), textOutcome(shown), bytes(source.prefix)]));
+      addLine(name, word, textOutcome(shown));
     }
-    const { window, sources } = rule;
+    const { window, sources } = counters.rules.inherited(database, key);
     if (sources.window !== undefined) {
       const what = window === null ? textOutcome("NONE") : bytes(encodeWindow(window));
       lines.push(array([textOutcome("EVERY"), what, bytes(sources.window.prefix)]));
     }
+    if (own.fromDay !== undefined) lines.push(array([textOutcome("FROM"), integer(own.fromDay), nil]));
     return array(lines);
   },
 };
@@ -218,6 +304,8 @@ export const deliverWarnings: WriteKind<DeliverWarnings> = {
 export type RuleKind =
   | typeof adoptRules
   | typeof listRules
+  | typeof setKeyRule
+  | typeof deleteKeyRule
   | typeof ruleOf
   | typeof enterWindows
   | typeof settleWindows
@@ -226,6 +314,8 @@ export type RuleKind =
 export const ruleKinds: Kinds<RuleKind> = {
   adoptRules,
   listRules,
+  setKeyRule,
+  deleteKeyRule,
   ruleOf,
   enterWindows,
   settleWindows,

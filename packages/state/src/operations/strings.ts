@@ -1,7 +1,7 @@
 /** The operations that read and write whole values. */
 import { codec, stringOfBytes } from "@quipu/core";
 import { databaseCodec, type ExpiryChange, expiryCodec, keyFields, listOf } from "@quipu/tables/common/codec-fields";
-import { hashValue, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { hashValue } from "@quipu/tables/common/counter-entry";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
@@ -192,8 +192,8 @@ export const set: WriteKind<SetValue> = {
     const id = found >= 0 ? found : ensureCounter(state, database, key);
     counters.write(id, value, state.lsn, state.index);
     if (state.failpoint === "bounds-lost-on-set") {
-      counters.setBound(id, minimumEnd, null);
-      counters.setBound(id, maximumEnd, null);
+      const rule = counters.keyRules.idOf(database, key);
+      if (rule >= 0) counters.drop(rule);
     }
     changeExpiry(state, id, expiresAtMs);
     return returnPrevious ? previous : ok;
@@ -228,7 +228,8 @@ export const setMany: WriteKind<SetMany> = {
     const { counters } = state;
     const { database, pairs, ifNoneExists } = operation;
     if (ifNoneExists && pairs.some(({ key }) => counters.find(database, key) >= 0)) return zero;
-    if (ifNoneExists && pairs.some(({ key }) => counters.rules.find(database, key).onlyUp)) return failure("ONLY_UP");
+    if (ifNoneExists && pairs.some(({ key }) => counters.rules.inherited(database, key).onlyUp))
+      return failure("ONLY_UP");
     const refusal = refusalOf(state, operation);
     // Several shards check key by key, so the error is that of the refused key that is named first.
     if (refusal !== null) return refusalOf(state, { ...operation, pairs: pairsByKey(pairs).flat() }) ?? refusal;

@@ -1,6 +1,6 @@
 /**
  * Commands on counters: `INCR` and similar ones, `INCREX` as in Redis 8.8, `CL.THROTTLE` as in redis-cell, and Quipu's
- * own `Q.BOUND` and `Q.CAS`.
+ * own `Q.CAS`.
  */
 import { type Int64, int64Compare, int64Negate } from "@quipu/core";
 import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
@@ -129,34 +129,6 @@ function decimalAt(args: CommandArguments, index: number): Uint8Array {
 }
 
 /**
- * `Q.BOUND key [MIN n|NONE|RULE] [MAX n|NONE|RULE] [FORCE]`. Replies with the resulting [min, max]; a missing bound is
- * null.
- */
-function planBound(args: CommandArguments, { database }: PlanContext): Plan {
-  let minimum: Int64 | "keep" | "clear" | "rule" = "keep";
-  let maximum: Int64 | "keep" | "clear" | "rule" = "keep";
-  let force = false;
-  for (let index = 2; index < args.length; index++) {
-    const option = keywordAt(args, index);
-    if (option === "FORCE" && !force) force = true;
-    else if (option === "MIN" && minimum === "keep") minimum = boundAt(args, ++index);
-    else if (option === "MAX" && maximum === "keep") maximum = boundAt(args, ++index);
-    else throw syntaxError();
-  }
-  if (typeof minimum !== "string" && typeof maximum !== "string" && minimum > maximum) {
-    throw new Refusal("ERR MIN can't be greater than MAX");
-  }
-  const operation = { type: "bound", database, key: keyAt(args, 1), minimum, maximum, force } as const;
-  return { operation, format: formatInteger };
-}
-
-function boundAt(args: CommandArguments, index: number): Int64 | "clear" | "rule" {
-  if (index >= args.length) throw syntaxError();
-  const word = keywordAt(args, index);
-  return word === "NONE" ? "clear" : word === "RULE" ? "rule" : int64At(args, index);
-}
-
-/**
  * `Q.CAS key expected value`. `~` as expected value: the key must not exist. Replies [1 if it was as expected,
  * otherwise 0, the value afterwards].
  */
@@ -249,15 +221,6 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
     since: "0.1.0",
     summary: "Take tokens from a bucket that fills at a constant rate, to limit how often something happens",
     plan: planThrottle,
-  },
-  {
-    name: "q.bound",
-    syntax: "key [MIN minimum] [MAX maximum] [FORCE]",
-    flags: ["write", "denyoom", "fast"],
-    group: "quipu",
-    since: "0.1.0",
-    summary: "Set, clear or show the bounds of a counter; RULE returns to its rule, and only admins may go past it",
-    plan: planBound,
   },
   {
     name: "q.cas",

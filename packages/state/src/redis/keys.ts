@@ -20,7 +20,7 @@ import { type OperationCommand, operationRows, type Plan, type PlanContext } fro
 const scanCountDefault = 10;
 
 /** `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`. Every node accepts the cursor, at any time. */
-function planScan(args: CommandArguments, { database }: PlanContext): Plan {
+export function planScan(args: CommandArguments, { database }: PlanContext): Plan {
   const cursor = cursorAt(args, 1);
   let count = scanCountDefault;
   let pattern: Uint8Array | null = null;

@@ -6,3 +6,4 @@ export * from "./rows.ts";
 export * from "./table.ts";
 export { refuseTooManyFields, repeatedKeyBytes } from "./hashes.ts";
 export { lockNameAt, tokenAt } from "./locks.ts";
+export { planScan } from "./keys.ts";

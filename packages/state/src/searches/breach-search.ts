@@ -5,7 +5,7 @@
  */
 import type { Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
-import { clientDatabaseOf, isLeftoverDatabase, shownKey } from "@quipu/tables/common/field-name";
+import { clientDatabaseOf, isLeftoverDatabase, isRuleDatabase, shownKey } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
@@ -52,7 +52,8 @@ export class BreachSearch {
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
       const database = counters.database(id);
-      const isOther = clientDatabaseOf(database) !== this.#database || isLeftoverDatabase(database);
+      const isOther =
+        clientDatabaseOf(database) !== this.#database || isLeftoverDatabase(database) || isRuleDatabase(database);
       if (isOther || !state.owns(id) || counters.fields.isHash(id) || counters.fields.isLeft(id)) continue;
       const key = counters.key(id);
       if (!this.#leaves(counters, id, { database, key })) continue;
@@ -74,16 +75,16 @@ export class BreachSearch {
   #leaves(counters: CounterStore, id: number, { database, key }: KeyName): boolean {
     const before = this.#present.ruleFor(database, key);
     const after = this.#next.ruleFor(database, key);
-    const isNew = (end: "minimum" | "maximum", at: 0 | 1): boolean =>
-      after[end] !== before[end] && counters.ownBound(id, at) === null;
+    const isNew = (end: "minimum" | "maximum"): boolean =>
+      after[end] !== before[end] && counters.keyRules.get(database, key)[end] === undefined;
     const value = counters.value(id);
     const down = counters.held.sum(id, minimumEnd);
     const mustGrow = after.onlyUp && !before.onlyUp;
     // An expiry that comes from a window does not count, because it is removed with the window.
     const expires = after.window === null && before.window === null && counters.expiresAt(id) >= 0;
     if (mustGrow && (typeof value === "object" || expires || down !== 0)) return true;
-    const minimum = isNew("minimum", minimumEnd) ? after.minimum : null;
-    const maximum = isNew("maximum", maximumEnd) ? after.maximum : null;
+    const minimum = isNew("minimum") ? after.minimum : null;
+    const maximum = isNew("maximum") ? after.maximum : null;
     if (minimum === null && maximum === null) return false;
     if (typeof value === "object") return true;
     // A held amount must always fit when it is settled, so it must fit the new bounds.

@@ -6,6 +6,7 @@
  * it, the shard applies none until the rest is divided. The new shard gets all copies first, and only then are the
  * entries removed here. So until then, reads see the state from before the split.
  */
+import { databaseEnd } from "@quipu/tables/common/field-name";
 import { ByteWriter, invariant } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
@@ -121,7 +122,8 @@ export class StateSplit<Child extends NewShard> {
     this.child.finishLoad("snapshot");
     prepared.childState.counters.removals.recent.inherit(counters.removals.recent);
     for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.cut(id));
-    for (let database = 0; database < systemDatabase; database++) counters.slotLists(database)?.clear(leaving);
+    for (let database = 0; database < databaseEnd; database++)
+      if (database !== systemDatabase) counters.slotLists(database)?.clear(leaving);
     prepared.counters.copied.depart();
     if (state.failpoint !== "split-forgets-requests") retained.shareWith(prepared.childState.retained);
     state.split = undefined;

@@ -32,8 +32,10 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
   // without a window.
   for (const [id, counter] of state.counters) {
     const expiresAtMs = state.windowEndMs(counter.database, counter.key);
+    if (expiresAtMs !== undefined && counter.keepsWindow === true) continue;
     const mayOnlyGrow = ruled(list, counter.database, counter.key, "onlyUp") === true;
-    if (expiresAtMs !== undefined || mayOnlyGrow) state.counters.set(id, { ...counter, expiresAtMs });
+    if (expiresAtMs !== undefined || mayOnlyGrow)
+      state.counters.set(id, { ...counter, expiresAtMs, keepsWindow: false });
   }
   return integer(1);
 }

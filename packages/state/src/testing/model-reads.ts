@@ -1,5 +1,5 @@
 /** Models the reply to each read. */
-import { int64Max, int64Min, unreachable } from "@quipu/core";
+import { unreachable } from "@quipu/core";
 import { fieldOf } from "@quipu/tables/common/field-name";
 import { encodeRules, type Rule, type RuleList } from "@quipu/tables/rules/rule";
 import { encodeWindow } from "@quipu/tables/rules/window";
@@ -158,9 +158,10 @@ function scan(state: ModelState, operation: Extract<ReadOperation, { readonly ty
   const bySlot = new Map<number, string[]>();
   const isOf = (key: string): boolean => {
     const isHash = state.get(operation.database, key)?.isHash === true;
-    return operation.of === undefined || isHash === (operation.of === "hash");
+    return operation.of === undefined || operation.of === "rule" || isHash === (operation.of === "hash");
   };
-  for (const { key } of state.in(operation.database))
+  const { database, of } = operation;
+  for (const key of of === "rule" ? state.keysWithRules(database) : matching(state, database, null))
     bySlot.set(slotOf(key), [...(bySlot.get(slotOf(key)) ?? []), key]);
   const seen: string[] = [];
   let slot = operation.cursor;
@@ -183,8 +184,6 @@ function describeCounter(
     boundReply(minimum),
     boundReply(maximum),
     integer(found.expiresAtMs ?? -1),
-    found.minimum === "none" ? integer(int64Min) : boundReply(found.minimum),
-    found.maximum === "none" ? integer(int64Max) : boundReply(found.maximum),
   );
 }
 
@@ -197,10 +196,10 @@ function listRules({ rules: { version, rules } }: ModelState, operation: Variant
 
 function ruleOf(state: ModelState, { database, key }: Variant<"ruleOf">): Expected {
   const name = textOf(key);
-  const found = state.get(database, name);
+  const own = state.keyRule(database, name);
   const bounds = state.boundsOf(database, name);
   const lines = (["minimum", "maximum"] as const).flatMap((property) => {
-    const isOwn = found?.[property] !== undefined;
+    const isOwn = own[property] !== undefined;
     const rule = longestWith(state.rules, database, name, property);
     if (!isOwn && rule === undefined) return [];
     const bound = bounds[property];
@@ -221,10 +220,11 @@ function ruleOf(state: ModelState, { database, key }: Variant<"ruleOf">): Expect
     ["warnAbove", "WARN ABOVE"],
   ] as const) {
     const warning = longestWith(state.rules, database, name, property);
-    if (warning === undefined) continue;
-    const level = warning[property] ?? null;
+    const source = own[property] === undefined ? warning && text(textOf(warning.prefix)) : nil;
+    if (source === undefined) continue;
+    const level = state.warningLevel(database, name, property);
     const shown = level === null ? "NONE" : `${level.amount}${level.isPercent ? "%" : ""}`;
-    lines.push(array(text(word), text(shown), text(textOf(warning.prefix))));
+    lines.push(array(text(word), text(shown), source));
   }
   const rule = longestWith(state.rules, database, name, "window");
   if (rule !== undefined) {
@@ -232,5 +232,6 @@ function ruleOf(state: ModelState, { database, key }: Variant<"ruleOf">): Expect
     const value: Expected = window === null ? text("NONE") : { type: "bytes", value: encodeWindow(window) };
     lines.push(array(text("EVERY"), value, text(textOf(rule.prefix))));
   }
+  if (own.fromDay !== undefined) lines.push(array(text("FROM"), integer(own.fromDay), nil));
   return array(...lines);
 }

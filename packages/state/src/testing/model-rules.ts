@@ -1,4 +1,5 @@
 /** The rules as the documentation describes them: each property from the longest prefix that has it. */
+import type { KeyRule } from "@quipu/tables/rules/key-rule";
 import type { Rule, RuleList, RuleProperties } from "@quipu/tables/rules/rule";
 import { hashOf, textOf } from "./text.ts";
 
@@ -10,12 +11,6 @@ export function ruled<Name extends keyof RuleProperties>(
   property: Name,
 ): RuleProperties[Name] | undefined {
   return longestWith(list, database, key, property)?.[property];
-}
-
-/** A counter's own bounds. "none" means no bound at this end; undefined means that the rule applies. */
-export interface Exceptions {
-  readonly minimum: bigint | "none" | undefined;
-  readonly maximum: bigint | "none" | undefined;
 }
 
 export interface Bounds {
@@ -39,12 +34,10 @@ export function longestWith(
     .toSorted((left, right) => right.prefix.length - left.prefix.length)[0];
 }
 
-/** Returns the bounds in force for a counter with these own bounds. */
-export function boundsOf(list: RuleList, database: number, key: string, own: Exceptions | undefined): Bounds {
+/** Returns the bounds in force for a key with the rule `own`. */
+export function boundsOf(list: RuleList, database: number, key: string, own: KeyRule | undefined): Bounds {
   const end = (property: "minimum" | "maximum"): bigint | undefined => {
-    const exception = own?.[property];
-    if (exception !== undefined) return exception === "none" ? undefined : exception;
-    const bound = ruled(list, database, key, property) ?? null;
+    const bound = own?.[property] === undefined ? (ruled(list, database, key, property) ?? null) : own[property];
     return bound === null ? undefined : BigInt(bound);
   };
   return { minimum: end("minimum"), maximum: end("maximum") };

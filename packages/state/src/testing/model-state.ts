@@ -1,15 +1,17 @@
 /** The state of the model: plain maps, BigInt, copies. Written for the reader, not for speed. */
+import type { WarningLevel } from "@quipu/tables/rules/warning-level";
+import type { KeyRule } from "@quipu/tables/rules/key-rule";
 import { type ErrorCode, int64Max, int64Min } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { removalPlace } from "@quipu/tables/counters/removals";
 import type { RuleList } from "@quipu/tables/rules/rule";
 import { WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
-import { type Bounds, boundsOf, type Exceptions, isOutside, ruled } from "./model-rules.ts";
+import { type Bounds, boundsOf, isOutside, ruled } from "./model-rules.ts";
 import type { Value } from "./replies.ts";
 import { bytesOf, hashOf, textOf } from "./text.ts";
 
-export interface Counter extends Exceptions {
+export interface Counter {
   readonly database: number;
   readonly key: string;
   readonly value: Value;
@@ -20,6 +22,8 @@ export interface Counter extends Exceptions {
   readonly born: number;
   /** Set for a hash, whose fields are counters in database 32 and above. */
   readonly isHash?: true;
+  /** True if its key has got another FROM since it got this expiry. */
+  readonly keepsWindow?: boolean;
   /** The properties of its rule that have warned, and will not do so again yet. */
   readonly warned?: readonly string[];
   readonly grants?: readonly ModelGrant[];
@@ -80,6 +84,8 @@ export const slotOf = (key: string): number => {
 
 export class ModelState {
   readonly counters: Map<string, Counter> = new Map();
+  /** The rules of single keys, by `database/key`. */
+  readonly keyRules: Map<string, KeyRule> = new Map();
   /**
    * The versions of missing keys: the position at which a key with the same {@link removalPlace} was last removed. That
    * function is the one thing that the model takes from the state machine.
@@ -123,6 +129,8 @@ export class ModelState {
   restore(saved: ModelState): void {
     this.counters.clear();
     for (const [id, counter] of saved.counters) this.counters.set(id, counter);
+    this.keyRules.clear();
+    for (const [name, rule] of saved.keyRules) this.keyRules.set(name, rule);
     this.removals.clear();
     for (const [place, position] of saved.removals) this.removals.set(place, position);
     this.holds.clear();
@@ -146,15 +154,40 @@ export class ModelState {
     this.counters.set(`${database}/${key}`, { ...counter, grants: grants.filter(({ left }) => left > 0n) });
   }
 
+  keyRule(database: number, key: string): KeyRule {
+    return this.keyRules.get(`${database}/${key}`) ?? {};
+  }
+
+  /** Returns the keys of a database that have rules of their own. */
+  keysWithRules(database: number): string[] {
+    const start = `${database}/`;
+    return [...this.keyRules.keys()].filter((name) => name.startsWith(start)).map((name) => name.slice(start.length));
+  }
+
+  warningLevel(database: number, key: string, property: "warnBelow" | "warnAbove"): WarningLevel | null {
+    const own = this.keyRule(database, key)[property];
+    return own === undefined ? (ruled(this.rules, database, key, property) ?? null) : own;
+  }
+
+  warns(database: number, key: string): boolean {
+    return (this.warningLevel(database, key, "warnBelow") ?? this.warningLevel(database, key, "warnAbove")) !== null;
+  }
+
   /** Returns the end of the key's current window, or undefined if its rule has no windows. */
   windowEndMs(database: number, key: string, atMs: number = this.logTimeMs): number | undefined {
     const window = ruled(this.rules, database, key, "window") ?? null;
-    return window === null ? undefined : new WindowTimes(window).at(atMs).endMs;
+    if (window === null) return undefined;
+    const { fromDay } = this.keyRule(database, key);
+    const dayMs = 86_400_000;
+    const offsetMs = window.unit === "ms" ? (window.offsets[0]?.offsetMs ?? 0) : 0;
+    const timeOfDayMs = (((window.anchorMs + offsetMs) % dayMs) + dayMs) % dayMs;
+    const anchorMs = fromDay === undefined ? window.anchorMs : fromDay * dayMs + timeOfDayMs - offsetMs;
+    return new WindowTimes({ ...window, anchorMs }).at(atMs).endMs;
   }
 
   /** Returns the bounds in force for a key, whether it exists or not. */
   boundsOf(database: number, key: string): Bounds {
-    return boundsOf(this.rules, database, key, this.get(database, key));
+    return boundsOf(this.rules, database, key, this.keyRule(database, key));
   }
 
   in(database: number): Counter[] {
@@ -214,11 +247,10 @@ export class ModelState {
   }
 
   /**
-   * Writes a value with the given expiry (undefined for none) and the current position as its version. Bounds are kept.
+   * Writes a value with the given expiry (undefined for none) and the current position as its version.
    */
   put(database: number, key: string, value: Value, expiresAtMs: number | undefined): void {
-    const old = this.get(database, key);
-    this.change(database, key, { value, expiresAtMs, minimum: old?.minimum, maximum: old?.maximum });
+    this.change(database, key, { value, expiresAtMs });
   }
 
   change(database: number, key: string, given: Omit<Counter, "database" | "key" | "version" | "born">): void {
@@ -235,6 +267,7 @@ export class ModelState {
     const [before, { value }] = [present?.value, content];
     const areIntegers = typeof before === "bigint" && typeof value === "bigint";
     const grants = areIntegers ? spent(present?.grants ?? [], value < before ? before - value : 0n) : [];
+    const keepsWindow = present?.keepsWindow === true && present.expiresAtMs === content.expiresAtMs;
     this.counters.set(`${database}/${key}`, {
       database,
       key,
@@ -243,6 +276,7 @@ export class ModelState {
       born,
       warned,
       grants,
+      keepsWindow,
     });
     if (database >= 32) this.#changeHash(hashOf(database, key));
     // A counter whose expiry has passed already is removed at once.
@@ -259,7 +293,7 @@ export class ModelState {
     const present = this.get(database, key);
     if (this.fieldsOf(database, key).length === 0) return void this.remove(database, key);
     const expiresAtMs = present === undefined ? this.windowEndMs(database, key) : present.expiresAtMs;
-    const own = { minimum: undefined, maximum: undefined, isHash: true } as const;
+    const own = { keepsWindow: present?.keepsWindow === true, isHash: true } as const;
     const born = present?.born ?? ++this.#born;
     const hash = { database, key, value: "", expiresAtMs, version: this.position, born, ...own };
     this.counters.set(`${database}/${key}`, hash);
@@ -280,6 +314,8 @@ export class ModelState {
   }
 
   removeAll(database: number | null): void {
+    for (const name of this.keyRules.keys())
+      if (database === null || name.startsWith(`${database}/`)) this.keyRules.delete(name);
     for (const counter of [...this.counters.values()]) {
       if (database === null || counter.database === database) this.remove(counter.database, counter.key);
     }
@@ -321,6 +357,11 @@ export class ModelState {
       if (!leaves(slotOf(name.slice(name.indexOf("/") + 1)))) continue;
       this.locks.set(name, seats);
       from.locks.delete(name);
+    }
+    for (const [name, rule] of from.keyRules) {
+      if (!leaves(slotOf(name.slice(name.indexOf("/") + 1)))) continue;
+      this.keyRules.set(name, rule);
+      from.keyRules.delete(name);
     }
     for (const [name, counter] of from.counters) {
       if (!leaves(slotOf(counter.key))) continue;

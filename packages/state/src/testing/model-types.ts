@@ -20,7 +20,7 @@ const onAnything: readonly string[] = [
     "renewLock",
     "awaitLock",
   ],
-  "deliverWarnings",
+  ...["deliverWarnings", "deleteKeyRule"],
   ...["enterWindows", "runScript", "readScript"],
 ];
 const onHashes: readonly string[] = ["countFields", "fields", "scanFields"];

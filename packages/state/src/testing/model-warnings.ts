@@ -3,19 +3,18 @@
  * tenth.
  */
 import type { RuleList } from "@quipu/tables/rules/rule";
-import { boundsOf, ruled } from "./model-rules.ts";
 import type { Counter, ModelState } from "./model-state.ts";
 
-export function hasWarnings({ rules }: RuleList): boolean {
+function hasWarnings({ rules }: RuleList): boolean {
   return rules.some(({ warnBelow = null, warnAbove = null }) => warnBelow !== null || warnAbove !== null);
 }
 
 /** Returns the threshold times 100, so that a percentage of a maximum is exact. */
-function hundredfoldLimit({ rules }: ModelState, counter: Counter, property: "warnBelow" | "warnAbove"): bigint | null {
-  const level = ruled(rules, counter.database, counter.key, property) ?? null;
+function hundredfoldLimit(state: ModelState, counter: Counter, property: "warnBelow" | "warnAbove"): bigint | null {
+  const level = state.warningLevel(counter.database, counter.key, property);
   if (level === null) return null;
   if (!level.isPercent) return BigInt(level.amount) * 100n;
-  const { maximum } = boundsOf(rules, counter.database, counter.key, counter);
+  const { maximum } = state.boundsOf(counter.database, counter.key);
   return maximum === undefined ? null : maximum * BigInt(level.amount);
 }
 
@@ -28,6 +27,7 @@ export function warningsOf(state: ModelState, lsn: number, before: ReadonlyMap<s
   for (const [name, counter] of state.counters) {
     const { value, version, database, key } = counter;
     if (typeof value === "string" || !version.startsWith(`${lsn}-`)) continue;
+    if (!hasWarnings(state.rules) && !state.warns(database, key)) continue;
     const earlier = before.get(name)?.value;
     const warned: string[] = [];
     for (const property of ["warnBelow", "warnAbove"] as const) {
@@ -38,7 +38,7 @@ export function warningsOf(state: ModelState, lsn: number, before: ReadonlyMap<s
       const tenthOf = (whole: bigint): bigint => (whole < 0n ? -whole : whole) / 10n + (whole % 10n === 0n ? 0n : 1n);
       // Values are integers, so use the last integer that raises no warning.
       const last = lastWithout(limit, sign);
-      const { minimum, maximum } = boundsOf(state.rules, database, key, counter);
+      const { minimum, maximum } = state.boundsOf(database, key);
       const bound = property === "warnBelow" ? maximum : minimum;
       const isAtBound = (each: bigint): boolean => bound !== undefined && (each - bound) * sign >= 0n;
       const isBack = (each: bigint): boolean =>

@@ -1,5 +1,6 @@
 /** The effect and the reply of each write, one function per operation, as simply as possible. */
-import { type ErrorCode, type Int64, int64Max, int64Min, unreachable } from "@quipu/core";
+import type { KeyRule } from "@quipu/tables/rules/key-rule";
+import { type ErrorCode, int64Max, int64Min, unreachable } from "@quipu/core";
 import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import type { WriteOperation } from "../operations/operations.ts";
 import {
@@ -13,13 +14,12 @@ import {
 } from "./decimals.ts";
 import { adoptRules } from "./model-adopt-rules.ts";
 import { endGrantsOf, grant } from "./model-grants.ts";
-import { heldOf } from "./model-held.ts";
 import { book, extend, followPrimary, hold, release, settle } from "./model-holds.ts";
 import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
 import { answerRead } from "./model-reads.ts";
-import { boundsOf, isOutside, isUsable, ruled, type Exceptions } from "./model-rules.ts";
+import { boundsOf, isOutside, isUsable, ruled } from "./model-rules.ts";
 import { callScript, loadModelScript } from "./model-scripts.ts";
-import { type Counter, fits, type ModelState, valueOf } from "./model-state.ts";
+import { type Counter, counterName, fits, type ModelState, valueOf } from "./model-state.ts";
 import { throttle } from "./model-throttle.ts";
 import { hasWrongType } from "./model-types.ts";
 import { array, error, type Expected, integer, nil, ok, text, type Value, valueReply } from "./replies.ts";
@@ -28,13 +28,13 @@ import { keysOf, textOf } from "./text.ts";
 type Variant<Type extends WriteOperation["type"]> = Extract<WriteOperation, { readonly type: Type }>;
 
 const freeTypes: readonly string[] = [
-  ...["add", "addDecimal", "bound", "persist", "enterWindows", "runScript", "loadScript"],
+  ...["add", "addDecimal", "setKeyRule", "deleteKeyRule", "persist", "enterWindows", "runScript", "loadScript"],
   // These operations check the additions that they make.
   ...["hold", "settle", "release", "extend", "followPrimary", "book", "grant"],
   ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
 ];
 
-/** True if ONLYUP forbids the operation. Additions without an expiry, changes of bounds, and PERSIST are allowed. */
+/** True if ONLYUP forbids the operation. Additions without an expiry, changes of rules, and PERSIST are allowed. */
 function isForbidden(state: ModelState, operation: WriteOperation): boolean {
   if (freeTypes.includes(operation.type)) return false;
   if (operation.type === "addWithin" && operation.expiry.type === "keep") return false;
@@ -104,8 +104,12 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       state.change(found.database, found.key, { ...found, expiresAtMs: undefined });
       return integer(1);
     }
-    case "bound":
-      return bound(state, operation);
+    case "setKeyRule":
+      return setKeyRule(state, operation);
+    case "deleteKeyRule":
+      if (!state.keyRules.has(counterName(operation.database, operation.key))) return integer(0);
+      putKeyRule(state, operation.database, textOf(operation.key), {});
+      return integer(1);
     case "compareAndSet":
       return compareAndSet(state, operation);
     case "rename":
@@ -339,54 +343,36 @@ function expire(state: ModelState, { database, key, expiry, conditions }: Varian
   return integer(1);
 }
 
-function bound(state: ModelState, operation: Variant<"bound">): Expected {
-  const { database } = operation;
-  const name = textOf(operation.key);
+function setKeyRule(state: ModelState, { database, key, change }: Variant<"setKeyRule">): Expected {
+  const name = textOf(key);
   const old = state.get(database, name);
   const value = old?.value ?? 0n;
-  const end = (property: "minimum" | "maximum"): Counter["minimum"] => {
-    const change = operation[property];
-    if (change === "keep") return old?.[property];
-    if (change === "rule") return undefined;
-    if (change !== "clear") return ownBound(change, property);
-    return boundsOf(state.rules, database, name, undefined)[property] === undefined ? undefined : "none";
-  };
-  const own = { minimum: end("minimum"), maximum: end("maximum") };
-  const bounds = boundsOf(state.rules, database, name, own);
-  const { minimum, maximum } = bounds;
   if (typeof value === "string") return error("NOT_AN_INTEGER");
-  const asked = {
-    minimum: askedBound(operation.minimum, "minimum"),
-    maximum: askedBound(operation.maximum, "maximum"),
-  };
-  const allowed = ownBoundsAt(state, database, name, asked);
-  if (operation.withinRule === true && (allowed.minimum !== asked.minimum || allowed.maximum !== asked.maximum))
-    return error("NOT_PERMITTED");
-  const { down, up } = heldOf(state, old ?? { database, key: name });
-  // The held amounts must fit too.
-  const isExcluded =
-    (minimum !== undefined && value + down < minimum) || (maximum !== undefined && value + up > maximum);
-  const nothingAsked = operation.minimum === "keep" && operation.maximum === "keep";
-  if (!nothingAsked) {
+  if (database >= 16) return error("INVALID_ARGUMENT");
+  const asked = Object.entries(change).filter(([, each]) => each !== undefined);
+  const all = Object.entries({ ...state.keyRule(database, name), ...Object.fromEntries(asked) });
+  const own: KeyRule = Object.fromEntries(all.filter(([, each]) => (each as unknown) !== "rule"));
+  const { minimum, maximum } = boundsOf(state.rules, database, name, own);
+  if (asked.length > 0) {
     if (minimum !== undefined && maximum !== undefined && minimum > maximum) return error("INVALID_ARGUMENT");
-    if (isExcluded && !operation.force) return error("BOUND_EXCLUDES_VALUE");
-    const isException = own.minimum !== undefined || own.maximum !== undefined;
-    if (old !== undefined || isException) {
-      state.change(database, name, { value, ...own, expiresAtMs: old?.expiresAtMs });
-    }
+    putKeyRule(state, database, name, own);
   }
-  const reply = (at: bigint | undefined): Expected => (at === undefined ? nil : integer(at));
-  return array(reply(minimum), reply(maximum));
+  const windowEndMs = state.windowEndMs(database, name);
+  const endMs = old === undefined || windowEndMs === undefined ? windowEndMs : old.expiresAtMs;
+  return array(...[minimum, maximum, value, endMs].map((each) => (each === undefined ? nil : integer(each))));
 }
 
-function askedBound(change: Variant<"bound">["minimum"], property: "minimum" | "maximum"): Counter["minimum"] {
-  if (change === "keep" || change === "rule") return undefined;
-  return change === "clear" ? "none" : ownBound(change, property);
-}
-
-/** Converts a requested bound. The end of the range of int64 stands for no bound. */
-function ownBound(bound: Int64, property: "minimum" | "maximum"): bigint | "none" {
-  return BigInt(bound) === { minimum: int64Min, maximum: int64Max }[property] ? "none" : BigInt(bound);
+function putKeyRule(state: ModelState, database: number, key: string, own: KeyRule): void {
+  const [name, old] = [`${database}/${key}`, state.get(database, key)];
+  if (old !== undefined) {
+    const isMoved =
+      own.fromDay !== state.keyRule(database, key).fromDay && state.windowEndMs(database, key) !== undefined;
+    const warned = state.warns(database, key) ? (old.warned ?? []) : [];
+    state.counters.set(name, { ...old, version: state.position, warned, ...(isMoved && { keepsWindow: true }) });
+    state.changed.add(name);
+  }
+  if (Object.keys(own).length === 0) state.keyRules.delete(name);
+  else state.keyRules.set(name, own);
 }
 
 function compareAndSet(state: ModelState, operation: Variant<"compareAndSet">): Expected {
@@ -417,12 +403,11 @@ function rename(state: ModelState, { database, key, target, ifAbsent }: Variant<
   const held = state.refusalOfRemoval(found) ?? state.refusalOfReplacement(database, to);
   if (held !== undefined) return error(held);
   const { value, expiresAtMs } = found;
-  const own = ownBoundsAt(state, database, to, found);
-  const refused = refusalOfEntry(state, database, to, { value, ...own });
+  const refused = refusalOfEntry(state, database, to, value);
   if (refused !== undefined) return error(refused);
   state.remove(database, from);
   state.replace(database, to);
-  state.change(database, to, { value, ...own, expiresAtMs });
+  state.change(database, to, { value, expiresAtMs });
   return ifAbsent ? integer(1) : ok;
 }
 
@@ -431,14 +416,6 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
   const name = textOf(operation.key);
   const held = state.refusalOfReplacement(database, name);
   const value = typeof operation.value === "object" ? valueOf(textOf(operation.value)) : BigInt(operation.value);
-  const end = (property: "minimum" | "maximum"): Counter["minimum"] => {
-    const bound = operation[property];
-    return bound === null ? undefined : ownBound(bound, property);
-  };
-  const own = { minimum: end("minimum"), maximum: end("maximum") };
-  const { minimum, maximum } = boundsOf({ version: 0, rules: [] }, database, name, own);
-  if (typeof value === "string" && (minimum !== undefined || maximum !== undefined)) return error("INVALID_ARGUMENT");
-  if (minimum !== undefined && maximum !== undefined && minimum > maximum) return error("INVALID_ARGUMENT");
   if (held !== undefined) return error(held);
   const expiresAtMs = operation.expiresAtMs < 0 ? undefined : operation.expiresAtMs;
   const isInWindow = state.windowEndMs(database, name) !== undefined;
@@ -446,42 +423,17 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
     state.remove(database, name);
     return ok;
   }
-  const kept = ownBoundsAt(state, database, name, own);
-  const refused = refusalOfEntry(state, database, name, { value, ...kept });
+  const refused = refusalOfEntry(state, database, name, value);
   if (refused !== undefined) return error(refused);
   state.replace(database, name);
-  state.change(database, name, { value, ...kept, expiresAtMs });
+  state.change(database, name, { value, expiresAtMs });
   return ok;
 }
 
-/** Returns the own bounds that an entry keeps under a new key: those that go past the key's rule are dropped. */
-function ownBoundsAt(state: ModelState, database: number, key: string, own: Exceptions): Exceptions {
-  const rule = boundsOf(state.rules, database, key, undefined);
-  const isPast = (bound: Exceptions["minimum"], end: "minimum" | "maximum"): boolean => {
-    const ruled = rule[end];
-    if (bound === undefined || ruled === undefined) return false;
-    return bound === "none" || (end === "minimum" ? bound < ruled : bound > ruled);
-  };
-  return {
-    minimum: isPast(own.minimum, "minimum") ? undefined : own.minimum,
-    maximum: isPast(own.maximum, "maximum") ? undefined : own.maximum,
-  };
-}
-
-/**
- * Returns the error if an entry breaks the rule of its new key, which applies at the ends where it has no bound of its
- * own.
- */
-function refusalOfEntry(
-  state: ModelState,
-  database: number,
-  key: string,
-  entry: Pick<Counter, "value" | "minimum" | "maximum">,
-): ErrorCode | undefined {
-  const rule = boundsOf(state.rules, database, key, undefined);
-  const minimum = entry.minimum === undefined ? rule.minimum : undefined;
-  const maximum = entry.maximum === undefined ? rule.maximum : undefined;
-  if (minimum === undefined && maximum === undefined) return undefined;
-  if (typeof entry.value === "string") return "NOT_AN_INTEGER";
-  return isOutside(entry.value, { minimum, maximum }) ? "OUT_OF_BOUNDS" : undefined;
+/** Returns the error if a value breaks the rule of its new key. */
+function refusalOfEntry(state: ModelState, database: number, key: string, value: Value): ErrorCode | undefined {
+  const bounds = state.boundsOf(database, key);
+  if (bounds.minimum === undefined && bounds.maximum === undefined) return undefined;
+  if (typeof value === "string") return "NOT_AN_INTEGER";
+  return isOutside(value, bounds) ? "OUT_OF_BOUNDS" : undefined;
 }

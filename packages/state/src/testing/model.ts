@@ -21,7 +21,7 @@ import { answerRead } from "./model-reads.ts";
 import { ruled } from "./model-rules.ts";
 import { callsUnknownScript } from "./model-scripts.ts";
 import { ModelState, slotOf } from "./model-state.ts";
-import { hasWarnings, warningsOf } from "./model-warnings.ts";
+import { warningsOf } from "./model-warnings.ts";
 import { applyWrite } from "./model-writes.ts";
 import { array, error, type Expected, integer, nil, text, replyText } from "./replies.ts";
 import { commandText, keysOf, textOf } from "./text.ts";
@@ -121,7 +121,7 @@ export class Model {
     this.beginRecord(record);
     const replies = commands.map((command) => this.apply(command));
     // A record that changes the rules raises no warnings; the next change of a counter raises them.
-    const isWatched = hasWarnings(state.rules) && state.rules.version === version;
+    const isWatched = state.rules.version === version;
     this.warnings = isWatched ? warningsOf(state, record.lsn, before) : [];
     return replies;
   }

@@ -1,7 +1,7 @@
 /**
  * The stored entries of a machine as texts, for tests that compare states of different moments or of different shards.
  */
-import { ByteReader, type Int64 } from "@quipu/core";
+import { ByteReader } from "@quipu/core";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { hashValue, maximumEnd, minimumEnd, readContent } from "@quipu/tables/common/counter-entry";
 import {
@@ -10,6 +10,7 @@ import {
   fieldOf,
   isFieldDatabase,
   isLeftoverDatabase,
+  isRuleDatabase,
 } from "@quipu/tables/common/field-name";
 import { storeKeyHeadBytes } from "@quipu/tables/common/store-key";
 import type { CounterMachine } from "../machine/machine.ts";
@@ -23,8 +24,8 @@ export interface StoredKey {
   readonly value: string | null;
   /** The expiry time, or -1 if the key does not expire. */
   readonly expiresAtMs: number;
-  readonly minimum: string | null;
-  readonly maximum: string | null;
+  /** True if the entry is the rule of the key, and `value` its stored form. */
+  readonly isRule: boolean;
   readonly held: string;
 }
 
@@ -51,16 +52,14 @@ function contentOf(machine: CounterMachine, storeKey: Uint8Array, storeValue: Ui
   const key = storeKey.subarray(storeKeyHeadBytes);
   const reader = new ByteReader();
   reader.reset(storeValue);
-  const { value, expiresAtMs, minimum, maximum } = readContent(reader);
-  const textOf = (bound: Int64 | null): string | null => (bound === null ? null : `${bound}`);
+  const { value, expiresAtMs } = readContent(reader);
   return {
     database: clientDatabaseOf(database),
     key: latin1(clientKeyOf(database, key)),
     field: isFieldDatabase(database) ? latin1(fieldOf(key)) : null,
     value: value === hashValue ? null : typeof value === "object" ? latin1(value) : `${value}`,
     expiresAtMs,
-    minimum: textOf(minimum),
-    maximum: textOf(maximum),
+    isRule: isRuleDatabase(database),
     held: `${machine.heldOf({ database, key })}`,
   };
 }

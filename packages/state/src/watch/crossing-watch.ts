@@ -6,6 +6,7 @@
  * raised a warning gets a mark, which is cleared when the value has moved back by a tenth of the threshold. The marks
  * are part of the state, so every replica finds the same crossings.
  */
+import { warns } from "@quipu/tables/rules/key-rule";
 import type { Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { keyText } from "@quipu/tables/common/keys";
@@ -41,13 +42,14 @@ export class CrossingWatch {
   readonly #note = (id: number): void => {
     if (this.#changed.has(id)) return;
     const { counters } = this.#state;
-    const { warnBelow, warnAbove } = counters.ruleOf(id);
-    const isMarked = counters.warned(id) !== 0;
-    if (warnBelow === null && warnAbove === null && !isMarked) return;
+    if (!isWatched(counters, id)) return;
     this.#changed.add(id);
-    if (!isMarked || !counters.isInteger(id)) return;
+    if (counters.warned(id) === 0 || !counters.isInteger(id)) return;
     const name = nameOf(counters, id);
     if (!this.#before.has(name)) this.#before.set(name, counters.value(id) as Int64);
+  };
+  readonly #watch = (): void => {
+    this.#state.counters.onChange = this.#note;
   };
 
   constructor(state: State) {
@@ -57,14 +59,15 @@ export class CrossingWatch {
   /** Starts watching a record. While no rule warns, this costs each change only one comparison. */
   beginRecord(): void {
     const { counters } = this.#state;
-    if (!counters.rules.hasWarnings) return;
-    counters.onChange = this.#note;
+    if (counters.rules.hasWarnings || counters.keyRules.mayWarn) this.#watch();
+    else counters.keyRules.onFirstWarning = this.#watch;
     this.#rulesVersion = counters.rules.list.version;
   }
 
   endRecord(): void {
     const { counters, warnings, lsn } = this.#state;
     counters.onChange = undefined;
+    counters.keyRules.onFirstWarning = undefined;
     if (this.#changed.size === 0) return;
     const found: Omit<Warning, "position">[] = [];
     // If the record has also changed the rules, the warning is left to the counter's next change.
@@ -84,7 +87,7 @@ export class CrossingWatch {
 
   #check(id: number, found: Omit<Warning, "position">[]): void {
     const { counters, logTimeMs } = this.#state;
-    if (!counters.isInteger(id)) return;
+    if (!counters.isInteger(id) || !isWatched(counters, id)) return;
     const value = counters.value(id) as Int64;
     const marks = counters.warned(id);
     const before = marks === 0 ? undefined : this.#before.get(nameOf(counters, id));
@@ -103,6 +106,11 @@ export class CrossingWatch {
     }
     if (after !== marks) counters.setWarned(id, after);
   }
+}
+
+/** Old marks are cleared only while some prefix warns, because `keyRules.mayWarn` may differ between replicas. */
+function isWatched(counters: CounterStore, id: number): boolean {
+  return warns(counters.ruleOf(id)) || (counters.warned(id) !== 0 && counters.rules.hasWarnings);
 }
 
 function nameOf(counters: CounterStore, id: number): string {

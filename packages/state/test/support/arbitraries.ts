@@ -87,7 +87,7 @@ function writes(fields: Fields): fc.WeightedArbitrary<Operation>[] {
       }),
     },
     { weight: 1, arbitrary: fc.record({ type: fc.constant("persist" as const), ...on }) },
-    { weight: 5, arbitrary: bound(fields) },
+    { weight: 5, arbitrary: keyRule(fields) },
     { weight: 4, arbitrary: compareAndSet(fields) },
     ...holds(fields),
     ...locks(fields),
@@ -198,8 +198,6 @@ function putEntry({ database, key, value, int64, timeMs }: Fields): fc.Arbitrary
     database,
     key,
     value: fc.oneof(value, int64),
-    minimum: orNull(int64),
-    maximum: orNull(int64),
     expiresAtMs: fc.oneof(fc.constant(-1), timeMs.map(absolute)),
   });
 }
@@ -211,20 +209,26 @@ function conditions(fields: Fields): fc.Arbitrary<Extract<Operation, { type: "ex
   return any.filter((c) => !(c.ifNone && (c.ifSome || c.ifLater || c.ifEarlier)) && !(c.ifLater && c.ifEarlier));
 }
 
-function bound(fields: Fields): fc.Arbitrary<Operation> {
+function keyRule(fields: Fields): fc.Arbitrary<Operation> {
   const { database, key, int64 } = fields;
-  const end = (usual: fc.Arbitrary<Int64>): fc.Arbitrary<Int64 | "keep" | "clear" | "rule"> =>
+  const end = (usual: fc.Arbitrary<Int64>): fc.Arbitrary<Int64 | null | "rule"> =>
     fc.oneof(
-      { weight: 1, arbitrary: fc.constantFrom("keep" as const, "clear" as const, "rule" as const) },
+      { weight: 1, arbitrary: fc.constantFrom(null, "rule" as const) },
       { weight: 1, arbitrary: int64 },
       { weight: fields === wildFields ? 0 : 3, arbitrary: usual },
     );
   const minimum = end(fc.integer({ min: -9, max: 2 }));
   const maximum = end(fc.integer({ min: 0, max: 9 }));
-  const type = fc.constant("bound" as const);
-  return fc.record(
-    { type, database, key, minimum, maximum, force: flag, withinRule: fc.constant(true as const) },
-    { requiredKeys: ["type", "database", "key", "minimum", "maximum", "force"] },
+  const warning = fc.oneof(fc.constant("rule" as const), warningLevel);
+  const fromDay = fc.constantFrom("rule" as const, 0, 1, 20_835, 20_836);
+  const change = fc.oneof(
+    fc.record({ minimum, maximum, fromDay, warnBelow: warning, warnAbove: warning }, { requiredKeys: [] }),
+    fc.record({ maximum, fromDay }, { requiredKeys: [] }),
+    fc.record({ minimum, maximum }),
+  );
+  return fc.oneof(
+    { weight: 3, arbitrary: fc.record({ type: fc.constant("setKeyRule" as const), database, key, change }) },
+    { weight: 1, arbitrary: fc.record({ type: fc.constant("deleteKeyRule" as const), database, key }) },
   );
 }
 
@@ -273,13 +277,17 @@ function reads(fields: Fields): fc.Arbitrary<Operation> {
     }),
     lockReads(fields),
     hashReads(fields),
-    fc.record({
-      type: fc.constant("scan" as const),
-      database,
-      cursor: fields.cursor,
-      count: fields.count,
-      pattern: orNull(fields.pattern),
-    }),
+    fc.record(
+      {
+        type: fc.constant("scan" as const),
+        database,
+        cursor: fields.cursor,
+        count: fields.count,
+        pattern: orNull(fields.pattern),
+        of: fc.constant("rule" as const),
+      },
+      { requiredKeys: ["type", "database", "cursor", "count", "pattern"] },
+    ),
     fc.record({ type: fc.constant("keys" as const), database, pattern: fields.pattern }),
     fc.record({ type: fc.constant("randomKey" as const), database, choice: fc.integer({ min: 0, max: 2 ** 32 - 1 }) }),
   );

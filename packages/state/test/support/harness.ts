@@ -42,7 +42,7 @@ const burst: fc.Arbitrary<Command[]> = fc
   .map(([key, delta, count, bounded, room]) => {
     const adds = Array.from({ length: count }, (): Command => ({ type: "add", database: 0, key, delta }));
     if (!bounded) return adds;
-    const bound = { type: "bound", database: 0, key, minimum: -room, maximum: room, force: true } as const;
+    const bound = { type: "setKeyRule", database: 0, key, change: { minimum: -room, maximum: room } } as const;
     return [bound, ...adds];
   });
 

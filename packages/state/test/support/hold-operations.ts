@@ -39,11 +39,9 @@ const settle: fc.Arbitrary<Operation> = fc.record({
 
 /** A bound that leaves little. */
 const bound: fc.Arbitrary<Operation> = fc.record({
-  type: fc.constant("bound" as const),
+  type: fc.constant("setKeyRule" as const),
   ...on,
-  minimum: fc.constantFrom("keep" as const, 0, 0, 2),
-  maximum: fc.constantFrom("keep" as const, 9, 5),
-  force: fc.boolean(),
+  change: fc.record({ minimum: fc.constantFrom(0, 0, 2), maximum: fc.constantFrom(9, 5) }, { requiredKeys: [] }),
 });
 
 const expire: fc.Arbitrary<Operation> = fc.record({

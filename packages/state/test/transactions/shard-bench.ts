@@ -30,12 +30,10 @@ export const set = (key: string, value: string, ms?: number): Operation => ({
   expiry: ms === undefined ? { type: "clear" } : { type: "in", ms },
 });
 export const bound = (key: string, minimum: Int64, maximum: Int64): Operation => ({
-  type: "bound",
+  type: "setKeyRule",
   database: 0,
   key: bytes(key),
-  minimum,
-  maximum,
-  force: false,
+  change: { minimum, maximum },
 });
 
 /** Transaction `number`, which is the older the lower its number. */

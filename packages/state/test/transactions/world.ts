@@ -55,7 +55,7 @@ export class World {
     this.pictures = this.shards.map(() => new ShardPicture());
     for (const shard of [0, 1]) {
       this.#plain(shard, { type: "add", key: "a", amount: 5 });
-      this.#tell(shard, { type: "bound", database: 0, key: bytes("a"), minimum: 0, maximum: 10, force: false });
+      this.#tell(shard, { type: "setKeyRule", database: 0, key: bytes("a"), change: { minimum: 0, maximum: 10 } });
     }
   }
 

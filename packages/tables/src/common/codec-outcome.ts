@@ -99,12 +99,12 @@ const { copiedBytes: copied } = codec;
 const detailCodec = codec.union<ErrorDetail>("type", {
   counter: [1, { key: copied, value: codec.int64, held: codec.int64, untilMs: codec.f64, end: codec.oneOf([0, 1]) }],
   goneCounter: [2, { id: copied, key: copied }],
-  ruledBound: [3, { key: copied }],
   openHolds: [4, { key: copied, count: codec.varint }],
   hold: [5, { id: copied }],
   spreadHold: [6, { id: copied }],
   forbiddenHold: [7, { id: copied }],
   endedHold: [8, { id: copied, how: codec.oneOf(["settled", "released", "expired"]), atMs: codec.f64 }],
+  crossedBounds: [3, { minimum: codec.int64, maximum: codec.int64 }],
   lock: [9, { name: copied, token: codec.int64 }],
   largeHash: [10, { key: copied, max: codec.varint }],
   userLimit: [11, { resources: codec.varint }],

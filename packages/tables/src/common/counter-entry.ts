@@ -1,5 +1,5 @@
 /** Encodes the content of one counter, for snapshots and checkpoints. */
-import { type ByteReader, type ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
+import type { ByteReader, ByteWriter, Int64 } from "@quipu/core";
 import { positionCodec } from "./codec-fields.ts";
 import type { Position } from "./keys.ts";
 
@@ -12,14 +12,6 @@ export const hashValue: Uint8Array = new Uint8Array(0);
 export type BoundEnd = 0 | 1;
 export const minimumEnd = 0;
 export const maximumEnd = 1;
-
-/** Stored as a counter's own bound: no bound at this end, whatever the rule says. */
-export const unbounded: readonly [minimum: Int64, maximum: Int64] = [int64Min, int64Max];
-
-/** True if a counter's own bound is the {@link unbounded} value for this end. */
-export function isUnbounded(bound: Int64 | null, end: BoundEnd): boolean {
-  return bound === unbounded[end];
-}
 
 /** The grants of a counter (counters/grants.ts). */
 export interface StoredGrants {
@@ -36,9 +28,8 @@ export interface CounterContent {
   readonly versionIndex: number;
   /** The expiry time, or -1 if the key does not expire. */
   readonly expiresAtMs: number;
-  /** The counter's own bounds. Null if the rule's bound applies. */
-  readonly minimum: Int64 | null;
-  readonly maximum: Int64 | null;
+  /** True if the key got another FROM in its present window, which therefore ends at `expiresAtMs` and not by the rule. */
+  readonly keepsWindow: boolean;
   /**
    * The mark by which holds identify the counter (held-counters.ts), or null if it was never held. For a hash, the
    * position at which it was created, by which it recognizes its fields.
@@ -53,23 +44,21 @@ export interface CounterContent {
 export const plainContent = 0;
 const isBytes = 1;
 const hasExpiry = 2;
-const hasMinimum = 4;
-const hasMaximum = 8;
+const keepsWindow = 4;
+const hasGrants = 8;
 const hasHeldMark = 16;
 const isHash = 32;
 /** The warning marks use the two bits above the other flags. */
 const warnedShift = 6;
-const hasGrants = 256;
 
 export function writeContent(writer: ByteWriter, content: CounterContent): void {
-  const { value, minimum, maximum, expiresAtMs, heldMark, grants } = content;
+  const { value, expiresAtMs, heldMark, grants } = content;
   const bytes = typeof value === "object" && value !== hashValue;
-  writer.varint(
+  writer.u8(
     (bytes ? isBytes : 0) |
       (value === hashValue ? isHash : 0) |
       (expiresAtMs >= 0 ? hasExpiry : 0) |
-      (minimum === null ? 0 : hasMinimum) |
-      (maximum === null ? 0 : hasMaximum) |
+      (content.keepsWindow ? keepsWindow : 0) |
       (heldMark === null ? 0 : hasHeldMark) |
       (grants === null ? 0 : hasGrants) |
       (content.warned << warnedShift),
@@ -79,8 +68,6 @@ export function writeContent(writer: ByteWriter, content: CounterContent): void 
   writer.varint(content.versionLsn);
   writer.varint(content.versionIndex);
   if (expiresAtMs >= 0) writer.varint(expiresAtMs);
-  if (minimum !== null) writer.int64(minimum);
-  if (maximum !== null) writer.int64(maximum);
   if (heldMark !== null) positionCodec.write(writer, heldMark);
   if (grants === null) return;
   writer.bytesWithLength(grants.list);
@@ -89,14 +76,13 @@ export function writeContent(writer: ByteWriter, content: CounterContent): void 
 
 /** Byte strings are copied. Throws DecodeError. */
 export function readContent(reader: ByteReader): CounterContent {
-  const flags = reader.varint();
+  const flags = reader.u8();
   return {
     value: readValue(reader, flags),
     versionLsn: reader.varint(),
     versionIndex: reader.varint(),
     expiresAtMs: (flags & hasExpiry) === 0 ? -1 : reader.varint(),
-    minimum: (flags & hasMinimum) === 0 ? null : reader.int64(),
-    maximum: (flags & hasMaximum) === 0 ? null : reader.int64(),
+    keepsWindow: (flags & keepsWindow) !== 0,
     heldMark: (flags & hasHeldMark) === 0 ? null : positionCodec.read(reader),
     warned: (flags >>> warnedShift) & 3,
     grants: (flags & hasGrants) === 0 ? null : { list: reader.bytes().slice(), spendable: reader.varint() },

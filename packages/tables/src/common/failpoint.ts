@@ -22,6 +22,8 @@ export type CounterFailpoint =
   | MergeFailpoint
   /** Counters do not look up their rule again after the rules have changed. */
   | "counters-remember-old-rules"
+  /** A counter that was used before its key got a rule ignores that rule. */
+  | "counters-miss-new-key-rules"
   | TransactionFailpoint
   | UserFailpoint;
 

@@ -17,8 +17,10 @@ const clientDatabases = 16;
 export const firstFieldDatabase = 32;
 /** The leftovers of deleted hashes of database `n` are in database 64 + n: see {@link HashFields}. */
 const firstLeftoverDatabase = 64;
+/** The rules for single keys of database `n` are in database 80 + n, under the same keys: see {@link KeyRules}. */
+const firstRuleDatabase = 80;
 /** Every database number in use is below this one. */
-export const databaseEnd: number = firstLeftoverDatabase + clientDatabases;
+export const databaseEnd: number = firstRuleDatabase + clientDatabases;
 
 const openBrace = 0x7b;
 const closeBrace = 0x7d;
@@ -35,14 +37,27 @@ export function isLeftoverDatabase(database: number): boolean {
   return database >= firstLeftoverDatabase && database < firstLeftoverDatabase + clientDatabases;
 }
 
+export function isRuleDatabase(database: number): boolean {
+  return database >= firstRuleDatabase && database < firstRuleDatabase + clientDatabases;
+}
+
+export function ruleDatabaseOf(clientDatabase: number): number {
+  return firstRuleDatabase + clientDatabase;
+}
+
+/** True if the entries of the database are in the lists of their slots. */
+export function isListedBySlot(database: number): boolean {
+  return database < firstFieldDatabase || isRuleDatabase(database);
+}
+
 /** The database that clients see for an entry. */
 export function clientDatabaseOf(database: number): number {
   return database < firstFieldDatabase ? database : database % clientDatabases;
 }
 
-/** Returns the databases that store the entries of a client database: itself, its fields and its leftovers. */
+/** Returns the databases that store the entries of a client database: itself, its fields, leftovers and rules. */
 export function databasesBehind(database: number): readonly number[] {
-  return [database, firstFieldDatabase + database, firstLeftoverDatabase + database];
+  return [database, firstFieldDatabase + database, firstLeftoverDatabase + database, ruleDatabaseOf(database)];
 }
 
 /** For each slot, two bytes that hash to it. */
@@ -125,7 +140,7 @@ export function clientKeyOf(
   start: number = 0,
   end: number = bytes.length,
 ): Uint8Array {
-  if (database < firstFieldDatabase) return bytes.subarray(start, end);
+  if (database < firstFieldDatabase || isRuleDatabase(database)) return bytes.subarray(start, end);
   return bytes.subarray(Math.min(end, hashKeyStart(bytes, start)), hashKeyEnd(bytes, start, end));
 }
 

@@ -32,8 +32,8 @@ export type ErrorDetail =
   | { readonly type: "grant"; readonly key: Uint8Array; readonly problem: GrantProblem }
   /** The id was used for a grant of another amount. */
   | { readonly type: "usedGrant"; readonly id: Uint8Array; readonly granted: number }
-  /** The rule of the counter does not allow the bound. */
-  | { readonly type: "ruledBound"; readonly key: Uint8Array }
+  /** The rule of a key would have these bounds, with those of its prefixes. */
+  | { readonly type: "crossedBounds"; readonly minimum: Int64; readonly maximum: Int64 }
   /** The token does not hold the lock. */
   | { readonly type: "lock"; readonly name: Uint8Array; readonly token: Int64 }
   /** The hash has more than `max` fields, the most that one command returns. */

@@ -1,10 +1,11 @@
 /**
- * All live keys: value, version, bounds, expiry, and the keys of each slot.
+ * All live keys: value, version, expiry, and the keys of each slot.
  *
  * A plain counter whose key has up to 24 bytes is one table entry of 64 bytes, plus 5 of bucket and change flags. Data
- * that few entries have (integers beyond 2^53, byte strings, bounds, expiry) is in columns and maps that are allocated
+ * that few entries have (integers beyond 2^53, byte strings, expiry) is in columns and maps that are allocated
  * on first use.
  */
+import { KeyRules } from "../rules/key-rules.ts";
 import { type ByteReader, type ByteWriter, DecodeError, type Int64, int64Narrow, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { isDatabase } from "../common/codec-fields.ts";
@@ -12,7 +13,6 @@ import {
   type BoundEnd,
   type CounterContent,
   hashValue,
-  isUnbounded,
   maximumEnd,
   minimumEnd,
   plainContent,
@@ -21,7 +21,14 @@ import {
   writeContent,
 } from "../common/counter-entry.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
-import { databaseEnd, databasesBehind, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
+import {
+  databaseEnd,
+  databasesBehind,
+  firstFieldDatabase,
+  isLeftoverDatabase,
+  isListedBySlot,
+  isRuleDatabase,
+} from "../common/field-name.ts";
 import { ContentHash, digestedBytesMin, digestOf, type HashSum } from "../common/hash.ts";
 import type { Position } from "../common/keys.ts";
 import type { EntryCursor } from "../common/store-entry.ts";
@@ -43,20 +50,21 @@ import {
   fieldValue,
   fieldVersionIndex,
   fieldVersionLsn,
-  hasBounds,
   hasExpiry,
   hasGrants,
   hasHeldMark,
-  hasMinimum,
   hasReserved,
   inlineKeyWords,
   isOfHash,
+  keepsWindow,
+  keyRuleFlags,
   kindAbsent,
   kindBig,
   kindBytes,
   kindMask,
   kindNumber,
   slotMask,
+  warnedMask,
   warnedShift,
 } from "../storage/counter-fields.ts";
 import { ExpiryHeap } from "../storage/expiry-heap.ts";
@@ -67,7 +75,6 @@ import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counte
 import { CounterGrants } from "./grants.ts";
 import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
 import type { Lookahead } from "./lookahead.ts";
-import { OwnBounds } from "./own-bounds.ts";
 import { Removals } from "./removals.ts";
 
 /** First byte of its keys in the store. */
@@ -88,7 +95,6 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly entries: this = this;
   readonly #table: ByteTable;
   readonly #words: EntryChunks;
-  readonly #bounds = new OwnBounds();
   /** The amounts reserved by transactions and holds. */
   readonly #reserved = new ReservedSums();
   /** The amounts reserved by holds alone. */
@@ -106,6 +112,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly expiry: ExpiryHeap;
   readonly removals: Removals;
   readonly rules: RuleTable;
+  readonly keyRules: KeyRules;
   readonly tracker: ChangeTracker;
   readonly fields: HashFields;
   readonly grants: CounterGrants;
@@ -120,8 +127,9 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly #run = { database: 0, slot: -1, from: 0, to: 0, keyBytes: 0 };
 
   constructor(seed: number, writer: ByteWriter, sum: HashSum, failpoint?: CounterFailpoint) {
-    this.rules = new RuleTable(sum, failpoint);
     this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
+    this.keyRules = new KeyRules(this, this.#table, failpoint);
+    this.rules = new RuleTable(sum, this.keyRules, failpoint);
     this.#words = this.#table.entries;
     this.#writer = writer;
     this.#sum = sum;
@@ -193,6 +201,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   flush(clientDatabase: number): void {
     this.heldNames.flush(clientDatabase);
     for (const database of databasesBehind(clientDatabase)) {
+      if (database < this.#slotLists.length) this.#slotLists[database] = undefined;
       const count = this.databaseSize(database);
       if (count === 0) continue;
       const departed = this.departed ?? new CopiedEntries(this);
@@ -205,7 +214,6 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
         expiriesMs: this.expiryMeans.sumMs(database),
       });
     }
-    if (clientDatabase < this.#slotLists.length) this.#slotLists[clientDatabase] = undefined;
   }
 
   /** The id of a live key, or -1. */
@@ -229,7 +237,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   create(database: number, bytes: Uint8Array, start: number, end: number, found: number): number {
     const id = found >= 0 ? found : this.#table.insert(database, bytes, start, end);
     this.#makeLive(id, database, keySlot(bytes, start, end), end - start);
-    if (database >= firstFieldDatabase) this.fields.join(id);
+    if (!isListedBySlot(database)) this.fields.join(id);
     return id;
   }
 
@@ -238,11 +246,12 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.tracker.beforeChange(id);
     this.#words.setWord(id, fieldFlags, (slot << 8) | kindNumber | (this.#words.word(id, fieldFlags) & hasReserved));
     this.#words.setDouble(id, fieldValue, 0);
-    if (database < firstFieldDatabase) (this.#slotLists[database] ?? this.#openSlots(database)).add(slot, id);
+    if (isListedBySlot(database)) (this.#slotLists[database] ?? this.#openSlots(database)).add(slot, id);
     this.#size++;
     this.#addBytes(database, keyLength);
     this.departed?.flushed?.noteCreated(id, database);
     this.#databaseSizes[database] = (this.#databaseSizes[database] ?? 0) + 1;
+    if (isRuleDatabase(database)) this.keyRules.noteEntry(id);
   }
 
   #addBytes(database: number, bytes: number): void {
@@ -285,7 +294,6 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     // The other entries of its hash are departed too, and are swept separately.
     if (isDeparted) this.fields.detach(id);
     else if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.leave(id);
-    this.#bounds.forget(id);
     const expiresAtMs = this.expiresAt(id);
     if (expiresAtMs >= 0) this.expiryMeans.moved(this.database(id), expiresAtMs, -1);
     this.expiry.remove(id);
@@ -295,6 +303,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#size--;
     this.#addBytes(database, -this.#table.keyLength(id));
     this.#databaseSizes[database] = (this.#databaseSizes[database] as number) - 1;
+    if (isRuleDatabase(database)) this.keyRules.noteEntry(id);
     this.tracker.afterRemoval(id);
   }
 
@@ -321,9 +330,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       if (link !== null) this.fields.attach(id, link);
     }
     this.writeAlone(id, content.value, content.versionLsn, content.versionIndex);
-    this.setBound(id, minimumEnd, content.minimum);
-    this.setBound(id, maximumEnd, content.maximum);
     if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
+    this.setKeepsWindow(id, content.keepsWindow);
     this.setWarned(id, content.warned);
     this.setGrants(id, content.grants);
     // The mark does not change while holds are open.
@@ -378,12 +386,9 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return this.#words.word(id, fieldVersionIndex) >>> 0;
   }
 
-  /**
-   * True if the key has its own bounds or reservations, so that its rule alone does not limit it. A tombstone may have
-   * reservations too.
-   */
+  /** True if the key has reservations, so that its rule alone does not limit it. A tombstone may have some too. */
   isLimitedItself(id: number): boolean {
-    return (this.#words.word(id, fieldFlags) & (hasBounds | hasReserved)) !== 0;
+    return (this.#words.word(id, fieldFlags) & hasReserved) !== 0;
   }
 
   /**
@@ -403,18 +408,10 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return (this.#words.word(id, fieldFlags) & hasReserved) === 0 ? null : this.#reserved.limit(id, end, null);
   }
 
-  /** Returns the bound in force at one end: the key's own, or that of its rule. Null if there is none. */
+  /** Returns the bound in force at one end. Null if there is none. */
   bound(id: number, end: BoundEnd): Int64 | null {
-    const own = this.ownBound(id, end);
-    if (own !== null) return isUnbounded(own, end) ? null : own;
     const rule = this.ruleOf(id);
     return end === minimumEnd ? rule.minimum : rule.maximum;
-  }
-
-  /** Returns the key's own bound as stored: see {@link isUnbounded}. Null if the rule applies. */
-  ownBound(id: number, end: BoundEnd): Int64 | null {
-    if ((this.#words.word(id, fieldFlags) & (hasMinimum << end)) === 0) return null;
-    return this.#bounds.get(id, end);
   }
 
   ruleOf(id: number): EffectiveRule {
@@ -448,6 +445,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       this.#setKind(id, kindBytes);
       if (value === hashValue) return this.fields.open(id);
       this.#texts.set(id, value);
+      if (isRuleDatabase(this.database(id))) this.keyRules.noteBytes(value);
       // The request that brings a long value pays for its hash, so that a checkpoint does not find hundreds to compute.
       if (value.length >= digestedBytesMin) digestOf(value);
       this.#addBytes(this.database(id), value.length);
@@ -470,13 +468,15 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.written(id, lsn, index);
   }
 
-  /** Sets the key's own bound. Null removes it, so that the rule applies. */
-  setBound(id: number, end: BoundEnd, bound: Int64 | null): void {
+  /** See {@link CounterContent}. Another expiry ends it. */
+  keepsWindow(id: number): boolean {
+    return (this.#words.word(id, fieldFlags) & keepsWindow) !== 0;
+  }
+
+  setKeepsWindow(id: number, isKept: boolean): void {
+    if (isKept === this.keepsWindow(id)) return;
     this.tracker.beforeChange(id);
-    const flags = this.#words.word(id, fieldFlags);
-    const flag = hasMinimum << end;
-    this.#words.setWord(id, fieldFlags, bound === null ? flags & ~flag : flags | flag);
-    this.#bounds.set(id, end, bound);
+    this.#words.setWord(id, fieldFlags, this.#words.word(id, fieldFlags) ^ keepsWindow);
   }
 
   #hasGrants(id: number): boolean {
@@ -500,12 +500,12 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   /** Returns the marks of the warnings that were raised and are still active: see {@link CrossingWatch}. */
   warned(id: number): number {
-    return this.#words.word(id, fieldFlags) >>> warnedShift;
+    return (this.#words.word(id, fieldFlags) & warnedMask) >>> warnedShift;
   }
 
   setWarned(id: number, marks: number): void {
     this.tracker.beforeChange(id);
-    const others = this.#words.word(id, fieldFlags) & ((1 << warnedShift) - 1);
+    const others = this.#words.word(id, fieldFlags) & ~warnedMask;
     this.#words.setWord(id, fieldFlags, others | (marks << warnedShift));
   }
 
@@ -559,7 +559,10 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   setExpiry(id: number, timeMs: number): void {
     this.tracker.beforeChange(id);
     const before = this.expiresAt(id);
-    if (before !== timeMs) this.expiryMeans.moved(this.database(id), before, timeMs);
+    if (before !== timeMs) {
+      this.expiryMeans.moved(this.database(id), before, timeMs);
+      this.setKeepsWindow(id, false);
+    }
     const flags = this.#words.word(id, fieldFlags);
     this.#words.setWord(id, fieldFlags, timeMs < 0 ? flags & ~hasExpiry : flags | hasExpiry);
     if (timeMs < 0) this.expiry.remove(id);
@@ -621,8 +624,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       versionLsn: this.versionLsn(id),
       versionIndex: this.versionIndex(id),
       expiresAtMs: this.expiresAt(id),
-      minimum: this.ownBound(id, minimumEnd),
-      maximum: this.ownBound(id, maximumEnd),
+      keepsWindow: this.keepsWindow(id),
       heldMark: this.heldMark(id),
       warned: this.warned(id),
       grants: this.#hasGrants(id) ? this.grants.get(id) : null,
@@ -687,9 +689,9 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     const { database, slot, from, to, keyBytes } = this.#run;
     this.fields.beginLoad();
     if (from === to) return;
-    if (this.tracker.loadedRange(from, to, database < firstFieldDatabase)) this.#addToSum(from, to);
-    if (database < firstFieldDatabase)
-      (this.#slotLists[database] ?? this.#openSlots(database)).addRange(slot, from, to);
+    if (this.tracker.loadedRange(from, to, isListedBySlot(database))) this.#addToSum(from, to);
+    if (isRuleDatabase(database)) this.keyRules.noteDatabase(database);
+    if (isListedBySlot(database)) (this.#slotLists[database] ?? this.#openSlots(database)).addRange(slot, from, to);
     else for (let id = from; id < to; id++) this.fields.join(id);
     this.#size += to - from;
     this.#databaseSizes[database] = (this.#databaseSizes[database] ?? 0) + to - from;
@@ -709,9 +711,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   #putLoaded(id: number, content: CounterContent): void {
     this.write(id, content.value, content.versionLsn, content.versionIndex);
-    if (content.minimum !== null) this.setBound(id, minimumEnd, content.minimum);
-    if (content.maximum !== null) this.setBound(id, maximumEnd, content.maximum);
     if (content.expiresAtMs >= 0) this.setExpiry(id, content.expiresAtMs);
+    if (content.keepsWindow) this.setKeepsWindow(id, true);
     if (content.heldMark !== null) this.setHeldMark(id, content.heldMark);
     if (content.warned !== 0) this.setWarned(id, content.warned);
     this.setGrants(id, content.grants);
@@ -787,7 +788,7 @@ function checkStoredKey(database: number, slot: number, length: number): void {
 function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: ContentHash): void {
   const chunk = table.entries.chunk(id);
   const offset = table.entries.offset(id);
-  const flags = (chunk[offset + fieldFlags] as number) & ~hasReserved;
+  const flags = (chunk[offset + fieldFlags] as number) & ~(hasReserved | keyRuleFlags);
   const shape = chunk[offset + shapeField] as number;
   const keyWords = keyWordsOf(shape);
   const isInline = keyWords <= inlineKeyWords;
@@ -796,7 +797,7 @@ function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: Co
   hash.word(chunk[offset + fieldVersionIndex] as number);
   hash.word(flags);
   hash.words(chunk, offset + fieldValue, offset + table.inlineField + (isInline ? keyWords : 0));
-  const isPlain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark | hasGrants)) === kindNumber;
+  const isPlain = (flags & (kindMask | hasExpiry | hasHeldMark | hasGrants)) === kindNumber;
   if (!isPlain || !isInline) hashRest(store, table, id, hash);
 }
 
@@ -807,11 +808,6 @@ function hashRest(store: CounterStore, table: ByteTable, id: number, hash: Conte
   if (typeof value === "bigint") hash.bigint(value);
   else if (typeof value === "object") hash.constant(value);
   hash.double(store.expiresAt(id));
-  for (const end of [minimumEnd, maximumEnd] as const) {
-    const bound = store.ownBound(id, end);
-    if (typeof bound === "bigint") hash.bigint(bound);
-    else if (bound !== null) hash.double(bound);
-  }
   store.grants.hash(id, hash);
   const mark = store.heldMark(id);
   if (mark === null) return;

@@ -5,7 +5,7 @@
  * prefix, when the list changes.
  */
 import { databaseCount, systemDatabase } from "../common/codec-fields.ts";
-import { clientKeyOf, firstFieldDatabase } from "../common/field-name.ts";
+import { clientKeyOf, databaseEnd, firstFieldDatabase } from "../common/field-name.ts";
 import { compareBytes } from "../common/store-key.ts";
 import type { Rule, RuleList, RuleProperties } from "./rule.ts";
 import { isSameWindow, WindowTimes } from "./window.ts";
@@ -13,7 +13,7 @@ import { isSameWindow, WindowTimes } from "./window.ts";
 /** The resolved properties for all keys with the same longest prefix. */
 export interface EffectiveRule extends Required<RuleProperties> {
   readonly times: WindowTimes | null;
-  /** The rule from which each property comes. */
+  /** The prefix from which each property comes, unless the rule of the key itself has it. */
   readonly sources: { readonly [Name in keyof RuleProperties]?: Rule };
 }
 
@@ -50,7 +50,7 @@ export class RuleSet {
   readonly hasWindows: boolean;
   readonly hasWarnings: boolean;
   /** The entries by database, in the order of prefixes. Undefined for a database without rules. */
-  readonly #entries: (readonly Entry[] | undefined)[] = new Array<undefined>(2 * firstFieldDatabase).fill(undefined);
+  readonly #entries: (readonly Entry[] | undefined)[] = new Array<undefined>(databaseEnd).fill(undefined);
 
   constructor(list: RuleList) {
     this.list = list;

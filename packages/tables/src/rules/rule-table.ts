@@ -4,6 +4,7 @@
  * A counter's rule is looked up once, and cached in a column until the list changes. The whole column is then dropped,
  * so no record has to visit all keys. The column is not stored, because it is derived from the keys and the list.
  */
+import type { KeyRules } from "./key-rules.ts";
 import { type ByteReader, ByteWriter, codec, lsn } from "@quipu/core";
 import { positionCodec, systemDatabase } from "../common/codec-fields.ts";
 import type { CounterFailpoint } from "../common/failpoint.ts";
@@ -51,6 +52,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   readonly entries: this = this;
   readonly idLimit: number = 1;
   readonly tracker: ChangeTracker;
+  readonly #keyRules: KeyRules;
   readonly #failpoint: CounterFailpoint | undefined;
   #set = new RuleSet({ version: 0, rules: [] });
   #before: EarlierRetention = { untilMs: 0, shortestMs: 0 };
@@ -70,7 +72,8 @@ export class RuleTable implements StateTable, TrackedEntries {
    */
   #known = new Uint8Column();
 
-  constructor(sum: HashSum, failpoint: CounterFailpoint | undefined) {
+  constructor(sum: HashSum, keyRules: KeyRules, failpoint: CounterFailpoint | undefined) {
+    this.#keyRules = keyRules;
     this.#failpoint = failpoint;
     this.tracker = new ChangeTracker(this, sum);
   }
@@ -81,7 +84,7 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /** False if no key of the database has a rule. */
   has(database: number): boolean {
-    return this.#set.has(database);
+    return this.#set.has(database) || this.#keyRules.has(database);
   }
 
   /** True if some counters may only grow. */
@@ -99,7 +102,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     return this.#set.hasWindows;
   }
 
-  /** True if some rules warn. */
+  /** True if some rules of prefixes warn. */
   get hasWarnings(): boolean {
     return this.#set.hasWarnings;
   }
@@ -113,14 +116,25 @@ export class RuleTable implements StateTable, TrackedEntries {
     return bornAtMs < untilMs && bornAtMs <= logTimeMs - Math.min(defaultMs, shortestMs);
   }
 
-  /** Returns the rule for a key that has no entry among the counters. */
+  /** Returns what holds for a key, by its own rule and those of its prefixes. The key need not exist. */
   find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
     if (this.#failpoint === "rules-ignore-absent-keys") return noRule;
+    const rule = this.inherited(database, bytes, start, end);
+    return this.#keyRules.has(database) ? this.#keyRules.find(rule, database, bytes, start, end) : rule;
+  }
+
+  /** Returns what the prefixes of a key say. */
+  inherited(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
     return this.#set.effective[this.#set.find(database, bytes, start, end)] as EffectiveRule;
   }
 
   /** Returns the rule for entry `id` of the counters. */
   of(id: number, database: number, counters: ByteTable): EffectiveRule {
+    const rule = this.#inheritedBy(id, database, counters);
+    return this.#keyRules.has(database) ? this.#keyRules.of(rule, id) : rule;
+  }
+
+  #inheritedBy(id: number, database: number, counters: ByteTable): EffectiveRule {
     if (!this.#set.has(database)) return noRule;
     const known = this.#known.get(id);
     if (known !== 0) return this.#set.effective[known - 1] as EffectiveRule;
@@ -135,6 +149,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   /** Clears the cached rule of an id, because another key may get the id. */
   forgetCounter(id: number): void {
     if (this.#known.get(id) !== 0) this.#known.set(id, 0);
+    this.#keyRules.forgetCounter(id);
   }
 
   /**
@@ -223,7 +238,7 @@ export class RuleTable implements StateTable, TrackedEntries {
    * the two shards; the newer list counts.
    */
   import(reader: ByteReader): void {
-    const other = new RuleTable(new HashSum(), undefined);
+    const other = new RuleTable(new HashSum(), this.#keyRules, undefined);
     other.load(0, this.storeKey(), reader);
     this.tracker.beforeChange(0);
     const earlier = [this.#before, other.#before].filter(({ untilMs }) => untilMs > 0);

@@ -12,6 +12,7 @@ interface Now {
     versionIndex(id: number): number;
     heldMark(id: number): Position | null;
     expiresAt(id: number): number;
+    keepsWindow(id: number): boolean;
     setExpiry(id: number, timeMs: number): void;
   };
   readonly logTimeMs: number;
@@ -29,7 +30,7 @@ export function expiresAt(now: Now, id: number): number {
  */
 function expiryByRule({ counters, logTimeMs }: Now, id: number): number | undefined {
   const { times, onlyUp } = counters.ruleOf(id);
-  if (times !== null) return times.at(logTimeMs).endMs;
+  if (times !== null) return counters.keepsWindow(id) ? undefined : times.at(logTimeMs).endMs;
   return onlyUp ? -1 : undefined;
 }
 
@@ -44,7 +45,7 @@ export function hasEnded(now: Now, id: number): boolean {
   const { areWindowsSettled, windowsSinceMs } = counters.rules;
   if (areWindowsSettled) return isPast;
   const { times, onlyUp } = counters.ruleOf(id);
-  if (times === null && !onlyUp) return isPast;
+  if (times === null ? !onlyUp : counters.keepsWindow(id)) return isPast;
   const { startMs, endMs } = times?.at(logTimeMs) ?? { startMs: 0, endMs: -1 };
   if (windowsSinceMs >= startMs) return isPast && expiresAtMs <= windowsSinceMs;
   // An old window may end at the same time as the current one, so an equal end does not prove that the key is in the

@@ -42,35 +42,50 @@ const offsetsMax = 200;
 const timeMsMax = 8e15;
 /** The longest window in ms: a thousand years. */
 const countMax = 366_000 * dayMs;
+/** The most first days whose windows are cached for a prefix: those of 27 years, in a few megabytes. */
+const cachedDaysMax = 10_000;
 
 /**
  * Finds the window that contains a time. The last result is cached, because nearly all calls are about the current
  * window.
  */
 export class WindowTimes {
-  readonly #window: Window;
+  readonly window: Window;
+  #byDay: Map<number, WindowTimes> | undefined = undefined;
   startMs = 0;
   /** The first millisecond of the next window. */
   endMs = 0;
 
   constructor(window: Window) {
-    this.#window = window;
+    this.window = window;
+  }
+
+  /** Returns the times of the same windows if one begins on `day`, counted from 1970-01-01, at the same local time. */
+  from(day: number): WindowTimes {
+    const known = this.#byDay?.get(day);
+    if (known !== undefined) return known;
+    const { unit, anchorMs, offsets } = this.window;
+    const localMs = unit === "ms" ? anchorMs + (offsets[0] as ZoneOffset).offsetMs : anchorMs;
+    const times = new WindowTimes({ ...this.window, anchorMs: anchorMs + (day - Math.floor(localMs / dayMs)) * dayMs });
+    if (this.#byDay === undefined || this.#byDay.size === cachedDaysMax) this.#byDay = new Map();
+    this.#byDay.set(day, times);
+    return times;
   }
 
   at(timeMs: number): this {
     if (timeMs >= this.startMs && timeMs < this.endMs) return this;
     const time = Math.min(timeMs, timeMsMax);
     let number = this.#guess(time);
-    while (boundary(this.#window, number) > time) number--;
-    while (boundary(this.#window, number + 1) <= time) number++;
-    this.startMs = boundary(this.#window, number);
-    this.endMs = boundary(this.#window, number + 1);
+    while (boundary(this.window, number) > time) number--;
+    while (boundary(this.window, number + 1) <= time) number++;
+    this.startMs = boundary(this.window, number);
+    this.endMs = boundary(this.window, number + 1);
     return this;
   }
 
   /** The number of the window, or one close to it. */
   #guess(timeMs: number): number {
-    const { unit, count, anchorMs, offsets } = this.#window;
+    const { unit, count, anchorMs, offsets } = this.window;
     if (unit === "ms") return Math.floor((timeMs - anchorMs) / count);
     const sinceMs = timeMs + (offsets[0] as ZoneOffset).offsetMs - anchorMs;
     if (unit === "day") return Math.floor(sinceMs / (count * dayMs));

@@ -3,12 +3,17 @@ import { ownerField } from "./byte-table.ts";
 
 // The fields of a counter in its table entry. Those for the content hash are next to each other, in two ranges.
 export const fieldVersionIndex: number = ownerField;
-/** warned << 23 | hasGrants | slot << 8 | flags. */
+/** key rule << 24 | warned << 22 | slot << 8 | flags. */
 export const fieldFlags: number = ownerField + 1;
 /** Slots have 14 bits. */
 export const slotMask = 0x3fff;
 /** The lowest bit of the warning marks: see {@link CrossingWatch}. */
-export const warnedShift = 23;
+export const warnedShift = 22;
+export const warnedMask: number = 3 << warnedShift;
+/** What {@link KeyRules} has found out about the key; neither flag if it has not looked yet. Not stored. */
+export const lacksKeyRule: number = 1 << 24;
+export const hasKeyRule: number = 1 << 25;
+export const keyRuleFlags: number = lacksKeyRule | hasKeyRule;
 /** The links to the next and previous key of the slot, for {@link SlotLists}. */
 export const fieldNextOfSlot: number = ownerField + 2;
 export const fieldPreviousOfSlot: number = ownerField + 3;
@@ -25,9 +30,10 @@ export const kindAbsent = 0;
 export const kindNumber = 1;
 export const kindBig = 2;
 export const kindBytes = 3;
-export const hasMinimum = 4;
-const hasMaximum = 8;
-export const hasBounds: number = hasMinimum | hasMaximum;
+/** See {@link CounterContent}. */
+export const keepsWindow = 4;
+/** See {@link CounterGrants}. */
+export const hasGrants = 8;
 export const hasExpiry = 16;
 /** The key has reserved additions: see {@link ReservedSums}. Also possible for keys that are not live. Not stored. */
 export const hasReserved = 32;
@@ -35,5 +41,3 @@ export const hasReserved = 32;
 export const hasHeldMark = 64;
 /** The entry is a hash, a field, or the leftover of a deleted hash: see {@link HashFields}. */
 export const isOfHash = 128;
-/** See {@link CounterGrants}. */
-export const hasGrants: number = 1 << 22;

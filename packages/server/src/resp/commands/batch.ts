@@ -29,7 +29,7 @@ import {
   wrongArity,
 } from "@quipu/state/redis";
 import { batchOperationsMax, clocksDifferMsMax, sessionLifetimeMsMax } from "../../common/limits.ts";
-import { refusalOfOperation } from "../../users/authorizing-handler.ts";
+import { changesRule, refusalOfOperation } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
 import { viewOf } from "../base/command-arguments.ts";
 import { commandRows, ownCommand } from "../base/command-rows.ts";
@@ -121,7 +121,7 @@ function refuseSeveralSlots({ operations, replies }: OperationList): void {
  * handler still checks the whole batch.
  */
 function refuseForbidden({ operations, replies }: OperationList, user: User, database: number): void {
-  if (user.reachesAllKeys) return;
+  if (user.isAdmin || (user.reachesAllKeys && !operations.some(changesRule))) return;
   const refusals = operations.map((operation) => refusalOfOperation(user, operation));
   if (refusals.every((refusal) => refusal === undefined)) return;
   let key = encodeUtf8(user.readable[0] ?? "");

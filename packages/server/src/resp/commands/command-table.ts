@@ -1,4 +1,5 @@
 /** The table of all commands, and how to find one by the words of a client. */
+import { exactFormAt, keyRuleCommands } from "./key-rules.ts";
 import { type CommandArguments, nameAt, operationCommands } from "@quipu/state/redis";
 import type { CommandEntry, CommandTable, FoundCommand } from "../base/connection-interface.ts";
 import { aclCommands } from "./acl.ts";
@@ -47,6 +48,7 @@ const byName = new Map<string, CommandEntry>(
     ...fenceCommands(commandTable),
     ...quipuCommands,
     ...ruleCommands,
+    ...keyRuleCommands,
     ...historyCommands,
     ...eventCommands,
     ...subscribeCommands,
@@ -70,5 +72,5 @@ export function findCommand(words: CommandArguments): FoundCommand {
   if (entry === undefined || entry.action.type !== "container" || words.length === 1) return { entry };
   const subcommand = nameAt(words, 1);
   const found = subcommand === undefined ? undefined : byFullName.get(`${entry.name}|${subcommand}`);
-  return found === undefined ? { entry: undefined, container: entry } : { entry: found };
+  return found === undefined ? { entry: undefined, container: entry } : { entry: exactFormAt(words, 0) ?? found };
 }

@@ -8,6 +8,7 @@
  * works here at once. An operation takes its command's minimum number of words. With options, a leading `*n` gives the
  * number of words.
  */
+import { exactFormAt, keyRuleCommands } from "./key-rules.ts";
 import { type Int64, int64Parse, SeededRandom } from "@quipu/core";
 import type { Operation } from "@quipu/state";
 import {
@@ -32,7 +33,7 @@ import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
  * shards.
  */
 const byName = new Map(
-  operationCommands
+  [...operationCommands, ...keyRuleCommands]
     .filter(({ keys }) => keys !== undefined)
     .flatMap((entry) => [entry.name, entry.shortName ?? entry.name].map((name) => [name, entry] as const)),
 );
@@ -59,7 +60,7 @@ function pack(name: Uint8Array): number {
 function entryAt(args: CommandArguments, index: number): OperationCommand | undefined {
   const word = args[index];
   if (word !== undefined && word.length <= 4) return byPackedName.get(pack(word));
-  return byName.get(nameAt(args, index) ?? "");
+  return byName.get(nameAt(args, index) ?? "") ?? exactFormAt(args, index);
 }
 
 const asterisk = 42;

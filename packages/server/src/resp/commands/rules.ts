@@ -1,4 +1,4 @@
-/** `Q.RULE`: manages the settings for all keys with a prefix. */
+/** `Q.RULE`: manages the settings for all keys with a prefix, and reads those for single keys (key-rules.ts). */
 import { int64Format } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { changeRules, presentMsOf } from "@quipu/shard";
@@ -10,6 +10,7 @@ import {
   isWord,
   keyAt,
   operationRows,
+  planScan,
   type ShowOutcome,
   syntaxError,
   writeReply,
@@ -18,6 +19,7 @@ import { fieldsOf, textOf } from "../../common/outcome-values.ts";
 import { formatDuration } from "../../rules/durations.ts";
 import {
   checkPrefix,
+  dayText,
   readRuleWords,
   rulePropertySyntax,
   ruleText,
@@ -110,7 +112,7 @@ const showRule: ShowOutcome = (reply, outcome) => {
 export interface RuleLine {
   readonly property: string;
   readonly value: string;
-  /** The prefix of the rule that sets the property, or nil if the counter has its own bound. */
+  /** The prefix of the rule that sets the property, or nil if the key's own rule does. */
   readonly prefix: OutcomeValue;
 }
 
@@ -124,10 +126,22 @@ export function ruleLines(outcome: OutcomeValue): readonly RuleLine[] {
   });
 }
 
+/** Like {@link ruleLines}, but only the properties that the key's own rule sets. */
+export function ownRuleLines(outcome: OutcomeValue): readonly RuleLine[] {
+  return ruleLines(outcome).filter(({ prefix }) => prefix.type === "nil");
+}
+
+const showOwnRule: ShowOutcome = (reply, outcome) => {
+  const words = ownRuleLines(outcome).flatMap(({ property, value }) => [property, value]);
+  if (words.length === 0) reply.null();
+  else reply.bulkText(words.join(" "));
+};
+
 const nil: OutcomeValue = { type: "nil" };
 
 function valueText(keyword: string, value: OutcomeValue): string {
   if (value.type === "integer") {
+    if (keyword === "FROM") return dayText(Number(value.value));
     const isDuration = keyword === "RETENTION" || keyword === "REFUSALS";
     return isDuration ? formatDuration(Number(value.value)) : int64Format(value.value);
   }
@@ -146,51 +160,80 @@ const changing = (run: (connection: RespConnection, args: CommandArguments) => v
 const admin = { flags: ["admin", "write", "denyoom", "no_multi"], group: "quipu", since: "0.1.0" } as const;
 
 export const ruleCommands: readonly CommandEntry[] = [
-  container({ name: "q.rule", group: "quipu", since: "0.1.0", summary: "Rules for all keys with a prefix" }, [
-    {
-      name: "q.rule|set",
-      syntax: `prefix ${rulePropertySyntax} [FORCE]`,
-      arity: -3,
-      ...admin,
-      summary: "Set the bounds of all counters whose key begins with the prefix, also of those that do not exist yet",
-      complexity: "O(N) where N is the number of keys, read in slices; O(1) for the state machine",
-      action: changing(setRule),
-    },
-    {
-      name: "q.rule|del",
-      syntax: "prefix [FORCE]",
-      arity: -3,
-      ...admin,
-      summary: "Delete the rule of a prefix",
-      complexity: "O(N) where N is the number of keys, read in slices; O(1) for the state machine",
-      action: changing(deleteRule),
-    },
-    ...operationRows("quipu", [
+  container(
+    { name: "q.rule", group: "quipu", since: "0.1.0", summary: "Rules for all keys with a prefix, or for one key" },
+    [
       {
-        name: "q.rule|list",
-        syntax: "[prefix]",
-        flags: ["readonly"],
-        since: "0.1.0",
-        summary: "List the rules whose prefix begins with the given one",
-        complexity: "O(N) where N is the number of rules",
-        plan: (args, { database }) => ({
-          operation: { type: "listRules", database, prefix: args[2] ?? new Uint8Array(0) },
-          format: formatByContext,
-          show: showRules,
-        }),
+        name: "q.rule|set",
+        syntax: `prefix [EXACT] ${rulePropertySyntax} [FORCE]`,
+        arity: -3,
+        ...admin,
+        summary:
+          "Set the rule for all keys with the prefix, existing or not; with EXACT for that one key, as Q.BOUND does",
+        complexity: "O(N) where N is the number of keys, read in slices; O(1) for the state machine",
+        action: changing(setRule),
       },
       {
-        name: "q.rule|show",
-        syntax: "key",
-        flags: ["readonly", "fast"],
-        since: "0.1.0",
-        summary: "Show what holds for a key: property, value, and the rule's prefix (null: Q.BOUND of this counter)",
-        plan: (args, { database }) => ({
-          operation: { type: "ruleOf", database, key: keyAt(args, 2) },
-          format: formatByContext,
-          show: showRule,
-        }),
+        name: "q.rule|del",
+        syntax: "prefix [EXACT | FORCE]",
+        arity: -3,
+        ...admin,
+        summary: "Delete the rule of a prefix; with EXACT that of one key",
+        complexity: "O(N) where N is the number of keys, read in slices; O(1) for the state machine",
+        action: changing(deleteRule),
       },
-    ]),
-  ]),
+      ...operationRows("quipu", [
+        {
+          name: "q.rule|list",
+          syntax: "[prefix]",
+          flags: ["readonly"],
+          since: "0.1.0",
+          summary: "List the rules whose prefix begins with the given one",
+          complexity: "O(N) where N is the number of rules",
+          plan: (args, { database }) => ({
+            operation: { type: "listRules", database, prefix: args[2] ?? new Uint8Array(0) },
+            format: formatByContext,
+            show: showRules,
+          }),
+        },
+        {
+          name: "q.rule|get",
+          syntax: "key",
+          flags: ["readonly", "fast"],
+          since: "0.1.0",
+          summary: "Get the rule of one key as the words of Q.RULE SET key EXACT, or null",
+          plan: (args, { database }) => ({
+            operation: { type: "ruleOf", database, key: keyAt(args, 2) },
+            format: formatByContext,
+            show: showOwnRule,
+          }),
+        },
+        {
+          name: "q.rule|scan",
+          syntax: "cursor [MATCH pattern] [COUNT count]",
+          flags: ["readonly"],
+          since: "0.1.0",
+          summary: "Iterate, as SCAN does, over the keys that have rules of their own",
+          complexity: "O(1) for every call, O(N) for a complete iteration",
+          plan(args, context) {
+            const { operation, format } = planScan(args.slice(1), context);
+            if (operation.type !== "scan" || operation.of !== undefined || format !== formatBulk) throw syntaxError();
+            return { operation: { ...operation, of: "rule" }, format };
+          },
+        },
+        {
+          name: "q.rule|show",
+          syntax: "key",
+          flags: ["readonly", "fast"],
+          since: "0.1.0",
+          summary: "Show what holds for a key: property, value, and the rule's prefix (null: the key's own rule)",
+          plan: (args, { database }) => ({
+            operation: { type: "ruleOf", database, key: keyAt(args, 2) },
+            format: formatByContext,
+            show: showRule,
+          }),
+        },
+      ]),
+    ],
+  ),
 ];

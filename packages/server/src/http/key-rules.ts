@@ -1,0 +1,139 @@
+/** /v1/key-rules: the rules for single keys, such as the limit and the billing day of a customer. */
+import { databaseQuery, int64Text, keyParameters, type Route, route } from "./route.ts";
+import { errorOf, exactText, fieldsOf, integerText } from "../common/outcome-values.ts";
+import { QuipuError } from "@quipu/core";
+import { readNow, type RequestHandler } from "@quipu/shard";
+import { z } from "zod";
+import { ownRuleLines } from "../resp/commands/rules.ts";
+import { counterName, planCommand } from "./counter-commands.ts";
+import { changeRoute, listQuery, positionText, scanKeys, shard } from "./counters.ts";
+
+const keywords = { min: "MIN", max: "MAX", warnBelow: "WARN BELOW", warnAbove: "WARN ABOVE", from: "FROM" } as const;
+const names = Object.keys(keywords) as (keyof typeof keywords)[];
+
+const property = (description: string, example: string): z.ZodOptional<z.ZodNullable<z.ZodString>> =>
+  z
+    .string()
+    .max(100)
+    .nullable()
+    .optional()
+    .meta({ description, examples: [example] });
+
+const properties = {
+  min: property("The lowest value; null: none, whatever the prefix says", "0"),
+  max: property("The highest value; null: none", "500"),
+  warnBelow: property("Warn below this integer, or this part of the maximum; null: never", "10%"),
+  warnAbove: property("Warn above this; null: never", "90%"),
+  from: property("A day on which a window begins; it takes effect when the present window ends", "2027-01-17"),
+};
+
+const changeBody = z
+  .strictObject(properties)
+  .describe('A missing property stays as it is, and "rule" leaves it to the rule of the prefix again');
+const ruleReply = z.object({ key: z.string(), ...properties }).meta({ id: "KeyRule" });
+const listReply = z
+  .object({ rules: z.array(ruleReply), cursor: z.string().nullable().describe("For the next page; null at the end") })
+  .meta({ id: "KeyRuleList" });
+const boundsReply = z
+  .object({
+    key: z.string(),
+    min: int64Text.nullable().describe("Lower bound"),
+    max: int64Text.nullable().describe("Upper bound"),
+    value: int64Text.describe("It may be outside the bounds, and can then only change towards them"),
+    windowEndsAtMs: int64Text.nullable().describe("The end of the present window"),
+    shard,
+    position: positionText,
+  })
+  .meta({ id: "Bounds" });
+
+/** The rule of one key. A missing property comes from its prefixes. */
+export type KeyRuleDocument = { readonly key: string } & {
+  readonly [Name in "min" | "max" | "warnBelow" | "warnAbove" | "from"]?: string | null;
+};
+
+export interface KeyRuleList {
+  readonly rules: readonly KeyRuleDocument[];
+  readonly cursor: string | null;
+}
+
+/** Returns undefined if the key has no rule of its own, or is not UTF-8. */
+async function readRule(
+  handler: RequestHandler,
+  database: number,
+  key: Uint8Array,
+): Promise<KeyRuleDocument | undefined> {
+  const { outcome } = await readNow(handler, { type: "ruleOf", database, key });
+  if (outcome.type === "error") throw errorOf(outcome);
+  const [lines, text] = [ownRuleLines(outcome), exactText(key)];
+  if (lines.length === 0 || text === undefined) return undefined;
+  const entries = names.flatMap((name) =>
+    lines
+      .filter((line) => line.property === keywords[name])
+      .map(({ value }) => [name, value === "NONE" ? null : value] as const),
+  );
+  return { key: text, ...Object.fromEntries(entries) };
+}
+
+export const keyRuleRoutes: readonly Route[] = [
+  route({
+    method: "GET",
+    url: "/v1/key-rules",
+    operationId: "listKeyRules",
+    summary: "List the rules of the keys that begin with a prefix, in no order",
+    querystring: listQuery,
+    reply: listReply,
+    async handle({ query, handler }) {
+      const { keys, cursor } = await scanKeys(handler, query, { of: "rule" });
+      const rules = await Promise.all(keys.map((key) => readRule(handler, query.database, key)));
+      return { rules: rules.filter((rule) => rule !== undefined), cursor };
+    },
+  }),
+  changeRoute({
+    method: "PATCH",
+    url: "/v1/key-rules/:key",
+    operationId: "setKeyRule",
+    summary: "Change the rule of one key, which outlives its counter; the value stays",
+    body: changeBody,
+    reply: boundsReply,
+    plan: ({ database, key }, body) =>
+      planCommand(database, [
+        ...["Q.BOUND", key],
+        ...names.flatMap((name) =>
+          body[name] === undefined ? [] : [...keywords[name].split(" "), body[name] ?? "NONE"],
+        ),
+      ]),
+    answer({ place, outcome }) {
+      const { min, max, value, windowEndsAtMs } = fieldsOf("keyRule", outcome);
+      const bounds = { min: integerText(min), max: integerText(max) };
+      return { ...place, ...bounds, value: integerText(value) ?? "", windowEndsAtMs: integerText(windowEndsAtMs) };
+    },
+  }),
+  route({
+    method: "GET",
+    url: "/v1/key-rules/:key",
+    operationId: "getKeyRule",
+    summary: "Read the rule of one key",
+    params: keyParameters,
+    querystring: databaseQuery,
+    reply: ruleReply,
+    async handle({ params: { key }, query: { database }, handler }) {
+      const rule = await readRule(handler, database, counterName(database, key).key);
+      if (rule === undefined) throw new QuipuError("NOT_FOUND", `${key} has no rule of its own`);
+      return rule;
+    },
+  }),
+  changeRoute({
+    method: "DELETE",
+    url: "/v1/key-rules/:key",
+    operationId: "deleteKeyRule",
+    summary: "Delete the rule of one key, so that those of its prefixes apply",
+    reply: z.object({
+      key: z.string(),
+      deleted: z.boolean().describe("False: it had none"),
+      shard,
+      position: positionText,
+    }),
+    plan: ({ database, key }) => planCommand(database, ["Q.RULE", "DEL", key, "EXACT"]),
+    answer: ({ place, outcome }) => ({ ...place, deleted: integerText(outcome) === "1" }),
+  }),
+];

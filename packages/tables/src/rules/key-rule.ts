@@ -1,0 +1,138 @@
+/** The rule for one key, and the value in which it is stored (docs/design/state-machine.md#key-rules). */
+import { ByteReader, ByteWriter, type Codec, codec, DecodeError, type Int64 } from "@quipu/core";
+import { int64OrNull } from "../common/codec-fields.ts";
+import type { EffectiveRule } from "./rule-set.ts";
+import { type WarningLevel, warningLevelCodec } from "./warning-level.ts";
+
+interface Properties {
+  readonly minimum: Int64 | null;
+  readonly maximum: Int64 | null;
+  readonly warnBelow: WarningLevel | null;
+  readonly warnAbove: WarningLevel | null;
+  /** A day on which a window begins, counted from 1970-01-01. Length, zone and time of day are those of the prefix. */
+  readonly fromDay: number;
+}
+
+/** A missing property comes from the prefixes of the key. Null switches off what they say. */
+export type KeyRule = { readonly [Name in keyof Properties]?: Properties[Name] | undefined };
+
+/** A missing property stays as it is, and "rule" leaves it to the prefixes again. */
+export type KeyRuleChange = { readonly [Name in keyof Properties]?: Properties[Name] | "rule" | undefined };
+
+/** The last `fromDay`: 9999-12-31. */
+export const fromDayMax = 2_932_896;
+
+const codecs: { readonly [Name in keyof Properties]: Codec<Properties[Name]> } = {
+  minimum: int64OrNull,
+  maximum: int64OrNull,
+  warnBelow: codec.nullable(warningLevelCodec),
+  warnAbove: codec.nullable(warningLevelCodec),
+  fromDay: codec.varint,
+};
+
+const names = Object.keys(codecs) as (keyof Properties)[];
+
+/** For each property: 0 if it is missing, 1 for "rule", or 2 and its value. */
+export const keyRuleCodec: Codec<KeyRuleChange> = {
+  bytesMin: names.length,
+  write(writer, change) {
+    for (const name of names) {
+      const value = change[name];
+      const tag = value === undefined ? 0 : value === "rule" ? 1 : 2;
+      writer.u8(tag);
+      if (tag === 2) (codecs[name] as Codec<unknown>).write(writer, value);
+    }
+  },
+  read(reader) {
+    const change: Record<string, unknown> = {};
+    for (const name of names) {
+      const tag = reader.u8();
+      if (tag > 2) throw new DecodeError(`tag ${tag} in the rule of a key`);
+      if (tag > 0) change[name] = tag === 1 ? "rule" : codecs[name].read(reader);
+    }
+    return change;
+  },
+};
+
+export function isEmptyRule(rule: KeyRuleChange): boolean {
+  return names.every((name) => rule[name] === undefined);
+}
+
+export function changedRule(rule: KeyRule, change: KeyRuleChange): KeyRule {
+  const next: Record<string, unknown> = {};
+  for (const name of names) {
+    if (change[name] !== "rule") next[name] = change[name] === undefined ? rule[name] : change[name];
+  }
+  return next;
+}
+
+export function warns({ warnBelow = null, warnAbove = null }: KeyRule): boolean {
+  return warnBelow !== null || warnAbove !== null;
+}
+
+/** Returns what holds for a key with the rule `own`, whose prefixes say `inherited`. */
+export function withKeyRule(inherited: EffectiveRule, own: KeyRule): EffectiveRule {
+  const times = own.fromDay === undefined ? inherited.times : (inherited.times?.from(own.fromDay) ?? null);
+  return {
+    minimum: own.minimum === undefined ? inherited.minimum : own.minimum,
+    maximum: own.maximum === undefined ? inherited.maximum : own.maximum,
+    onlyUp: inherited.onlyUp,
+    overdraft: inherited.overdraft,
+    retentionMs: inherited.retentionMs,
+    refusalRetentionMs: inherited.refusalRetentionMs,
+    window: times === null ? null : times.window,
+    warnBelow: own.warnBelow === undefined ? inherited.warnBelow : own.warnBelow,
+    warnAbove: own.warnAbove === undefined ? inherited.warnAbove : own.warnAbove,
+    times,
+    sources: inherited.sources,
+  };
+}
+
+// The usual rule is one safe integer, which takes no memory outside its entry. From the highest bit down: 37 bits for
+// the maximum plus one, a bit that says that it counts millions, and 15 bits for a day from 2000 to 2089. A field of 0
+// means that the property is missing. With a minimum of 0, the number is stored as its complement.
+const dayEnd = 2 ** 15;
+const amountEnd = 2 ** 37 - 2;
+const million = 1_000_000;
+/** 1999-12-31. */
+const dayZero = 10_956;
+
+const writer = new ByteWriter(64);
+const reader = new ByteReader();
+
+export function packKeyRule(rule: KeyRule): number | Uint8Array {
+  const packed = asNumber(rule);
+  if (packed !== undefined) return packed;
+  writer.reset();
+  keyRuleCodec.write(writer, rule);
+  return writer.copy();
+}
+
+function asNumber({ minimum, maximum, warnBelow, warnAbove, fromDay }: KeyRule): number | undefined {
+  if (warnBelow !== undefined || warnAbove !== undefined || (minimum !== undefined && minimum !== 0)) return undefined;
+  if (fromDay !== undefined && (fromDay <= dayZero || fromDay >= dayZero + dayEnd)) return undefined;
+  let packed = fromDay === undefined ? 0 : fromDay - dayZero;
+  if (maximum !== undefined) {
+    if (typeof maximum !== "number" || maximum < 0) return undefined;
+    const isMillions = maximum >= amountEnd;
+    if (isMillions && maximum % million !== 0) return undefined;
+    packed += (isMillions ? 2 * (maximum / million + 1) + 1 : 2 * (maximum + 1)) * dayEnd;
+  }
+  return minimum === undefined ? packed : -1 - packed;
+}
+
+export function unpackKeyRule(stored: Int64 | Uint8Array): KeyRule {
+  if (typeof stored === "object") {
+    reader.reset(stored);
+    return keyRuleCodec.read(reader) as KeyRule;
+  }
+  const packed = stored < 0 ? -1 - Number(stored) : Number(stored);
+  const high = Math.floor(packed / dayEnd);
+  const day = packed - high * dayEnd;
+  const amount = Math.floor(high / 2);
+  return {
+    minimum: stored < 0 ? 0 : undefined,
+    maximum: amount === 0 ? undefined : (amount - 1) * (high === 2 * amount ? 1 : million),
+    fromDay: day === 0 ? undefined : dayZero + day,
+  };
+}

@@ -1,0 +1,35 @@
+/** Group `budgets-memory`: the memory of a limit and a billing day for each customer, in the state machine. */
+import { encodeUtf8 } from "@quipu/protocol";
+import type { Operation } from "@quipu/state";
+import { print } from "../report.ts";
+import { measuredMachine, usedBytes } from "./open-holds.ts";
+
+const customers = 1_000_000;
+const perRecord = 10_000;
+/** 2027-01-01. */
+const firstDay = 20_819;
+
+const keyOf = (number: number): Uint8Array => encodeUtf8(`quota:${String(number).padStart(12, "0")}`);
+
+/** Each customer has a counter before its rule, and uses it afterwards, so that the link between them is counted. */
+export function benchmarkBudgetsMemory(): void {
+  const apply = measuredMachine();
+  const forAll = (operationOf: (number: number) => Operation): number => {
+    let ms = 0;
+    for (let first = 0; first < customers; first += perRecord)
+      ms += apply(Array.from({ length: perRecord }, (_, index) => operationOf(first + index)));
+    return Math.round((1e6 * ms) / customers);
+  };
+  const add = (number: number): Operation => ({ type: "add", database: 0, key: keyOf(number), delta: 1 });
+  forAll(add);
+  const [plainNs, before] = [forAll(add), usedBytes()];
+  const setNs = forAll((number) => {
+    const change = { maximum: 500_000_000 + number, fromDay: firstDay + (number % 365) };
+    return { type: "setKeyRule", database: 0, key: keyOf(number), change };
+  });
+  forAll(add);
+  const [bytes, { length }] = [(usedBytes() - before) / customers, keyOf(0)];
+  print(`\n### A limit for each customer\n\n${customers.toLocaleString("en")} rules with MAX and FROM:`);
+  print(`${(bytes - length).toFixed(0)} bytes each beside a key of ${length} bytes (goal: 64).`);
+  print(`Setting one takes ${setNs} ns; an addition ${forAll(add)} ns with it, and ${plainNs} ns without.`);
+}
