@@ -44,7 +44,7 @@ describe.each([1, 3])("with %d shards", (shards) => {
   test("the SDK sets, reads, lists and deletes them", async () => {
     const server = await openSecured({ shards });
     const token = await server.add("billing", { write: [""], rules: ["quota:"] });
-    const client = await connect(`quipu://127.0.0.1:${server.respPort}`, { token });
+    const client = await connect(`quipu://billing:${token}@127.0.0.1:${server.respPort}`);
     afterTest(() => client.close());
     const rule = { min: null, max: 7n, warnAbove: "90%", from: "2027-01-17" };
     const keys = Array.from({ length: 2_500 }, (_, number) => `quota:${number}`);
