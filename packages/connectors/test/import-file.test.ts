@@ -192,7 +192,7 @@ test("counters and rules go into the database of the address, and one that does 
   await fill(from.client);
   const [file, text] = [path.join(root, "database.jsonl"), await textOf(from.reader, "jsonl")];
   writeFileSync(file, text);
-  expect(await load(to, file, "jsonl")).toMatchObject({ rules: 3, problemCount: 0 });
+  expect(await load(to, file, "jsonl")).toMatchObject({ rules: 6, problemCount: 0 });
   expect(sorted(await textOf(to.reader, "jsonl"))).toEqual(sorted(text));
   const zero = await QuipuReader.open(`quipu://127.0.0.1:${to.port}`);
   afterTest(() => zero.close());

@@ -60,7 +60,7 @@ test("a page sees what its user may see, and only what has changed", async () =>
   const all = await watch(adminSecret);
   const counters = (stream: EventStream): CountersSection | undefined => last(stream, "counters");
   await until(() => counters(all)?.scarce?.length === 2 && last(all, "holds")?.oldest.length === 1);
-  expect(last(all, "user")).toEqual({ name: "admin", isAdmin: true, read: [""], write: [""] });
+  expect(last(all, "user")).toEqual({ name: "admin", isAdmin: true, read: [""], write: [""], rules: [] });
   expect(last(all, "health")).toMatchObject({ level: "good", remedies: [] });
   expect(last(all, "cluster")).toMatchObject({ respPort: server.respPort, keys: 3 } satisfies Partial<ClusterSection>);
   expect(counters(all)?.scarce).toEqual([

@@ -217,6 +217,7 @@ describe("counters", () => {
   test("bounds and expiry are shown, preserved and enforced", async () => {
     const target = { database: 0, key: new TextEncoder().encode(key) };
     await submit(replica, { type: "setKeyRule", ...target, change: { minimum: 0, maximum: 10 } });
+    await set(key, "0");
     const inAnHour = replica.stampNowMs() + 3_600_000;
     const conditions = { ifNone: false, ifSome: false, ifLater: false, ifEarlier: false };
     await submit(replica, { type: "expire", ...target, expiry: { type: "at", ms: inAnHour }, conditions });

@@ -74,7 +74,7 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
         onBoth("call('DEL', 'a', 'b')"),
         "Q.SETTLE h",
       ],
-      "+OK *2 $-1 :3 *1 :2 :1 -OUTOFBOUNDS -HELD *2 SETTLED :3",
+      "+OK *4 $-1 :3 :0 $-1 *1 :2 :1 -OUTOFBOUNDS -HELD *2 SETTLED :3",
     ],
     [
       "a hash is replaced, also while an older one is being deleted",

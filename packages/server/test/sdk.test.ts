@@ -98,7 +98,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(await seats.persist()).toBe(true);
     expect(await seats.persist()).toBe(false);
     expect(await seats.renameTo("places")).toBe(true);
-    expect(await client.counter("places").info()).toMatchObject({ value: 12n, min: 0n, expiresAtMs: null });
+    expect(await client.counter("places").info()).toMatchObject({ value: 12n, min: null, expiresAtMs: null });
     await seats.set(1n);
     expect(await seats.renameTo("places", { onlyIfAbsent: true })).toBe(false);
 
@@ -251,7 +251,8 @@ test("results become JSON with exact decimal strings, as over HTTP", async () =>
 describe("each method fails with the codes that its type names", () => {
   type Attempt = (client: Client) => Promise<unknown>;
   const max = 2n ** 63n - 1n;
-  const bounded: Attempt = (client) => client.counter("a").setRule({ min: 0n, max: 10n });
+  const bounded: Attempt = (client) =>
+    Promise.all([client.counter("a").setRule({ min: 0n, max: 10n }), client.counter("a").set(0n)]);
   const words: Attempt = (client) => client.transaction((t) => [t.run("SET", "a", "words")]);
   const nothing: Attempt = () => Promise.resolve();
   const held: Attempt = async (client) => {
@@ -394,6 +395,7 @@ describe("each method fails with the codes that its type names", () => {
     expect(Object.keys(attempts[method]).toSorted()).toEqual(expected.toSorted());
     for (const [code, [before, call]] of Object.entries(attempts[method])) {
       await client.counter("a").delete();
+      await client.counter("a").deleteRule();
       await before(client);
       const error: unknown = await call(client).then(
         () => "no error",

@@ -127,7 +127,7 @@ describe("the SDK", () => {
       t.run("TTL", "run:a"),
       t.run("GETSET", "run:b", "text"),
     ]);
-    expect([before, bounds, text]).toEqual([null, [0n, null], null]);
+    expect([before, bounds, text]).toEqual([null, [0n, null, 5n, null], null]);
     expect(Number(left)).toBeGreaterThan(50);
     const wrong = client.transaction((t) => [t.add("run:a", 1n), t.run("NOPE", "run:a")]);
     await expect(wrong).rejects.toMatchObject({ code: "INVALID_ARGUMENT", outcome: "definite" });

@@ -284,7 +284,7 @@ interface ForbiddenKey {
 
 function needOf(operation: Operation): ForbiddenKey["need"] {
   if (changesRule(operation)) return "change the rule of";
-  return isRead(operation) || operation.type === "setKeyRule" ? "read" : "change";
+  return isRead(operation) ? "read" : "change";
 }
 
 function hasRight(user: User, need: ForbiddenKey["need"], key: Uint8Array): boolean {

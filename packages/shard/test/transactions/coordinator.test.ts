@@ -134,7 +134,7 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     const read: Operation = { type: "getMany", database: 0, keys: ["a", "b", "c", "d"].map(bytes) };
     for (const key of ["a", "c"]) {
       const bound = { type: "setKeyRule", database: 0, key: bytes(key), change: { maximum: 9 } } as const;
-      expect(await world.run(bound)).toBe("[nil 9]");
+      expect(await world.run(bound)).toBe("[nil 9 0 nil]");
     }
     const multi: TransactionCommand = {
       type: "transaction",
@@ -145,13 +145,13 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
       operations: [set(["b", 1], ["a", 10]), set(["d", 2], ["b", 3], ["c", 4]), set(["c", 10], ["d", 5]), read],
     };
     const once = { type: "once", id: bytes("id"), retentionMs: 60_000, bornAtMs: null, command: multi } as const;
-    const reply = "[!OUT_OF_BOUNDS ok !OUT_OF_BOUNDS [0 3 4 2]]";
+    const reply = "[!OUT_OF_BOUNDS ok !OUT_OF_BOUNDS [nil 3 4 2]]";
     expect([await world.run(once), await world.run(set(["b", 7], ["d", 7])), await world.run(once)]).toEqual([
       reply,
       "ok",
       reply,
     ]);
-    expect(await world.run(read)).toBe("[0 7 4 7]");
+    expect(await world.run(read)).toBe("[nil 7 4 7]");
     await world.pass(() => world.shards.inProgress().length === 0);
     expect(world.shards.inProgress()).toEqual([]);
   });

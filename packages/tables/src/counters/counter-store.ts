@@ -6,7 +6,7 @@
  * on first use.
  */
 import { KeyRules } from "../rules/key-rules.ts";
-import { type ByteReader, type ByteWriter, DecodeError, type Int64, int64Narrow, invariant } from "@quipu/core";
+import { type ByteReader, type ByteWriter, DecodeError, type Int64, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { isDatabase } from "../common/codec-fields.ts";
 import {
@@ -15,7 +15,6 @@ import {
   hashValue,
   maximumEnd,
   minimumEnd,
-  plainContent,
   readContent,
   type StoredGrants,
   writeContent,
@@ -63,6 +62,7 @@ import {
   kindBytes,
   kindMask,
   kindNumber,
+  loadPlain,
   slotMask,
   warnedMask,
   warnedShift,
@@ -753,30 +753,6 @@ function endCounter(counters: CounterStore, id: number, context: EndContext): vo
   if (!hasEnded(now, id)) return enterWindow(now, id);
   counters.remove(id, context.lsn, context.index);
   context.expiredKeys++;
-}
-
-/**
- * Makes a new entry live. Returns true if `view[start, end)` is a small integer with nothing but a version, which the
- * entry then has. For such a counter, this is `readContent` without its object.
- */
-function loadPlain(words: EntryChunks, id: number, slot: number, view: DataView, start: number, end: number): boolean {
-  const chunk = words.chunk(id);
-  const offset = words.offset(id);
-  chunk[offset + fieldFlags] = (slot << 8) | kindNumber;
-  if (view.getUint16(start) !== ((plainContent << 8) | int64Narrow)) return false;
-  // The version is two varints after the integer. They are read from the end, where their highest digits are.
-  const first = start + 6;
-  let at = end - 1;
-  let index = view.getInt8(at);
-  while (--at >= first && view.getInt8(at) < 0) index = (index << 7) | (view.getInt8(at) & 127);
-  if (at < first || index < 0) return false;
-  let lsn = view.getInt8(at);
-  while (--at >= first && view.getInt8(at) < 0) lsn = lsn * 128 + (view.getInt8(at) & 127);
-  const doubles = words.doubles(id);
-  doubles[(offset + fieldValue) >> 1] = view.getInt32(start + 2, true);
-  doubles[(offset + fieldVersionLsn) >> 1] = lsn;
-  chunk[offset + fieldVersionIndex] = index;
-  return at < first;
 }
 
 function checkStoredKey(database: number, slot: number, length: number): void {

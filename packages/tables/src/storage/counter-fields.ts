@@ -1,5 +1,7 @@
 /** The layout of a counter in its table entry. */
-import { ownerField } from "./byte-table.ts";
+import { int64Narrow } from "@quipu/core";
+import { plainContent } from "../common/counter-entry.ts";
+import { type EntryChunks, ownerField } from "./byte-table.ts";
 
 // The fields of a counter in its table entry. Those for the content hash are next to each other, in two ranges.
 export const fieldVersionIndex: number = ownerField;
@@ -41,3 +43,34 @@ export const hasReserved = 32;
 export const hasHeldMark = 64;
 /** The entry is a hash, a field, or the leftover of a deleted hash: see {@link HashFields}. */
 export const isOfHash = 128;
+
+/**
+ * Makes a new entry live. Returns true if `view[start, end)` is a small integer with nothing but a version, which the
+ * entry then has. For such a counter, this is `readContent` without its object.
+ */
+export function loadPlain(
+  words: EntryChunks,
+  id: number,
+  slot: number,
+  view: DataView,
+  start: number,
+  end: number,
+): boolean {
+  const chunk = words.chunk(id);
+  const offset = words.offset(id);
+  chunk[offset + fieldFlags] = (slot << 8) | kindNumber;
+  if (view.getUint16(start) !== ((plainContent << 8) | int64Narrow)) return false;
+  // The version is two varints after the integer. They are read from the end, where their highest digits are.
+  const first = start + 6;
+  let at = end - 1;
+  let index = view.getInt8(at);
+  while (--at >= first && view.getInt8(at) < 0) index = (index << 7) | (view.getInt8(at) & 127);
+  if (at < first || index < 0) return false;
+  let lsn = view.getInt8(at);
+  while (--at >= first && view.getInt8(at) < 0) lsn = lsn * 128 + (view.getInt8(at) & 127);
+  const doubles = words.doubles(id);
+  doubles[(offset + fieldValue) >> 1] = view.getInt32(start + 2, true);
+  doubles[(offset + fieldVersionLsn) >> 1] = lsn;
+  chunk[offset + fieldVersionIndex] = index;
+  return at < first;
+}
