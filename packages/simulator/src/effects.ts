@@ -40,6 +40,8 @@ export type Effect =
   | "transaction over shards"
   | "transfer made"
   | "hold settled"
+  | "hold outlived its grant"
+  | "hold outlived its window"
   | "register written"
   | "plain read beside transactions"
   | "pipelined addition"

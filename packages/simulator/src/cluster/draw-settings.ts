@@ -15,6 +15,7 @@ const badBlockSeed = 0xbadb;
 const standbyLoadSeed = 0x5b001;
 const refusalSeed = 0xc105ed;
 const mergeSeed = 0x3e26e;
+const budgetSeed = 0xb0d6e7;
 const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
 const externalLogSeed = 0xe871;
@@ -53,6 +54,9 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
       later.chance(45, 100) && others.workloads.length > 0 ? ["sdk"] : [],
       hasPipelines ? ["pipelines"] : [],
       new SeededRandom((seed ^ scanSeed) >>> 0).chance(1, 3) && others.workloads.length > 0 ? ["scans"] : [],
+      new SeededRandom((seed ^ budgetSeed) >>> 0).chance(3, 4) && others.workloads.includes("quotas")
+        ? ["budgets"]
+        : [],
     ),
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,
     keysPerTurn: later.chance(1, 4) ? 2 : 2_048,

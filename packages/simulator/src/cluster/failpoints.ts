@@ -601,6 +601,15 @@ const merging: Readonly<Record<MergeFailpoint, Trap>> = {
   "merge-forgets-tokens": ["state-hash", { ...merges, workloads: ["locks"] }],
 };
 
+const budgeted: Favours = { ...splits, workloads: ["quotas", "budgets"], goes: 60 };
+
+/** "overdue-grant-is-spent" needs more grants than one record ends, and is left to the tests of the state machine. */
+const budgets: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
+  "grant-id-forgotten": ["applied-too-often", budgeted],
+  "new-hold-keeps-ended-grant": ["acknowledged-lost", budgeted],
+  "hold-moves-to-next-window": ["reply-differs", budgeted],
+};
+
 const users: Readonly<Record<UserFailpoint, Trap>> = {
   "ended-session-reregistered": ["applied-too-often", { ...splits, workloads: ["users"] }],
   "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
@@ -674,6 +683,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
   ...casesOf(merging, (name) => ({ counters: name }), "merges: "),
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
+  ...casesOf(budgets, (counters) => ({ counters }), "budgets: "),
   ...casesOf(users, (name) => ({ counters: name }), "users: "),
   ...casesOf(sdk, (name) => ({ counters: name }), "sdk: "),
   ...casesOf(lanes, (name) => ({ sdk: name }), "sdk: "),

@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
+/** All workloads except "budgets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -123,6 +123,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "transaction over shards": hasShards,
   "transfer made": runs("bank"),
   "hold settled": runs("sale"),
+  "hold outlived its grant": runs("budgets"),
+  "hold outlived its window": runs("budgets"),
   "register written": runs("registers"),
   "plain read beside transactions": runs("registers"),
   "pipelined addition": runs("pipelines"),

@@ -205,6 +205,8 @@ export type SwitchEngine = "raft" | "multi-paxos" | "external" | "local";
 export type WorkloadName =
   | "bank"
   | "sale"
+  /** Needs "quotas", which sends its rules. */
+  | "budgets"
   | "registers"
   | "tallies"
   | "locks"

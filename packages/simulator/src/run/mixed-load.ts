@@ -11,6 +11,7 @@ import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
 import { BankWorkload } from "../workloads/bank.ts";
+import { budgetRules, BudgetWorkload } from "../workloads/budgets.ts";
 import { HashWorkload } from "../workloads/hashes.ts";
 import { LockWorkload } from "../workloads/locks.ts";
 import { PipelineWorkload } from "../workloads/pipelines.ts";
@@ -44,7 +45,9 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   locks: (options) => new LockWorkload(options),
   scripts: (options, load) => new ScriptWorkload(options, load),
   hashes: (options, { swarm }) => new HashWorkload(options, swarm),
-  quotas: (options) => new QuotaWorkload(options),
+  quotas: (options, { swarm }) => new QuotaWorkload(options, swarm.workloads.includes("budgets") ? budgetRules : []),
+  budgets: (options, { histories }) =>
+    new BudgetWorkload(options, () => Math.max(...histories.map(({ logTimeMs }) => logTimeMs))),
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
   users: (options) => new UserWorkload(options),

@@ -4,6 +4,7 @@
  * has.
  */
 import { QuipuError } from "@quipu/core";
+import type { Operation, Rule } from "@quipu/state";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 import { Tally } from "./tallies.ts";
@@ -15,13 +16,15 @@ const retryUsMax = 50_000;
 
 export class QuotaWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
+  readonly #otherRules: readonly Rule[];
   readonly #quotas = Array.from({ length: quotasCount }, (_, number) => new Tally(`${prefix}${number}`));
   /** The version of the rules that was sent last; `#adoptedVersion` is on every shard. Version n sets the maximum n. */
   #sentVersion = 0;
   #adoptedVersion = 0;
   #requests = 0;
 
-  constructor(options: WorkloadOptions) {
+  constructor(options: WorkloadOptions, otherRules: readonly Rule[]) {
+    this.#otherRules = otherRules;
     this.#options = options;
   }
 
@@ -34,19 +37,27 @@ export class QuotaWorkload implements MixedWorkload {
     return mayRaise && this.#options.random.chance(1, 4) ? this.#raise() : this.#add();
   }
 
-  /** Raises the maximum by one. Like a server, it sends the rules again if a shard was split meanwhile. */
+  /** Raises the maximum by one. */
   async #raise(): Promise<void> {
-    const { asker, effects } = this.#options;
     const version = ++this.#sentVersion;
-    const list = { version, rules: [{ database: 0, prefix: bytesOf(prefix), maximum: version }] };
+    const list = { version, rules: [{ database: 0, prefix: bytesOf(prefix), maximum: version }, ...this.#otherRules] };
+    await this.#sendToAll({ type: "adoptRules", database: null, list });
+    // No counter is older than the first rules, so all have their windows.
+    if (version === 1 && this.#otherRules.length > 0)
+      await this.#sendToAll({ type: "settleWindows", database: null, version });
+    this.#adoptedVersion = version;
+    this.#options.effects.count("rules changed");
+  }
+
+  /** Like a server, it sends the operation again if a shard was split meanwhile. */
+  async #sendToAll(operation: Operation): Promise<void> {
+    const { asker, effects } = this.#options;
     for (;;) {
       const splits = effects.get("shard split");
-      const answer = await asker.ask({ type: "adoptRules", database: null, list });
-      if (!(answer instanceof QuipuError) && answer.type !== "error" && effects.get("shard split") === splits) break;
+      const answer = await asker.ask(operation);
+      if (!(answer instanceof QuipuError) && answer.type !== "error" && effects.get("shard split") === splits) return;
       await asker.pause(retryUsMax);
     }
-    this.#adoptedVersion = version;
-    effects.count("rules changed");
   }
 
   /** Adds one to one counter, or to two in a transaction. */
