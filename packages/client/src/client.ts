@@ -5,19 +5,27 @@ import { prefixPattern, type ReplyValue } from "@quipu/protocol";
 import { checkKey, checkRecord, checkText, isRecord } from "./arguments.ts";
 import type { Resolve } from "./batch.ts";
 import { Bulk } from "./bulk.ts";
-import { type ChangeOptions, type CommandWords, digitsOf, runCommand, sendAlone, withFence } from "./commands.ts";
+import {
+  type ChangeOptions,
+  type CommandWords,
+  digitsOf,
+  optionWords,
+  runCommand,
+  sendAlone,
+  withFence,
+} from "./commands.ts";
 import { Counter } from "./counter.ts";
 import { type Address, endpointName, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
 import { type Amounts, Hold, type HoldOptions, openHold } from "./hold.ts";
 import { Lanes } from "./lanes.ts";
 import { lead, type LeadOptions, type Lock, type LockOptions, takeLock } from "./lock.ts";
-import { type Reply, transaction, type TransactionWords } from "./operations.ts";
+import { type Operation, type Reply, transaction, type TransactionWords } from "./operations.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
 import { Pool } from "./pool.ts";
 import { makePresence, type Presence, type PresenceOptions } from "./presence.ts";
-import { foundInfoOf, type FoundKeys, readMany, scan } from "./reads.ts";
-import { type CounterInfo, withJson } from "./results.ts";
+import { availableMany, foundInfoOf, type FoundKeys, listHolds, listLocks, readMany, scan } from "./reads.ts";
+import { type CounterInfo, type HoldInfo, type ListedLock, withJson } from "./results.ts";
 import {
   deleteRule,
   type KeyRule,
@@ -43,6 +51,24 @@ import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 export interface ListOptions {
   /** The prefix of the keys to list. Default: all counters. */
   readonly prefix?: string;
+}
+
+export interface HoldListOptions {
+  /** Lists only holds on this counter, with only their amount of it. Required if the user may not read all keys. */
+  readonly key?: string;
+  readonly owner?: string;
+  /** Lists only holds that have been open for this many milliseconds. */
+  readonly olderMs?: number;
+  /** The most holds to list: 100 by default, and at most 10,000. */
+  readonly limit?: number;
+}
+
+export interface LockListOptions {
+  /** The prefix of the names. Required if the user may not read all keys. */
+  readonly prefix?: string;
+  readonly owner?: string;
+  /** The most entries to list: 100 by default. */
+  readonly limit?: number;
 }
 
 /**
@@ -231,6 +257,23 @@ export class Client {
     return lead((lockOptions) => this.lock(name, lockOptions), work, options);
   }
 
+  /** Lists open holds, the oldest first. The server looks at every hold; {@link Hold.info} finds one by its id. */
+  async holds(options: HoldListOptions = {}): Promise<readonly HoldInfo[]> {
+    checkRecord(options);
+    const { key, owner, olderMs, limit } = options;
+    const filter = [...optionWords("KEY", key), ...optionWords("OWNER", owner), ...optionWords("OLDER", olderMs)];
+    return await sendAlone(this.#lanes, listHolds, key ?? [], ["Q.HOLDS", ...filter, ...optionWords("COUNT", limit)]);
+  }
+
+  /** Lists who has locks, and who waits for them. */
+  async locks(options: LockListOptions = {}): Promise<readonly ListedLock[]> {
+    checkRecord(options);
+    const { prefix = "", owner, limit } = options;
+    checkText(prefix, "a prefix");
+    const filter = ["MATCH", prefixPattern(prefix), ...optionWords("OWNER", owner), ...optionWords("COUNT", limit)];
+    return await sendAlone(this.#lanes, listLocks, [], ["Q.LOCKS", ...filter]);
+  }
+
   /** Returns a handle for the hold with this id, which another call or process has made. Sends no request. */
   heldAs(id: string): Hold {
     checkText(id, "the id of a hold");
@@ -257,11 +300,20 @@ export class Client {
   }
 
   /** Reads the values of up to 16,384 counters at one moment; 0n for those that do not exist. */
-  async getMany(keys: readonly string[]): Promise<readonly bigint[]> {
+  getMany(keys: readonly string[]): Promise<readonly bigint[]> {
+    return this.#readAll(readMany, keys);
+  }
+
+  /** Reads what is left of several counters at one moment: see {@link Counter.available}. */
+  available(keys: readonly string[]): Promise<readonly bigint[]> {
+    return this.#readAll(availableMany, keys);
+  }
+
+  async #readAll(read: Operation, keys: readonly string[]): Promise<readonly bigint[]> {
     if (typeof keys === "string") throw new QuipuError("INVALID_ARGUMENT", "give the keys as an array");
     if (keys.length === 0) return [];
     for (const key of keys) checkKey(key);
-    return await sendAlone(this.#lanes, readMany, keys, ["MGET", ...keys]);
+    return await sendAlone(this.#lanes, read, keys, [read.name, ...keys]);
   }
 
   /**

@@ -79,6 +79,25 @@ export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryOptions): readon
   return expiresAtMs === undefined ? [] : ["PXAT", digitsOf(expiresAtMs)];
 }
 
+export interface GrantOptions {
+  /** The time at which the rest of the grant goes, in milliseconds since the Unix epoch. Default: never. */
+  readonly expiresAtMs?: number;
+}
+
+/** Returns the words of Q.GRANT after the key. */
+export function grantWords(id: string, amount: bigint | number, options: GrantOptions): readonly string[] {
+  checkRecord(options);
+  checkText(id, "the id of a grant");
+  // Other methods have this option. Ignoring it would give credit that never ends.
+  if ("expiresInMs" in options) throw new QuipuError("INVALID_ARGUMENT", "give the end of a grant as expiresAtMs");
+  return [id, digitsOf(amount), ...optionWords("EXPIRES", options.expiresAtMs)];
+}
+
+/** Returns a keyword with its value, or nothing if there is no value. */
+export function optionWords(keyword: string, value: string | number | undefined): readonly string[] {
+  return value === undefined ? [] : [keyword, wordText(value)];
+}
+
 /** Adds the name of the lock to the keys of a change, so that a later release does not overtake it. */
 export function withFence(keys: readonly Key[], fence: Fence | undefined): readonly Key[] {
   return fence === undefined ? keys : [...keys, fence.name];

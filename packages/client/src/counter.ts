@@ -8,6 +8,8 @@ import {
   digitsOf,
   type ExpiryOptions,
   expiryWords,
+  type GrantOptions,
+  grantWords,
   needsOwnRequest,
   sendAlone,
   sendChange,
@@ -20,18 +22,20 @@ import {
   compareAndSet,
   deleteCounter,
   get,
+  grant,
   keepExpiry,
   type Operation,
   set,
   throttle,
   whether,
 } from "./operations.ts";
-import { infoOf } from "./reads.ts";
+import { available, infoOf } from "./reads.ts";
 import type {
   AddWithinResult,
   CompareAndSetResult,
   CounterHistory,
   CounterInfo,
+  GrantResult,
   RuleResult,
   ThrottleResult,
 } from "./results.ts";
@@ -150,7 +154,24 @@ export class Counter {
     return this.#submit<bigint>(get, 0);
   }
 
-  /** Reads the value, version, bounds and expiry; null if the counter does not exist. */
+  /**
+   * Adds credit, once for each `id`, such as that of a payment. The grant that ends first is spent first.
+   * @throws QuipuError IDEMPOTENCY_MISMATCH (the id was used for another amount), INVALID_ARGUMENT (the amount is not
+   * above 0, the end has passed, or the counter takes no grants), OUT_OF_BOUNDS: nothing changed
+   */
+  grant(id: string, amount: bigint | number, options: GrantOptions & ChangeOptions = {}): Promise<GrantResult> {
+    return this.#change(grant, options, () => ["Q.GRANT", ...grantWords(id, amount, options)]);
+  }
+
+  /**
+   * Reads what is left, without what is held: of a quota, the room below its maximum; of a stock, the amount above its
+   * minimum, or above 0. A quota is a counter with a maximum, and with either no minimum or windows.
+   */
+  available(): Promise<bigint> {
+    return sendAlone(this.#lanes, available, this.key, ["Q.AVAILABLE", this.key]);
+  }
+
+  /** Reads the value, bounds, expiry, holds and grants. Null if the counter does not exist, unless it is a quota. */
   info(): Promise<CounterInfo | null> {
     return sendAlone(this.#lanes, infoOf(this.key), this.key, ["Q.INFO", this.key]);
   }

@@ -32,6 +32,8 @@ export const commonFailureCodes = [
 export const failureCodes = {
   get: ["NOT_AN_INTEGER"],
   info: ["NOT_AN_INTEGER"],
+  available: ["NOT_AN_INTEGER", "CONFLICT"],
+  grant: ["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER"],
   history: ["NOT_FOUND"],
   add: ["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "ONLY_UP"],
   addWithin: ["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "ONLY_UP"],
@@ -54,10 +56,23 @@ export const failureCodes = {
   settle: ["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "ONLY_UP", "GONE", "HOLD_ENDED", "NO_HOLD", "CONFLICT"],
   release: ["HOLD_ENDED", "NO_HOLD", "CONFLICT"],
   extend: ["HOLD_ENDED", "NO_HOLD"],
+  holds: [],
   lock: [],
+  locks: [],
   presence: ["OUT_OF_BOUNDS", "ONLY_UP"],
   lead: [],
-  transaction: ["PRECONDITION_FAILED", "OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "HELD", "ONLY_UP", "CONFLICT"],
+  transaction: [
+    "PRECONDITION_FAILED",
+    "OUT_OF_BOUNDS",
+    "OVERFLOW",
+    "NOT_AN_INTEGER",
+    "HELD",
+    "ONLY_UP",
+    "GONE",
+    "HOLD_ENDED",
+    "NO_HOLD",
+    "CONFLICT",
+  ],
 } as const;
 
 export type Method = keyof typeof failureCodes;

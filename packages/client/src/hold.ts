@@ -22,7 +22,8 @@ import {
 } from "./commands.ts";
 import { type Lanes, slotOf } from "./lanes.ts";
 import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger } from "./operations.ts";
-import { type PastWindow, SettleResult } from "./results.ts";
+import { holdInfoOf } from "./reads.ts";
+import { type HoldInfo, type PastWindow, SettleResult } from "./results.ts";
 
 /** The amount to add to each counter, by key; negative to take from it. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
@@ -46,12 +47,12 @@ export interface HoldOptions extends ChangeOptions {
 }
 
 /** Q.HOLD. Its result is the held amounts, in the order of the request. */
-const holdCommand: Operation = operation("Q.HOLD", (reply) => {
+export const holdCommand: Operation = operation("Q.HOLD", (reply) => {
   const amounts = integersIn(reply);
   return amounts.every((amount) => typeof amount === "bigint") ? amounts : invalidReply;
 });
 
-const settleCommand: Operation = operation("Q.SETTLE", (reply) => {
+export const settleCommand: Operation = operation("Q.SETTLE", (reply) => {
   const { state, rest } = namedResult("settle", itemsOf(reply));
   const values: bigint[] = [];
   const pastWindows: PastWindow[] = [];
@@ -66,7 +67,7 @@ const settleCommand: Operation = operation("Q.SETTLE", (reply) => {
   return word === "SETTLED" || word === "LATE" ? new SettleResult(word === "LATE", values, pastWindows) : invalidReply;
 });
 
-const releaseCommand: Operation = operation("Q.RELEASE", (reply) =>
+export const releaseCommand: Operation = operation("Q.RELEASE", (reply) =>
   typeof reply === "number" ? undefined : invalidReply,
 );
 
@@ -125,6 +126,11 @@ export class Hold implements AsyncDisposable {
     return Number(await sendAlone<bigint>(this.#lanes, extendCommand, withFence([this.id], options.fence), words));
   }
 
+  /** Looks up the state and the amounts. Null if there is no such hold, or it ended more than an hour ago. */
+  info(): Promise<HoldInfo | null> {
+    return sendAlone(this.#lanes, holdInfoOf(this.id), this.id, ["Q.HOLDINFO", this.id]);
+  }
+
   /** Releases the hold unless it has been settled. Never fails: a hold that cannot be released now expires later. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#isOver) return;
@@ -166,7 +172,7 @@ function givenWords(options: ChangeOptions): readonly string[] {
   return needsOwnRequest(options) ? outerWords(options) : [];
 }
 
-function amountWords(amounts: Amounts): readonly string[] {
+export function amountWords(amounts: Amounts): readonly string[] {
   checkRecord(amounts, "the amounts");
   const words: string[] = [];
   for (const key of Object.keys(amounts)) {

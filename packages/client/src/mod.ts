@@ -2,8 +2,8 @@
 export { type ErrorCode, type Outcome, QuipuError } from "@quipu/core";
 export type { PolicyName } from "@quipu/routing";
 export type { BatchId, BatchResult, Bulk, StoredSession } from "./bulk.ts";
-export { type Client, connect, type ListOptions } from "./client.ts";
-export type { ChangeOptions, CommandWords, ExpiryOptions, Fence, Word } from "./commands.ts";
+export { type Client, connect, type HoldListOptions, type ListOptions, type LockListOptions } from "./client.ts";
+export type { ChangeOptions, CommandWords, ExpiryOptions, Fence, GrantOptions, Word } from "./commands.ts";
 export type {
   AddWithinOptions,
   Counter,
@@ -37,6 +37,10 @@ export type {
   CounterChange,
   CounterHistory,
   CounterInfo,
+  Grant,
+  GrantResult,
+  HoldInfo,
+  ListedLock,
   SettleResult,
   ThrottleResult,
 } from "./results.ts";

@@ -5,7 +5,7 @@
 import { int64Parse, namedResult, QuipuError, type ResultFields, resultFields } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { replyQuipuError } from "./reply-errors.ts";
-import { AddWithinResult, Bounds, CompareAndSetResult, ThrottleResult, withJson } from "./results.ts";
+import { AddWithinResult, Bounds, CompareAndSetResult, GrantResult, ThrottleResult, withJson } from "./results.ts";
 
 /** The reply to any command: integers as bigint, other values as text. */
 export type CommandReply = bigint | string | null | readonly CommandReply[];
@@ -70,6 +70,11 @@ export const whether: Operation = operation("command", (reply) =>
 export const addWithin: Operation = operation("INCREX", (reply) => {
   const { value, applied } = namedResult("addWithin", integersIn(reply));
   return typeof value === "bigint" && typeof applied === "bigint" ? new AddWithinResult(value, applied) : invalidReply;
+});
+
+export const grant: Operation = operation("Q.GRANT", (reply) => {
+  const { isNew, value } = namedResult("grant", integersIn(reply));
+  return typeof value === "bigint" ? new GrantResult(isNew === 1n, value) : invalidReply;
 });
 
 export const throttle: Operation = operation("CL.THROTTLE", (reply) => {

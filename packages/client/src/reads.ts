@@ -1,20 +1,11 @@
 /**
- * Reads that are separate requests, outside the session: the details of a counter, several values at one moment, and a
- * scan for keys.
+ * Reads that are separate requests, outside the session: the details of a counter, several values at one moment, holds,
+ * locks, and a scan for keys.
  */
 import { namedResult } from "@quipu/core";
-import type { ReplyValue } from "@quipu/protocol";
-import {
-  boundsOf,
-  integersIn,
-  invalidReply,
-  itemsOf,
-  notAnInteger,
-  type Operation,
-  operation,
-  readInteger,
-} from "./operations.ts";
-import { CounterInfo, withJson } from "./results.ts";
+import { replyText, type ReplyValue } from "@quipu/protocol";
+import { invalidReply, itemsOf, notAnInteger, type Operation, operation, readInteger } from "./operations.ts";
+import { CounterInfo, HoldInfo, type ListedLock, withJson } from "./results.ts";
 
 /** Marks a key whose value is not an integer, so that it is not a counter. */
 const notACounter: unique symbol = Symbol("not a counter");
@@ -31,7 +22,7 @@ export function infoOf(key: string): Operation {
 export function foundInfoOf(key: string): Operation {
   return readOnly("Q.INFO", (reply) => {
     const info = readInfo(key, reply);
-    return info === notACounter ? null : info;
+    return info === notACounter || (info instanceof CounterInfo && info.version === "") ? null : info;
   });
 }
 
@@ -40,16 +31,91 @@ function readInfo(key: string, reply: ReplyValue): CounterInfo | null | typeof i
   if (!(reply instanceof Map)) return invalidReply;
   const fields = reply as ReadonlyMap<ReplyValue, ReplyValue>;
   const value = fields.get("value");
-  const version = fields.get("version");
-  const bounds = boundsOf(integersIn([fields.get("min") ?? null, fields.get("max") ?? null]));
-  const expiresAtMs = fields.get("expires-at-ms") ?? null;
-  if (value === undefined || !(version instanceof Uint8Array) || bounds === undefined) return invalidReply;
-  if (expiresAtMs !== null && typeof expiresAtMs !== "number") return invalidReply;
   if (value instanceof Uint8Array) return notACounter;
-  const exact = readInteger(value);
-  return exact === undefined
-    ? invalidReply
-    : new CounterInfo(key, exact, new TextDecoder().decode(version), bounds, expiresAtMs);
+  const integer = (name: string): bigint | null => readInteger(fields.get(name)) ?? null;
+  const [exact, available] = [integer("value"), integer("available")];
+  if (exact === null || available === null) return invalidReply;
+  return new CounterInfo({
+    key,
+    value: exact,
+    min: integer("min"),
+    max: integer("max"),
+    expiresAtMs: timeOf(fields.get("expires-at-ms")),
+    version: textOf(fields.get("version")) ?? "",
+    available,
+    held: integer("held") ?? 0n,
+    adding: integer("adding") ?? 0n,
+    room: integer("room"),
+    holds: Number(integer("holds")),
+    grants: itemsOf(fields.get("grants")).map((item) => {
+      const { id, amount, left, endsAtMs } = namedResult("listedGrant", itemsOf(item));
+      const amounts = { amount: readInteger(amount) ?? 0n, left: readInteger(left) ?? 0n };
+      return { id: textOf(id) ?? "", ...amounts, endsAtMs: Number(endsAtMs) };
+    }),
+  });
+}
+
+const textOf = (reply: ReplyValue | undefined): string | null => replyText(reply ?? null) ?? null;
+const timeOf = (reply: ReplyValue | undefined): number | null => (typeof reply === "number" ? reply : null);
+
+/** Q.AVAILABLE of one key. */
+export const available: Operation = readOnly("Q.AVAILABLE", (reply) => readInteger(reply) ?? notAnInteger());
+
+/** Q.AVAILABLE of any number of keys. Its result is an array. */
+export const availableMany: Operation = readOnly("Q.AVAILABLE", (reply) => {
+  const amounts = (Array.isArray(reply) ? itemsOf(reply) : [reply]).map(readInteger);
+  return amounts.includes(undefined) ? notAnInteger() : withJson(amounts);
+});
+
+/** Returns the operation that looks up a hold. Its result is null if there is none. */
+export function holdInfoOf(id: string): Operation {
+  return readOnly("Q.HOLDINFO", (reply) => {
+    if (!(reply instanceof Map)) return reply === null ? null : invalidReply;
+    const fields = reply as ReadonlyMap<ReplyValue, ReplyValue>;
+    return new HoldInfo({
+      id,
+      state: textOf(fields.get("state")) as HoldInfo["state"],
+      owner: textOf(fields.get("owner")),
+      openedAtMs: timeOf(fields.get("opened-at-ms")),
+      endsAtMs: Number(fields.get("ends-at-ms")),
+      amounts: amountsOf(itemsOf(fields.get("amounts"))),
+    });
+  });
+}
+
+export const listHolds: Operation = readOnly("Q.HOLDS", (reply) =>
+  itemsOf(reply).map((item) => {
+    const { id, owner, openedAtMs, endsAtMs, rest } = namedResult("listedHold", itemsOf(item));
+    const times = { openedAtMs: timeOf(openedAtMs), endsAtMs: Number(endsAtMs) };
+    return new HoldInfo({
+      id: textOf(id) ?? "",
+      state: "open",
+      owner: textOf(owner),
+      ...times,
+      amounts: amountsOf(rest),
+    });
+  }),
+);
+
+/** Reads `key, amount, key, amount, …`. */
+function amountsOf(items: readonly ReplyValue[]): HoldInfo["amounts"] {
+  const keys = items.filter((_, at) => at % 2 === 0);
+  return Object.fromEntries(keys.map((key, at) => [textOf(key) ?? "", readInteger(items[2 * at + 1]) ?? 0n]));
+}
+
+export const listLocks: Operation = readOnly("Q.LOCKS", (reply) => withJson(itemsOf(reply).map(listedLock)));
+
+function listedLock(item: ReplyValue): ListedLock {
+  const { name, token, state, permits, owner, sinceMs, endsAtMs } = namedResult("listedLock", itemsOf(item));
+  return {
+    name: textOf(name) ?? "",
+    token: readInteger(token) ?? 0n,
+    state: textOf(state) as ListedLock["state"],
+    permits: Number(permits),
+    owner: textOf(owner),
+    sinceMs: Number(sinceMs),
+    endsAtMs: Number(endsAtMs),
+  };
 }
 
 /** MGET. Its result is the values in the order of the keys, with 0n for counters that do not exist. */

@@ -4,10 +4,12 @@
  */
 import type { ResultFields } from "@quipu/core";
 
-/** Converts a bigint to a decimal string, also inside arrays. */
+/** Converts a bigint to a decimal string, also inside arrays and objects. */
 function forJson(value: unknown): unknown {
   if (typeof value === "bigint") return value.toString();
-  return Array.isArray(value) ? value.map(forJson) : value;
+  if (Array.isArray(value)) return value.map(forJson);
+  if (typeof value !== "object" || value === null || value instanceof Result) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, forJson(each)]));
 }
 
 abstract class Result {
@@ -110,6 +112,68 @@ export interface PastWindow {
   readonly windowEndMs: number;
 }
 
+/** The result of {@link Counter.grant}. */
+export class GrantResult extends Result {
+  /** False if the id was used before, so that nothing was added. */
+  readonly isNew: boolean;
+  /** The value afterwards. */
+  readonly value: bigint;
+
+  constructor(isNew: boolean, value: bigint) {
+    super();
+    this.isNew = isNew;
+    this.value = value;
+  }
+}
+
+/** Credit that expires. */
+export interface Grant {
+  readonly id: string;
+  readonly amount: bigint;
+  /** The part that is not spent. After the end, the part that open holds can still spend. */
+  readonly left: bigint;
+  /** In milliseconds since the Unix epoch. */
+  readonly endsAtMs: number;
+}
+
+/**
+ * A hold, as {@link Hold.info} and {@link Client.holds} return it. Once it is settled or released, only its state and
+ * its end are known. Times are in milliseconds since the Unix epoch.
+ */
+export class HoldInfo extends Result {
+  readonly id: string;
+  /** An expired hold can still be settled, if its amounts are available. */
+  readonly state: "open" | "expired" | "settled" | "released";
+  readonly owner: string | null;
+  readonly openedAtMs: number | null;
+  /** The time at which it ends, or has ended. */
+  readonly endsAtMs: number;
+  /** The amount of each counter, by key. */
+  readonly amounts: Readonly<Record<string, bigint>>;
+
+  constructor(fields: Omit<HoldInfo, "toJSON">) {
+    super();
+    this.id = fields.id;
+    this.state = fields.state;
+    this.owner = fields.owner;
+    this.openedAtMs = fields.openedAtMs;
+    this.endsAtMs = fields.endsAtMs;
+    this.amounts = fields.amounts;
+  }
+}
+
+/** A client that has a lock, has lost it, or waits for it. Times are in milliseconds since the Unix epoch. */
+export interface ListedLock {
+  readonly name: string;
+  readonly token: bigint;
+  readonly state: "held" | "lost" | "waiting";
+  /** The number of clients that may hold the lock together; 0 if it is shared. */
+  readonly permits: number;
+  readonly owner: string | null;
+  readonly sinceMs: number;
+  readonly endsAtMs: number;
+}
+
 export class Bounds extends Result {
   /** The lowest and the highest value that the counter can have. Null if there is no such bound. */
   readonly min: bigint | null;
@@ -136,7 +200,7 @@ export class RuleResult extends Bounds {
   }
 }
 
-/** A counter's value, bounds, expiry and version, as {@link Counter.info} and {@link Client.list} return them. */
+/** A counter's value, bounds, expiry, holds and grants, as {@link Counter.info} and {@link Client.list} return them. */
 export class CounterInfo extends Result {
   readonly key: string;
   readonly value: bigint;
@@ -145,17 +209,35 @@ export class CounterInfo extends Result {
   readonly max: bigint | null;
   /** The time of expiry, in milliseconds since the Unix epoch. Null if the counter does not expire. */
   readonly expiresAtMs: number | null;
-  /** The version, which differs after each change. Over HTTP it is the ETag. */
+  /** The version, which differs after each change. Over HTTP it is the ETag. Empty for a quota that is not used yet. */
   readonly version: string;
+  /** See {@link Counter.available}. */
+  readonly available: bigint;
+  /** The amount that open holds will take. `value` still has it. */
+  readonly held: bigint;
+  /** The amount that open holds will add, as to a quota. */
+  readonly adding: bigint;
+  /** The amount that fits below the maximum. Null if there is none. */
+  readonly room: bigint | null;
+  /** The number of open holds. */
+  readonly holds: number;
+  /** The grants that expire, in the order in which they are spent. */
+  readonly grants: readonly Grant[];
 
-  constructor(key: string, value: bigint, version: string, { min, max }: Bounds, expiresAtMs: number | null) {
+  constructor(fields: Omit<CounterInfo, "toJSON">) {
     super();
-    this.key = key;
-    this.value = value;
-    this.min = min;
-    this.max = max;
-    this.expiresAtMs = expiresAtMs;
-    this.version = version;
+    this.key = fields.key;
+    this.value = fields.value;
+    this.min = fields.min;
+    this.max = fields.max;
+    this.expiresAtMs = fields.expiresAtMs;
+    this.version = fields.version;
+    this.available = fields.available;
+    this.held = fields.held;
+    this.adding = fields.adding;
+    this.room = fields.room;
+    this.holds = fields.holds;
+    this.grants = fields.grants;
   }
 
   /** Returns the same names and values as the HTTP API. */

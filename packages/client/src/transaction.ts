@@ -10,13 +10,15 @@ import { Buffer } from "node:buffer";
 import { type Int64, QuipuError } from "@quipu/core";
 import { type ReplyValue, RespWriter } from "@quipu/protocol";
 import { checkKey, checkRecord, notInt64, toInt64, wordText } from "./arguments.ts";
-import { type ChangeOptions, digitsOf } from "./commands.ts";
+import { type ChangeOptions, digitsOf, type GrantOptions, grantWords, optionWords } from "./commands.ts";
+import { type Amounts, amountWords, holdCommand, type HoldOptions, releaseCommand, settleCommand } from "./hold.ts";
 import {
   add,
   command,
   type CommandReply,
   deleteCounter,
   get,
+  grant,
   keepExpiry,
   type Operation,
   type OperationResult,
@@ -25,6 +27,8 @@ import {
   type TransactionWords,
 } from "./operations.ts";
 import { transactionBytesMax, transactionOperationsMax } from "./options.ts";
+import { available } from "./reads.ts";
+import type { GrantResult, SettleResult } from "./results.ts";
 
 export interface TransactionOptions extends ChangeOptions {
   /**
@@ -101,6 +105,40 @@ export class TransactionBuilder {
   /** Deletes the counter. Resolves to true if it existed. */
   delete(key: string): Step<boolean> {
     return this.#operation(deleteCounter, key);
+  }
+
+  /** See {@link Counter.available}. */
+  available(key: string): Step<bigint> {
+    return this.#command(available, ["Q.AVAILABLE", key]);
+  }
+
+  /** See {@link Counter.grant}. */
+  grant(key: string, id: string, amount: bigint | number, options: GrantOptions = {}): Step<GrantResult> {
+    return this.#command(grant, ["Q.GRANT", key, ...grantWords(id, amount, options)]);
+  }
+
+  /** Opens a hold, which {@link Client.heldAs} finds by its id. Resolves to what is held, in the order of `amounts`. */
+  hold(
+    amounts: Amounts,
+    options: Omit<HoldOptions, keyof ChangeOptions> & { readonly id: string },
+  ): Step<readonly bigint[]> {
+    checkRecord(options);
+    const { id, forMs, owner, upTo = false } = options;
+    const words = [digitsOf(forMs), ...optionWords("OWNER", owner), ...(upTo ? ["UPTO"] : []), ...amountWords(amounts)];
+    this.#keys.push(...Object.keys(amounts));
+    return this.#command(holdCommand, ["Q.HOLD", id, ...words]);
+  }
+
+  /** Settles the hold with this id: see {@link Hold.settle}. */
+  settle(id: string, amounts: Amounts = {}): Step<SettleResult> {
+    const words = amountWords(amounts);
+    this.#keys.push(...Object.keys(amounts));
+    return this.#command(settleCommand, ["Q.SETTLE", id, ...words]);
+  }
+
+  /** Releases the hold with this id. */
+  release(id: string): Step<void> {
+    return this.#command(releaseCommand, ["Q.RELEASE", id]);
   }
 
   /**

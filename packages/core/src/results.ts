@@ -29,6 +29,11 @@ export const resultFields = {
   pastBooking: ["key", "amount", "windowEndMs"],
   /** One item of Q.HOLDS. The key and the amount of each counter follow. */
   listedHold: ["id", "owner", "openedAtMs", "endsAtMs"],
+  /**
+   * One entry of a hold. `parts` has the names of its other entries, and `[key, amount]` follows for each counter. A
+   * settled or released hold has only the first two items.
+   */
+  holdInfo: ["state", "endsAtMs", "openedAtMs", "owner", "parts"],
   /** One item of Q.LOCKS. `permits` is 0 if the lock is shared. */
   listedLock: ["name", "token", "state", "permits", "owner", "sinceMs", "endsAtMs"],
   /** One item of Q.RULE SHOW. `prefix` is that of the rule, or nil for the rule of the key itself. */

@@ -24,6 +24,15 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     close();
   });
 
+  test("credit is granted once, and listed", async () => {
+    const grant = { id: "p", amount: "500", expiresAtMs: String(Date.now() + 600_000) };
+    for (const isNew of [true, false]) {
+      expect((await http.send("POST", "/v1/counters/c:grant", grant)).body).toEqual({ key: "c", isNew, value: "500" });
+    }
+    const grants = [{ id: "p", amount: "500", left: "500", endsAtMs: grant.expiresAtMs }];
+    expect((await http.send("GET", "/v1/counters/c/available")).body).toMatchObject({ available: "500", grants });
+  });
+
   test("a basket is held, listed, held longer and settled", async () => {
     const amounts = [{ key: "stock:7", delta: "-2" }];
     const basket = { id: "cart/17", forMs: "600000", amounts, owner: "web" };
@@ -37,6 +46,12 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
       holds: [{ id: "cart/17", owner: "web", openedAtMs: expect.any(String), endsAtMs: expect.any(String), amounts }],
     });
     expect((await http.send("GET", "/v1/holds?owner=other")).body).toEqual({ holds: [] });
+    expect((await http.send("GET", "/v1/holds/cart%2F17")).body).toMatchObject({
+      state: "open",
+      owner: "web",
+      amounts,
+    });
+    expect(await http.send("GET", "/v1/holds/none")).toMatchObject({ status: 404, body: { code: "NO_HOLD" } });
     const refused = await http.send("POST", "/v1/holds", {
       ...basket,
       id: "b",

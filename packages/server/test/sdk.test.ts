@@ -51,6 +51,46 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(await client.run(["INCRBY", "a", "1"])).toBe(6);
   });
 
+  test("what is left means the same for quotas and for seats", async () => {
+    const client = await open(shards);
+    await client.setRule("quota:", { min: 0, max: 100, every: "month" });
+    await client.setRule("jobs:", { max: 3 });
+    await client.setRule("seat:", { min: 0, max: 1 });
+    await client.transaction((t) => [t.add("quota:a", 30), t.set("seat:free", 1), t.set("seat:sold", 0)]);
+    await client.hold({ "jobs:a": 1 }, { forMs: 60_000 });
+    const keys = ["quota:a", "quota:new", "jobs:a", "seat:free", "seat:sold", "seat:none"];
+    expect(await client.available(keys)).toEqual([70n, 100n, 2n, 1n, 0n, 0n]);
+    expect([await client.counter("quota:a").available(), await client.available(["quota:a"])]).toEqual([70n, [70n]]);
+    const infos = await Promise.all(keys.map((key) => client.counter(key).info()));
+    expect(infos.map((info) => info?.available)).toEqual([70n, 100n, 2n, 1n, 0n, undefined]);
+  });
+
+  test("grants and holds, also in transactions, are looked up and listed", async () => {
+    const client = await open(shards);
+    const [credit, expiresAtMs] = [client.counter("credit"), Date.now() + 600_000];
+    for (const isNew of [true, false])
+      expect(await credit.grant("p", 500, { expiresAtMs })).toEqual({ isNew, value: 500n });
+    const amounts = { credit: -200n, a: 1n, b: 2n, c: 3n };
+    const terms = { id: "job", forMs: 60_000, owner: "web" };
+    expect(
+      await client.transaction((t) => [t.grant("credit", "q", 1), t.hold(amounts, terms), t.available("credit")]),
+    ).toEqual([{ isNew: true, value: 501n }, Object.values(amounts), 301n]);
+    const grants = [{ id: "p", amount: "500", left: "500", endsAtMs: expiresAtMs }];
+    expect(JSON.parse(JSON.stringify(await credit.info()))).toMatchObject({ held: "200", holds: 1, grants });
+    const job = client.heldAs("job");
+    expect(await job.info()).toMatchObject({ state: "open", owner: "web", amounts });
+    expect(await client.holds({ owner: "web" })).toMatchObject([{ id: "job", amounts }]);
+    expect(await client.holds({ key: "other" })).toEqual([]);
+    expect(await client.transaction((t) => [t.settle("job", { credit: -1 })])).toMatchObject([{ values: [500n] }]);
+    expect([(await job.info())?.state, await client.heldAs("none").info()]).toEqual(["settled", null]);
+    const short = await client.hold(amounts, { forMs: 1 });
+    await expect.poll(() => short.info(), { timeout: 10_000 }).toMatchObject({ state: "expired", amounts });
+    await client.transaction((t) => [t.release(short.id)]);
+    expect(await short.info()).toMatchObject({ state: "released" });
+    const lock = await client.lock("night");
+    expect(await client.locks({ prefix: "ni" })).toMatchObject([{ name: "night", token: lock?.token, state: "held" }]);
+  });
+
   test("hashes", async () => {
     const client = await open(shards);
     const page = client.hash("page:1");
@@ -165,7 +205,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
         code: "OUT_OF_BOUNDS",
         message: expect.stringMatching(/stock has 5, 2 of them held until /),
       });
-      if (isPaid) expect(await basket.settle()).toEqual({ isLate: false, isGone: false, values: [3n, 1n] });
+      if (isPaid) expect(await basket.settle()).toEqual({ isLate: false, values: [3n, 1n], pastWindows: [] });
     };
     await order(false);
     await stock.add(-5n);
@@ -177,7 +217,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     const { id } = await client.hold({ stock: -9n }, { ...options, upTo: true });
     expect(await client.heldAs(id).extend(1)).toBeGreaterThan(Date.now() + 50_000);
     const result = await client.heldAs(id).settle({ stock: -1n, sold: 1n });
-    expect(JSON.stringify(result)).toBe('{"isLate":false,"isGone":false,"values":["2","1"]}');
+    expect(JSON.stringify(result)).toBe('{"isLate":false,"values":["2","1"],"pastWindows":[]}');
     await expect(client.heldAs(id).release()).rejects.toMatchObject({ code: "HOLD_ENDED", outcome: "definite" });
   });
 
@@ -239,6 +279,7 @@ test("results become JSON with exact decimal strings, as over HTTP", async () =>
   expect(await json(counter.addWithin(0n, { max: large }))).toEqual({ value: String(large), applied: "0" });
   expect(await json(counter.info())).toEqual({
     ...{ key: "large", value: String(large), min: null, max: String(large), expiresAtMs: null },
+    ...{ available: "0", held: "0", adding: "0", room: "0", holds: 0, grants: [] },
     version: expect.stringMatching(/^\d+-\d+$/),
   });
   expect(await json(client.getMany(["large", "absent"]))).toEqual([String(large), "0"]);
@@ -260,6 +301,10 @@ describe("each method fails with the codes that its type names", () => {
     return await client.hold({ b: 1n }, { forMs: 60_000 });
   };
   const ended: Attempt = async (client) => (await client.hold({ b: 1n }, { forMs: 60_000, id: "ended" })).release();
+  const gone: Attempt = async (client) => {
+    await client.transaction((t) => [t.run("SET", "g", 1, "PX", 1), t.hold({ g: 1n }, { forMs: 60_000, id: "gone" })]);
+    await expect.poll(() => client.counter("g").info()).toBeNull();
+  };
   /** A rule lets it only grow. */
   const grown: Attempt = (client) => client.counter("up:a").add(5n);
   const perMinute = { count: 5, periodSeconds: 60 };
@@ -325,6 +370,14 @@ describe("each method fails with the codes that its type names", () => {
     getMany: { NOT_AN_INTEGER: [words, (client) => client.getMany(["b", "a"])] },
     list: {},
     watch: {},
+    available: { NOT_AN_INTEGER: [words, (client) => client.counter("a").available()] },
+    grant: {
+      OUT_OF_BOUNDS: [bounded, (client) => client.counter("a").grant("p", 11)],
+      OVERFLOW: [full, (client) => client.counter("a").grant("p", 1)],
+      NOT_AN_INTEGER: [words, (client) => client.counter("a").grant("p", 1)],
+    },
+    holds: {},
+    locks: {},
     lock: {},
     presence: {
       OUT_OF_BOUNDS: [bounded, (client) => client.presence("a", { value: 11n })],
@@ -339,6 +392,7 @@ describe("each method fails with the codes that its type names", () => {
       HOLD_ENDED: [ended, (client) => client.hold({ b: 1n }, { forMs: 60_000, id: "ended" })],
     },
     settle: {
+      GONE: [gone, (client) => client.heldAs("gone").settle()],
       OUT_OF_BOUNDS: [bounded, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: -1n })],
       OVERFLOW: [full, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: 1n })],
       NOT_AN_INTEGER: [words, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: 1n })],
@@ -355,6 +409,9 @@ describe("each method fails with the codes that its type names", () => {
       NO_HOLD: [nothing, (client) => client.heldAs("none").extend(1_000)],
     },
     transaction: {
+      GONE: [gone, (client) => client.transaction((t) => [t.settle("gone")])],
+      HOLD_ENDED: [ended, (client) => client.transaction((t) => [t.settle("ended")])],
+      NO_HOLD: [nothing, (client) => client.transaction((t) => [t.release("none")])],
       PRECONDITION_FAILED: [
         nothing,
         (client) =>

@@ -102,7 +102,7 @@ export {
   type RuleProperties,
   rulesMax,
 } from "@quipu/tables/rules/rule";
-export { sharesOfHold } from "@quipu/tables/holds/hold";
+export { idOfPart, sharesOfHold } from "@quipu/tables/holds/hold";
 export { holdFingerprint } from "./holds/open-hold.ts";
 export { type CommandPlace, commandPlaceCodec, type Resumed } from "@quipu/tables/common/resumed";
 export { slotSetCodec, type SplitCommand } from "@quipu/tables/common/split-command";

@@ -38,15 +38,21 @@ test("it is what is available above the minimum, or fits below the only maximum;
   expect(search.emptyCount).toBe(3);
 });
 
-const level = { amount: 10, isPercent: true };
+const window = {
+  unit: "ms",
+  count: 3_600_000,
+  anchorMs: 0,
+  zone: "UTC",
+  knownUntilMs: 2 ** 50,
+  offsets: [{ fromMs: 0, offsetMs: 0 }],
+} as const;
 test.each<[what: string, value: number, bounds: readonly [number, number], rule: RuleProperties, left: string]>([
-  ["an unused quota", 0, [0, 1_000], {}, "1000 maximum"],
-  ["a quota that is used up", 1_000, [0, 1_000], {}, "0 maximum"],
-  ["a stock whose rule warns below", 0, [0, 1_000], { warnBelow: level }, "0 minimum"],
-  ["a full stock whose rule warns below", 1_000, [0, 1_000], { warnBelow: level }, "1000 minimum"],
+  ["a free seat", 1, [0, 1], {}, "1 minimum"],
+  ["a sold seat", 0, [0, 1], {}, "0 minimum"],
+  ["an unused quota", 0, [0, 1_000], { window }, "1000 maximum"],
+  ["a quota that is used up", 1_000, [0, 1_000], { window }, "0 maximum"],
   ["a debt that nobody has", 0, [-100, 0], {}, "100 minimum"],
   ["an account in the red", -90, [-100, 100], {}, "10 minimum"],
-  ["a debt whose rule warns above", 0, [-100, 0], { warnAbove: level }, "0 maximum"],
 ])("with two bounds, one counts: %s", (_what, value, [minimum, maximum], rule, left) => {
   const bench = new Bench();
   const rules = [{ database: 0, prefix: bytes("a"), minimum, maximum, ...rule }];

@@ -47,6 +47,7 @@ import {
   type Route,
   route,
   type RouteSchema,
+  timeText,
 } from "./route.ts";
 
 export const positionText: z.ZodString = z.string().describe("The record in the log that this reply reflects");
@@ -209,12 +210,15 @@ const amount = z.string().describe("An integer in decimal");
 
 const amountsReply = z
   .object({
-    counter: counterReply,
+    counter: counterReply.describe("A quota that is not used yet has the value 0 and an empty version"),
     held: amount.describe("What open holds have taken; the value still has it"),
-    available: amount.describe("The value, less what is held, less the minimum (or 0)"),
+    available: amount.describe("What is left of a stock above its minimum (or 0), or of a quota below its maximum"),
     adding: amount.describe("What open holds will add"),
     room: amount.nullable().describe("How much can be added; null: there is no maximum"),
     holds: z.number().int().describe("Open holds"),
+    grants: z
+      .array(z.object({ id: z.string(), amount, left: amount, endsAtMs: timeText }))
+      .describe("Credit that expires, in the order in which it is spent"),
     rules: z.array(
       z.object({
         property: z.string().describe("As in Q.RULE: MIN, MAX, ONLYUP and others"),
@@ -224,6 +228,23 @@ const amountsReply = z
     ),
   })
   .meta({ id: "CounterAmounts" });
+
+const grantBody = z.strictObject({
+  id: z
+    .string()
+    .min(1)
+    .meta({ description: "Such as that of the payment. Each id grants once", examples: ["topup-7"] }),
+  amount: int64Text.meta({ description: "Above 0", examples: ["500"] }),
+  expiresAtMs: timeText.optional().describe("When the rest of it goes, in ms since 1970. Default: never"),
+});
+
+const grantedReply = z
+  .object({
+    key: z.string(),
+    isNew: z.boolean().describe("False: the id was used before, and nothing was added"),
+    value: int64Text,
+  })
+  .meta({ id: "Granted" });
 
 const throttleBody = z.strictObject({
   count: int64Text.meta({ description: "How many tokens come back in each period", examples: ["100"] }),
@@ -307,6 +328,22 @@ export const counterRoutes: readonly Route[] = [
     reply: changedReply,
     plan: (name, { delta }) => planAdd(name, delta),
     answer: (change) => counterAfter(change, integerText(change.outcome)),
+  }),
+  commandRoute({
+    url: "/v1/counters/:key(.+)::grant",
+    operationId: "grantCredit",
+    summary: "Add credit that expires, once for each id",
+    params: keyParameters,
+    body: grantBody,
+    reply: grantedReply,
+    words: ({ params, query, body }) => [
+      ...["Q.GRANT", counterName(query.database, params.key).key, body.id, body.amount],
+      ...(body.expiresAtMs === undefined ? [] : ["EXPIRES", body.expiresAtMs]),
+    ],
+    answer({ outcome }, { params: { key } }) {
+      const { isNew, value } = fieldsOf("grant", outcome);
+      return { key, isNew: integerText(isNew) === "1", value: integerText(value) ?? "0" };
+    },
   }),
   changeRoute({
     method: "PUT",
@@ -595,7 +632,7 @@ async function readAmounts(
 ): Promise<z.infer<typeof amountsReply>> {
   const answer = await readNow(handler, { type: "info", database, key });
   const counter = counterOf(placeOf(text, answer), answer.outcome);
-  const { held, available, adding, room, holds } = fieldsOf("info", answer.outcome);
+  const { held, available, adding, room, holds, grants } = fieldsOf("info", answer.outcome);
   const { outcome } = await readNow(handler, { type: "ruleOf", database, key });
   return {
     counter,
@@ -604,6 +641,11 @@ async function readAmounts(
     adding: integerText(adding) ?? "0",
     room: integerText(room),
     holds: Number(integerText(holds)),
+    grants: (grants === undefined ? [] : itemsOf(grants)).map((item) => {
+      const grant = fieldsOf("listedGrant", item);
+      const amounts = { amount: integerText(grant.amount) ?? "0", left: integerText(grant.left) ?? "0" };
+      return { id: textOf(grant.id) ?? "", ...amounts, endsAtMs: integerText(grant.endsAtMs) ?? "0" };
+    }),
     rules: ruleLines(outcome).map(({ property, value, prefix }) => ({ property, value, prefix: textOf(prefix) })),
   };
 }

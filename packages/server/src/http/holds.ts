@@ -1,10 +1,13 @@
 /** /v1/holds: reserves amounts of counters for a limited time. Each request maps to one Redis command. */
+import { QuipuError } from "@quipu/core";
 import { readNow } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
 import { z } from "zod";
+import { findHold } from "../common/find-hold.ts";
 import { fieldsOf, integerText, itemsOf, listedHold, numberOf, textOf } from "../common/outcome-values.ts";
 import { commandRoute, counterName } from "./counter-commands.ts";
-import { database, int64Text, type Route, route, timeText } from "./route.ts";
+import { userOf } from "./request-user.ts";
+import { database, databaseQuery, int64Text, type Route, route, timeText } from "./route.ts";
 
 const amount = z.strictObject({
   key: z.string().min(1).describe("The counter"),
@@ -90,6 +93,17 @@ const holdsReply = z
   })
   .meta({ id: "HoldList" });
 
+const statusReply = z
+  .object({
+    id: z.string(),
+    state: z.enum(["open", "expired", "settled", "released"]),
+    owner: z.string().nullable(),
+    openedAtMs: timeText.nullable(),
+    endsAtMs: timeText.describe("When it ends, or has ended"),
+    amounts: heldAmounts.describe("Empty once it is settled or released"),
+  })
+  .meta({ id: "HoldStatus" });
+
 export const holdRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/holds",
@@ -166,6 +180,28 @@ export const holdRoutes: readonly Route[] = [
         count: limit,
       });
       return { holds: itemsOf(outcome).map(listedHold) };
+    },
+  }),
+  route({
+    method: "GET",
+    url: "/v1/holds/:id",
+    operationId: "getHold",
+    summary: "Look up a hold, until an hour after its end",
+    params: holdParameters,
+    querystring: databaseQuery,
+    reply: statusReply,
+    async handle({ params: { id }, query, handler, request }) {
+      const hold = await findHold(handler, userOf(request), counterName(query.database, id));
+      if (hold === null) throw new QuipuError("NO_HOLD", `there is no hold ${id}, or it ended more than an hour ago`);
+      const decoder = new TextDecoder();
+      return {
+        id,
+        state: hold.state,
+        owner: hold.owner === null ? null : decoder.decode(hold.owner),
+        openedAtMs: hold.openedAtMs?.toString() ?? null,
+        endsAtMs: String(hold.endsAtMs),
+        amounts: hold.amounts.map(({ key, delta }) => ({ key: decoder.decode(key), delta: String(delta) })),
+      };
     },
   }),
 ];

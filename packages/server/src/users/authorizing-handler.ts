@@ -15,6 +15,7 @@ import {
   type Command,
   eachKey,
   firstFieldDatabase,
+  idOfPart,
   isEmptyRule,
   isRead,
   isSlotChange,
@@ -263,6 +264,7 @@ class AuthorizingHandler extends DelegatingHandler {
 
 function mayRun(user: User, operation: Operation): boolean {
   if (bringsScript(operation)) return user.isWriter;
+  if (operation.type === "holdInfo") return user.mayRead(idOfPart(operation.key) ?? operation.key);
   const need = needOf(operation);
   let isAllowed = true;
   const isOnKeys = eachKey(operation, (database, name) => {

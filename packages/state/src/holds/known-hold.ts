@@ -115,7 +115,10 @@ export function endedWindowMs(state: State, database: number, amount: HeldAmount
 }
 
 /** Returns HOLD_ENDED, with how and when the hold has ended. */
-export function endedHold(name: Uint8Array, { state, endsAtMs: atMs }: FoundHold): OutcomeValue {
-  const how = state === holdSettled ? "settled" : state === holdReleased ? "released" : "expired";
-  return failure("HOLD_ENDED", { type: "endedHold", id: idOf(name), how, atMs });
+export function endedHold(name: Uint8Array, hold: FoundHold): OutcomeValue {
+  return failure("HOLD_ENDED", { type: "endedHold", id: idOf(name), how: howEnded(hold), atMs: hold.endsAtMs });
+}
+
+export function howEnded({ state }: FoundHold): "settled" | "released" | "expired" {
+  return state === holdSettled ? "settled" : state === holdReleased ? "released" : "expired";
 }

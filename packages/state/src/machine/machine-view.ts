@@ -29,7 +29,7 @@ import { watchedValue } from "../watch/key-watch.ts";
 import { hashChanges, hashPendingCountOf, stateHashOf } from "./checkpoint.ts";
 import { nextTickMs, removeDueKeys } from "./end-due.ts";
 
-const namingHolds: ReadonlySet<string> = new Set(["hold", "settle", "release", "extend", "holdHead"]);
+const namingHolds: ReadonlySet<string> = new Set(["hold", "settle", "release", "extend", "holdHead", "holdInfo"]);
 
 export abstract class MachineView {
   protected readonly state: State;

@@ -6,7 +6,6 @@ import {
   int64FromBigInt,
   int64Max,
   int64Min,
-  int64Saturate,
   type ResultFields,
   resultItems,
   unreachable,
@@ -37,11 +36,10 @@ import {
   zero,
 } from "@quipu/tables/common/outcome";
 import { opcodeRun, readRun, writeRun } from "@quipu/tables/common/run-layout";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import { type Grant, listGrants } from "@quipu/tables/counters/grants";
-import { amountHeld } from "@quipu/tables/counters/held-counters";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
+import { amountLeft, amountReserved, balanceOf, balanceOfMissing, usedEnd } from "../access/amount-left.ts";
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { applyRun } from "../access/apply-run.ts";
 import { refusalOfWrite } from "../access/bounds.ts";
@@ -468,10 +466,7 @@ export interface Available extends KeyNames {
   readonly type: "available";
 }
 
-/**
- * Q.AVAILABLE: how much can be taken of each counter: its value, less what is held, less its minimum. array; nil for a
- * counter that is not an integer.
- */
+/** Q.AVAILABLE: what is left of each counter (amount-left.ts). array; nil for a counter that is not an integer. */
 export const available: ReadKind<Available> = {
   opcode: 90,
   level: 1,
@@ -483,48 +478,21 @@ export const available: ReadKind<Available> = {
     return array(
       keys.map((key) => {
         const id = findForRead(state, database, key);
-        const amount = id < 0 ? availableOfNone(state.counters, { database, key }) : availableOf(state, id);
-        return amount === null ? nil : integer(amount);
+        if (id >= 0 && !state.counters.isInteger(id)) return nil;
+        return integer(amountLeft(id < 0 ? balanceOfMissing(state, { database, key }) : balanceOf(state, id)));
       }),
     );
   },
 };
 
-/**
- * Returns the available amount of a missing counter. The rule may have a minimum below 0, and holds may have reserved
- * under the name.
- */
-function availableOfNone(counters: CounterStore, { database, key }: KeyName): Int64 {
-  const id = counters.lookup(database, key, 0, key.length);
-  const held = id < 0 ? 0 : counters.heldNames.amounts.sum(id, minimumEnd);
-  return int64Saturate(BigInt(held) - BigInt(counters.rules.find(database, key).minimum ?? 0));
-}
-
-/** Returns the available amount of a live counter, or null if its value is not an integer. */
-export function availableOf(state: State, id: number): Int64 | null {
-  const { counters } = state;
-  const value = valueForRead(state, id);
-  if (typeof value === "object") return null;
-  // The sum held towards the minimum is negative.
-  const left = BigInt(value) + BigInt(counters.held.sum(id, minimumEnd));
-  return int64Saturate(left - BigInt(counters.bound(id, minimumEnd) ?? 0));
-}
-
-/** Returns how much can be added to a live counter, or null if it has no maximum. */
-export function roomOf(state: State, id: number): Int64 | null {
-  const { counters } = state;
-  const maximum = counters.bound(id, maximumEnd);
-  if (maximum === null) return null;
-  return int64Saturate(
-    BigInt(maximum) - BigInt(valueForRead(state, id) as Int64) - BigInt(counters.held.sum(id, maximumEnd)),
-  );
-}
-
 export interface Info extends KeyName {
   readonly type: "info";
 }
 
-/** Q.INFO: nil if the counter does not exist, or the result `info` of `resultFields`. The amounts are nil for a byte string. */
+/**
+ * Q.INFO: the result `info` of `resultFields`. The amounts are nil for a byte string. A quota that does not exist has the
+ * value 0 and no version; any other missing key is nil.
+ */
 export const info: ReadKind<Info> = {
   opcode: 91,
   level: 1,
@@ -534,18 +502,21 @@ export const info: ReadKind<Info> = {
   evaluate(state, { database, key }) {
     const { counters } = state;
     const id = findForRead(state, database, key);
-    if (id < 0) return nil;
-    const { held } = counters;
-    const isInteger = counters.isInteger(id);
+    const balance = id < 0 ? balanceOfMissing(state, { database, key }) : balanceOf(state, id);
+    if (id < 0 && usedEnd(balance) === minimumEnd) return nil;
+    const isInteger = id < 0 || counters.isInteger(id);
     const amounts = {
-      held: isInteger ? integer(amountHeld(held, id, minimumEnd)) : nil,
-      available: integerOrNil(availableOf(state, id)),
-      adding: isInteger ? integer(amountHeld(held, id, maximumEnd)) : nil,
-      room: isInteger ? integerOrNil(roomOf(state, id)) : nil,
-      holds: integer(held.holds(id)),
-      grants: array(listGrants(grantsForRead(state, id)).map(describeGrant)),
+      held: isInteger ? integer(amountReserved(balance, minimumEnd)) : nil,
+      available: isInteger ? integer(amountLeft(balance)) : nil,
+      adding: isInteger ? integer(amountReserved(balance, maximumEnd)) : nil,
+      room: isInteger && balance.maximum !== null ? integer(amountLeft(balance, maximumEnd)) : nil,
+      holds: integer(balance.holds),
+      grants: array(id < 0 ? [] : listGrants(grantsForRead(state, id)).map(describeGrant)),
     };
-    return array(resultItems("info", { ...descriptionOf(state, id), ...amounts }));
+    if (id >= 0) return array(resultItems("info", { ...descriptionOf(state, id), ...amounts }));
+    const bounds = { min: integerOrNil(balance.minimum), max: integerOrNil(balance.maximum) };
+    const expiresAtMs = integer(balance.windowEndMs > 0 ? balance.windowEndMs : -1);
+    return array(resultItems("info", { value: zero, version: nil, expiresAtMs, ...bounds, ...amounts }));
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };

@@ -20,12 +20,14 @@ import {
   one,
   outcomeBytes,
   type OutcomeValue,
+  textOutcome,
   zero,
 } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   type Amount,
   amountFields,
+  grantReceipt,
   type HoldContent,
   holdExpired,
   holdOpen,
@@ -45,6 +47,7 @@ import {
   findHold,
   forbiddenHold,
   holdStepsMax,
+  howEnded,
   isLargeHold,
   isTooWideForBatch,
   type MayBeInBatch,
@@ -302,6 +305,38 @@ export const holdHead: ReadKind<HoldHead> = {
   },
 };
 
+/** `key` is the id of the hold, or the name of a part. */
+export interface HoldInfo extends KeyName {
+  readonly type: "holdInfo";
+}
+
+/** Reads one entry of a hold, for Q.HOLDINFO: nil if there is none, or the result `holdInfo` of `resultFields`. */
+export const holdInfo: ReadKind<HoldInfo> = {
+  opcode: 120,
+  level: 1,
+  mode: "read",
+  stepsMax: holdStepsMax,
+  on: "anything",
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, { database, key }) {
+    const found = state.holds.lookUp(database, key);
+    if (found === undefined || found.state === grantReceipt) return nil;
+    const isOpen = found.state === holdOpen && found.endsAtMs > state.logTimeMs;
+    const head = { state: textOutcome(isOpen ? "open" : howEnded(found)), endsAtMs: integer(found.endsAtMs) };
+    if (found.contentBytes === 0) return array([head.state, head.endsAtMs]);
+    spendOnHold(state, found);
+    const { owner, amounts, spread } = found.content();
+    const items = resultItems("holdInfo", {
+      ...head,
+      openedAtMs: integer(found.openedAtMs),
+      owner: owner === null ? nil : bytes(owner.slice()),
+      parts: keysOutcome(spread?.type === "primary" ? spread.parts.map((part) => part.key.slice()) : []),
+    });
+    return array([...items, ...amounts.map((amount) => array([bytes(amount.key.slice()), integer(amount.delta)]))]);
+  },
+};
+
 export interface HoldsList {
   readonly type: "holdsList";
   readonly database: Database;
@@ -437,6 +472,17 @@ export type HoldKind =
   | typeof extend
   | typeof followPrimary
   | typeof holdHead
+  | typeof holdInfo
   | typeof holdsList;
 
-export const holdKinds: Kinds<HoldKind> = { hold, settle, book, release, extend, followPrimary, holdHead, holdsList };
+export const holdKinds: Kinds<HoldKind> = {
+  hold,
+  settle,
+  book,
+  release,
+  extend,
+  followPrimary,
+  holdHead,
+  holdInfo,
+  holdsList,
+};

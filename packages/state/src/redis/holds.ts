@@ -237,7 +237,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     syntax: "key [key ...]",
     flags: ["readonly", "fast"],
     since: "0.1.0",
-    summary: "Show how much can be taken of counters: the value without what is held",
+    summary: "Show what is left of stocks and quotas, without what is held",
     complexity: "O(N) where N is the number of keys",
     plan: (args, { database }) => ({
       operation: { type: "available", database, keys: keysFrom(args, 1) },

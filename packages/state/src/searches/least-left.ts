@@ -3,12 +3,11 @@
  * how much fits below the maximum. It reads one replica in slices, outside the log.
  */
 import { type Int64, int64Compare } from "@quipu/core";
-import { type BoundEnd, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import type { State } from "@quipu/tables/state";
-import { availableOf, roomOf } from "../operations/counters.ts";
+import { amountLeft, balanceOf, usedEnd } from "../access/amount-left.ts";
 
 export interface LeftOfCounter extends KeyName {
   readonly left: Int64;
@@ -57,10 +56,11 @@ export class LeastLeftSearch {
 
   #take(state: State, id: number): void {
     const { counters } = state;
-    const end = endOf(counters, id);
-    if (end === undefined) return;
-    const left = end === minimumEnd ? availableOf(state, id) : roomOf(state, id);
-    if (left === null || this.#isWanted?.(counters.key(id)) === false) return;
+    if (counters.bound(id, minimumEnd) === null && counters.bound(id, maximumEnd) === null) return;
+    const balance = balanceOf(state, id);
+    const end = usedEnd(balance);
+    const left = amountLeft(balance, end);
+    if (this.#isWanted?.(counters.key(id)) === false) return;
     const isEmpty = left <= 0;
     if (isEmpty) this.emptyCount++;
     const [list, order] = isEmpty ? [this.empty, latestFirst] : [this.scarce, leastFirst];
@@ -71,7 +71,7 @@ export class LeastLeftSearch {
       database: counters.database(id),
       key: counters.key(id),
       left,
-      value: counters.value(id) as Int64,
+      value: balance.value,
       end: end === minimumEnd ? "minimum" : "maximum",
       lsn,
     };
@@ -79,21 +79,6 @@ export class LeastLeftSearch {
     list.splice(at < 0 ? list.length : at, 0, found);
     if (list.length > this.#countMax) list.pop();
   }
-}
-
-/**
- * Returns the end whose bound limits the counter, or undefined if it has no bounds. If it has both, it is the end that
- * its rule warns of. Otherwise the counter is assumed to move away from 0, where counters begin: the used part of a
- * quota grows towards the maximum.
- */
-function endOf(counters: CounterStore, id: number): BoundEnd | undefined {
-  const minimum = counters.bound(id, minimumEnd);
-  const maximum = counters.bound(id, maximumEnd);
-  if (minimum === null) return maximum === null ? undefined : maximumEnd;
-  if (maximum === null) return minimumEnd;
-  const { warnBelow, warnAbove } = counters.ruleOf(id);
-  if ((warnBelow === null) !== (warnAbove === null)) return warnAbove === null ? minimumEnd : maximumEnd;
-  return maximum <= 0 || (counters.value(id) as Int64) < 0 ? minimumEnd : maximumEnd;
 }
 
 type Ordered = Pick<LeftOfCounter, "left" | "lsn">;

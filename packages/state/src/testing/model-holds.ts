@@ -389,12 +389,40 @@ export function available(state: ModelState, { database, keys }: Variant<"availa
 
 function availableOf(state: ModelState, counter: Place & Pick<Counter, "value">): Expected {
   if (typeof counter.value === "string") return nil;
-  const { minimum = 0n } = state.boundsOf(counter.database, counter.key);
-  return integer(within64Bits(counter.value + heldOf(state, counter).down - minimum));
+  const { minimum = 0n, maximum = 0n } = state.boundsOf(counter.database, counter.key);
+  const { down, up } = heldOf(state, counter);
+  return integer(within64Bits(isQuota(state, counter) ? maximum - counter.value - up : counter.value + down - minimum));
+}
+
+function isQuota(state: ModelState, { database, key }: Place): boolean {
+  const { minimum, maximum } = state.boundsOf(database, key);
+  return maximum !== undefined && (minimum === undefined || state.windowEndMs(database, key) !== undefined);
+}
+
+export function holdInfo(state: ModelState, { database, key }: Variant<"holdInfo">): Expected {
+  const known = state.holds.get(`${database}/${textOf(key)}`);
+  if (known === undefined) return nil;
+  if (known.state === "settled" || known.state === "released") return array(text(known.state), integer(known.endsAtMs));
+  return array(
+    text(known.endsAtMs <= state.logTimeMs ? "expired" : known.state),
+    integer(known.endsAtMs),
+    integer(known.openedAtMs),
+    known.owner === undefined ? nil : text(known.owner),
+    array(...(known.spread?.type === "primary" ? known.spread.parts : []).map((part) => text(textOf(part.key)))),
+    ...known.amounts.map((amount) => array(text(amount.key), integer(amount.delta))),
+  );
 }
 
 export function info(state: ModelState, { database, key }: Variant<"info">): Expected {
-  const counter = state.get(database, textOf(key));
+  const place = { database, key: textOf(key) };
+  const unused = {
+    ...place,
+    value: 0n,
+    expiresAtMs: state.windowEndMs(database, place.key),
+    version: null,
+    grants: [],
+  };
+  const counter = state.get(database, place.key) ?? (isQuota(state, place) ? unused : undefined);
   if (counter === undefined) return nil;
   const { value, expiresAtMs, version } = counter;
   const { minimum, maximum } = state.boundsOf(database, counter.key);
@@ -404,7 +432,7 @@ export function info(state: ModelState, { database, key }: Variant<"info">): Exp
   const isText = typeof value === "string";
   return array(
     valueReply(value),
-    text(version),
+    version === null ? nil : text(version),
     orNil(minimum),
     orNil(maximum),
     integer(expiresAtMs ?? -1),

@@ -6,7 +6,7 @@ import { encodeWindow } from "@quipu/tables/rules/window";
 import { hashText } from "@quipu/tables/scripts/script-store";
 import type { ReadOperation } from "../operations/operations.ts";
 import { withoutEndedGrants } from "./model-grants.ts";
-import { available, headOf, info, listHolds } from "./model-holds.ts";
+import { available, headOf, holdInfo, info, listHolds } from "./model-holds.ts";
 import { listLocks } from "./model-locks.ts";
 import { longestWith } from "./model-rules.ts";
 import { callScript } from "./model-scripts.ts";
@@ -79,6 +79,8 @@ function answer(state: ModelState, operation: ReadOperation): Expected {
       return listLocks(state, operation);
     case "holdsList":
       return listHolds(state, operation);
+    case "holdInfo":
+      return holdInfo(state, operation);
     case "holdHead":
       return headOf(state, operation);
     case "listRules":

@@ -15,6 +15,7 @@ const onAnything: readonly string[] = [
     "followPrimary",
     "book",
     "holdHead",
+    "holdInfo",
     "lock",
     "unlock",
     "renewLock",

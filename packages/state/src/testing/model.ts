@@ -361,6 +361,7 @@ const readTypes: ReadonlySet<string> = new Set<ReadOperation["type"]>([
   "info",
   "holdsList",
   "holdHead",
+  "holdInfo",
   "locksList",
   "listRules",
   "ruleOf",

@@ -251,7 +251,7 @@ function reads(fields: Fields): fc.Arbitrary<Operation> {
   const keys = fc.array(key, { minLength: 1, maxLength: 3 });
   return fc.oneof<fc.Arbitrary<Operation>[]>(
     fc.record({
-      type: fc.constantFrom("get", "lengthOf", "typeOf", "describe", "versionOf", "info", "holdHead"),
+      type: fc.constantFrom("get", "lengthOf", "typeOf", "describe", "versionOf", "info", "holdHead", "holdInfo"),
       database,
       key,
     }),

@@ -63,6 +63,7 @@ export const holdOperation: fc.Arbitrary<Operation> = fc.oneof<fc.WeightedArbitr
     weight: 2,
     arbitrary: ofUser(fc.record({ type: fc.constant("release" as const), ...ofHold, parts: fc.constant(0) })),
   },
+  { weight: 1, arbitrary: fc.record({ type: fc.constant("holdInfo" as const), database, key: ofHold.key }) },
   { weight: 2, arbitrary: fc.record({ type: fc.constant("extend" as const), ...ofHold, lifetimeMs }) },
   { weight: 3, arbitrary: bound },
   { weight: 3, arbitrary: expire },

@@ -21,6 +21,7 @@ import { serverCommands } from "./server.ts";
 import { strictTransactionCommands } from "./strict-transaction.ts";
 import { subscribeCommands } from "./subscribe.ts";
 import { transactionCommands } from "./transactions.ts";
+import { holdInfoCommands } from "./hold-info.ts";
 import { historyCommands } from "./why.ts";
 
 export const commandTable: CommandTable = {
@@ -50,6 +51,7 @@ const byName = new Map<string, CommandEntry>(
     ...ruleCommands,
     ...keyRuleCommands,
     ...historyCommands,
+    ...holdInfoCommands,
     ...eventCommands,
     ...subscribeCommands,
     ...scriptCommands,

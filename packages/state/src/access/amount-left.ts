@@ -1,0 +1,73 @@
+/** Computes what is left of a counter, for Q.AVAILABLE, Q.INFO, refusals and the search for scarce counters. */
+import { type Int64, int64Saturate } from "@quipu/core";
+import { type BoundEnd, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { KeyName } from "@quipu/tables/common/keys";
+import type { State } from "@quipu/tables/state";
+import { valueForRead } from "./grant-ends.ts";
+
+/** A counter with its bounds and holds. */
+export interface Balance {
+  readonly value: Int64;
+  readonly minimum: Int64 | null;
+  readonly maximum: Int64 | null;
+  /** The sums of what open holds take (0 or less) and add. They may have more than 64 bits. */
+  readonly down: number | bigint;
+  readonly up: number | bigint;
+  readonly holds: number;
+  /** The end of the present window, or 0 if the counter has no windows. */
+  readonly windowEndMs: number;
+}
+
+/** Returns the balance of a live key. A value that is not an integer counts as 0. */
+export function balanceOf(state: State, id: number): Balance {
+  const { counters } = state;
+  const value = valueForRead(state, id);
+  return {
+    value: typeof value === "object" ? 0 : value,
+    minimum: counters.bound(id, minimumEnd),
+    maximum: counters.bound(id, maximumEnd),
+    down: counters.held.sum(id, minimumEnd),
+    up: counters.held.sum(id, maximumEnd),
+    holds: counters.held.holds(id),
+    windowEndMs: counters.ruleOf(id).times?.at(state.logTimeMs).endMs ?? 0,
+  };
+}
+
+/** Returns the balance of a counter that does not exist. Holds may have reserved under its name. */
+export function balanceOfMissing({ counters, logTimeMs }: State, { database, key }: KeyName): Balance {
+  const { minimum, maximum, times } = counters.rules.find(database, key);
+  const id = counters.lookup(database, key, 0, key.length);
+  const { amounts } = counters.heldNames;
+  return {
+    value: 0,
+    minimum,
+    maximum,
+    down: id < 0 ? 0 : amounts.sum(id, minimumEnd),
+    up: id < 0 ? 0 : amounts.sum(id, maximumEnd),
+    holds: id < 0 ? 0 : amounts.holds(id),
+    windowEndMs: times?.at(logTimeMs).endMs ?? 0,
+  };
+}
+
+/**
+ * Returns the end towards which a counter is used up. A quota counts up: it has a maximum, and either no minimum or
+ * windows. Every other counter is a stock, and counts down.
+ */
+export function usedEnd({ minimum, maximum, windowEndMs }: Balance): BoundEnd {
+  return maximum !== null && (minimum === null || windowEndMs > 0) ? maximumEnd : minimumEnd;
+}
+
+/** Returns the distance to a bound, without what is held. Negative beyond the bound. A missing bound counts as 0. */
+export function amountLeft(balance: Balance, end: BoundEnd = usedEnd(balance)): Int64 {
+  const { value, minimum, maximum, down, up } = balance;
+  return int64Saturate(
+    end === minimumEnd
+      ? BigInt(value) + BigInt(down) - BigInt(minimum ?? 0)
+      : BigInt(maximum ?? 0) - BigInt(value) - BigInt(up),
+  );
+}
+
+/** Returns what open holds have reserved towards one end, without its sign. */
+export function amountReserved({ down, up }: Balance, end: BoundEnd): Int64 {
+  return int64Saturate(end === minimumEnd ? -BigInt(down) : BigInt(up));
+}
