@@ -1,5 +1,5 @@
 /** The TypeScript SDK: sessions, batches, exact counts through reconnects. */
-export { type ErrorCode, type Outcome, QuipuError } from "@quipu/core";
+export { type ErrorCode, type Outcome, QuipuError, type RefusalFields } from "@quipu/core";
 export type { PolicyName } from "@quipu/routing";
 export type { BatchId, BatchResult, Bulk, StoredSession } from "./bulk.ts";
 export { type Client, connect, type HoldListOptions, type ListOptions, type LockListOptions } from "./client.ts";

@@ -1,5 +1,5 @@
 /** Converts the replies of a server that mean failure to QuipuErrors. */
-import { type ErrorCode, type Outcome, QuipuError } from "@quipu/core";
+import { type ErrorCode, type Outcome, parseRefusalFields, QuipuError, splitRefusal } from "@quipu/core";
 import { encodeUtf8, type ReplyError } from "@quipu/protocol";
 
 // Converts error replies to QuipuErrors: by their first word, or by Redis' own texts if that word is `ERR`.
@@ -53,7 +53,8 @@ const excludesValue = /breaks? the rule/;
 /** Returns the error code of an error reply. An unknown first word may mean anything, so it becomes INDOUBT. */
 export function replyErrorCode(error: ReplyError): ErrorCode {
   const code = codeOfWord.get(error.code);
-  if (code === "OUT_OF_BOUNDS" && excludesValue.test(error.text)) return "BOUND_EXCLUDES_VALUE";
+  if (code === "OUT_OF_BOUNDS" && excludesValue.test(error.text) && splitRefusal(error.text)[1] === "")
+    return "BOUND_EXCLUDES_VALUE";
   if (code !== undefined) return code;
   if (error.code !== "ERR") return "INDOUBT";
   return codeOfErrText.find(([text]) => text.test(error.text))?.[1] ?? "INVALID_ARGUMENT";
@@ -63,8 +64,10 @@ export function replyErrorCode(error: ReplyError): ErrorCode {
  * Converts an error reply. `outcome` overrides the default outcome of the code, for when earlier attempts matter too.
  */
 export function replyQuipuError(error: ReplyError, outcome?: Outcome): QuipuError {
-  const text = error.code === "NOAUTH" ? noToken : error.text;
-  return new QuipuError(replyErrorCode(error), text, outcome === undefined ? {} : { outcome });
+  const [message, fields] = splitRefusal(error.code === "NOAUTH" ? noToken : error.text);
+  const refusal = parseRefusalFields(fields);
+  const text = refusal === undefined ? message : message.replace(/;$/, "");
+  return new QuipuError(replyErrorCode(error), text, outcome === undefined ? { refusal } : { outcome, refusal });
 }
 
 /** True if the same batch may succeed soon, or through another endpoint. */

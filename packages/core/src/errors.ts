@@ -4,6 +4,7 @@
  * `definite`: the change was certainly not made. `unknown`: it may have been made; a retry with the same idempotency
  * key or session number shows which.
  */
+import type { RefusalFields } from "./refusal-fields.ts";
 
 export type Outcome = "definite" | "unknown";
 
@@ -258,10 +259,17 @@ export class QuipuError extends Error {
   override readonly name = "QuipuError";
   readonly code: ErrorCode;
   readonly outcome: Outcome;
-  constructor(code: ErrorCode, message: string, options?: { readonly outcome?: Outcome; readonly cause?: unknown }) {
+  /** The key that has refused, and why. Set for OUT_OF_BOUNDS, HELD, GONE, HOLD_ENDED and conditions of transactions. */
+  declare readonly refusal?: RefusalFields;
+  constructor(
+    code: ErrorCode,
+    message: string,
+    options?: { readonly outcome?: Outcome; readonly cause?: unknown; readonly refusal?: RefusalFields | undefined },
+  ) {
     super(message, options?.cause === undefined ? undefined : { cause: options.cause });
     this.code = code;
     this.outcome = options?.outcome ?? errorCatalogue[code].outcome;
+    if (options?.refusal !== undefined) this.refusal = options.refusal;
   }
 }
 

@@ -65,6 +65,13 @@ export {
 export { type Random, SeededRandom } from "./random.ts";
 export { redisErrorText } from "./redis-texts.ts";
 export {
+  parseRefusalFields,
+  type RefusalFields,
+  refusedNameBytesMax,
+  refusedNameText,
+  splitRefusal,
+} from "./refusal-fields.ts";
+export {
   type NamedResult,
   namedResult,
   type ResultFields,

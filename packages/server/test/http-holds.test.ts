@@ -58,6 +58,8 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
       amounts: [{ key: "stock:7", delta: "-4" }],
     });
     expect(refused).toMatchObject({ status: 409, body: { code: "OUT_OF_BOUNDS", outcome: "definite" } });
+    const holdEndMs: unknown = expect.stringMatching(/^\d{13}$/);
+    expect(refused.body?.["refusal"]).toEqual({ key: "stock:7", bound: "min", available: "3", holdEndMs });
     expect(refused.body?.["detail"]).toMatch(/^stock:7 has 5, 2 of them held until /);
 
     const longer = await http.send("POST", "/v1/holds/cart%2F17:extend", { forMs: "900000" });

@@ -25,7 +25,7 @@ describe.each(servers)("%s", (_, open) => {
       expect(await caller.ask("Q.AVAILABLE stock:7")).toBe(":3\r\n");
       expect(await caller.ask("Q.AVAILABLE stock:7 coupons none")).toBe("*3\r\n:3\r\n:-1\r\n:0\r\n");
       expect(await caller.ask("DECRBY stock:7 4")).toMatch(
-        /^-OUTOFBOUNDS stock:7 has 5, 2 of them held until \d\d:\d\d:\d\d UTC\r\n$/,
+        /^-OUTOFBOUNDS stock:7 has 5, 2 of them held until \d\d:\d\d:\d\d UTC; key=stock:7&bound=min&available=3&holdEndMs=\d+\r\n$/,
       );
       for (const command of ["SET stock:7 1", "GETSET stock:7 1", "MSET stock:7 1", "INCREX stock:7 BYINT -4"]) {
         expect(await caller.ask(command), command).toMatch(/^-OUTOFBOUNDS stock:7 has 5, 2 of them held until /);
@@ -50,9 +50,9 @@ describe.each(servers)("%s", (_, open) => {
       await caller.ask("Q.HOLD cart:17:a 600000 ADD stock:7 -2");
       await caller.ask("SET other 1");
       for (const command of ["DEL other stock:7", "GETDEL stock:7", "RENAME stock:7 x", "RENAME other stock:7"]) {
-        expect(await caller.ask(command), command).toBe("-HELD stock:7 has 1 open hold\r\n");
+        expect(await caller.ask(command), command).toBe("-HELD stock:7 has 1 open hold; key=stock:7\r\n");
       }
-      expect(await caller.ask("EXPIRE stock:7 -1")).toBe("-HELD stock:7 has 1 open hold\r\n");
+      expect(await caller.ask("EXPIRE stock:7 -1")).toBe("-HELD stock:7 has 1 open hold; key=stock:7\r\n");
       expect(await caller.ask("MGET other stock:7")).toBe("*2\r\n$1\r\n1\r\n$1\r\n5\r\n");
     });
 
@@ -100,7 +100,7 @@ describe.each(servers)("%s", (_, open) => {
       );
       expect(await caller.ask("Q.RELEASE a")).toBe(":1\r\n");
       for (const command of ["Q.HOLD a 600000 ADD stock:7 -2", "Q.RELEASE a", "Q.SETTLE a", "Q.EXTEND a 5"]) {
-        expect(await caller.ask(command), command).toBe("-HOLDENDED a was released\r\n");
+        expect(await caller.ask(command), command).toBe("-HOLDENDED a was released; key=a&state=released\r\n");
       }
       expect(await caller.ask("Q.SETTLE b")).toMatch(/^-NOHOLD there is no hold b, /);
     });
@@ -119,7 +119,7 @@ describe.each(servers)("%s", (_, open) => {
       while ((await caller.ask("Q.AVAILABLE stock:7")) !== ":5\r\n") await new Promise(setImmediate);
       expect(await caller.ask("Q.RELEASE a")).toBe(":0\r\n");
       for (const command of ["Q.SETTLE a", "Q.RELEASE a"]) {
-        expect(await caller.ask(command), command).toBe("-HOLDENDED a was released\r\n");
+        expect(await caller.ask(command), command).toBe("-HOLDENDED a was released; key=a&state=released\r\n");
       }
       expect(await caller.ask("GET stock:7")).toBe("$1\r\n5\r\n");
     });

@@ -78,7 +78,7 @@ describe.each(Object.entries(servers))("%s", (_, open) => {
     await client.ask("DEL stock:1");
     expect(await client.ask("DECR stock:1")).toMatch(outOfBounds);
     client.lines("MULTI", "DECR stock:2", "DECR stock:new", "EXEC");
-    expect(await client.takeThrough("nothing changed.\r\n")).toMatch(/\*2\r\n:1\r\n-OUTOFBOUNDS/);
+    expect(await client.takeThrough("&available=")).toMatch(/\*2\r\n:1\r\n-OUTOFBOUNDS/);
   });
 
   test("a rule that counters break is refused with their names, or leaves them where they are", async () => {

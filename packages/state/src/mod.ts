@@ -156,3 +156,5 @@ export { type ImagedKey, type ScriptRun, ScriptSandbox } from "./scripts/sandbox
 export type { MergeCommand, MergeStep } from "@quipu/tables/common/merge-command";
 export type { MergeExport } from "./merge/merge-export.ts";
 export { isEmptyRule, type KeyRuleChange } from "@quipu/tables/rules/key-rule";
+export { refusedAt } from "@quipu/tables/common/outcome";
+export { fieldsText } from "./common/fields-text.ts";

@@ -1,5 +1,12 @@
-/** Errors over HTTP: problem documents (RFC 9457) with the additional members `code` and `outcome`. */
-import { errorCatalogue, type ErrorCode, InternalError, type Outcome, QuipuError } from "@quipu/core";
+/** Errors over HTTP: problem documents (RFC 9457) with the additional members `code`, `outcome` and `refusal`. */
+import {
+  errorCatalogue,
+  type ErrorCode,
+  InternalError,
+  type Outcome,
+  QuipuError,
+  type RefusalFields,
+} from "@quipu/core";
 import type { FastifyError, FastifyReply } from "fastify";
 import { z } from "zod";
 
@@ -12,6 +19,24 @@ export interface Problem {
   readonly detail: string;
   readonly code: ErrorCode;
   readonly outcome: Outcome;
+  readonly refusal?: object | undefined;
+}
+
+const refusalSchema = z.object({
+  key: z.string().describe("The counter or hash that has refused; for a hold that has ended, its id"),
+  field: z.string().optional(),
+  isTruncated: z.boolean().optional().describe("Only the first 1,024 bytes of the key or field are given"),
+  bound: z.enum(["min", "max"]).optional().describe("The bound that the change would cross"),
+  available: z.string().optional().describe("What is left until that bound, without what other holds have reserved"),
+  windowEndMs: z.string().optional().describe("The end of the present window, in ms since 1970"),
+  holdEndMs: z.string().optional().describe("The earliest end of a hold on the counter, in ms since 1970"),
+  state: z.enum(["settled", "released", "expired", "gone"]).optional().describe("How the hold has ended"),
+  operation: z.number().int().optional().describe("The index of the operation of a transaction, from 0"),
+});
+
+function refusalOf({ available, windowEndMs, holdEndMs, ...others }: RefusalFields): z.infer<typeof refusalSchema> {
+  const times = { windowEndMs: windowEndMs?.toString(), holdEndMs: holdEndMs?.toString() };
+  return { ...others, available: available?.toString(), ...times };
 }
 
 export const problemSchema: z.ZodType<Problem> = z
@@ -24,6 +49,7 @@ export const problemSchema: z.ZodType<Problem> = z
     outcome: z
       .enum(["definite", "unknown"])
       .describe("definite: the change was certainly not made; unknown: it may have been made"),
+    refusal: refusalSchema.optional(),
   })
   .meta({ id: "Problem" });
 
@@ -56,6 +82,7 @@ export function problemOf(error: QuipuError, status: number = errorCatalogue[err
     detail: error.message,
     code: error.code,
     outcome: error.outcome,
+    ...(error.refusal === undefined ? {} : { refusal: refusalOf(error.refusal) }),
   };
 }
 

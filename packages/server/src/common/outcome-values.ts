@@ -6,10 +6,11 @@ import {
   int64Format,
   namedResult,
   type NamedResult,
+  parseRefusalFields,
   QuipuError,
   type ResultName,
 } from "@quipu/core";
-import { grantLimits, type OutcomeValue, resourceBits, shortageBits, stateResources } from "@quipu/state";
+import { fieldsText, grantLimits, type OutcomeValue, resourceBits, shortageBits, stateResources } from "@quipu/state";
 import { wordOf } from "./user-limits.ts";
 
 export function integerText(outcome: OutcomeValue | undefined): string | null {
@@ -78,8 +79,10 @@ export function listedHold(hold: OutcomeValue): ListedHold {
   };
 }
 
-export function errorOf({ code, detail }: Extract<OutcomeValue, { readonly type: "error" }>): QuipuError {
-  return new QuipuError(code, detail === undefined ? errorCatalogue[code].summary : detailText(code, detail));
+export function errorOf(outcome: Extract<OutcomeValue, { readonly type: "error" }>): QuipuError {
+  const { code, detail } = outcome;
+  if (detail === undefined) return new QuipuError(code, errorCatalogue[code].summary);
+  return new QuipuError(code, detailText(code, detail), { refusal: parseRefusalFields(fieldsText(outcome)) });
 }
 
 export function unexpected(outcome: OutcomeValue): Error {
@@ -100,6 +103,8 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
   switch (detail.type) {
     case "counter":
       return counterText(detail, nowMs);
+    case "condition":
+      return `the condition on ${shown(detail.key)} is not met, so nothing changed`;
     case "openHolds":
       return `${shown(detail.key)} has ${detail.count} open ${detail.count === 1 ? "hold" : "holds"}`;
     case "largeHash":
@@ -155,11 +160,12 @@ function grantText({ key, problem }: Extract<ErrorDetail, { readonly type: "gran
 }
 
 function counterText(detail: Extract<ErrorDetail, { readonly type: "counter" }>, nowMs: number): string {
-  const { key, value, held, untilMs, end } = detail;
+  const { key, field, value, held, holdEndMs, end } = detail;
   const isTaking = end === 0;
-  const has = `${shown(key)} ${isTaking ? "has" : "is at"} ${value}`;
+  const name = field === undefined ? shown(key) : `${shown(key)} ${shown(field)}`;
+  const has = `${name} ${isTaking ? "has" : "is at"} ${value}`;
   if (held === 0) return has;
-  return `${has}, ${isTaking ? `${held} of them` : `and ${held} more`} held until ${timeText(untilMs, nowMs)}`;
+  return `${has}, ${isTaking ? `${held} of them` : `and ${held} more`} held until ${timeText(holdEndMs, nowMs)}`;
 }
 
 /** Formats a time in UTC, with its date unless it is within a day of now. */
@@ -169,7 +175,9 @@ function timeText(atMs: number, nowMs: number): string {
   return Math.abs(atMs - nowMs) < dayMs ? time : `${text.slice(0, 10)} ${time}`;
 }
 
+const decoder = new TextDecoder();
+
 function shown(key: Uint8Array): string {
-  const text = new TextDecoder().decode(key.subarray(0, keyShownMax)).replace(/[\p{Cc}\p{Cf}]/gu, "?");
+  const text = decoder.decode(key.subarray(0, keyShownMax)).replace(/[\p{Cc}\p{Cf}]/gu, "?");
   return key.length > keyShownMax ? `${text}…` : text;
 }

@@ -105,16 +105,6 @@ function hasChangedNothing(answered: Answered): boolean {
   return isError(reply) || isRead || around.some((outer) => headOf(outer).endsWith("_ro"));
 }
 
-/** For Quipu's own errors only the code is stored, not details such as how much a counter has left. */
-function withoutDetails(reply: Reply): Reply {
-  const isOwn = isError(reply) && !reply.text.startsWith("ERR");
-  return {
-    ...reply,
-    text: isOwn ? (reply.text.split(" ")[0] ?? "") : reply.text,
-    items: reply.items.map(withoutDetails),
-  };
-}
-
 /** The scenario cannot go on, though nothing is wrong. */
 class EndOfScenario extends Error {}
 
@@ -240,7 +230,7 @@ class CheckedNode {
     // A request that waits for a lock asks whether its token still holds it.
     if (reply.type === "_" && lines.some((words) => words.includes("Q.LOCK") && words.includes("WAIT"))) return false;
     if (this.node.machines.length > 1 && isTooLongToRepeat(reply, first.reply)) return true;
-    const results = (each: Reply): Reply => withoutDetails(head === "q.batch" ? (each.items[2] ?? each) : each);
+    const results = (each: Reply): Reply => (head === "q.batch" ? (each.items[2] ?? each) : each);
     if (!areEqual(results(first.reply), results(reply))) {
       const details = [`first: ${shown(first.reply)}`, `then:  ${shown(reply)}`];
       throw new Failure(

@@ -157,9 +157,9 @@ const outcomeOrFailure: Codec<OutcomeValue | QuipuError> = {
   write(writer, outcome) {
     flag.write(writer, outcome instanceof QuipuError);
     if (outcome instanceof QuipuError) failure.write(writer, outcome);
-    else writeOutcome(writer, outcome, true);
+    else writeOutcome(writer, outcome);
   },
-  read: (reader) => (flag.read(reader) ? failure.read(reader) : readOutcome(reader, true)),
+  read: (reader) => (flag.read(reader) ? failure.read(reader) : readOutcome(reader)),
 };
 
 const nothing = new Uint8Array(0);

@@ -46,7 +46,7 @@ export class ReplyRoom {
 
   /** Takes room for the outcome. Returns false if it is long, and earlier ones have used up the room. */
   takes(outcome: OutcomeValue): boolean {
-    const bytes = sentBytes(outcome);
+    const bytes = outcomeBytes(outcome);
     if (bytes <= shortOutcomeBytes) return true;
     if (this.#bytesLeft <= 0) return false;
     this.isUsed = true;
@@ -55,26 +55,19 @@ export class ReplyRoom {
   }
 }
 
-/** Returns the approximate size of an outcome with the keys in the details of its errors. */
-function sentBytes(outcome: OutcomeValue): number {
-  if (outcome.type === "array") return outcome.items.reduce((sum, item) => sum + sentBytes(item), 0);
-  const detail = outcome.type === "error" ? outcome.detail : undefined;
-  return outcomeBytes(outcome) + (detail !== undefined && "key" in detail ? detail.key.length : 0);
-}
-
 export function writeRun(writer: ByteWriter, run: RunOutcome): void {
   writer.u8(tags.run);
   writer.int64(run.first);
   writer.int64(run.delta);
   writer.varint(run.count);
   writer.varint(run.admitted);
-  if (run.admitted < run.count) writeOutcome(writer, refusal(run), true);
+  if (run.admitted < run.count) writeOutcome(writer, refusal(run));
 }
 
 /** Writes the outcome of a command, or INDOUBT if there is no room for it. */
 export function writeResult(writer: ByteWriter, outcome: OutcomeValue, room: ReplyRoom): void {
   writer.u8(tags.outcome);
-  writeOutcome(writer, room.takes(outcome) ? outcome : { type: "error", code: "INDOUBT" }, true);
+  writeOutcome(writer, room.takes(outcome) ? outcome : { type: "error", code: "INDOUBT" });
 }
 
 export function writeWaits(writer: ByteWriter): void {
@@ -110,7 +103,7 @@ export class Result {
         this.#readRun(reader);
         return commandWasRun;
       case tags.outcome:
-        this.outcome = readOutcome(reader, true);
+        this.outcome = readOutcome(reader);
         return commandHasOutcome;
       case tags.waits:
         return commandWaits;
@@ -128,7 +121,7 @@ export class Result {
     run.detail = undefined;
     if (run.admitted > run.count) throw new DecodeError(`${run.admitted} of ${run.count} additions`);
     if (run.admitted === run.count) return;
-    const rejection = readOutcome(reader, true);
+    const rejection = readOutcome(reader);
     if (rejection.type !== "error") throw new DecodeError(`a refusal of type ${rejection.type}`);
     run.rejection = rejection.code;
     run.detail = rejection.detail;

@@ -49,8 +49,8 @@ export interface FlatTransaction {
   readonly isArray: boolean;
   /** The lowest slot among the keys that the client has named. The state machine looks for an idempotency key there. */
   readonly primarySlot: number;
-  /** The reply if a condition is not met. */
-  readonly unmet: OutcomeValue;
+  /** The reply if a condition is not met, unless that is an error. */
+  readonly unmet: OutcomeValue | undefined;
 }
 
 /**
@@ -58,7 +58,6 @@ export interface FlatTransaction {
  * plans if some counts are not small integers.
  */
 const allOutcomes = 2 ** 29;
-const unmetCondition: OutcomeValue = { type: "error", code: "PRECONDITION_FAILED" };
 const zero: OutcomeValue = { type: "integer", value: 0 };
 
 /**
@@ -147,7 +146,7 @@ export function flatten(
     isArray,
     atomicity: isArray ? command.atomicity : "all",
     primarySlot: primarySlotOf(command),
-    unmet: absent.length > 0 || command.type === "rename" ? zero : unmetCondition,
+    unmet: absent.length > 0 || command.type === "rename" ? zero : undefined,
   };
 }
 

@@ -10,6 +10,7 @@ import {
   isRefusedOperation,
   type Operation,
   type OutcomeValue,
+  refusedAt,
   type StepAnswer,
   type TransactionCommand,
   type TransactionId,
@@ -46,13 +47,6 @@ export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock"
 }
 
 const changed: OutcomeValue = { type: "nil" };
-
-/** True if both are the same error, or lists of the same errors, apart from their details. */
-function haveSameErrors(left: OutcomeValue, right: OutcomeValue | undefined): boolean {
-  if (left.type === "error") return right?.type === "error" && left.code === right.code;
-  if (left.type !== "array" || right?.type !== "array" || left.items.length !== right.items.length) return false;
-  return left.items.every((item, at) => haveSameErrors(item, right.items[at]));
-}
 
 /**
  * Converts the error of an attempt into a result. An attempt throws before it has decided anything, if the command is
@@ -323,10 +317,7 @@ export class Request {
           this.#isJoint = true;
           return false;
         }
-        const { code, detail } = attemptFailure;
-        const failure: OutcomeValue = detail === undefined ? { type: "error", code } : { type: "error", code, detail };
-        const isUnmet = attemptFailure.place < 0 && code === "PRECONDITION_FAILED";
-        return await this.#refuse(isUnmet ? this.#flat.unmet : failure);
+        return await this.#refuse(this.#replyOf(attemptFailure));
       }
       case "pending":
         await this.#carryOn(attemptFailure);
@@ -341,13 +332,25 @@ export class Request {
     }
   }
 
+  #replyOf({ place, code, detail }: Extract<AttemptFailure, { readonly type: "refused" }>): OutcomeValue {
+    const { unmet, isArray, atomicity } = this.#flat;
+    const failure: OutcomeValue = detail === undefined ? { type: "error", code } : { type: "error", code, detail };
+    if (place < 0) return code === "PRECONDITION_FAILED" ? (unmet ?? failure) : failure;
+    return isArray && atomicity === "all" ? refusedAt(failure, this.#commandAt(place)) : failure;
+  }
+
+  /** Returns the index of the client's command to which the operation at this place belongs. */
+  #commandAt(place: number): number {
+    let end = 0;
+    return this.#flat.replies.findIndex(({ count }) => place < (end += count));
+  }
+
   /**
    * True if the refusal may hide another one. A shard stops at its first error, but a single machine might have found
    * another error of the same command first.
    */
   #mayHideOther({ place, code }: Extract<AttemptFailure, { readonly type: "refused" }>): boolean {
-    let end = 0;
-    const plan = this.#flat.replies.find(({ count }) => place < (end += count));
+    const plan = this.#flat.replies[this.#commandAt(place)];
     if (plan === undefined || place < 0 || code === "WRONG_TYPE") return false;
     if (code === "OVERLOADED") return this.#isAtLimit && isWholeOrNothing(plan);
     return isCheckedByKind(plan) && isWholeOrNothing(plan) && this.#command.type !== "release";
@@ -370,9 +373,6 @@ export class Request {
     const result = await attempt.inTurn(branches[0] as Branch, () =>
       steps.insist(transaction.primarySlot, { type: "refuse", transaction, once, reply }, this.untilMs),
     );
-    // The step carries only the code of an error. As on one shard, the first request gets the details too.
-    const isOwn = result.type === "replied" && haveSameErrors(reply, result.reply);
-    if (isOwn) return await this.#isRefused({ ...result, reply });
     if (result.type === "replied" || result.type === "pending") return await this.#isRefused(result);
     this.#fail(
       this.#unanswered,

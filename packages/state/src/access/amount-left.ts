@@ -60,14 +60,20 @@ export function usedEnd({ minimum, maximum, windowEndMs }: Balance): BoundEnd {
 /** Returns the distance to a bound, without what is held. Negative beyond the bound. A missing bound counts as 0. */
 export function amountLeft(balance: Balance, end: BoundEnd = usedEnd(balance)): Int64 {
   const { value, minimum, maximum, down, up } = balance;
-  return int64Saturate(
-    end === minimumEnd
-      ? BigInt(value) + BigInt(down) - BigInt(minimum ?? 0)
-      : BigInt(maximum ?? 0) - BigInt(value) - BigInt(up),
-  );
+  return end === minimumEnd ? exactSum(value, down, -(minimum ?? 0)) : exactSum(maximum ?? 0, -value, -up);
+}
+
+/** Adds without bigints where it can, because refusals can be as frequent as additions. */
+function exactSum(first: number | bigint, second: number | bigint, third: number | bigint): Int64 {
+  if (typeof first === "number" && typeof second === "number" && typeof third === "number") {
+    // Adding 0 turns -0 into 0.
+    const sum = first + second + third + 0;
+    if (Number.isSafeInteger(first + second) && Number.isSafeInteger(sum)) return sum;
+  }
+  return int64Saturate(BigInt(first) + BigInt(second) + BigInt(third));
 }
 
 /** Returns what open holds have reserved towards one end, without its sign. */
 export function amountReserved({ down, up }: Balance, end: BoundEnd): Int64 {
-  return int64Saturate(end === minimumEnd ? -BigInt(down) : BigInt(up));
+  return exactSum(end === minimumEnd ? -down : up, 0, 0);
 }

@@ -72,7 +72,7 @@ export function applyRun(
       ? refusalWithin(state, ruleAt(state, found, database, bytes, start, end), found, delta, admitted)
       : "OVERFLOW";
   }
-  if (admitted === 0) return explain(state, run, found);
+  if (admitted === 0) return explain(state, run, found, database, bytes.subarray(start, end));
   if (!isPresent && state.refusalOfStoring(-1, database, end - start, 0) !== null) {
     if (state.exhausted !== 0) run.detail = { type: "userLimit", resources: state.exhausted };
     return refuse(run, "OVERLOADED");
@@ -84,7 +84,7 @@ export function applyRun(
   // The version is the position of the last addition.
   counters.writeAlone(id, last, state.lsn, before + admitted);
   if (database >= firstFieldDatabase) counters.fields.written(id, state.lsn, before + admitted);
-  if (admitted < count) explain(state, run, id);
+  if (admitted < count) explain(state, run, id, database, bytes.subarray(start, end));
 }
 
 /**
@@ -131,10 +131,9 @@ function admittedWithin(
   return failpoint === "fold-past-bound" && admitted > 0 ? count : admitted;
 }
 
-/** Adds a detail to a refusal at a bound, if the counter has open holds. */
-function explain({ counters }: State, run: RunOutcome, id: number): void {
-  if (id < 0 || run.rejection !== "OUT_OF_BOUNDS" || counters.held.holds(id) === 0) return;
-  run.detail = detailOfRefusal(counters, id, counters.key(id), run.delta);
+/** Adds a detail to a refusal at a bound. */
+function explain(state: State, run: RunOutcome, id: number, database: number, key: Uint8Array): void {
+  if (run.rejection === "OUT_OF_BOUNDS") run.detail = detailOfRefusal(state, id, { database, key, delta: run.delta });
 }
 
 /** Returns the error code for the additions that were not admitted. */

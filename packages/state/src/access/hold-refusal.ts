@@ -1,50 +1,56 @@
 /** Builds error outcomes with details about a counter and its holds. */
-import type { ErrorCode, Int64 } from "@quipu/core";
+import { type ErrorCode, type Int64, int64Max, int64Min } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { clientKeyOf, fieldOf, isFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
-import { type ErrorDetail, failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { type ErrorDetail, failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
-import { amountHeld } from "@quipu/tables/counters/held-counters";
-import type { Amount } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
+import { amountLeft, amountReserved, balanceOf, balanceOfMissing } from "./amount-left.ts";
 
-/** Returns the error outcome for a refused addition of `delta`. `id` is the id of the counter, live or not, or -1. */
-export function refusalOfAmount(state: State, id: number, { key, delta }: Amount, code: ErrorCode): OutcomeValue {
-  return failure(code, code === "OUT_OF_BOUNDS" ? detailOfRefusal(state.counters, id, key, delta) : undefined);
+type Addition = KeyName & { readonly delta: Int64 };
+
+/** Returns the error outcome for a refused addition. `id` is the id of the counter, live or not, or -1. */
+export function refusalOfAmount(state: State, id: number, addition: Addition, code: ErrorCode): OutcomeValue {
+  return failure(code, code === "OUT_OF_BOUNDS" ? detailOfRefusal(state, id, addition) : undefined);
 }
 
-/**
- * Returns the error detail for a `delta` that does not fit counter `id`: its value and the amount held. `id` is -1 if
- * the key was never used.
- */
-export function detailOfRefusal(counters: CounterStore, id: number, key: Uint8Array, delta: Int64): ErrorDetail {
-  const isPresent = id >= 0 && counters.isPresent(id);
-  const end = delta > 0 ? maximumEnd : minimumEnd;
+/** Returns the error detail for an addition that does not fit counter `id`, which is -1 if the key was never used. */
+export function detailOfRefusal(state: State, id: number, addition: Addition): ErrorDetail {
+  const { database, key, delta } = addition;
+  const isPresent = id >= 0 && state.counters.isPresent(id);
+  const balance = isPresent ? balanceOf(state, id) : balanceOfMissing(state, addition);
+  const [minimum, maximum] = [balance.minimum ?? int64Min, balance.maximum ?? int64Max];
+  // The first value of a counter may be too low although it is above 0.
+  const isTooLow =
+    isPresent && state.counters.isInteger(id) ? delta < 0 : BigInt(delta) + BigInt(balance.down) < minimum;
+  const end = isTooLow ? minimumEnd : maximumEnd;
   return {
     type: "counter",
-    key: key.slice(),
-    value: isPresent ? (counters.value(id) as Int64) : 0,
-    held: id >= 0 ? amountHeld(counters.held, id, end) : 0,
-    untilMs: id >= 0 && counters.held.holds(id) > 0 ? counters.held.nextEndMs(id) : 0,
+    key: refusedName(clientKeyOf(database, key)),
+    field: isFieldDatabase(database) ? refusedName(fieldOf(key)) : undefined,
     end,
+    value: balance.value,
+    held: amountReserved(balance, end),
+    available: amountLeft({ ...balance, minimum, maximum }, end),
+    holdEndMs: balance.holds > 0 ? state.counters.held.nextEndMs(id) : 0,
+    windowEndMs: balance.windowEndMs,
   };
 }
 
-/**
- * Returns the error outcome for a refused write of the value `next`. If the counter has open holds, the detail has the
- * amount held.
- */
+/** Returns the error outcome for a refused write of the value `next`. */
 export function refusalOfValue(
-  counters: CounterStore,
+  state: State,
   { database, key }: KeyName,
   next: Int64 | Uint8Array,
   code: ErrorCode,
 ): OutcomeValue {
-  const id = code === "OUT_OF_BOUNDS" ? counters.lookup(database, key, 0, key.length) : -1;
-  if (id < 0 || typeof next === "object" || counters.held.holds(id) === 0) return failure(code);
-  const value = counters.isPresent(id) ? counters.value(id) : 0;
-  if (typeof value === "object") return failure(code);
-  return failure(code, detailOfRefusal(counters, id, key, next > value ? 1 : -1));
+  if (code !== "OUT_OF_BOUNDS" || typeof next === "object") return failure(code);
+  const { counters } = state;
+  const id = counters.lookup(database, key, 0, key.length);
+  const value = id >= 0 && counters.isPresent(id) ? counters.value(id) : 0;
+  const delta = typeof value === "object" ? next : BigInt(next) - BigInt(value);
+  return refusalOfAmount(state, id, { database, key, delta }, code);
 }
 
 /**
@@ -53,5 +59,5 @@ export function refusalOfValue(
  */
 export function refusalOfRemoval(counters: CounterStore, id: number): OutcomeValue | undefined {
   const count = id < 0 ? 0 : counters.held.holds(id);
-  return count === 0 ? undefined : failure("HELD", { type: "openHolds", key: counters.key(id), count });
+  return count === 0 ? undefined : failure("HELD", { type: "openHolds", key: refusedName(counters.key(id)), count });
 }

@@ -34,7 +34,7 @@ export function takeStep(
   const step = stepFrom(found < 0 ? 0 : counters.value(found));
   if (step.next === undefined) return step.outcome;
   const refusal = refusalOfWrite(state, { database, key }, found, step.next);
-  if (refusal !== null) return refusalOfValue(counters, { database, key }, step.next, refusal);
+  if (refusal !== null) return refusalOfValue(state, { database, key }, step.next, refusal);
   const objected = found < 0 ? undefined : objection(found);
   if (objected !== undefined) return objected;
   const id = found >= 0 ? found : ensureCounter(state, database, key);

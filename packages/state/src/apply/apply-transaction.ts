@@ -4,7 +4,7 @@
  */
 import { type Int64, int64Compare, unreachable } from "@quipu/core";
 import { samePosition } from "@quipu/tables/common/keys";
-import { array, failure, nil, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { array, failure, nil, type OutcomeValue, refusedAt, refusedName } from "@quipu/tables/common/outcome";
 import { scriptName } from "@quipu/tables/scripts/script-store";
 import type { State } from "@quipu/tables/state";
 import { removeOverdueKey } from "../access/overdue.ts";
@@ -33,7 +33,7 @@ function attempt(state: State, command: TransactionCommand): OutcomeValue {
   if (command.atomicity === "all" && !operations.every(canBeUndone)) return failure("INVALID_ARGUMENT");
   if (mayBeTooLarge(state, command)) return runMeasured(state, command);
   const { outcomes, failedAt } = runOrUndo(state, operations, command.atomicity);
-  return failedAt < 0 ? array(outcomes) : (outcomes[failedAt] as OutcomeValue);
+  return failedAt < 0 ? array(outcomes) : refusedAt(outcomes[failedAt] as OutcomeValue, failedAt);
 }
 
 /** Applies the operations, and rolls them back if they are too large for several shards. */
@@ -41,7 +41,7 @@ function runMeasured(state: State, { operations, atomicity }: TransactionCommand
   const size = new SpreadSize(state);
   state.journal.begin();
   const { outcomes, failedAt } = runOperations(state, operations, atomicity, size);
-  const refusal = failedAt < 0 ? size.refusalOf(operations) : outcomes[failedAt];
+  const refusal = failedAt < 0 ? size.refusalOf(operations) : refusedAt(outcomes[failedAt] as OutcomeValue, failedAt);
   if (refusal === undefined) state.journal.commit();
   else state.journal.rollBack();
   return refusal ?? array(outcomes);
@@ -121,7 +121,7 @@ export function isMet(state: State, condition: Condition): boolean {
 /** Returns the error for a condition that is not met. */
 export function refusalOfCondition(condition: Condition): Extract<OutcomeValue, { readonly type: "error" }> {
   if (condition.type === "locked") return fenced(condition, condition.value);
-  return { type: "error", code: "PRECONDITION_FAILED" };
+  return { type: "error", code: "PRECONDITION_FAILED", detail: { type: "condition", key: refusedName(condition.key) } };
 }
 
 /** True if one of the operations would get NO_SCRIPT, if they ran in this order. */

@@ -1,7 +1,7 @@
 /** Finds the hold that a command names, and builds the errors of commands on holds. */
 import { keySlot } from "@quipu/routing";
 import type { KeyName } from "@quipu/tables/common/keys";
-import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import {
   type FoundHold,
   type HeldAmount,
@@ -100,7 +100,7 @@ export function unknownHold(name: Uint8Array): OutcomeValue {
 
 /** Returns the error for a hold whose counter no longer exists. */
 export function goneCounter(code: "HOLD_ENDED" | "GONE", name: Uint8Array, key: Uint8Array): OutcomeValue {
-  return failure(code, { type: "goneCounter", id: idOf(name), key: key.slice() });
+  return failure(code, { type: "goneCounter", id: idOf(name), key: refusedName(key) });
 }
 
 /**

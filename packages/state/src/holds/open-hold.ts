@@ -81,7 +81,7 @@ function tryAmount(
   const id = state.counters.lookup(database, key, 0, key.length);
   const delta = isUpTo ? upTo(state, { database, key }, id, wanted) : wanted;
   const refusal = delta === 0 ? "OUT_OF_BOUNDS" : refusalOfAdd(state, id, { database, key, delta });
-  return refusal === null ? { id, delta } : refusalOfAmount(state, id, { key, delta: wanted }, refusal);
+  return refusal === null ? { id, delta } : refusalOfAmount(state, id, { database, key, delta: wanted }, refusal);
 }
 
 /**

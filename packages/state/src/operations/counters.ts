@@ -269,7 +269,7 @@ export const compareAndSet: WriteKind<CompareAndSet> = {
       return array([zero, found < 0 ? nil : valueOutcome(counters.value(found))]);
     }
     const refusal = refusalOfWrite(state, operation, found, value);
-    if (refusal !== null) return refusalOfValue(counters, operation, value, refusal);
+    if (refusal !== null) return refusalOfValue(state, operation, value, refusal);
     counters.write(found >= 0 ? found : ensureCounter(state, database, key), value, state.lsn, state.index);
     return array([one, integer(value)]);
   },

@@ -20,7 +20,7 @@ import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { refusalOfEntry } from "../access/bounds.ts";
-import { refusalOfRemoval } from "../access/hold-refusal.ts";
+import { refusalOfRemoval, refusalOfValue } from "../access/hold-refusal.ts";
 import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
 import { putEntryIn } from "../access/put-content.ts";
@@ -298,7 +298,7 @@ export const rename: WriteKind<Rename> = {
       return failure("OVERLOADED");
     const content = counters.content(source);
     const refusal = refusalOfEntry(counters, { database, key: target }, content.value);
-    if (refusal !== null) return failure(refusal);
+    if (refusal !== null) return refusalOfValue(state, { database, key: target }, content.value, refusal);
     counters.remove(source, state.lsn, state.index);
     // Ended holds on the replaced counter must not affect the new one.
     if (replaced >= 0) counters.setHeldMark(replaced, null);
@@ -358,7 +358,7 @@ export const putEntry: WriteKind<PutEntry> = {
     const refusal =
       refusalOfEntry(counters, operation, value) ??
       state.exempt(exemptionsOfRename(state, key), () => state.refusalOfStoring(present, database, key.length, value));
-    if (refusal !== null) return failure(refusal);
+    if (refusal !== null) return refusalOfValue(state, operation, value, refusal);
     // Ended holds on the replaced counter must not affect the new one.
     if (present >= 0) counters.setHeldMark(present, null);
     putEntryIn(state, database, key, { value, expiresAtMs: Math.max(-1, expiresAtMs) });

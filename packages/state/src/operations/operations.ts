@@ -237,6 +237,7 @@ function applyWrite(state: State, operation: Operation, kind: WriteKind<Operatio
   const outcome = kind.apply(state, operation);
   const isCharged = state.outcomeBytesLeft !== outcomeBytesLeft;
   if (isCharged || outcomeBytes(outcome) <= freeOutcomeBytes || state.takesOutcome(outcome)) return outcome;
+  if (outcome.type === "error") return failure(outcome.code);
   return failure(kind.isRefusal?.(operation, outcome) === true ? "VALUE_TOO_LARGE" : "INDOUBT");
 }
 

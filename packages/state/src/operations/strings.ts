@@ -186,7 +186,7 @@ export const set: WriteKind<SetValue> = {
     const expiresAtMs = resolveExpiry(state, expiry);
     if (expiresAtMs === undefined) return failure("INVALID_ARGUMENT");
     const refusal = refusalOfWrite(state, { database, key }, found, value);
-    if (refusal !== null) return refusalOfValue(counters, { database, key }, value, refusal);
+    if (refusal !== null) return refusalOfValue(state, { database, key }, value, refusal);
     const held = refusalOfExpiry(state, found, expiresAtMs);
     if (held !== undefined) return held;
     const id = found >= 0 ? found : ensureCounter(state, database, key);
@@ -263,7 +263,7 @@ function refusalOf(state: State, { database, pairs }: SetMany): OutcomeValue | n
     const id = counters.find(database, key);
     const next = storedForm(value);
     const refusal = state.refusalOfLength(key, value) ?? refusalOfStep(counters, { database, key }, id, next);
-    if (refusal !== null) return refusalOfValue(counters, { database, key }, next, refusal);
+    if (refusal !== null) return refusalOfValue(state, { database, key }, next, refusal);
     const valueBytes = typeof next === "object" ? next.length : 0;
     const entries = id < 0 ? entriesOfNew(database) : 0;
     created += entries;
@@ -305,7 +305,7 @@ export const append: WriteKind<Append> = {
     text.set(value, before.length);
     const next = storedForm(text);
     const refusal = state.refusalOfLength(key, text) ?? refusalOfWrite(state, { database, key }, found, next);
-    if (refusal !== null) return failure(refusal);
+    if (refusal !== null) return refusalOfValue(state, { database, key }, next, refusal);
     counters.write(found >= 0 ? found : ensureCounter(state, database, key), next, state.lsn, state.index);
     return integer(text.length);
   },

@@ -5,6 +5,7 @@
 import { type Int64, SeededRandom, stringOfBytes } from "@quipu/core";
 import { bytesOfString, LuaTable, type Runtime, type Value } from "@quipu/lua";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { scriptErrorText } from "../common/fields-text.ts";
 import type { Operation } from "../operations/operations.ts";
 import { Refusal } from "../redis/arguments.ts";
 import { keyRepetitions } from "../redis/hashes.ts";
@@ -70,8 +71,9 @@ export function runCall(name: string, words: readonly string[], context: CallCon
   runtime.walkString(keyBytes * (1 + keyRepetitions(name, args)));
   const { operation, format, show } = command.action.plan(args, { database: context.database(), random });
   const outcome = context.apply(operation);
+  if (outcome.type === "error") throw new Refusal(scriptErrorText(outcome));
   const reply = new LuaReply();
-  if (show === undefined || outcome.type === "error") writeReply(reply, outcome, format);
+  if (show === undefined) writeReply(reply, outcome, format);
   else show(reply, outcome);
   return reply.value;
 }

@@ -5,7 +5,7 @@
  * A script may use only the keys that it names, because permissions, intents of transactions and the choice of the
  * shard depend on them.
  */
-import { invariant, OutOfSteps, stringOfBytes } from "@quipu/core";
+import { invariant, OutOfSteps, splitRefusal, stringOfBytes } from "@quipu/core";
 import {
   errorSteps,
   formatGeneral,
@@ -276,9 +276,10 @@ export class StateScriptRunner implements ScriptRunner {
     // Return it as an error outcome, not as the script's reply, so that it names the limit and is not stored under an
     // idempotency key.
     if (overloaded !== undefined && text.startsWith("OVERLOADED ")) return overloaded;
-    return budget.take(2 * text.length)
-      ? textOutcome(errorReply(`${textOfC(text)} ${place}`))
-      : failure("TOO_MANY_STEPS");
+    if (!budget.take(2 * text.length)) return failure("TOO_MANY_STEPS");
+    // The fields of a refusal stay the last word.
+    const [message, fields] = splitRefusal(textOfC(text));
+    return textOutcome(errorReply(fields === "" ? `${message} ${place}` : `${message} ${place} ${fields}`));
   }
 
   #apply(operation: Operation): OutcomeValue {

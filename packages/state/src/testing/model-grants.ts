@@ -2,6 +2,7 @@
 import type { Operation } from "../operations/operations.ts";
 import { amountsHeldOf, heldOf } from "./model-held.ts";
 import { ruled } from "./model-rules.ts";
+import { refusedValue } from "./model-refusals.ts";
 import { type Counter, type ModelGrant, type ModelState } from "./model-state.ts";
 import { array, error, type Expected, integer } from "./replies.ts";
 import { keysOf, textOf } from "./text.ts";
@@ -28,7 +29,7 @@ export function grant(state: ModelState, operation: Extract<Operation, { readonl
   const hasRoom = endsAtMs === null || (grants.length < 200 && sumOf(grants) + amount < 2n ** 53n);
   if (isForbidden || !isInTime || !hasRoom) return error("INVALID_ARGUMENT");
   const refused = state.refusalOfAdd(database, key, value + amount);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, database, key, value + amount);
   state.put(database, key, value + amount, expiresAtMs);
   const lasting = value - sumOf(grants);
   if (endsAtMs !== null) {

@@ -4,9 +4,10 @@ import type { Operation } from "../operations/operations.ts";
 import { integerAfterEnds } from "./model-grants.ts";
 import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf } from "./model-held.ts";
 import { isOutside, ruled } from "./model-rules.ts";
+import { refusedValue } from "./model-refusals.ts";
 import { type Counter, fits, type ModelState, spent } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, ok, text, valueReply } from "./replies.ts";
-import { commandText, textOf } from "./text.ts";
+import { bytesOf, commandText, textOf } from "./text.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
 
@@ -52,13 +53,22 @@ function closed(hold: ModelHold, how: ModelHold["state"], { clockMs }: ModelStat
   return { ...hold, state: how, endsAtMs, early: undefined };
 }
 
+function ended({ id, state, endsAtMs: atMs }: ModelHold): Expected {
+  const given = bytesOf(id.startsWith("\0") ? id.slice(id.indexOf("}") + 1) : id);
+  return error("HOLD_ENDED", { type: "endedHold", id: given, how: state === "open" ? "expired" : state, atMs });
+}
+
+function gone(code: "GONE" | "HOLD_ENDED", id: string, key: string): Expected {
+  return error(code, { type: "goneCounter", id: bytesOf(id), key: bytesOf(key) });
+}
+
 /** Returns the refusal that INCRBY would get, if any. */
 function refusalOfAdd(state: ModelState, database: number, key: string, delta: bigint): Expected | undefined {
   const value = state.get(database, key)?.value ?? 0n;
   if (state.get(database, key)?.isHash === true) return error("WRONG_TYPE");
   if (typeof value === "string") return error("NOT_AN_INTEGER");
   const refused = state.refusalOfAdd(database, key, value + delta);
-  return refused === undefined ? undefined : error(refused);
+  return refused === undefined ? undefined : refusedValue(state, refused, database, key, value + delta);
 }
 
 /** True if the counter from which the amount was taken does not exist any more. */
@@ -112,14 +122,14 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
   if (!isValid) return error("INVALID_ARGUMENT");
   const known = state.holds.get(`${database}/${id}`);
   const request = commandText(operation);
-  if (known !== undefined && known.state !== "open") return error("HOLD_ENDED");
+  if (known !== undefined && known.state !== "open") return ended(known);
   if (known !== undefined && known.request !== request) return error("IDEMPOTENCY_MISMATCH");
-  if (
-    known?.amounts.some(
-      (amount) => isGone(state, database, amount) && endedWindow(state, known, amount) === undefined,
-    ) === true
-  )
-    return error("HOLD_ENDED");
+  const lost =
+    known?.amounts.filter((each) => isGone(state, database, each) && endedWindow(state, known, each) === undefined) ??
+    [];
+  const keys = amounts.map(({ key }) => textOf(key));
+  const firstLost = firstRefusal(id, keys, new Map(lost.map(({ key }) => [key, gone("HOLD_ENDED", id, key)])));
+  if (firstLost !== undefined) return firstLost;
   if (known !== undefined) return array(...known.amounts.map(({ delta }) => integer(delta)));
 
   const taken: { readonly key: string; readonly delta: bigint }[] = [];
@@ -128,7 +138,9 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
     const name = textOf(key);
     const delta = operation.upTo ? atMost(state, database, name, BigInt(wanted)) : BigInt(wanted);
     const refused = delta === 0n ? error("OUT_OF_BOUNDS") : refusalOfAdd(state, database, name, delta);
-    if (refused !== undefined) refusals.set(name, refused);
+    const value = state.get(database, name)?.value ?? 0n;
+    const next = typeof value === "string" ? value : value + BigInt(wanted);
+    if (refused?.type === "error") refusals.set(name, refusedValue(state, refused.code, database, name, next));
     taken.push({ key: name, delta });
   }
   const refusal = firstRefusal(
@@ -177,7 +189,7 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   const name = `${database}/${textOf(key)}`;
   const known = state.holds.get(name);
   if (known === undefined) return error("NO_HOLD");
-  if (known.state === "settled" || known.state === "released") return error("HOLD_ENDED");
+  if (known.state === "settled" || known.state === "released") return ended(known);
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
   if (partCount(known) !== parts) return error("CONFLICT");
@@ -226,7 +238,7 @@ function planBooking(state: ModelState, known: ModelHold, key: string, wanted: b
   const held = wanted ** 2n < promised ** 2n ? wanted : promised;
   const isLost = own !== undefined && isGone(state, database, own);
   const endMs = isLost ? endedWindow(state, known, own) : undefined;
-  if (isLost && wanted !== 0n && endMs === undefined) return error("GONE");
+  if (isLost && wanted !== 0n && endMs === undefined) return gone("GONE", known.id, key);
   const past = endMs === undefined || held === 0n ? undefined : array(text(key), integer(held), integer(endMs));
   const delta = isLost ? wanted - held : wanted;
   const isFree = isLost ? delta === 0n : promised !== 0n && held === delta && (counter !== undefined || delta === 0n);
@@ -272,7 +284,7 @@ function isForbidden(hold: ModelHold, { writable }: Pick<Variant<"settle">, "wri
 function openHold(state: ModelState, name: string): ModelHold | Expected {
   const known = state.holds.get(name);
   if (known === undefined) return error("NO_HOLD");
-  return known.state === "open" ? known : error("HOLD_ENDED");
+  return known.state === "open" ? known : ended(known);
 }
 
 export function release(state: ModelState, operation: Variant<"release">): Expected {
@@ -280,7 +292,7 @@ export function release(state: ModelState, operation: Variant<"release">): Expec
   const name = `${database}/${textOf(key)}`;
   const known = state.holds.get(name);
   if (known === undefined) return error("NO_HOLD");
-  if (known.state !== "open" && known.state !== "expired") return error("HOLD_ENDED");
+  if (known.state !== "open" && known.state !== "expired") return ended(known);
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
   if (partCount(known) !== parts) return error("CONFLICT");

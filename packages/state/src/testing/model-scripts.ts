@@ -1,5 +1,6 @@
 /** Models a few fixed scripts as functions, because the model has no interpreter. */
 import { type ErrorCode, redisErrorText } from "@quipu/core";
+import { scriptErrorText } from "../common/fields-text.ts";
 import { hashText, type ScriptCall } from "@quipu/tables/scripts/script-store";
 import type { Operation, ReadOperation, WriteOperation } from "../operations/operations.ts";
 import { sha1 } from "../scripts/sha1.ts";
@@ -10,9 +11,12 @@ import { bytesOf, textOf } from "./text.ts";
 /** Thrown by a command that fails. */
 class Failed extends Error {
   readonly code: ErrorCode;
-  constructor(code: ErrorCode) {
+  /** The last word of the error, with a space before it. */
+  readonly fields: string;
+  constructor(code: ErrorCode, fields = "") {
     super(code);
     this.code = code;
+    this.fields = fields;
   }
 }
 
@@ -66,7 +70,8 @@ export function callScript(
   const ask: Ask = (operation) => {
     if (isReading && operation.type !== "get") throw new Failed("READ_ONLY");
     const reply = answer(operation);
-    if (reply.type === "error") throw new Failed(reply.code);
+    if (reply.type === "error")
+      throw new Failed(reply.code, scriptErrorText(reply).slice(redisErrorText(reply.code).length));
     if (reply.type === "integer") return BigInt(reply.value);
     return reply.type === "bytes" ? textOf(reply.value) : undefined;
   };
@@ -79,7 +84,7 @@ export function callScript(
       failure.code === "READ_ONLY"
         ? "ERR Write commands are not allowed from read-only scripts."
         : redisErrorText(failure.code);
-    return text(`-${words} script: ${hash}, on @user_script:1.\r\n`);
+    return text(`-${words} script: ${hash}, on @user_script:1.${failure.fields}\r\n`);
   }
 }
 

@@ -8,7 +8,7 @@ import type { RuleList } from "@quipu/tables/rules/rule";
 import { WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
 import { type Bounds, boundsOf, isOutside, ruled } from "./model-rules.ts";
-import type { Value } from "./replies.ts";
+import { error, type Expected, type Value } from "./replies.ts";
 import { bytesOf, hashOf, textOf } from "./text.ts";
 
 export interface Counter {
@@ -231,13 +231,14 @@ export class ModelState {
   }
 
   /** Returns the error for deleting or replacing the counter, if any. */
-  refusalOfRemoval(counter: Counter | undefined): ErrorCode | undefined {
-    return counter !== undefined && openHoldsOn(this, counter).length > 0 ? "HELD" : undefined;
+  refusalOfRemoval(counter: Counter | undefined): Expected | undefined {
+    return counter === undefined ? undefined : this.refusalOfReplacement(counter.database, counter.key);
   }
 
   /** Returns the error for moving an entry of another key here, if any. */
-  refusalOfReplacement(database: number, key: string): ErrorCode | undefined {
-    return openHoldsOn(this, this.get(database, key) ?? { database, key }).length > 0 ? "HELD" : undefined;
+  refusalOfReplacement(database: number, key: string): Expected | undefined {
+    const count = openHoldsOn(this, this.get(database, key) ?? { database, key }).length;
+    return count > 0 ? error("HELD", { type: "openHolds", key: bytesOf(key), count }) : undefined;
   }
 
   /** Makes the key a new counter, without a removal that clients could see. */

@@ -1,7 +1,7 @@
 /** CL.THROTTLE as a debt of time that the clock pays back. */
-import type { ErrorCode } from "@quipu/core";
 import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import type { Throttle } from "../operations/counters.ts";
+import { refusedValue } from "./model-refusals.ts";
 import { type Counter, fits, type ModelState } from "./model-state.ts";
 import { array, error, type Expected, integer } from "./replies.ts";
 import { textOf } from "./text.ts";
@@ -13,7 +13,7 @@ const seconds = (ns: bigint): bigint => BigInt(Math.ceil(Number(ns / 1_000_000n)
 export function throttle(
   state: ModelState,
   operation: Throttle,
-  refusalOfExpiry: (change: ExpiryChange, old: Counter | undefined) => ErrorCode | undefined,
+  refusalOfExpiry: (change: ExpiryChange, old: Counter | undefined) => Expected | undefined,
 ): Expected {
   const { database, key } = operation;
   const [burst, count, period] = [operation.maxBurst, operation.count, operation.periodSeconds].map(BigInt) as [
@@ -44,10 +44,10 @@ export function throttle(
   const value = nowNs + next;
   if (!fits(value)) return error("OVERFLOW");
   const refused = state.refusal(database, name, value);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, database, name, value);
   const ms = state.logTimeMs + Math.ceil(Number(next) / 1_000_000);
   const held = refusalOfExpiry({ type: "at", ms }, old);
-  if (held !== undefined) return error(held);
+  if (held !== undefined) return held;
   state.put(database, name, value, ms);
   return reply(false, next, -1n);
 }

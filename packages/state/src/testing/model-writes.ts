@@ -19,6 +19,7 @@ import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
 import { answerRead } from "./model-reads.ts";
 import { boundsOf, isOutside, isUsable, ruled } from "./model-rules.ts";
 import { callScript, loadModelScript } from "./model-scripts.ts";
+import { refusedValue } from "./model-refusals.ts";
 import { type Counter, counterName, fits, type ModelState, valueOf } from "./model-state.ts";
 import { throttle } from "./model-throttle.ts";
 import { hasWrongType } from "./model-types.ts";
@@ -76,7 +77,7 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       const { database, key } = operation;
       const found = state.get(database, textOf(key));
       const refused = state.refusalOfRemoval(found);
-      if (refused !== undefined) return error(refused);
+      if (refused !== undefined) return refused;
       state.remove(database, textOf(key));
       return found === undefined ? nil : valueReply(found.value);
     }
@@ -85,7 +86,7 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
     case "delete": {
       const keys = operation.keys.map(textOf);
       const refused = keys.map((key) => state.refusalOfRemoval(state.get(operation.database, key))).find(Boolean);
-      if (refused !== undefined) return error(refused);
+      if (refused !== undefined) return refused;
       return integer(keys.filter((key) => state.remove(operation.database, key)).length);
     }
     case "deleteIf": {
@@ -93,7 +94,7 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       const held = state.get(operation.database, name)?.value.toString();
       const isMet = held !== undefined && (held === textOf(operation.value)) === operation.isEqual;
       const refused = isMet ? state.refusalOfRemoval(state.get(operation.database, name)) : undefined;
-      if (refused !== undefined) return error(refused);
+      if (refused !== undefined) return refused;
       return integer(isMet && state.remove(operation.database, name) ? 1 : 0);
     }
     case "expire":
@@ -184,7 +185,7 @@ function expiryAfter(state: ModelState, change: ExpiryChange, old: Counter | und
 }
 
 /** A time in the past deletes the counter, which is refused while it is held. */
-function refusalOfExpiry(state: ModelState, change: ExpiryChange, old: Counter | undefined): ErrorCode | undefined {
+function refusalOfExpiry(state: ModelState, change: ExpiryChange, old: Counter | undefined): Expected | undefined {
   if (change.type === "clear" || change.type === "keep") return undefined;
   if (old !== undefined && state.windowEndMs(old.database, old.key) !== undefined) return undefined;
   return (expiryAfter(state, change, old) as number) <= state.logTimeMs ? state.refusalOfRemoval(old) : undefined;
@@ -197,7 +198,7 @@ function add(state: ModelState, { database, key, delta }: Variant<"add">): Expec
   if (typeof value === "string") return error("NOT_AN_INTEGER");
   const next = value + BigInt(delta);
   const refused = state.refusalOfAdd(database, name, next);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, database, name, next);
   state.put(database, name, next, old?.expiresAtMs);
   return integer(next);
 }
@@ -217,7 +218,7 @@ function addDecimal(state: ModelState, { database, key, increment }: Variant<"ad
   if (typeof sum === "string") return error(sum);
   const next = valueOf(format(sum));
   const refused = state.refusal(database, name, next);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, database, name, next);
   state.put(database, name, next, old?.expiresAtMs);
   return text(next.toString());
 }
@@ -228,7 +229,7 @@ function append(state: ModelState, { database, key, value }: Variant<"append">):
   const whole = `${old?.value ?? ""}${textOf(value)}`;
   const next = valueOf(whole);
   const refused = state.refusal(database, name, next);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, database, name, next);
   state.put(database, name, next, old?.expiresAtMs);
   return integer(BigInt(whole.length));
 }
@@ -238,11 +239,11 @@ function finishAddWithin(state: ModelState, operation: Variant<"addWithin">, nex
   const name = textOf(operation.key);
   const old = state.get(operation.database, name);
   const refused = state.refusal(operation.database, name, next);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, operation.database, name, next);
   const leaveExpiry = operation.expiryOnlyIfNone && old?.expiresAtMs !== undefined;
   const change: ExpiryChange = leaveExpiry ? { type: "keep" } : operation.expiry;
   const held = refusalOfExpiry(state, change, old);
-  if (held !== undefined) return error(held);
+  if (held !== undefined) return held;
   state.put(operation.database, name, next, expiryAfter(state, change, old));
   return reply;
 }
@@ -296,9 +297,9 @@ function set(state: ModelState, operation: Variant<"set">): Expected {
   if (!wanted) return operation.returnPrevious ? previous : nil;
   const value = valueOf(textOf(operation.value));
   const refused = state.refusal(operation.database, name, value);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, operation.database, name, value);
   const held = refusalOfExpiry(state, operation.expiry, old);
-  if (held !== undefined) return error(held);
+  if (held !== undefined) return held;
   state.put(operation.database, name, value, expiryAfter(state, operation.expiry, old));
   return operation.returnPrevious ? previous : ok;
 }
@@ -310,7 +311,7 @@ function setMany(state: ModelState, { database, pairs, ifNoneExists }: Variant<"
   const placeOf = (key: Uint8Array): number => pairs.findIndex((pair) => textOf(pair.key) === textOf(key));
   for (const { key, value } of pairs.toSorted((left, right) => placeOf(left.key) - placeOf(right.key))) {
     const refused = state.refusal(database, textOf(key), valueOf(textOf(value)));
-    if (refused !== undefined) return error(refused);
+    if (refused !== undefined) return refusedValue(state, refused, database, textOf(key), valueOf(textOf(value)));
   }
   for (const { key, value } of pairs) state.put(database, textOf(key), valueOf(textOf(value)), undefined);
   return ifNoneExists ? integer(1) : ok;
@@ -320,7 +321,7 @@ function getAndExpire(state: ModelState, { database, key, expiry }: Variant<"get
   const found = state.get(database, textOf(key));
   if (found === undefined) return nil;
   const held = refusalOfExpiry(state, expiry, found);
-  if (held !== undefined) return error(held);
+  if (held !== undefined) return held;
   const changes = expiry.type === "clear" ? found.expiresAtMs !== undefined : expiry.type !== "keep";
   if (changes) state.change(database, found.key, { ...found, expiresAtMs: expiryAfter(state, expiry, found) });
   return valueReply(found.value);
@@ -338,7 +339,7 @@ function expire(state: ModelState, { database, key, expiry, conditions }: Varian
     (conditions.ifEarlier && old !== undefined && next >= old);
   if (refused) return integer(0);
   const held = refusalOfExpiry(state, expiry, found);
-  if (held !== undefined) return error(held);
+  if (held !== undefined) return held;
   state.change(database, found.key, { ...found, expiresAtMs: next });
   return integer(1);
 }
@@ -388,7 +389,7 @@ function compareAndSet(state: ModelState, operation: Variant<"compareAndSet">): 
   if (!met) return array(integer(0), old === undefined ? nil : valueReply(old.value));
   const value = BigInt(operation.value);
   const refused = state.refusal(operation.database, name, value);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, operation.database, name, value);
   state.put(operation.database, name, value, old?.expiresAtMs);
   return array(integer(1), integer(value));
 }
@@ -401,10 +402,10 @@ function rename(state: ModelState, { database, key, target, ifAbsent }: Variant<
   if (ifAbsent && state.get(database, to) !== undefined) return integer(0);
   if (from === to) return ok;
   const held = state.refusalOfRemoval(found) ?? state.refusalOfReplacement(database, to);
-  if (held !== undefined) return error(held);
+  if (held !== undefined) return held;
   const { value, expiresAtMs } = found;
   const refused = refusalOfEntry(state, database, to, value);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, database, to, value);
   state.remove(database, from);
   state.replace(database, to);
   state.change(database, to, { value, expiresAtMs });
@@ -416,7 +417,7 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
   const name = textOf(operation.key);
   const held = state.refusalOfReplacement(database, name);
   const value = typeof operation.value === "object" ? valueOf(textOf(operation.value)) : BigInt(operation.value);
-  if (held !== undefined) return error(held);
+  if (held !== undefined) return held;
   const expiresAtMs = operation.expiresAtMs < 0 ? undefined : operation.expiresAtMs;
   const isInWindow = state.windowEndMs(database, name) !== undefined;
   if (expiresAtMs !== undefined && expiresAtMs <= state.logTimeMs && !isInWindow) {
@@ -424,7 +425,7 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
     return ok;
   }
   const refused = refusalOfEntry(state, database, name, value);
-  if (refused !== undefined) return error(refused);
+  if (refused !== undefined) return refusedValue(state, refused, database, name, value);
   state.replace(database, name);
   state.change(database, name, { value, expiresAtMs });
   return ok;

@@ -172,7 +172,8 @@ export class Model {
     );
     if (!intact) return nil;
     const unmet = conditions.find((condition) => !this.#holds(condition));
-    if (unmet !== undefined) return error(unmet.type === "locked" ? "FENCED" : "PRECONDITION_FAILED");
+    if (unmet?.type === "locked") return error("FENCED");
+    if (unmet !== undefined) return error("PRECONDITION_FAILED", { type: "condition", key: unmet.key });
     if (callsUnknownScript(this.state, operations)) return error("NO_SCRIPT");
     const neverUndone = [
       "flush",
@@ -197,7 +198,7 @@ export class Model {
     const failed = replies.find((reply) => reply.type === "error");
     if (before === undefined || failed === undefined) return array(...replies);
     this.state.restore(before);
-    return failed;
+    return { ...failed, operation: replies.indexOf(failed) };
   }
 
   /** True if the condition is met. A missing counter counts as 0. */

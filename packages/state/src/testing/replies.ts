@@ -1,6 +1,7 @@
 /** Replies of the model. */
 import { type ErrorCode, int64FromBigInt, unreachable } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { type ErrorDetail, failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { fieldsText } from "../common/fields-text.ts";
 import { bytesOf, textOf } from "./text.ts";
 
 /** An integer, or text in Latin-1: one character per byte. */
@@ -15,7 +16,7 @@ export type Expected =
 
 export const ok: Expected = { type: "ok" };
 export const nil: Expected = { type: "nil" };
-export const error = (code: ErrorCode): Expected => ({ type: "error", code });
+export const error = (code: ErrorCode, detail?: ErrorDetail): Expected => failure(code, detail);
 export const text = (value: string): Expected => ({ type: "bytes", value: bytesOf(value) });
 export const array = (...items: Expected[]): Expected => ({ type: "array", items });
 
@@ -44,6 +45,8 @@ export function agrees(expected: Expected, actual: OutcomeValue): boolean {
       );
     case "oneOfKeys":
       return actual.type === "bytes" && expected.keys.includes(textOf(actual.value));
+    case "error":
+      return actual.type === "error" && actual.code === expected.code && fieldsText(actual) === fieldsText(expected);
     default:
       return replyText(expected) === replyText(actual);
   }

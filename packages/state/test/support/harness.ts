@@ -4,7 +4,7 @@ import { type Lsn, lsn } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { featureLevelMax } from "@quipu/tables/common/feature-level";
 import type { Position } from "@quipu/tables/common/keys";
-import type { OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
+import { failure, type OutcomeValue, type RunOutcome } from "@quipu/tables/common/outcome";
 import { CounterMachine } from "../../src/machine/machine.ts";
 import type { Operation, ReadOperation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";
@@ -154,7 +154,7 @@ export function applyRecord(
       outcomes.push(
         index < run.admitted
           ? { type: "integer", value: plainInt64(BigInt(run.first) + BigInt(index) * BigInt(run.delta)) }
-          : { type: "error", code: run.rejection },
+          : failure(run.rejection, run.detail),
       );
     }
   }

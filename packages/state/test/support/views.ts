@@ -31,7 +31,9 @@ export const withoutPositions = (lines: readonly string[]): string[] =>
 
 export function compare(what: unknown, expected: Expected, actual: OutcomeValue): void {
   if (!agrees(expected, actual))
-    expect.fail(`${shown(what)}: model ${replyText(expected)}, machine ${replyText(actual)}`);
+    expect.fail(
+      `${shown(what)}: model ${replyText(expected)}, machine ${replyText(actual)}\n${shown([expected, actual])}`,
+    );
 }
 
 export function compareReads(model: Model, machine: CounterMachine, reads: readonly ReadOperation[] = everyRead): void {

@@ -1,6 +1,5 @@
 /**
- * Encodes outcomes. They are stored in the entries of idempotency keys and sessions, and sent, with the details of
- * errors, to forwarding nodes.
+ * Encodes outcomes. They are stored in the entries of idempotency keys and sessions, and sent to forwarding nodes.
  */
 import {
   type ByteReader,
@@ -16,13 +15,14 @@ import { type ErrorDetail, grantProblems, nil, ok, type OutcomeValue } from "./o
 /**
  * First byte of a stored outcome. These numbers, and those of errors, never change: new code reads old logs and stores.
  */
-export const outcomeTags: Readonly<Record<OutcomeValue["type"], number>> = {
+export const outcomeTags: Readonly<Record<OutcomeValue["type"] | "detailedError", number>> = {
   ok: 1,
   nil: 2,
   integer: 3, // int64
   bytes: 4, // length, bytes
   error: 5, // number of the error code
   array: 6, // count, items
+  detailedError: 7, // number of the error code, detail, index of the operation + 1
 };
 
 /** Numbers of error codes in stored outcomes. Refusals are stored too. */
@@ -95,9 +95,20 @@ function indexByNumber(): (ErrorCode | undefined)[] {
 
 const { copiedBytes: copied } = codec;
 
-/** The detail of an error, for another node that replies to the client. Details are never stored. */
 const detailCodec = codec.union<ErrorDetail>("type", {
-  counter: [1, { key: copied, value: codec.int64, held: codec.int64, untilMs: codec.f64, end: codec.oneOf([0, 1]) }],
+  counter: [
+    1,
+    {
+      key: copied,
+      field: codec.optional(copied),
+      end: codec.oneOf([0, 1]),
+      value: codec.int64,
+      held: codec.int64,
+      available: codec.int64,
+      holdEndMs: codec.varint,
+      windowEndMs: codec.varint,
+    },
+  ],
   goneCounter: [2, { id: copied, key: copied }],
   openHolds: [4, { key: copied, count: codec.varint }],
   hold: [5, { id: copied }],
@@ -112,8 +123,8 @@ const detailCodec = codec.union<ErrorDetail>("type", {
   oppositeSign: [13, { key: copied, held: codec.int64 }],
   grant: [14, { key: copied, problem: codec.oneOf(grantProblems) }],
   usedGrant: [15, { id: copied, granted: codec.varint }],
+  condition: [30, { key: copied }],
 });
-const optionalDetail = codec.unionOr(undefined, detailCodec);
 
 /**
  * The deepest nesting of arrays. Four levels are in use: a session's reply, its outcomes, the reply to a scan, and its
@@ -126,7 +137,7 @@ const outcomeItemsMax = Number.MAX_SAFE_INTEGER;
 /**
  * Encodes an outcome. Each case names its tag, because looking the tag up by type would take longer than all the rest.
  */
-export function writeOutcome(writer: ByteWriter, outcome: OutcomeValue, withDetails: boolean = false): void {
+export function writeOutcome(writer: ByteWriter, outcome: OutcomeValue): void {
   switch (outcome.type) {
     case "ok":
       return writer.u8(outcomeTags.ok);
@@ -139,14 +150,15 @@ export function writeOutcome(writer: ByteWriter, outcome: OutcomeValue, withDeta
       writer.u8(outcomeTags.bytes);
       return writer.bytesWithLength(outcome.value);
     case "error":
-      writer.u8(outcomeTags.error);
+      writer.u8(outcome.detail === undefined ? outcomeTags.error : outcomeTags.detailedError);
       writer.u8(errorNumbers[outcome.code]);
-      if (withDetails) optionalDetail.write(writer, outcome.detail);
-      return;
+      if (outcome.detail === undefined) return;
+      detailCodec.write(writer, outcome.detail);
+      return writer.varint((outcome.operation ?? -1) + 1);
     case "array":
       writer.u8(outcomeTags.array);
       writer.varint(outcome.items.length);
-      for (const item of outcome.items) writeOutcome(writer, item, withDetails);
+      for (const item of outcome.items) writeOutcome(writer, item);
       return;
     default:
       return unreachable(outcome);
@@ -154,8 +166,8 @@ export function writeOutcome(writer: ByteWriter, outcome: OutcomeValue, withDeta
 }
 
 /** Copies byte strings, because the outcome lives longer than the bytes that are read. */
-export function readOutcome(reader: ByteReader, withDetails: boolean = false): OutcomeValue {
-  return readNested(reader, 0, withDetails, copied);
+export function readOutcome(reader: ByteReader): OutcomeValue {
+  return readNested(reader, 0, copied);
 }
 
 /**
@@ -163,13 +175,12 @@ export function readOutcome(reader: ByteReader, withDetails: boolean = false): O
  * does not copy a long reply.
  */
 export function viewOutcome(reader: ByteReader): OutcomeValue {
-  return readNested(reader, 0, false, codec.bytes);
+  return readNested(reader, 0, codec.bytes);
 }
 
-/** An outcome as it is stored, without details. */
 export const outcomeCodec: Codec<OutcomeValue> = { bytesMin: 1, write: writeOutcome, read: readOutcome };
 
-function readNested(reader: ByteReader, depth: number, withDetails: boolean, bytes: Codec<Uint8Array>): OutcomeValue {
+function readNested(reader: ByteReader, depth: number, bytes: Codec<Uint8Array>): OutcomeValue {
   const tag = reader.u8();
   switch (tag) {
     case outcomeTags.ok:
@@ -180,17 +191,19 @@ function readNested(reader: ByteReader, depth: number, withDetails: boolean, byt
       return { type: "integer", value: reader.int64() };
     case outcomeTags.bytes:
       return { type: "bytes", value: bytes.read(reader) };
-    case outcomeTags.error: {
+    case outcomeTags.error:
+    case outcomeTags.detailedError: {
       const code = errorCodesByNumber[reader.u8()];
       if (code === undefined) throw new DecodeError("unknown error number");
-      const detail = withDetails ? optionalDetail.read(reader) : undefined;
-      return detail === undefined ? { type: "error", code } : { type: "error", code, detail };
+      if (tag === outcomeTags.error) return { type: "error", code };
+      const [detail, operation] = [detailCodec.read(reader), reader.varint() - 1];
+      return operation < 0 ? { type: "error", code, detail } : { type: "error", code, detail, operation };
     }
     case outcomeTags.array: {
       if (depth === outcomeDepthMax) throw new DecodeError(`outcome nested deeper than ${outcomeDepthMax}`);
       const count = reader.itemCount(outcomeItemsMax, 1);
       const items: OutcomeValue[] = [];
-      for (let index = 0; index < count; index++) items.push(readNested(reader, depth + 1, withDetails, bytes));
+      for (let index = 0; index < count; index++) items.push(readNested(reader, depth + 1, bytes));
       return { type: "array", items };
     }
     default:

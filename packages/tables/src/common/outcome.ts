@@ -5,26 +5,31 @@
  * Other commands return an immutable {@link OutcomeValue}, which is also what idempotency and session entries store and
  * replay.
  */
-import { type ErrorCode, type Int64, isInt64 } from "@quipu/core";
+import { type ErrorCode, type Int64, isInt64, refusedNameBytesMax } from "@quipu/core";
 import type { BoundEnd } from "./counter-entry.ts";
 
 /**
- * Information for an error message, besides the code. It is not part of the state: a reply that is stored and repeated
- * has only the code.
+ * Information about an error, besides the code. It is stored with the reply, so every replica must compute the same.
+ * Names are cut by {@link refusedName}.
  */
 export type ErrorDetail =
   /**
-   * The counter has too little left (`end` 0) or is too full (`end` 1). `held` is the amount that open holds have
-   * reserved.
+   * The counter has too little left (`end` 0) or is too full (`end` 1). `held` is what open holds have reserved towards
+   * that end, and `available` what is left besides. A time is 0 if there is no hold, or no window.
    */
   | {
       readonly type: "counter";
       readonly key: Uint8Array;
+      readonly field: Uint8Array | undefined;
+      readonly end: BoundEnd;
       readonly value: Int64;
       readonly held: Int64;
-      readonly untilMs: number;
-      readonly end: BoundEnd;
+      readonly available: Int64;
+      readonly holdEndMs: number;
+      readonly windowEndMs: number;
     }
+  /** A condition of a transaction on this key is not met. */
+  | { readonly type: "condition"; readonly key: Uint8Array }
   /** The counter does not exist any more, so hold `id` holds nothing of it. */
   | { readonly type: "goneCounter"; readonly id: Uint8Array; readonly key: Uint8Array }
   /** A settlement has the opposite sign of the amount that is held. */
@@ -61,7 +66,8 @@ export type OutcomeValue =
   | { readonly type: "nil" }
   | { readonly type: "integer"; readonly value: Int64 }
   | { readonly type: "bytes"; readonly value: Uint8Array }
-  | { readonly type: "error"; readonly code: ErrorCode; readonly detail?: ErrorDetail }
+  /** `operation` is the index of the operation that has refused a whole transaction. It needs a detail. */
+  | { readonly type: "error"; readonly code: ErrorCode; readonly detail?: ErrorDetail; readonly operation?: number }
   | { readonly type: "array"; readonly items: readonly OutcomeValue[] };
 
 /**
@@ -76,7 +82,7 @@ export class RunOutcome {
   /** 0 <= admitted <= count. */
   admitted = 0;
   rejection: ErrorCode = "OUT_OF_BOUNDS";
-  /** The detail of the rejection, if the counter has open holds. */
+  /** The detail of the rejection, which all refused callers share. */
   detail: ErrorDetail | undefined = undefined;
 }
 
@@ -93,6 +99,17 @@ export function integer(value: Int64): OutcomeValue {
 
 export function failure(code: ErrorCode, detail?: ErrorDetail): OutcomeValue {
   return detail === undefined ? { type: "error", code } : { type: "error", code, detail };
+}
+
+/** Copies a name for a detail. It keeps one byte more than clients get, which shows that the name is longer. */
+export function refusedName(name: Uint8Array): Uint8Array {
+  return name.slice(0, refusedNameBytesMax + 1);
+}
+
+/** Returns the error of a transaction that its operation with this index has refused. */
+export function refusedAt(outcome: OutcomeValue, operation: number): OutcomeValue {
+  if (outcome.type !== "error" || outcome.detail === undefined || outcome.code === "OVERLOADED") return outcome;
+  return { type: "error", code: outcome.code, detail: outcome.detail, operation };
 }
 
 export function array(items: readonly OutcomeValue[]): OutcomeValue {
@@ -120,8 +137,14 @@ export function isEncodable(outcome: OutcomeValue): boolean {
 /** Approximate size of a stored outcome: its byte strings, and a little for each item. */
 export function outcomeBytes(outcome: OutcomeValue): number {
   if (outcome.type === "bytes") return itemBytes + outcome.value.length;
+  if (outcome.type === "error" && outcome.detail !== undefined) return itemBytes + detailBytes(outcome.detail);
   if (outcome.type !== "array") return itemBytes;
   return outcome.items.reduce((sum, item) => sum + outcomeBytes(item), itemBytes);
+}
+
+function detailBytes(detail: ErrorDetail): number {
+  if (detail.type === "counter") return 5 * itemBytes + detail.key.length + (detail.field?.length ?? 0);
+  return itemBytes + ("key" in detail ? detail.key.length : 0) + ("id" in detail ? detail.id.length : 0);
 }
 
 /** Longest encoding of an integer, with its tag. */

@@ -5,7 +5,7 @@
 import type { ByteWriter } from "@quipu/core";
 import { viewOutcome, writeOutcome } from "../common/codec-outcome.ts";
 import type { Digest } from "../common/hash.ts";
-import { failure, type OutcomeValue } from "../common/outcome.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
 import { allIdempotencyKeys, idempotencyPrefix } from "../retained/retained-entry.ts";
 import type { RetainedTable } from "../retained/retained-table.ts";
 
@@ -53,12 +53,12 @@ export class IdempotencyStore {
     writer.reset();
     writer.u32(fingerprint.low);
     writer.u32(fingerprint.high);
-    // The details of a refusal describe the moment of the first request, so a repeated one does not get them.
-    writeOutcome(writer, outcome.type === "error" ? failure(outcome.code) : outcome);
+    writeOutcome(writer, outcome);
     if (description !== undefined) writeOutcome(writer, description);
     const { type } = outcome;
     const isShort =
-      description === undefined && (type === "integer" || type === "ok" || type === "nil" || type === "error");
+      description === undefined &&
+      (type === "integer" || type === "ok" || type === "nil" || (type === "error" && outcome.detail === undefined));
     const replyBytes = isShort ? 0 : writer.length - fingerprintBytes;
     this.#table.add(idempotencyPrefix, slot, bytes, start, end, expiresAtMs, replyBytes, writer);
   }

@@ -3,28 +3,32 @@
  * catalogue.
  */
 import { errorCatalogue, type ErrorCode, type QuipuError, redisErrorText } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/state";
+import { fieldsText, type OutcomeValue } from "@quipu/state";
 import { detailText } from "../../common/outcome-values.ts";
 
 /** The reply to a client that is disconnected for using too much memory. */
 export const evictedText =
   "-OVERLOADED clients use too much memory, and this connection used most; send smaller requests\r\n";
 
-const encoder = new TextEncoder();
 const encodedByCode = new Map<ErrorCode, Uint8Array>();
 
-/** The error text for an outcome with details. */
-export function refusalText({ code, detail }: Extract<OutcomeValue, { readonly type: "error" }>): string {
-  return detail === undefined ? redisErrorText(code) : `${errorCatalogue[code].resp} ${detailText(code, detail)}`;
-}
+type Failure = Extract<OutcomeValue, { readonly type: "error" }>;
 
-/** Returns the encoded error reply. It is cached by code, because refusals can be as frequent as additions. */
-export function encodedError(code: ErrorCode): Uint8Array {
-  let encoded = encodedByCode.get(code);
-  if (encoded === undefined) {
-    encoded = encoder.encode(`-${redisErrorText(code)}\r\n`);
-    encodedByCode.set(code, encoded);
-  }
+/** The latest refusals with details. All callers of a run share one outcome, and those of several runs take turns. */
+const encodedByOutcome = new Map<Failure, Uint8Array>();
+const encodedOutcomesMax = 256;
+
+/** Returns the encoded error reply. It is cached, because refusals can be as frequent as additions. */
+export function encodedError(outcome: Failure): Uint8Array {
+  const { code, detail } = outcome;
+  const known = detail === undefined ? encodedByCode.get(code) : encodedByOutcome.get(outcome);
+  if (known !== undefined) return known;
+  const text = detail === undefined ? redisErrorText(code) : `${errorCatalogue[code].resp} ${detailText(code, detail)}`;
+  const fields = fieldsText(outcome);
+  const encoded = Buffer.from(fields === "" ? `-${text}\r\n` : `-${text}; ${fields}\r\n`);
+  if (encodedByOutcome.size === encodedOutcomesMax) encodedByOutcome.clear();
+  if (detail === undefined) encodedByCode.set(code, encoded);
+  else encodedByOutcome.set(outcome, encoded);
   return encoded;
 }
 

@@ -2,7 +2,7 @@
 import type { RespWriter } from "@quipu/protocol";
 import type { OutcomeValue } from "@quipu/state";
 import { type ReplyFormat, writeReply } from "@quipu/state/redis";
-import { encodedError, refusalText } from "./refusal.ts";
+import { encodedError } from "./refusal.ts";
 
 /** Added to a tag for CLIENT REPLY OFF or SKIP. */
 export const silentFlag = 8;
@@ -30,6 +30,5 @@ export function writeOutcome(writer: RespWriter, outcome: OutcomeValue, format: 
 }
 
 function writeError(writer: RespWriter, outcome: Extract<OutcomeValue, { readonly type: "error" }>): void {
-  if (outcome.detail === undefined) writer.raw(encodedError(outcome.code));
-  else writer.error(refusalText(outcome));
+  writer.raw(encodedError(outcome));
 }

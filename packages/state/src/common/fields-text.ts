@@ -1,0 +1,30 @@
+/** Writes the fields of a refusal (`RefusalFields`). Scripts can read them, so a change needs a feature level. */
+import { redisErrorText, refusedNameText } from "@quipu/core";
+import { minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { ErrorDetail, OutcomeValue } from "@quipu/tables/common/outcome";
+
+type Failure = Extract<OutcomeValue, { readonly type: "error" }>;
+
+/** Returns the fields of an error as one word. Empty if it has none. */
+export function fieldsText({ detail, operation }: Failure): string {
+  const text = detail === undefined ? "" : textOfDetail(detail);
+  return text === "" || operation === undefined ? text : `${text}&operation=${operation}`;
+}
+
+function textOfDetail(detail: ErrorDetail): string {
+  if (detail.type === "condition" || detail.type === "openHolds") return refusedNameText(detail.key);
+  if (detail.type === "goneCounter") return `${refusedNameText(detail.key)}&state=gone`;
+  if (detail.type === "endedHold") return `${refusedNameText(detail.id)}&state=${detail.how}`;
+  if (detail.type !== "counter") return "";
+  const { key, field, end, available, windowEndMs, holdEndMs } = detail;
+  const times =
+    (windowEndMs > 0 ? `&windowEndMs=${windowEndMs}` : "") + (holdEndMs > 0 ? `&holdEndMs=${holdEndMs}` : "");
+  return `${refusedNameText(key, field)}&bound=${end === minimumEnd ? "min" : "max"}&available=${available}${times}`;
+}
+
+/** Returns the error as a script sees it. It lacks the end of holds, which a script over several shards cannot know. */
+export function scriptErrorText({ type, code, detail }: Failure): string {
+  if (detail === undefined) return redisErrorText(code);
+  const fields = fieldsText({ type, code, detail: detail.type === "counter" ? { ...detail, holdEndMs: 0 } : detail });
+  return fields === "" ? redisErrorText(code) : `${redisErrorText(code)} ${fields}`;
+}

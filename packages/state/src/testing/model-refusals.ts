@@ -1,0 +1,29 @@
+/** A naive model of the details of refusals. */
+import { type ErrorCode, int64Max, int64Min, int64Saturate } from "@quipu/core";
+import { clientKeyOf, fieldOf } from "@quipu/tables/common/field-name";
+import { heldOf, openHoldsOn } from "./model-held.ts";
+import type { ModelState } from "./model-state.ts";
+import { error, type Expected, type Value } from "./replies.ts";
+import { bytesOf } from "./text.ts";
+
+/** Returns the error for a key that cannot take the value `next`. */
+export function refusedValue(state: ModelState, code: ErrorCode, database: number, key: string, next: Value): Expected {
+  if (code !== "OUT_OF_BOUNDS" || typeof next === "string") return error(code);
+  const counter = state.get(database, key);
+  const { minimum = int64Min, maximum = int64Max } = state.boundsOf(database, key);
+  const { down, up } = heldOf(state, counter ?? { database, key });
+  const ends = openHoldsOn(state, counter ?? { database, key }).map(({ endsAtMs }) => endsAtMs);
+  const value = typeof counter?.value === "bigint" ? counter.value : 0n;
+  const isTooLow = typeof counter?.value === "bigint" ? next < value : next + down < minimum;
+  return error(code, {
+    type: "counter",
+    key: clientKeyOf(database, bytesOf(key)),
+    field: database < 32 ? undefined : fieldOf(bytesOf(key)),
+    end: isTooLow ? 0 : 1,
+    value: int64Saturate(value),
+    held: int64Saturate(isTooLow ? -down : up),
+    available: int64Saturate(isTooLow ? value + down - minimum : maximum - value - up),
+    holdEndMs: ends.length === 0 ? 0 : Math.min(...ends),
+    windowEndMs: state.windowEndMs(database, key) ?? 0,
+  });
+}
