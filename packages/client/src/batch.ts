@@ -228,13 +228,17 @@ export class Batch {
    * Fails every operation. The outcome is definite only if that of every attempt was; for reads it always is, because
    * they change nothing.
    */
-  fail(code: ErrorCode, message: string, cause?: unknown): void {
+  fail(
+    code: ErrorCode,
+    message: string,
+    more: { readonly cause?: unknown; readonly refusal?: QuipuError["refusal"] },
+  ): void {
     if (this.settled) return;
     this.#end();
     this.answerLater?.(() => undefined);
     const isRead = this.#readKeys !== undefined || (this.isCommand && this.#asked[0]?.isRead === true);
     const outcome: Outcome = this.#isUnknown && !isRead ? "unknown" : "definite";
-    for (const reject of this.#rejects) reject(new QuipuError(code, message, { outcome, cause }));
+    for (const reject of this.#rejects) reject(new QuipuError(code, message, { outcome, ...more }));
   }
 }
 

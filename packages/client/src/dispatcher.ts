@@ -216,7 +216,10 @@ export class Dispatcher implements AttemptOwner, Lane {
       // It cannot be divided, so nobody knows which of its transactions the refusal concerns.
       const message = "the transaction was sent with others; that got no answer, and its repetition was refused";
       this.#fail(batch, "INDOUBT", message, batch.lastRefusal);
-    } else this.#fail(batch, code, error.text);
+    } else {
+      this.#forget(batch);
+      batch.fail(code, batch.lastRefusal.message, { refusal: batch.lastRefusal.refusal });
+    }
   }
 
   lost(attempt: Attempt, cause: QuipuError | undefined): void {
@@ -418,7 +421,7 @@ export class Dispatcher implements AttemptOwner, Lane {
 
   #fail(batch: Batch, code: ErrorCode, message: string, cause?: QuipuError): void {
     this.#forget(batch);
-    batch.fail(code, message, cause);
+    batch.fail(code, message, { cause });
   }
 
   #forget(batch: Batch): void {
