@@ -112,6 +112,11 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
     { body: { id: "cart/2", forMs: "60000", amounts: [] }, status: 400 },
   ],
   listHolds: [{ query: { counter: "visits/Köln", owner: "web", olderMs: "0", limit: "10" } }],
+  getHold: [{ path: { id: "cart/1" } }, { path: { id: "absent" }, status: 404 }],
+  grantCredit: [
+    { path: { key: "credit" }, body: { id: "p", amount: "5" } },
+    { path: { key: "credit" }, body: { id: "q", amount: "0" }, status: 400 },
+  ],
   extendHold: [
     { path: { id: "cart/1" }, body: { forMs: "90000" } },
     { path: { id: "absent" }, body: { forMs: "90000" }, status: 404 },

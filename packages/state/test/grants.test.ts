@@ -174,6 +174,6 @@ test("a refusal names the end of the next hold", () => {
     const ended = `h${number === 500 ? 200 : number - 9}`;
     if (number !== 209 && ends.delete(ended)) bench.run(release(ended));
     bench.run(add("c", -500));
-    expect(bench.machine.run.detail).toMatchObject({ untilMs: Math.min(...ends.values()) });
+    expect(bench.machine.run.detail).toMatchObject({ holdEndMs: Math.min(...ends.values()) });
   }
 });

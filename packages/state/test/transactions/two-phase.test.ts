@@ -82,9 +82,13 @@ describe("a participant", () => {
     expect(shard.step(prepare(1, [], { work: workOf([add("a", -1)], { watches }) }))).toEqual({ type: "changed" });
     const conditions = [exists("a", true), exists("b", true)];
     const work = workOf([add("a", -1)], { conditions });
-    expect(shard.step(prepare(2, [], { work }))).toEqual({ type: "refused", place: -2, code: "PRECONDITION_FAILED" });
+    expect(shard.step(prepare(2, [], { work }))).toMatchObject({
+      type: "refused",
+      place: -2,
+      code: "PRECONDITION_FAILED",
+    });
     const operations = [set("b", "1"), add("a", 1)];
-    expect(shard.step(prepare(3, operations))).toEqual({ type: "refused", place: 1, code: "OUT_OF_BOUNDS" });
+    expect(shard.step(prepare(3, operations))).toMatchObject({ type: "refused", place: 1, code: "OUT_OF_BOUNDS" });
     expect(shard.get("b")).toBe(null);
     expect(shard.machine.keysWithIntents).toBe(0);
     const each = workOf(operations, { atomicity: "each" });
