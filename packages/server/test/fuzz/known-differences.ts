@@ -15,8 +15,6 @@ export interface Context {
   readonly isLarge: boolean;
   /** The key was a hash before the step, or the step has a command that can make it one. */
   mayBeHash(this: void, key: string): boolean;
-  /** This step or an earlier one has a Q.SETTLE or a Q.RELEASE. */
-  mayHaveEndedHold(this: void): boolean;
 }
 
 export interface KnownDifference {
@@ -173,23 +171,6 @@ const fromShards: readonly KnownDifference[] = [
     from: "shards",
     subject: "Other replies",
     text: "When a hold expires, counters in other slots than its id get their amounts back up to a second later.",
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "An error that says until when amounts are held may give the end of a later hold that is already settled or released. A restart, a split or a transaction over shards can correct that time.",
-    example: commands(
-      "Q.BOUND b MAX 5",
-      "Q.HOLD a 60000 ADD b 4",
-      "Q.HOLD c 90000 ADD b 1",
-      "Q.RELEASE c",
-      "Q.EXTEND a 70000",
-      "INCRBY b 2",
-    ),
-    matches: ({ reply, expected }, { mayHaveEndedHold }) => {
-      const [ours, theirs] = [reply, expected].map(({ text }) => text.replace(/held until [-\d :]+UTC/, ""));
-      return mayHaveEndedHold() && isError(reply) && ours === theirs && reply.text < expected.text;
-    },
   },
   {
     from: "shards",

@@ -306,7 +306,6 @@ class Run {
     this.#context = {
       isLarge: scenario.isLarge === true,
       mayBeHash: (key) => this.#hashes.has(key),
-      mayHaveEndedHold: () => this.transcript.some((line) => /Q\.(SETTLE|RELEASE)/.test(line)),
     };
     this.#redis = scenario.isForRedis ? options.redis : undefined;
     const sizeOf = (step: Step): number =>

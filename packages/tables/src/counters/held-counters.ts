@@ -24,12 +24,6 @@ const fieldCommonEndMs = 3;
 const differentEnds = -1;
 const fields = 4;
 
-/** Returns the amount held towards one end, for outcomes and messages: from 0 up to the highest 64-bit integer. */
-export function amountHeld(held: Pick<HeldCounters, "sum">, id: number, end: BoundEnd): Int64 {
-  const sum = held.sum(id, end);
-  return typeof sum === "number" ? Math.abs(sum) : int64Saturate(sum < 0n ? -sum : sum);
-}
-
 export class HeldCounters {
   readonly #fields = new Float64Column(fields);
   readonly #sums = new ReservedSums();
@@ -79,8 +73,7 @@ export class HeldCounters {
 
   /**
    * The sum of held amounts towards one end: 0 or less for the minimum, 0 or more for the maximum. It may have more
-   * than 64 bits, for example if a counter at the lowest value has two holds of the highest amount. Outcomes use
-   * {@link amountHeld}.
+   * than 64 bits, for example if a counter at the lowest value has two holds of the highest amount.
    */
   sum(id: number, end: BoundEnd): number | bigint {
     return this.#sums.sum(id, end);
