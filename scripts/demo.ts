@@ -4,7 +4,8 @@
  * counter with an independent count. `-- --input FILE` counts your own log. `-- --tour` moves the log between the
  * engines instead: local, raft, multi-paxos, etcd, zookeeper, raft. `-- --bank` moves money between 1,000 accounts on
  * twelve shards, with the same faults, while audits read all accounts; `--commit-protocol 3pc` uses three-phase commit.
- * `-- --sale` sells 500 seats to ten thousand buyers who hold them first, with the same faults. `-- --grow` lets a
+ * `-- --sale` sells 500 seats to ten thousand buyers who hold them first, with the same faults.
+ * `-- --budgets` streams the jobs of 3,000 customers over the end of a period, with the same faults. `-- --grow` lets a
  * cluster grow from one process to five and shrink to three, while the load rises and falls. `-- --disaster` kills a
  * cluster that archives its changes, deletes its disks, and restores it from the archive. `-- --paused-owner` shows how
  * a paused owner of a lock writes too late, and how a fence prevents it. Exit codes: 0 all counters are equal; 1 one
@@ -13,6 +14,7 @@
 import { statSync } from "node:fs";
 import { parseArgs } from "node:util";
 import { type BankResult, runBank } from "@quipu/examples/bank";
+import { runBudgets } from "@quipu/examples/budgets";
 import { DemoResources, type DemoResult, runDemo } from "@quipu/examples/demo";
 import { type DisasterResult, runDisaster } from "@quipu/examples/disaster";
 import { describeGrowEvent, type GrowResult, runGrow } from "@quipu/examples/grow";
@@ -28,13 +30,14 @@ const bankShards = 12;
 const defaultBuyers = 10_000;
 const saleSeats = 500;
 const saleShards = 5;
+const budgets = { customers: 3_000, shards: 3 };
 const disaster = { articles: 200, shards: 4, saleMs: 20_000 };
 /** Shows the counters that differ, if there are any. */
 const differencesShownMax = 10;
 
 function usage(problem: string): never {
   console.error(
-    `${problem}\nnpm run demo -- [--tour] [--input FILE] [--hits N] [--seed N]\n             -- --bank [--commit-protocol 2pc|3pc] [--transfers N] [--seed N]\n             -- --sale [--buyers N] [--seed N]\n             -- --grow [--seed N]\n             -- --disaster [--seed N]\n             -- --paused-owner`,
+    `${problem}\nnpm run demo -- [--tour] [--input FILE] [--hits N] [--seed N]\n             -- --bank [--commit-protocol 2pc|3pc] [--transfers N] [--seed N]\n             -- --sale [--buyers N] [--seed N]\n             -- --budgets [--seed N]\n             -- --grow [--seed N]\n             -- --disaster [--seed N]\n             -- --paused-owner`,
   );
   process.exit(2);
 }
@@ -46,6 +49,7 @@ interface Arguments {
   readonly isTour: boolean;
   readonly isBank: boolean;
   readonly isSale: boolean;
+  readonly isBudgets: boolean;
   readonly isGrow: boolean;
   readonly isDisaster: boolean;
   readonly isPausedOwner: boolean;
@@ -66,6 +70,7 @@ function readArguments(): Arguments {
         transfers: { type: "string" },
         sale: { type: "boolean", default: false },
         buyers: { type: "string" },
+        budgets: { type: "boolean", default: false },
         grow: { type: "boolean", default: false },
         disaster: { type: "boolean", default: false },
         "paused-owner": { type: "boolean", default: false },
@@ -85,11 +90,11 @@ function readArguments(): Arguments {
     if (!Number.isSafeInteger(buyers) || buyers < 1_000) usage("--buyers: a whole number, 1000 or more");
     const isCounting = values.tour || values.input !== undefined;
     const isPausedOwner = values["paused-owner"];
-    const kinds = [values.bank, values.sale, values.grow, values.disaster, isPausedOwner, isCounting];
+    const kinds = [values.bank, values.sale, values.budgets, values.grow, values.disaster, isPausedOwner, isCounting];
     if (kinds.filter(Boolean).length > 1)
-      usage("choose one of --bank, --sale, --grow, --disaster, --paused-owner, and counting with --tour or --input");
+      usage("choose one of --bank, --sale, --budgets, --grow, --disaster, --paused-owner, and counting with --tour or --input");
     const { input: file, tour: isTour, bank: isBank, sale: isSale, grow: isGrow, disaster: isDisaster } = values;
-    const kind = { isTour, isBank, isSale, isGrow, isDisaster, isPausedOwner };
+    const kind = { isTour, isBank, isSale, isBudgets: values.budgets, isGrow, isDisaster, isPausedOwner };
     return { input: file, hits, seed, ...kind, buyers, transfers, commitProtocol };
   } catch (error) {
     return usage((error as Error).message);
@@ -214,6 +219,7 @@ const {
   isTour,
   isBank,
   isSale,
+  isBudgets,
   isGrow,
   isDisaster,
   isPausedOwner,
@@ -242,6 +248,21 @@ async function showSale(): Promise<boolean> {
   const result = await runSale(options, resources);
   reportSale(result);
   return result.differences.length === 0 && result.sold === saleSeats && result.held === 0;
+}
+
+async function showBudgets(): Promise<boolean> {
+  const customers = formatCount(budgets.customers);
+  console.log(`${customers} customers run jobs against their credit and the limits of key, team and organisation (seed ${seed})`);
+  const { counts, tokens, counters, faults } = await runBudgets({ ...budgets, seed, output: process.stdout }, resources);
+  const { settled, settledAfterEnd, failed, vanished, refused } = counts;
+  console.log(
+    `\n${formatCount(settled + settledAfterEnd)} jobs used ${formatCount(tokens)} tokens; ${settledAfterEnd} ran over the end, and counted for the old period`,
+  );
+  console.log(`${formatCount(refused)} were refused, ${formatCount(failed)} failed, ${formatCount(vanished)} were never heard of again`);
+  if (faults.length === 0)
+    console.log(`${formatCount(counters)} counters agree with an independent ledger: nothing overspent, leaked or charged twice`);
+  for (const fault of faults.slice(0, differencesShownMax)) console.log(`DIFFERENT: ${fault}`);
+  return faults.length === 0;
 }
 
 async function showGrow(): Promise<boolean> {
@@ -282,6 +303,7 @@ async function showCounting(): Promise<boolean> {
 function show(): Promise<boolean> {
   if (isBank) return showBank();
   if (isSale) return showSale();
+  if (isBudgets) return showBudgets();
   if (isGrow) return showGrow();
   if (isPausedOwner) return showPausedOwner();
   return isDisaster ? showDisaster() : showCounting();
