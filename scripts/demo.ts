@@ -92,7 +92,9 @@ function readArguments(): Arguments {
     const isPausedOwner = values["paused-owner"];
     const kinds = [values.bank, values.sale, values.budgets, values.grow, values.disaster, isPausedOwner, isCounting];
     if (kinds.filter(Boolean).length > 1)
-      usage("choose one of --bank, --sale, --budgets, --grow, --disaster, --paused-owner, and counting with --tour or --input");
+      usage(
+        "choose one of --bank, --sale, --budgets, --grow, --disaster, --paused-owner, and counting with --tour or --input",
+      );
     const { input: file, tour: isTour, bank: isBank, sale: isSale, grow: isGrow, disaster: isDisaster } = values;
     const kind = { isTour, isBank, isSale, isBudgets: values.budgets, isGrow, isDisaster, isPausedOwner };
     return { input: file, hits, seed, ...kind, buyers, transfers, commitProtocol };
@@ -252,15 +254,24 @@ async function showSale(): Promise<boolean> {
 
 async function showBudgets(): Promise<boolean> {
   const customers = formatCount(budgets.customers);
-  console.log(`${customers} customers run jobs against their credit and the limits of key, team and organisation (seed ${seed})`);
-  const { counts, tokens, counters, faults } = await runBudgets({ ...budgets, seed, output: process.stdout }, resources);
+  console.log(
+    `${customers} customers run jobs against their credit and the limits of key, team and organisation (seed ${seed})`,
+  );
+  const { counts, tokens, counters, faults } = await runBudgets(
+    { ...budgets, seed, output: process.stdout },
+    resources,
+  );
   const { settled, settledAfterEnd, failed, vanished, refused } = counts;
   console.log(
     `\n${formatCount(settled + settledAfterEnd)} jobs used ${formatCount(tokens)} tokens; ${settledAfterEnd} ran over the end, and counted for the old period`,
   );
-  console.log(`${formatCount(refused)} were refused, ${formatCount(failed)} failed, ${formatCount(vanished)} were never heard of again`);
+  console.log(
+    `${formatCount(refused)} were refused, ${formatCount(failed)} failed, ${formatCount(vanished)} were never heard of again`,
+  );
   if (faults.length === 0)
-    console.log(`${formatCount(counters)} counters agree with an independent ledger: nothing overspent, leaked or charged twice`);
+    console.log(
+      `${formatCount(counters)} counters agree with an independent ledger: nothing overspent, leaked or charged twice`,
+    );
   for (const fault of faults.slice(0, differencesShownMax)) console.log(`DIFFERENT: ${fault}`);
   return faults.length === 0;
 }

@@ -153,10 +153,13 @@ class Gateway {
     if (random.chance(1, 20)) await this.#pay(accounts[0].key);
     const vanishes = random.chance(1, 30);
     const isAfter = Date.now() > this.endMs + clockErrorMs;
-    const hold = await this.#client.hold(amountsOf(estimate), { forMs: vanishes ? shortHoldMs : holdMs }).catch((error: unknown) => {
-      if (isFailureOf("hold", error) && ["OUT_OF_BOUNDS", "CONFLICT", "HOLD_ENDED"].includes(error.code)) return undefined;
-      throw error;
-    });
+    const hold = await this.#client
+      .hold(amountsOf(estimate), { forMs: vanishes ? shortHoldMs : holdMs })
+      .catch((error: unknown) => {
+        if (isFailureOf("hold", error) && ["OUT_OF_BOUNDS", "CONFLICT", "HOLD_ENDED"].includes(error.code))
+          return undefined;
+        throw error;
+      });
     if (hold === undefined) return "refused";
     const period = isAfter ? "after" : Date.now() < this.endMs - clockErrorMs ? "before" : "unsure";
     await delay(random.below(streamMsMax));
@@ -181,7 +184,8 @@ class Gateway {
     const value = Number(info?.value ?? 0);
     // The free credit pays for the jobs that were admitted before its end.
     const creditWith = (early: number): number => paid + Math.min(free, early) - before - unsure - after;
-    const [least, most] = limit === undefined ? [creditWith(before), creditWith(before + unsure)] : [after, after + unsure];
+    const [least, most] =
+      limit === undefined ? [creditWith(before), creditWith(before + unsure)] : [after, after + unsure];
     const faults: string[] = [];
     if (value < least || value > most) faults.push(`${key} is ${value}; the ledger says ${least} to ${most}`);
     const isOver = limit === undefined ? value < 0 : value > limit || before + unsure + after - value > limit;

@@ -3,6 +3,7 @@ import path from "node:path";
 import { existsSync, writeFileSync } from "node:fs";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, expect, test } from "vitest";
+import { runBudgets } from "../src/budgets.ts";
 import { DemoResources, type DemoResult, runDemo } from "../src/demo.ts";
 import { runDisaster } from "../src/disaster.ts";
 
@@ -46,6 +47,17 @@ test("a cluster whose disks are deleted is restored from its archive", async () 
   expect(differences).toEqual([]);
   expect(restored).toBeGreaterThan(0);
   expect(restored).toBeLessThanOrEqual(sales + 16);
+});
+
+test("jobs over the end of a period and of their grants: the ledger agrees", async () => {
+  const resources = new DemoResources();
+  opened.push(resources);
+  const { tokens, faults } = await runBudgets(
+    { customers: 1_000, shards: 3, seed: 1, output: { write: () => true } },
+    resources,
+  );
+  expect(faults).toEqual([]);
+  expect(tokens).toBeGreaterThan(0);
 });
 
 test("a user's file with invalid lines", async () => {

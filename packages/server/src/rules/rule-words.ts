@@ -329,7 +329,7 @@ function lengthOf(every: string): Length | undefined {
 
 function parseDate(text: string): number | undefined {
   // Date.parse would take 24:00 for the next day.
-  const match = /^(\d{4}-\d\d-\d\d)(?:T(?!24)(\d\d:\d\d))?$/i.exec(text);
+  const match = /^(\d{4}-\d\d-\d\d)(?:T(?!24)(\d\d:\d\d(?::\d\d)?))?$/i.exec(text);
   if (match === null || isBeyondMonth(text)) return undefined;
   const ms = Date.parse(`${match[1]}T${match[2] ?? "00:00"}Z`);
   return Number.isNaN(ms) ? undefined : ms;
@@ -342,7 +342,7 @@ export function windowText(window: Window): string {
   const isUsual = localMs === 0 || (name === "week" && localMs === firstMondayMs);
   const from = new Date(localMs)
     .toISOString()
-    .slice(0, 16)
+    .slice(0, localMs % 60_000 === 0 ? 16 : 19)
     .replace(/T00:00$/, "");
   const length = name ?? (unit === "day" ? `${count}d` : formatDuration(count));
   return `${length}${zone === "UTC" ? "" : ` ZONE ${zone}`}${isUsual ? "" : ` FROM ${from}`}`;

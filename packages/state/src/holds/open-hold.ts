@@ -65,10 +65,11 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   if (isFull || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
   const outcome = outcomeOf(amounts);
   if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
-  const held = amounts.map((amount) => marked(state, database, amount));
+  const ids = amounts.map(({ key, found }) => (found < 0 ? openWindow(state, database, key) : found));
+  const held = amounts.map((amount, at) => marked(state, amount, ids[at] as number));
   const { spread } = operation;
   const user = ownerPrefix(operation.user);
-  holds.add(database, name, { owner, user, amounts: held, spread, openedAtMs: state.logTimeMs, end, fingerprint });
+  holds.add(database, name, { owner, user, amounts: held, spread, openedAtMs: state.logTimeMs, end, fingerprint }, ids);
   return outcome;
 }
 
@@ -218,9 +219,8 @@ function upTo({ counters }: State, { database, key }: KeyName, id: number, wante
  * Returns the amount with the mark of its counter. If the counter does not exist, the mark is null and the amount is
  * held under the name.
  */
-function marked(state: State, database: number, { key, delta, found }: FoundAmount): HeldAmount {
+function marked(state: State, { key, delta }: Amount, id: number): HeldAmount {
   const { counters, lsn, index, failpoint } = state;
-  const id = found < 0 ? openWindow(state, database, key) : found;
   if (id < 0) return { key, delta, mark: null, windowEndMs: 0, afterGrantMs: 0 };
   let mark = counters.heldMark(id);
   if (mark === null) counters.setHeldMark(id, (mark = { lsn, index }));

@@ -17,6 +17,7 @@ import {
   type PastBooking,
   sharesOfHold,
 } from "@quipu/tables/holds/hold";
+import type { FoundCounters } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { endDueGrants, valueForRead } from "../access/grant-ends.ts";
@@ -51,6 +52,7 @@ interface SettledHold {
   readonly name: Uint8Array;
   readonly isOpen: boolean;
   readonly held: readonly HeldAmount[];
+  readonly found: FoundCounters;
   readonly openedAtMs: number;
 }
 
@@ -71,10 +73,11 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   if (isTooWideForBatch(hold, operation)) return failure("CROSS_SLOT");
   if (partsOf(spread) !== parts) return spreadHold(name);
   const wanted = amounts ?? held;
-  if (before === holdOpen) holds.giveBack(id, held);
+  const found = held.map((amount) => holds.counterOf(database, amount));
+  if (before === holdOpen) holds.giveBack(id, held, found);
   else if (state.hasOverdue) endFreedGrants(state, database, wanted);
   const isOpen = before === holdOpen || state.failpoint === "late-settle-without-room";
-  const settled = { name, isOpen, held, openedAtMs: hold.openedAtMs };
+  const settled = { name, isOpen, held, found, openedAtMs: hold.openedAtMs };
   let bookings = plan(state, database, wanted, settled);
   if (!Array.isArray(bookings) && wanted.length > 1) {
     bookings = plan(state, database, inOrderOfShares(name, held, wanted), settled);
@@ -125,7 +128,13 @@ function inOrderOfShares(id: Uint8Array, held: readonly Amount[], amounts: reado
 
 /** Books an amount of a counter that the settled hold did not name. Returns the new value, or an error. */
 export function bookAmount(state: State, database: number, amount: Amount): OutcomeValue {
-  const bookings = plan(state, database, [amount], { name: amount.key, isOpen: false, held: [], openedAtMs: 0 });
+  const bookings = plan(state, database, [amount], {
+    name: amount.key,
+    isOpen: false,
+    held: [],
+    found: [],
+    openedAtMs: 0,
+  });
   if (!Array.isArray(bookings)) return bookings as OutcomeValue;
   const booking = bookings[0] as Booking;
   book(state, database, booking);
@@ -165,8 +174,8 @@ function plan(state: State, database: number, amounts: readonly Amount[], hold: 
     const isOwn = ({ key }: Amount): boolean => key === amount.key || compareBytes(key, amount.key) === 0;
     // Most settlements name the counters in the order of the hold.
     const usual = hold.held[bookings.length];
-    const own = usual !== undefined && isOwn(usual) ? usual : hold.held.find(isOwn);
-    const booking = planAmount(state, database, amount, own, hold);
+    const at = usual !== undefined && isOwn(usual) ? bookings.length : hold.held.findIndex(isOwn);
+    const booking = planAmount(state, database, amount, at, hold);
     if ("type" in booking) return booking;
     bookings.push(booking);
     if (booking.counter >= 0 || booking.delta === 0) continue;
@@ -176,18 +185,19 @@ function plan(state: State, database: number, amounts: readonly Amount[], hold: 
   return state.shardHasRoom(newKeys, newBytes) ? bookings : failure("OVERLOADED");
 }
 
-/** Plans one amount. `own` is what the hold has taken of the same counter. */
+/** Plans one amount. `at` is the index of its counter in the hold, or -1. */
 function planAmount(
   state: State,
   database: number,
   { key, delta: wanted }: Amount,
-  own: HeldAmount | undefined,
-  { name, isOpen, openedAtMs }: SettledHold,
+  at: number,
+  { name, isOpen, held, found, openedAtMs }: SettledHold,
 ): Booking | OutcomeValue {
-  const { holds, counters } = state;
+  const { counters } = state;
+  const own = at < 0 ? undefined : held[at];
   if (own !== undefined && wanted !== 0 && wanted < 0 !== own.delta < 0)
     return failure("INVALID_ARGUMENT", { type: "oppositeSign", key: key.slice(), held: own.delta });
-  const heldCounter = own === undefined ? -1 : holds.counterOf(database, own);
+  const heldCounter = at < 0 ? -1 : (found[at] as number);
   const isGone = own !== undefined && own.mark !== null && heldCounter < 0;
   let past: PastBooking | undefined;
   if (isGone && wanted !== 0) {

@@ -68,6 +68,9 @@ export interface NewHold extends HoldContent, Pick<FoundHold, "user"> {
   readonly fingerprint: Pick<ContentHash, "low" | "high">;
 }
 
+/** {@link HoldStore.counterOf} of each amount, from a caller that has just looked them up. */
+export type FoundCounters = readonly number[];
+
 export interface HoldStoreOptions {
   readonly seed: number;
   readonly shard: ShardOfHolds;
@@ -288,7 +291,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /** Adds an open hold, which takes its amounts. There must be none with this name, open or ended. */
-  add(database: number, name: Uint8Array, hold: NewHold): void {
+  add(database: number, name: Uint8Array, hold: NewHold, found?: FoundCounters): void {
     const id = this.#insert(database, name, holdOpen, hold);
     this.#flagShare(id, hold);
     this.#writer.reset();
@@ -296,7 +299,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#setContent(id, this.#writer.buffer.subarray(0, this.#writer.length), hold);
     this.summaries.set(id, hold);
     this.#ends.set(id, hold.end);
-    this.take(id, hold.amounts);
+    this.#change(id, hold.amounts, 1, found);
   }
 
   #flagShare(id: number, { spread }: HoldContent): void {
@@ -353,17 +356,18 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /** Gives back what {@link HoldStore.take} has taken. Returns the number of counters that got something back. */
-  giveBack(id: number, amounts: readonly HeldAmount[]): number {
-    return this.#change(id, amounts, -1);
+  giveBack(id: number, amounts: readonly HeldAmount[], found?: FoundCounters): number {
+    return this.#change(id, amounts, -1, found);
   }
 
-  #change(id: number, amounts: readonly HeldAmount[], sign: 1 | -1): number {
+  #change(id: number, amounts: readonly HeldAmount[], sign: 1 | -1, found?: FoundCounters): number {
     const counters = this.#counters;
     const [database, endsAtMs] = [this.database(id), this.endsAtMs(id)];
     let count = 0;
-    for (const amount of amounts) {
+    for (let at = 0; at < amounts.length; at++) {
+      const amount = amounts[at] as HeldAmount;
       const { key, delta, mark } = amount;
-      const counter = mark === null ? counters.find(database, key) : this.counterOf(database, amount);
+      const counter = mark === null ? counters.find(database, key) : (found?.[at] ?? this.counterOf(database, amount));
       if (mark !== null && counter < 0) continue;
       count++;
       if (this.#failpoint === "held-amount-not-reserved") continue;
@@ -426,8 +430,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** Ends an open or expired hold, whose amounts were given back. Its retention counts from the clock time `atMs`. */
   close(id: number, state: Exclude<HoldState, typeof holdOpen>, atMs: number): void {
     // An entry must not end before one that it hides: an expired one, or an old part whose name a split has used again.
-    // A hold that expires by itself hides none, so the start of a record reads no file.
-    const mayHide = state !== holdExpired || this.isPart(id);
+    // Any other open hold hides none, so the start of a record reads no file.
+    const mayHide = !this.isOpen(id) || this.isPart(id);
     const hidden = mayHide ? this.closed.find(this.database(id), this.name(id)) : undefined;
     this.tracker.beforeChange(id);
     if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
