@@ -2,8 +2,10 @@
  * The example sessions in docs/guides run as they are written, also for a user with prefixes on several shards. Times
  * differ, but have the same format.
  */
-import { readdirSync, readFileSync } from "node:fs";
+import { execFile } from "node:child_process";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
+import { promisify } from "node:util";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { ReplyError, type ReplyValue, RespReplyParser } from "@quipu/protocol";
 import type { RequestHandler } from "@quipu/shard";
@@ -12,7 +14,7 @@ import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-server";
 import { stop, transform } from "esbuild";
-import { type Client, connect } from "quipudb-client";
+import { type Client, connect, QuipuError } from "quipudb-client";
 import { applyRules } from "quipudb/rules/rule-document";
 import { afterAll, describe, expect, test } from "vitest";
 import { describeChanges, readRules } from "../src/commands/rules.ts";
@@ -120,9 +122,21 @@ describe.each(guides)("%s", (name) => {
   });
 });
 
-describe("the SDK's examples, as a user with prefixes on five shards", () => {
-  afterAll(stop);
+/** Runs the first example of the page in TypeScript. `given` stands for its imports. */
+async function runExample(page: string, given: object): Promise<void> {
+  const example = /^```[jt]s\n(.*?)^```/ms.exec(page)?.[1] ?? "";
+  const body = example.replace(/^import .*$/gm, "");
+  const source = `export async function run({ ${Object.keys(given).join()} }) {{ ${body} }}`;
+  const { code } = await transform(source, { loader: "ts", target: "node20" });
+  const module = (await import(`data:text/javascript,${encodeURIComponent(code)}`)) as {
+    readonly run: (given: object) => Promise<void>;
+  };
+  await module.run(given);
+}
 
+afterAll(stop);
+
+describe("the SDK's examples, as a user with prefixes on five shards", () => {
   /**
    * Runs the first example of the page that uses the client; `globals`: what it takes for given. Returns a client of
    * the user.
@@ -137,15 +151,7 @@ describe("the SDK's examples, as a user with prefixes on five shards", () => {
     };
     const client = await open();
     await prepare(client);
-    const example = /^```[jt]s\n(.*?)^```/ms.exec(page)?.[1] ?? "";
-    const given = { ...globals, connect: open, client };
-    const body = example.replace(/^import .*$/gm, "");
-    const source = `export async function run({ ${Object.keys(given).join()} }) {{ ${body} }}`;
-    const { code } = await transform(source, { loader: "ts", target: "node20" });
-    const module = (await import(`data:text/javascript,${encodeURIComponent(code)}`)) as {
-      readonly run: (given: object) => Promise<void>;
-    };
-    await module.run(given);
+    await runExample(page, { ...globals, connect: open, client });
     return client;
   }
 
@@ -171,5 +177,35 @@ describe("the SDK's examples, as a user with prefixes on five shards", () => {
     });
     const ran = run("live-counters.md", { createServer }, (user) => user.counter("tickets:may").set(3));
     await expect(ran).rejects.toThrow("data: 3");
+  });
+});
+
+describe("the programs of the guide to budgets print what it says, as a user with prefixes on five shards", () => {
+  const page = readFileSync(path.join(directory, "budgets.md"), "utf8");
+  const blockOf = (language: string): string => page.split(`\n\`\`\`${language}\n`)[1]?.split("```")[0] ?? "missing";
+
+  /** Returns the address of a server with the rules of the guide. */
+  async function open(): Promise<string> {
+    const { port, token, adminToken } = await openSecuredShards(prefixesIn(page), new NoonClock(), ["use:"]);
+    const admin = await RawClient.open(port);
+    await admin.ask(`AUTH ${adminToken}`);
+    for (const { command } of turnsIn(page)) if (isForAdmins(command)) await admin.ask(command.replace(/^redis /, ""));
+    admin.destroy();
+    return `shop:${token}@127.0.0.1:${port}`;
+  }
+
+  test("TypeScript", async () => {
+    const address = await open();
+    let printed = "";
+    const console = { log: (line: string) => (printed += `${line}\n`) };
+    await runExample(page, { console, QuipuError, connect: () => connect(`quipu://${address}`) });
+    expect(printed).toBe(blockOf("text"));
+  });
+
+  const hasRedisPy = existsSync("/usr/lib/python3/dist-packages/redis/__init__.py");
+  test.runIf(hasRedisPy || process.env["CI"] !== undefined)("Python", async () => {
+    const env = { QUIPU_URL: `redis://${await open()}` };
+    const { stdout } = await promisify(execFile)("/usr/bin/python3", ["-c", blockOf("python")], { env });
+    expect(stdout).toBe(blockOf("text"));
   });
 });
