@@ -1,8 +1,9 @@
 /** /v1/rules, and the files of `quipu rules apply`. */
+import { submit } from "@quipu/shard";
 import { type TestApplication, testApplication } from "@quipu/testkit/fixtures/http-application";
 import { type ShardedReplica, shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
-import { afterAll, beforeAll, expect, test } from "vitest";
-import { readRules } from "../src/commands/rules.ts";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { readRules, rulesCommand } from "../src/commands/rules.ts";
 
 let shards: ShardedReplica;
 let http: TestApplication;
@@ -118,4 +119,24 @@ test("a file that is no list of rules is refused with its name", () => {
   for (const text of ["", "rules: 5", "rules:\n  - {prefix: [a]}", "{", "rule: []"]) {
     expect(() => readRules(text, "rules.yaml")).toThrow(/^rules\.yaml is not a list of rules/);
   }
+});
+
+test("the command line sets, shows, lists and deletes the rules of single keys", async () => {
+  const endpoint = await http.application.listen({ host: "127.0.0.1", port: 0 });
+  const write = vi.spyOn(process.stdout, "write").mockReturnValue(true);
+  onTestFinished(() => write.mockRestore());
+  const run = async (line: string): Promise<string> => {
+    write.mockClear();
+    await rulesCommand().parseAsync([...line.split(" "), "--endpoint", endpoint], { from: "user" });
+    return write.mock.calls.map(([text]) => String(text)).join("");
+  };
+  expect(await run("set plan/1 --min none --max 5 --warn-above 90% --from 2027-01-17")).toBe(
+    "min: none, max: 5, value: 0\n",
+  );
+  expect(await run("get plan/1")).toBe('"plan/1" min: none, max: 5, warnAbove: 90%, from: 2027-01-17\n');
+  expect([await run("delete plan/1"), await run("keys plan/")]).toEqual(["deleted\n", ""]);
+  const change = { maximum: 1 };
+  const keys = Array.from({ length: 1_500 }, (_, number) => new TextEncoder().encode(`plan/${number}`));
+  await Promise.all(keys.map((key) => submit(shards.router, { type: "setKeyRule", database: 0, key, change })));
+  expect(new Set((await run("keys plan/")).trim().split("\n")).size).toBe(keys.length);
 });

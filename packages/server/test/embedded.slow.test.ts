@@ -36,7 +36,7 @@ test("has everything that the SDK has: limits, lists, idempotency keys", async (
   await stock.renameTo("stock:b");
   const found: unknown[] = [];
   for await (const each of quipu.list({ prefix: "stock:" })) found.push(each);
-  expect(found).toMatchObject([{ key: "stock:b", value: 0n, min: 0n }]);
+  expect(found).toMatchObject([{ key: "stock:b", value: 0n, min: null }]);
   await quipu.close();
 });
 

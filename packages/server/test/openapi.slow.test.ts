@@ -80,10 +80,13 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
     { path: { key: "user/7" }, headers: { "idempotency-key": "u" }, body: { count: "1", periodSeconds: "60" } },
     { path: { key: "user/7" }, body: { count: "0", periodSeconds: "60" }, status: 400 },
   ],
-  boundCounter: [
+  setKeyRule: [
     { ...key, body: { min: "0", max: null } },
-    { ...key, body: { min: "100" }, status: 409 },
+    { ...key, body: { from: "soon" }, status: 400 },
   ],
+  getKeyRule: [key, { path: { key: "absent" }, status: 404 }],
+  listKeyRules: [{ query: { prefix: "visits" } }],
+  deleteKeyRule: [{ path: { key: "absent" } }],
   expireCounter: [
     { ...key, body: { expiresInMs: "90000", onlyIf: "later" } },
     { ...key, body: {}, status: 400 },

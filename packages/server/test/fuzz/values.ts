@@ -45,6 +45,7 @@ const usual: Readonly<Record<string, Words>> = {
   upperbound: words("3 100"),
   minimum: words("0 0 -5 1 NONE RULE"),
   maximum: words("3 10 100 NONE RULE"),
+  day: words("2027-01-17 2027-01-31 RULE"),
   cursor: ["0"],
   index: words("0 0 0 1"),
   protover: words("2 3"),
