@@ -83,7 +83,11 @@ export function applyRun(
   const last = admitted === 1 ? run.first : afterSteps(value, delta, admitted);
   // The version is the position of the last addition.
   counters.writeAlone(id, last, state.lsn, before + admitted);
-  if (database >= firstFieldDatabase) counters.fields.written(id, state.lsn, before + admitted);
+  if (database >= firstFieldDatabase) {
+    // A new hash is born with the first addition.
+    if (!isPresent) counters.fields.written(id, state.lsn, before + 1);
+    counters.fields.written(id, state.lsn, before + admitted);
+  }
   if (admitted < count) explain(state, run, id, database, bytes.subarray(start, end));
 }
 
