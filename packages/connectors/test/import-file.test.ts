@@ -76,6 +76,10 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
       await fill(from.client);
       if (format === "jsonl") {
         await from.client.counter("day:idle").setRule({ max: 5n, from: "2027-01-17", warnAbove: "90%" });
+        const credit = from.client.counter("stock:credit");
+        await credit.add(7);
+        for (const days of [2, 1]) await credit.grant(`${days}`, 50, { expiresAtMs: Date.now() + days * 86_400_000 });
+        await credit.add(-20);
         await from.client.run(["Q.BOUND", new Uint8Array([255]), "MAX", "1"]);
         await from.client.run(["SET", new Uint8Array([255, 10]), new Uint8Array([0, 254])]);
         await from.client.run(["HSET", "bytes", new Uint8Array([255, 10]), new Uint8Array([0, 254]), "", "1"]);
@@ -86,10 +90,12 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
       // Rules are only in JSON lines.
       if (format === "csv")
         for (const { prefix, properties } of await from.client.rules()) await to.client.setRule(prefix, properties);
-      const count = format === "jsonl" ? 19 : 16;
+      const count = format === "jsonl" ? 20 : 16;
       expect(await load(to, file, format)).toMatchObject({ created: count, problems: [], badLines: [] });
       if (format === "jsonl")
         expect(await to.client.counter("day:idle").rule()).toMatchObject({ max: 5n, from: "2027-01-17" });
+      if (format === "jsonl")
+        expect((await to.client.counter("stock:credit").info())?.grants).toMatchObject([{ left: 30n }, { left: 50n }]);
       expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));
       expect(await load(to, file, format)).toMatchObject({ unchanged: count, problems: [], badLines: [] });
       expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));

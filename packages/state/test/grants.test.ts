@@ -52,6 +52,13 @@ test("an id grants once for thirty days, also after DEL and a restart", () => {
   expect(bench.run(grant("c", "g", 99, null))).toEqual(["1", "99"]);
 });
 
+test("a flush forgets the ids, also those of its own transaction", () => {
+  const bench = withCredit();
+  bench.run({ ...together, atomicity: "each", operations: [grant("c", "h", 1, null), { type: "flush", database: 0 }] });
+  for (const id of ["g", "h", "g"]) bench.run(grant("c", id, 2, null));
+  expect(bench.get("c")).toBe("4");
+});
+
 test("a refused grant changes nothing, and does not use up its id", () => {
   const bench = new ShardBench();
   bench.run(windowRule("q", 1_000, {}));

@@ -15,7 +15,7 @@ import type { Command } from "../src/record/command.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
-import { hold } from "./support/hold-commands.ts";
+import { grant, hold, settle, windowRule } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { stamped } from "./support/views.ts";
 import * as steps from "./transactions/shard-bench.ts";
@@ -118,6 +118,38 @@ function told(changes: readonly KeyChange[]): string[] {
     return [`${type} ${shown(before)} -> ${shown(after)}`, `held ${held}`, `${requests}`, ...who].join(", ");
   });
 }
+
+test.each([
+  ["alone", [settle("job")]],
+  [
+    "over shards, after an attempt that failed",
+    [1, 2].flatMap((number) => [
+      steps.prepare(number, [settle("job", ["c", "q"])]),
+      steps.finish(number, number === 2),
+    ]),
+  ],
+])("shows the end of a grant, and a settlement for a past window: %s", (_, settling) => {
+  const feed = new Feed();
+  const log = [
+    logged(feed, [windowRule("q", 500, {}), grant("c", "g", 9, 1_500), hold("job", 9_000, { c: -4, q: 4 })], 1_000),
+    ...settling.map((command) => logged(feed, [command], 1_600)),
+  ];
+  const [credit = [], quota = []] = ["c", "q"].map((key) => {
+    const changes: KeyChange[] = [];
+    const history = historyOf(key, true, changes);
+    for (const { position, record } of log) history.apply(position, record);
+    return changes;
+  });
+  expect(credit.map(({ cause, after }) => `${cause.type} ${shown(after)}`)).toEqual([
+    "grant 9",
+    "hold 9",
+    "end 4",
+    "settle 0",
+  ]);
+  expect(quota.filter(({ cause }) => cause.past !== undefined)).toMatchObject([
+    { position: feed.position, after: null, cause: { type: "settle", past: { delta: 4, windowEndMs: 1_500 } } },
+  ]);
+});
 
 test("says by how much, by how many requests, by which request, session and hold", () => {
   const feed = new Feed();

@@ -92,7 +92,7 @@ async function databasesWithKeys(address: string, prefix: string): Promise<reado
 
 function describe({ omitted }: ExportResult): void {
   if (omitted === 0) return;
-  const text = `${formatCount(omitted)} entries were omitted: they have bytes that are not text, or a field without a name`;
+  const text = `${formatCount(omitted)} entries were omitted: they have grants, bytes that are not text, or a field without a name`;
   process.stderr.write(`${text}. Use --format jsonl for them.\n`);
   throw new AlreadyReported();
 }

@@ -1,10 +1,11 @@
 /** Creates counters, strings and fields of hashes in Quipu, unless they exist, and replaces fields. */
-import { decodeUtf8 } from "@quipu/protocol";
+import { randomUUID } from "node:crypto";
+import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { QuipuError } from "@quipu/core";
 import type { Bulk, Client, CommandWords } from "quipudb-client";
 import { type Entry, integerOf, isEqual } from "./entry.ts";
-import type { BoundedEntry } from "./quipu-reader.ts";
-import { different, refused, type Result } from "./report.ts";
+import type { BoundedEntry, GrantRecord } from "./quipu-reader.ts";
+import { different, problem, refused, type Result } from "./report.ts";
 
 /** The part of the SDK through which an import writes. */
 export interface Target extends Pick<Client, "run"> {
@@ -63,10 +64,44 @@ async function createByAdding(target: Target, entry: Entry): Promise<Result> {
   }
 }
 
+/** Creates a counter together with those of its grants that have not ended. An existing counter keeps its own grants. */
+async function createWithGrants(target: Target, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
+  const { key, grants: all = [], expiresAtMs } = entry;
+  const grants = all.filter(({ endsAtMs }) => endsAtMs > Date.now());
+  const lasting = all.reduce((rest, { left }) => rest - BigInt(left), integerOf(entry.value) ?? 0n);
+  let value = lasting;
+  const addGrant = ({ id, amount, left, endsAtMs }: GrantRecord): readonly Words[] => [
+    ["Q.GRANT", key, id, `${amount}`, "EXPIRES", `${endsAtMs}`],
+    ["SET", key, `${(value += BigInt(left))}`],
+  ];
+  // The latest comes first, so that each SET spends the grant before it.
+  const operations: Words[] = [
+    ["SET", key, `${lasting}`],
+    ...grants.toSorted((one, other) => other.endsAtMs - one.endsAtMs).flatMap(addGrant),
+  ];
+  if (expiresAtMs !== null) operations.push(expiryWords(entry));
+  const words = ["Q.TRANSACTION", "IF", key, "ABSENT", ...operations.flatMap((each) => [`*${each.length}`, ...each])];
+  try {
+    const replies = (await target.bulk.runIdempotent(["Q.ONCE", randomUUID(), ...words])) as readonly unknown[];
+    if (!replies.some((reply) => Array.isArray(reply) && reply[0] === 0)) return "created";
+    return problem(
+      entry,
+      "it was created, but Quipu has had the id of one of its grants before, so that part never ends",
+      "left alone",
+    );
+  } catch (error) {
+    if (!(error instanceof QuipuError) || error.code !== "PRECONDITION_FAILED") return refused(entry, error);
+    return await create(target, { ...entry, value: encodeUtf8(`${value}`) }, overwrites);
+  }
+}
+
+type Words = readonly (string | Uint8Array)[];
+
 /** Creates an entry together with the bounds of its key's own rule. */
 export async function createBounded(target: Target, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
   const { key, value, min, max } = entry;
-  let result = await create(target, entry, overwrites);
+  const make = entry.grants === undefined ? create : createWithGrants;
+  let result = await make(target, entry, overwrites);
   if (min === null && max === null) return result;
   const setBounds = (lowest: string | null, highest: string | null): Promise<unknown> =>
     target.run([
@@ -80,7 +115,7 @@ export async function createBounded(target: Target, entry: BoundedEntry, overwri
       if (result.next === "left alone" || integerOf(value) === undefined) return result;
       // The prefix excludes the value, or the key's own limit is below what is used. For a moment, it is the limit.
       await setBounds(min && decodeUtf8(value), max && decodeUtf8(value));
-      result = await create(target, entry, overwrites);
+      result = await make(target, entry, overwrites);
     }
     await setBounds(min, max);
     return result;

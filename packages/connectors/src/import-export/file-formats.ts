@@ -199,11 +199,11 @@ function cellsOf(row: string): readonly string[] | undefined {
 export const csvHeader: string = `${fieldNames.join(",")}\n`;
 
 /**
- * Formats an entry as a row. Returns undefined if CSV cannot represent it: it has bytes that are not text, or its field
+ * Formats an entry as a row. Returns undefined if CSV cannot represent it: it has grants or bytes that are not text, or its field
  * has an empty name.
  */
 export function writeCsvRow(entry: BoundedEntry): string | undefined {
-  if (!isText(entry.key) || !isText(entry.value)) return undefined;
+  if (!isText(entry.key) || !isText(entry.value) || entry.grants !== undefined) return undefined;
   const { field, expiresAtMs, min, max } = entry;
   if (field !== undefined && (field.length === 0 || !isText(field))) return undefined;
   const fields: Record<FieldName, string> = {
@@ -234,6 +234,7 @@ const keyRuleSchema = z.union([
   z.strictObject({ key: z.string(), properties: z.string() }),
   z.strictObject({ keyBase64: bytes, properties: z.string() }),
 ]);
+const grantFields = { amount: z.int().positive(), left: z.int().positive(), endsAtMs: z.int().positive() };
 const entrySchema = z.object({
   key: z.string().optional(),
   field: z.string().optional(),
@@ -245,6 +246,9 @@ const entrySchema = z.object({
   expiresAtMs: text.nullish(),
   min: text.nullish(),
   max: text.nullish(),
+  grants: z
+    .array(z.union([z.object({ id: z.string(), ...grantFields }), z.object({ idBase64: bytes, ...grantFields })]))
+    .optional(),
 });
 
 export function readJsonLine(line: string): FileRecord {
@@ -260,7 +264,16 @@ export function readJsonLine(line: string): FileRecord {
     const key = "key" in rule ? bytesOf(rule.key, keyBytesMax, "key") : Buffer.from(rule.keyBase64, "base64");
     return { key, properties: rule.properties };
   }
-  const { keyBase64, fieldBase64, valueBase64, expiresAtMs, min, max, ...rest } = checked(entrySchema, document);
+  const {
+    keyBase64,
+    fieldBase64,
+    valueBase64,
+    expiresAtMs,
+    min,
+    max,
+    grants = [],
+    ...rest
+  } = checked(entrySchema, document);
   const entry = entryFrom({
     key: keyBase64 === undefined ? rest.key : "",
     field: fieldBase64 === undefined ? rest.field : "",
@@ -269,8 +282,14 @@ export function readJsonLine(line: string): FileRecord {
     min: min ?? undefined,
     max: max ?? undefined,
   });
+  const granted = grants.map(({ amount, left, endsAtMs, ...name }) => {
+    if (left > amount || entry.field !== undefined || int64Parse(entry.value) === undefined)
+      throw new LineProblem("a grant belongs to a counter, and has no more left than its amount");
+    return { id: "id" in name ? encodeUtf8(name.id) : Buffer.from(name.idBase64, "base64"), amount, left, endsAtMs };
+  });
   return {
     ...entry,
+    ...(granted.length === 0 ? {} : { grants: granted.sort((one, other) => one.endsAtMs - other.endsAtMs) }),
     ...(keyBase64 === undefined ? {} : { key: Buffer.from(keyBase64, "base64") }),
     ...(fieldBase64 === undefined ? {} : { field: Buffer.from(fieldBase64, "base64") }),
     ...(valueBase64 === undefined ? {} : { value: Buffer.from(valueBase64, "base64") }),
@@ -285,7 +304,7 @@ function checked<Schema extends z.ZodType>(schema: Schema, document: unknown): z
   throw new LineProblem(`${place === "" ? "" : `${place}: `}${issue?.message ?? "not an entry"}`);
 }
 
-export function writeJsonLine({ key, field, value, expiresAtMs, min, max }: BoundedEntry): string {
+export function writeJsonLine({ key, field, value, expiresAtMs, min, max, grants }: BoundedEntry): string {
   return `${JSON.stringify({
     ...(isText(key) ? { key: decodeUtf8(key) } : { keyBase64: base64(key) }),
     ...(field === undefined ? {} : isText(field) ? { field: decodeUtf8(field) } : { fieldBase64: base64(field) }),
@@ -293,6 +312,10 @@ export function writeJsonLine({ key, field, value, expiresAtMs, min, max }: Boun
     ...(expiresAtMs === null ? {} : { expiresAtMs: String(expiresAtMs) }),
     ...(min === null ? {} : { min }),
     ...(max === null ? {} : { max }),
+    grants: grants?.map(({ id, ...rest }) => ({
+      ...(isText(id) ? { id: decodeUtf8(id) } : { idBase64: base64(id) }),
+      ...rest,
+    })),
   })}\n`;
 }
 

@@ -1,8 +1,8 @@
 /** Reads counters, strings and fields of hashes from Quipu, many at a time. */
-import { QuipuError } from "@quipu/core";
-import { appendCommand, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import { namedResult, QuipuError } from "@quipu/core";
+import { appendCommand, encodeUtf8, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { itemsOf, Pipeline, refusal } from "quipudb-client/pipeline";
-import type { Entry, EntryName } from "./entry.ts";
+import { type Entry, type EntryName, integerOf } from "./entry.ts";
 import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
 
 const keysPerPage = 1000;
@@ -16,6 +16,15 @@ const searchedKeysMax = 10_000;
 export interface BoundedEntry extends Entry {
   readonly min: string | null;
   readonly max: string | null;
+  /** The parts of the value that end, the earliest first. Undefined if there are none. */
+  readonly grants?: readonly GrantRecord[];
+}
+
+export interface GrantRecord {
+  readonly id: Uint8Array;
+  readonly amount: number;
+  readonly left: number;
+  readonly endsAtMs: number;
 }
 
 /** The rule for one key. `properties` are words of `Q.RULE SET key EXACT`. */
@@ -147,7 +156,28 @@ export class QuipuReader {
       if (entry === undefined && replies[1 + index] !== -2) hashes.push(key);
       return entry === undefined ? [] : [{ ...entry, min: own("MIN"), max: own("MAX") }];
     });
-    return { entries, hashes };
+    return { entries: await this.#withGrants(entries), hashes };
+  }
+
+  /** Adds the grants to the counters that have some, with the value of the same moment. */
+  async #withGrants(entries: readonly BoundedEntry[]): Promise<readonly BoundedEntry[]> {
+    const counters = entries.filter(({ value }) => integerOf(value) !== undefined);
+    const [, ...replies] = await this.#ask(
+      counters.map(({ key }) => key),
+      [["Q.INFO"]],
+    );
+    const infos = new Map(counters.map((entry, index) => [entry, itemsOf(replies[index] ?? null)]));
+    return entries.map((entry) => {
+      const info = namedResult(
+        "info",
+        (infos.get(entry) ?? []).filter((_, index) => index % 2 === 1),
+      );
+      const grants = itemsOf(info.grants ?? null).map((grant): GrantRecord => {
+        const { id, amount, left, endsAtMs } = namedResult("listedGrant", itemsOf(grant));
+        return { id: id as Uint8Array, amount: Number(amount), left: Number(left), endsAtMs: Number(endsAtMs) };
+      });
+      return grants.length === 0 ? entry : { ...entry, value: encodeUtf8(`${info.value as number | bigint}`), grants };
+    });
   }
 
   /** Sends MGET, and each of `commands` for every key. Returns the replies in that order. */

@@ -36,6 +36,7 @@ const events = [
   ...["transactions over shards", "holds over shards", "scripts in transactions over shards", "aborted EXECs"],
   ...["failed scripts", "writes of a user", "requests that a user may not send", "accepted words of 64 KiB"],
   "requests past the limit of a user",
+  "settlements after the end of a window",
 ];
 
 export class Coverage {
@@ -60,7 +61,9 @@ export class Coverage {
     const done = parts.filter(
       (part) => !isError(part.reply) && !(part.request.type === "multi" && part.reply.type === "_"),
     );
-    for (const { request: inner, around } of done) {
+    for (const { request: inner, reply: own, around } of done) {
+      if (headOf(inner) === "q.settle" && own.items.at(-1)?.type === "*")
+        this.count("settlements after the end of a window");
       const heads = [...around, inner].map(headOf);
       const isHold = /^q\.(hold|settle|release)$/.test(headOf(inner));
       const names = inner.type === "plain" ? heads.with(-1, isHold ? "a hold" : "a command") : heads;

@@ -304,14 +304,12 @@ class Generator {
   }
 
   /**
-   * Scripts over shards on three keys, among holds, bounds and expiries of the same keys: in pipelines, in MULTI, in
+   * Scripts over shards on a few keys, among holds, bounds and expiries of the same keys: in pipelines, in MULTI, in
    * wrappers, and under WATCH. By chance alone, these seldom meet.
    */
-  #scriptsAmongOthers(): readonly Step[] {
-    const keys = [...new Set([0, 1, 2].map(() => this.#pick(this.#values.keys)))];
+  #scriptsAmongOthers(keys: Words, id: string): readonly Step[] {
     const key = (): string => this.#pick(keys);
     const amount = (): string => String(this.#random.below(20) - 6);
-    const [, id = ""] = this.#words(this.#named("q.hold"));
     const call = (): PlainCommand =>
       this.#pick([
         plain(this.#pick(["INCRBY", "SET"]), key(), amount()),
@@ -351,6 +349,25 @@ class Generator {
     ];
   }
 
+  /** A job that holds credit and a quota over midnight, when both end. It must come before any time has passed. */
+  #budget(): readonly Step[] {
+    const [credit = "a", quota = credit === "b" ? "c" : "b"] = new Set(this.#values.counters);
+    const id = this.#pick(["cart1", "{t}cart"]);
+    const amounts = (size: number): Words => ["ADD", credit, `${-size}`, "ADD", quota, `${size}`];
+    const opening = [
+      plain("Q.RULE", "SET", quota, "MAX", "12", "EVERY", "day"),
+      plain("Q.GRANT", credit, "p1", "10", "EXPIRES", "2031-03-11"),
+      plain("Q.HOLD", id, "80000000", ...amounts(4)),
+    ];
+    const settle = plain("Q.SETTLE", id, ...amounts(this.#random.below(7)));
+    return [
+      ...opening.map((request): Step => ({ type: "send", client: "admin", requests: [request] })),
+      { type: "sleep", ms: 130_000 },
+      ...(this.#random.chance(1, 2) ? this.#steps() : this.#scriptsAmongOthers([credit, quota], id)),
+      this.#send([this.#pick<Request>([settle, { type: "multi", parts: [this.#onKey(), settle, this.#onKey()] }])]),
+    ];
+  }
+
   #steps(): readonly Step[] {
     const dice = this.#random.below(100);
     if (dice < 2) return [{ type: "split", key: this.#pick(this.#values.keys) }];
@@ -376,7 +393,10 @@ class Generator {
       return [this.#send([{ type: "list", words, parts }])];
     }
     if (dice < 23 && !this.#isForRedis) return this.#lifeOfHold();
-    if (dice >= 98 && !this.#isForRedis) return this.#scriptsAmongOthers();
+    if (dice >= 98 && !this.#isForRedis) {
+      const keys = [...new Set([0, 1, 2].map(() => this.#pick(this.#values.keys)))];
+      return this.#scriptsAmongOthers(keys, this.#words(this.#named("q.hold"))[1] ?? "");
+    }
     if (dice < 42) return [this.#nextOfTable()];
     return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
   }
@@ -432,6 +452,7 @@ class Generator {
       ...hashes.map((key) => plain("HSET", key, "f", "1", "e", "2")),
     ];
     if (this.#random.chance(2, 3)) steps.push(...filling.map((command) => this.#send([command])));
+    if (!this.#isForRedis && this.#random.chance(1, 4)) steps.push(...this.#budget());
     while (steps.length < length) steps.push(...this.#steps());
     // Keys and fields are compared after each step. Holds, locks and rules have other entries on several shards.
     const last = [["Q.HOLDS"], ["Q.LOCKS"], ["Q.RULE", "LIST"], ...this.#values.keys.map((key) => ["Q.INFO", key])];

@@ -90,10 +90,11 @@ function differInChoiceOfKeys(difference: Difference): boolean {
   const { reply, expected } = difference;
   if (is(difference, "randomkey")) return reply.type === "$" && expected.type === "$";
   if (is(difference, "keys")) return differOnlyInOrder(difference);
-  if (!is(difference, "scan hscan") || !bothSucceed(difference)) return false;
+  if (!is(difference, "scan hscan q.rule|scan") || !bothSucceed(difference)) return false;
   const [ours, theirs] = [reply.items[1], expected.items[1]];
   const isWhole = (each: Reply): boolean => each.items[0]?.text === "0";
-  const isFromStart = named(difference, "scan")[0]?.[1] === "0" || named(difference, "hscan")[0]?.[2] === "0";
+  const isFromStart =
+    named(difference, "scan")[0]?.[1] === "0" || named(difference, "hscan q.rule|scan")[0]?.[2] === "0";
   if (!isFromStart || !isWhole(reply) || !isWhole(expected)) return true;
   return ours !== undefined && theirs !== undefined && sorted(ours) === sorted(theirs);
 }

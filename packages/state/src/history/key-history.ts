@@ -718,7 +718,9 @@ function causeOfAll(operations: readonly Operation[], name: KeyName): ChangeCaus
     operations[0];
   if (found === undefined) return ofTransaction;
   if (found.type === "grant") return { type: "grant", ...nobody, grant: found.id.slice() };
-  return { type: found.type, ...nobody, holds: holdOf(found) };
+  // A batch may have several jobs on one counter.
+  const alike = operations.filter((each) => each === found || (each.type === found.type && doesName(each, name)));
+  return { type: found.type, ...nobody, holds: alike.flatMap(holdOf) };
 }
 
 function holdOf(operation: Operation): readonly HoldName[] {

@@ -75,7 +75,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   const wanted = amounts ?? held;
   const found = held.map((amount) => holds.counterOf(database, amount));
   if (before === holdOpen) holds.giveBack(id, held, found);
-  else if (state.hasOverdue) endFreedGrants(state, database, wanted);
+  else if (state.hasOverdue) endGrantsOf(state, database, wanted);
   const isOpen = before === holdOpen || state.failpoint === "late-settle-without-room";
   const settled = { name, isOpen, held, found, openedAtMs: hold.openedAtMs };
   let bookings = plan(state, database, wanted, settled);
@@ -108,7 +108,7 @@ function withoutFreed(state: State, booking: Booking): Booking {
 }
 
 /** The hold may have expired in this very command, and have freed what it kept of ended grants. */
-function endFreedGrants(state: State, database: number, amounts: readonly Amount[]): void {
+function endGrantsOf(state: State, database: number, amounts: readonly Amount[]): void {
   for (const { key } of amounts) {
     const counter = state.counters.find(database, key);
     if (counter >= 0) endDueGrants(state, counter, state.index);

@@ -56,9 +56,9 @@ export function keepUp(state: State, keysBefore: number, holdCostBefore: number)
  * Ends due entries of one table for the cost of `share` keys. Those that have to stay cost nothing: a replica that has
  * just loaded its state meets them again, and must end the same entries as the other replicas.
  */
-function endSome(state: State, { expiry, table }: Ending, share: number): void {
+function endSome(state: State, { expiry, table }: Ending, share: number, untilMs: number = state.logTimeMs): void {
   let spent = 0;
-  while (spent < share && expiry.nextMs <= state.logTimeMs) {
+  while (spent < share && expiry.nextMs <= untilMs) {
     const { stayed } = state;
     const cost = table.costOf?.(expiry.nextId) ?? 1;
     table.end(expiry.nextId, state);
@@ -84,6 +84,14 @@ export function endLeftovers(state: State): void {
     }
     counters.end(id, state);
   }
+  state.noteOverdue();
+}
+
+/** Ends, at the end of a record, what its commands have freed of ended grants. So events show the value that reads get. */
+export function endFreedGrants(state: State): void {
+  const { grants } = state.counters;
+  if (grants.expiry.nextMs > 0) return;
+  endSome(state, { expiry: grants.expiry, table: grants }, state.limits.expiriesPerRecordMax, 0);
   state.noteOverdue();
 }
 

@@ -64,7 +64,7 @@ import {
   workOffBacklog,
 } from "./checkpoint.ts";
 import { timeBroughtBy } from "./cut.ts";
-import { endDue, endLeftovers, keepUp } from "./end-due.ts";
+import { endDue, endFreedGrants, endLeftovers, keepUp } from "./end-due.ts";
 import { MachineView } from "./machine-view.ts";
 
 /** Results of applyNext, which say where the outcome is. */
@@ -471,6 +471,7 @@ export class CounterMachine extends MachineView {
     try {
       if (this.state.waitQueue.hasCandidates) while (this.resumeNext() !== undefined);
       this.state.holds.moveClosed();
+      if (!this.isFrozen) endFreedGrants(this.state);
       keepUp(this.state, this.#keysBefore, this.#holdCostBefore);
       if (this.state.counters.fields.leftovers > 0 && !this.isFrozen) endLeftovers(this.state);
       this.#inRecord = false;

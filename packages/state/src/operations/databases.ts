@@ -238,6 +238,8 @@ export const flush: WriteKind<Flush> = {
     state.budget.spend(tableWalkSteps + (areFew ? 20 * keys + (bytes >> 6) : 0));
     const noted = areFew ? databases.flatMap((database) => noteRemovals(state, database)) : [];
     if (!areFew) counters.removals.addAll(state.lsn, state.index);
+    // The ids of earlier grants of this command must be stored with the old count of flushes.
+    holds.moveClosed();
     for (const database of databases) {
       counters.flush(database);
       holds.lostNames.flush(database);

@@ -320,6 +320,8 @@ export class ModelState {
     for (const counter of [...this.counters.values()]) {
       if (database === null || counter.database === database) this.remove(counter.database, counter.key);
     }
+    for (const name of this.receipts.keys())
+      if (database === null || name.startsWith(`[${database},`)) this.receipts.delete(name);
     for (const [name, hold] of this.holds) {
       if (database !== null && hold.database !== database) continue;
       this.holds.set(name, {

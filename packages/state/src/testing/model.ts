@@ -120,6 +120,8 @@ export class Model {
     const before = new Map(state.counters);
     this.beginRecord(record);
     const replies = commands.map((command) => this.apply(command));
+    state.position = `${this.#lsn}-${this.#index}`;
+    for (const counter of state.counters.values()) endGrants(state, counter);
     // A record that changes the rules raises no warnings; the next change of a counter raises them.
     const isWatched = state.rules.version === version;
     this.warnings = isWatched ? warningsOf(state, record.lsn, before) : [];

@@ -4,7 +4,7 @@
  *
  *     name      database + 1 | id
  *     payload   user, if any | state | if expired: varint flushes | varint opened at | varint size of the content | content
- *                                    | if a receipt: varint amount
+ *                                    | if a receipt: varint flushes | varint amount
  */
 import { ByteReader, ByteWriter, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -60,6 +60,7 @@ export class ClosedHolds {
     const { payload, endMs } = found;
     const user = readOwnerPrefix(payload);
     const [state, endsAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];
+    if (state === grantReceipt && payload.varint() !== this.#shard.flushes[database]) return undefined;
     const granted = state === grantReceipt ? payload.varint() : 0;
     if (state !== holdExpired)
       return { id: -1, state, user, openedAtMs: 0, granted, endsAtMs, contentBytes: 0, content: noContent };
@@ -90,7 +91,7 @@ export class ClosedHolds {
     out.raw(readOwnerPrefix(payload));
     const state = payload.u8();
     out.u8(state);
-    if (state !== holdExpired) return;
+    if (state !== holdExpired && state !== grantReceipt) return;
     out.varint(payload.varint() === flushes[database] ? (this.#shard.flushes[database] as number) : wasFlushed);
   }
 
@@ -98,7 +99,10 @@ export class ClosedHolds {
   add(database: number, id: Uint8Array, hold: FoundHold): void {
     if (hold.state !== holdExpired) {
       const payload = this.#startPayload(hold);
-      if (hold.state === grantReceipt) payload.varint(hold.granted);
+      if (hold.state === grantReceipt) {
+        payload.varint(this.#shard.flushes[database] as number);
+        payload.varint(hold.granted);
+      }
       return this.#add(database, id, hold, 0);
     }
     const content = hold.content();
