@@ -238,6 +238,8 @@ test("a settling that meets a damaged file fails as a command, which an operator
     throw new QuipuError("STORE_CORRUPT", "a damaged block");
   };
   bench.machine.retained.setFiles([{ find, entries: 1, counts: new RetainedCounts(), shareOf: () => 1 }]);
-  expect(() => bench.run(settle("cart"))).toThrow();
+  // An open hold is in memory, and hides nothing on disk.
+  expect(bench.run(settle("cart"))?.[0]).toBe("SETTLED");
+  expect(() => bench.run(settle("earlier"))).toThrow();
   expect(bench.machine.failure?.place).toBeDefined();
 });
