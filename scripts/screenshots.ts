@@ -1,10 +1,11 @@
 /**
  * `npm run screenshots` makes the pictures of the README, `docs/images/page*.png`: a cluster of three nodes with a
- * shop's counters, in a real browser (Debian: chromium). `-- --to DIR` writes them elsewhere, and also those of a dark
- * page and of a phone, to see whether they are good.
+ * reseller's budgets and a shop's stock, in a real browser (Debian: chromium). `-- --to DIR` writes them elsewhere, with
+ * all other views, and also in the dark and on a phone, to see whether they are good.
  */
 import { mkdirSync } from "node:fs";
 import path from "node:path";
+import { setTimeout as delay } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { TemporaryDirectory } from "@quipu/processes";
@@ -14,39 +15,55 @@ import { chromium, type Page } from "playwright-core";
 const { values } = parseArgs({ options: { to: { type: "string" } } });
 const folder = path.resolve(values.to ?? path.join(import.meta.dirname, "../docs/images"));
 
-const articles = ["shirt:blue", "shirt:white", "mug", "poster", "cap", "bag", "book", "pen", "sticker", "scarf"];
-const owners = ["shop", "shop", "app", "box-office"];
+const secret = "the-secret-of-the-screenshots";
+const names = ["acme", "globex", "initech", "umbrella", "hooli", "stark", "wayne", "tyrell", "wonka", "soylent"];
+const customers = names.flatMap((name) => ["", "-labs", "-eu", "-ai", "-dev", "-shop"].map((unit) => name + unit));
 /** How long the load runs, so that the charts have some points. They get one every 10 s. */
-const salesMs = 45_000;
-/** The counter whose page is shown. */
-const shown = "stock:shirt:blue";
-const shownEveryMs = 2_000;
+const loadMs = 45_000;
+const dayMs = 86_400_000;
 
-async function fill({ respPort }: LocalNode["server"]): Promise<void> {
-  const connection = await RawConnection.open(respPort);
-  const ask = (text: string): Promise<unknown> => connection.ask(...text.split(" "));
+type Ask = (command: string) => Promise<unknown>;
+
+const job = (customer: string, tokens: number): string =>
+  `ADD credit:{${customer}} -${tokens} ADD quota:month:{${customer}} ${tokens} ADD quota:day:{${customer}} ${tokens}`;
+
+async function fill(ask: Ask): Promise<void> {
+  await ask("Q.RULE SET credit: MIN 0 WARN BELOW 10000");
+  await ask("Q.RULE SET quota:month: MAX 1000000 EVERY month ZONE Europe/Berlin WARN ABOVE 90%");
+  await ask("Q.RULE SET quota:day: MAX 250000 EVERY day ZONE Europe/Berlin");
+  await ask("Q.RULE SET seat: MIN 0 MAX 1");
   await ask("Q.RULE SET stock: MIN 0");
-  await ask("Q.RULE SET seats: MIN 0");
-  for (const [index, article] of articles.entries()) await ask(`SET stock:${article} ${(index * index + 1) * 17}`);
-  await ask(`SET ${shown} 42`);
-  await ask("SET seats:friday 3");
-  await ask("SET seats:saturday 0");
-  await ask("SET visits 1284210");
-  for (const [index, owner] of owners.entries())
-    await ask(`Q.HOLD cart:${4_711 + index} ${600_000 + index * 60_000} OWNER ${owner} ADD ${shown} -${index + 1}`);
-  await ask("Q.HOLD order:88 1200000 OWNER box-office ADD seats:friday -1");
-  const endMs = performance.now() + salesMs;
-  let nextMs = 0;
-  for (let sale = 0; performance.now() < endMs; sale++) {
-    await ask("INCR visits");
-    if (sale % 3 === 0) await ask("INCR visits:today");
-    if (sale % 40 === 0) await ask(`DECR stock:${articles[((sale / 40) % 4) + 5]}`);
-    if (performance.now() < nextMs) continue;
-    await ask(`DECR ${shown}`);
-    nextMs = performance.now() + shownEveryMs;
+  await ask("MSET stock:shirt 19 stock:mug 85 visits 1284210");
+  for (let seat = 0; seat < 180; seat++)
+    await ask(`SET seat:{hamlet}:${"ABCDEF"[seat % 6]}${Math.floor(seat / 6) + 1} ${seat < 2 ? 0 : 1}`);
+  for (const [index, customer] of customers.entries()) {
+    const limit = [5_000_000, 1_000_000, 20_000_000][index % 3] as number;
+    await ask(`Q.RULE SET quota:month:{${customer}} EXACT MAX ${limit} FROM 2026-01-${10 + ((index + 7) % 18)}`);
+    await ask(`INCRBY quota:month:{${customer}} ${Math.round((limit * (((index * 37 + 88) % 100) + 1)) / 100)}`);
+    await ask(`Q.GRANT credit:{${customer}} trial 300000 EXPIRES ${Date.now() + 9 * dayMs}`);
+    if (index % 4 === 0)
+      await ask(`Q.GRANT credit:{${customer}} payment-${4_711 + index} 2000000 EXPIRES ${Date.now() + 300 * dayMs}`);
   }
-  connection.close();
+  for (const [index, customer] of ["acme", "acme", "hooli"].entries())
+    await ask(`Q.HOLD job:{${customer}}:${4_711 + index} 900000 OWNER gateway ${job(customer, 8_000)}`);
+  await ask("Q.HOLD 3f2b8c1e-7a54-4d09-b6e2-91c0d5a7e483 1200000 OWNER box-office ADD seat:{hamlet}:C1 -1");
+  const endMs = performance.now() + loadMs;
+  for (let count = 0; performance.now() < endMs; count++) {
+    await ask(`Q.TRANSACTION ${job(customers[count % 3 === 0 ? 0 : count % 59] as string, 40 + (count % 170))}`);
+    await delay(20);
+  }
 }
+
+/** Each view with the section that loads last. The documentation shows the first three. */
+const views = [
+  ["page", "", "Open holds"],
+  ["page-counter", "counter/quota:month:{acme}", "History"],
+  ["page-limits", "limits/quota:", "Near the limit"],
+  ["page-credit", "counter/credit:{acme}", "History"],
+  ["page-keys", "keys/", "Prefixes"],
+  ["page-seats", "keys/seat:{hamlet}:", "Keys"],
+  ["page-rules", "rules/", "Rules for single keys"],
+] as const;
 
 const desk = { width: 1200, height: 860 };
 /** The narrowest phone screen in common use. */
@@ -75,7 +92,8 @@ const directory = new TemporaryDirectory("screenshots");
 const cluster = await LocalCluster.prepare({
   directory: directory.path,
   nodes: 3,
-  extraArguments: ["--archive", path.join(directory.path, "archive")],
+  extraArguments: ["--archive", path.join(directory.path, "archive"), "--shards", "2"],
+  environment: { QUIPU_ADMIN_SECRET: secret },
 });
 const browser = await chromium.launch({
   executablePath: process.env["CHROMIUM"] ?? "/usr/bin/chromium",
@@ -86,18 +104,21 @@ try {
   mkdirSync(folder, { recursive: true });
   await cluster.startAll();
   const [first] = cluster.nodes as readonly [LocalNode];
-  await fill(first.server);
+  const connection = await RawConnection.open(first.server.respPort);
+  await connection.ask("AUTH", secret);
+  await fill((command) => connection.ask(...command.split(" ")));
+  connection.close();
   const page = await browser.newPage({ viewport: desk, colorScheme: "light" });
   page.on("console", (message) => console.error(message.text()));
   await page.goto(first.server.httpUrl);
-  await page.getByRole("rowheader", { name: "cart:4711" }).waitFor();
-  await page.getByRole("img", { name: /Chart/ }).first().waitFor();
-  await shoot(page, "page");
-  await page.goto(`${first.server.httpUrl}/#/counter/${encodeURIComponent(shown)}`);
-  await page.getByRole("rowheader", { name: "cart:4711" }).waitFor();
-  await page.getByRole("img", { name: /Chart/ }).waitFor();
-  await page.getByRole("region", { name: "History" }).getByRole("table").waitFor();
-  await shoot(page, "page-counter");
+  await page.getByLabel("Token").fill(secret);
+  await page.keyboard.press("Enter");
+  for (const [name, link, section] of values.to === undefined ? views.slice(0, 3) : views) {
+    await page.goto(`${first.server.httpUrl}/#/${link}`);
+    await page.getByRole("region", { name: section, exact: true }).getByRole("row").first().waitFor();
+    if (section === "History" || link === "") await page.getByRole("img", { name: /Chart/ }).first().waitFor();
+    await shoot(page, name);
+  }
 } finally {
   await browser.close();
   cluster.killNow();

@@ -15,6 +15,7 @@ const overview: Overview = {
   },
   cluster: {
     ...{ name: "n1", version: "0.1.0", engine: "raft", keys: 3, respPort: 7379, respHost: "::", shards: [] },
+    capacity: [],
     nodes: [
       {
         ...{ name: "n1", isLeader: true, isReachable: true, isReady: true },

@@ -23,6 +23,11 @@ export const resultFields = {
   keyRule: ["min", "max", "value", "windowEndsAtMs"],
   /** SCAN. `keys` is an array. */
   scan: ["cursor", "keys"],
+  /**
+   * One key of a scan for balances. `left` is nil without bounds, `limit` is the maximum of a quota, and `isFull` is 1
+   * for a stock at its maximum. A key that is not an integer has only the first item.
+   */
+  listedBalance: ["key", "value", "left", "held", "limit", "isFull"],
   /** Q.SETTLE. `state` is SETTLED or LATE. The new values follow, and then a `pastBooking` for each ended window. */
   settle: ["state"],
   /** An amount that counts for the window that admitted it, and not for the present one. */

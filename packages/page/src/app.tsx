@@ -4,10 +4,13 @@ import { useEffect, useState } from "preact/hooks";
 import { CounterView } from "./counter-view.tsx";
 import { Dialogs } from "./dialogs.tsx";
 import { watch } from "./event-stream.ts";
-import { clock, counterLink, linkedCounter, reachable } from "./format.ts";
+import { clock, counterLink, linkedCounter, linkedPrefix, type PrefixPlace, prefixLink, reachable } from "./format.ts";
 import { Health } from "./health.tsx";
-import type { Overview } from "./overview.ts";
+import { KeysView } from "./keys-view.tsx";
+import type { Overview, UserSection } from "./overview.ts";
 import { OverviewView } from "./overview-view.tsx";
+import { Breadcrumbs } from "./parts.tsx";
+import { RulesView } from "./rules-view.tsx";
 import { hasToken, rememberToken, RequestFailed } from "./server.ts";
 
 interface Connection {
@@ -66,7 +69,7 @@ function useOverview(shown: ReturnType<typeof linkedCounter>, attempt: number): 
 export function App(): JSX.Element {
   const [attempt, setAttempt] = useState(0);
   const hash = useHash();
-  const counter = linkedCounter(hash);
+  const [counter, place] = [linkedCounter(hash), linkedPrefix(hash)];
   const { overview, counterNews, problem, lostAtMs } = useOverview(counter, attempt);
   const { user, health, cluster } = overview;
   const signIn = (token: string | undefined): void => {
@@ -84,6 +87,7 @@ export function App(): JSX.Element {
         <a href="#/" class="brand">
           Quipu
         </a>
+        {user !== undefined && !isRefused && <Tabs place={place} isOverview={(counter ?? place) === undefined} />}
         {user !== undefined && !isRefused && <Search />}
         {hasToken() && !isRefused && (
           <button type="button" class="quiet" onClick={() => signIn(undefined)}>
@@ -99,12 +103,15 @@ export function App(): JSX.Element {
             {problem !== undefined && <Lost problem={problem} sinceMs={lostAtMs} overview={overview} />}
             <div class={problem === undefined ? "view" : "view stale"}>
               <Dialogs>
-                {counter === undefined ? (
+                {(counter ?? place) === undefined ? (
                   <OverviewView overview={overview} />
                 ) : (
                   <>
                     {health !== undefined && health.level !== "good" && <Health health={health} isBeside />}
-                    <CounterView key={hash} {...counter} overview={overview} news={counterNews} />
+                    {counter && <CounterView key={hash} {...counter} overview={overview} news={counterNews} />}
+                    {place && user && (
+                      <PrefixView key={`${user.name} ${place.database} ${place.prefix}`} {...{ place, user }} />
+                    )}
                   </>
                 )}
               </Dialogs>
@@ -112,6 +119,60 @@ export function App(): JSX.Element {
           </>
         )}
       </main>
+    </>
+  );
+}
+
+const viewNames = { keys: "Keys", limits: "Limits", rules: "Rules" } as const;
+
+/** The links to the views. They keep the chosen prefix. */
+function Tabs({
+  place,
+  isOverview,
+}: {
+  readonly place: PrefixPlace | undefined;
+  readonly isOverview: boolean;
+}): JSX.Element {
+  return (
+    <nav class="tabs" aria-label="Views">
+      <a href="#/" aria-current={isOverview && "page"}>
+        Overview
+      </a>
+      {(["keys", "limits", "rules"] as const).map((view) => (
+        <a
+          key={view}
+          href={prefixLink({ database: 0, prefix: "", ...place, view })}
+          aria-current={view === place?.view && "page"}
+        >
+          {viewNames[view]}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+function PrefixView({ place, user }: { readonly place: PrefixPlace; readonly user: UserSection }): JSX.Element {
+  const open = (event: SubmitEvent): void => {
+    event.preventDefault();
+    const { prefix, database } = Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement));
+    if (typeof prefix === "string") location.hash = prefixLink({ ...place, prefix, database: Number(database) });
+  };
+  return (
+    <>
+      <Breadcrumbs place={place} />
+      <h1>{viewNames[place.view]}</h1>
+      <form class="filter" onSubmit={open}>
+        <label>
+          <span class="note">Prefix</span>
+          <input name="prefix" defaultValue={place.prefix} autocomplete="off" autocapitalize="off" />
+        </label>
+        <label>
+          <span class="note">Database</span>
+          <input name="database" type="number" min={0} max={15} defaultValue={String(place.database)} />
+        </label>
+        <button type="submit">Show</button>
+      </form>
+      {place.view === "rules" ? <RulesView place={place} user={user} /> : <KeysView place={place} />}
     </>
   );
 }

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { clock } from "./format.ts";
+import { clock, integer } from "./format.ts";
 import type { ClusterEvent } from "./overview.ts";
 import type { Point } from "./points.ts";
 
@@ -12,6 +12,8 @@ export interface ChartProps {
   readonly points: readonly Point[];
   readonly events?: readonly ClusterEvent[];
   readonly unit?: string;
+  /** True if the legend shows whole numbers with all their digits. */
+  readonly isInteger?: boolean;
 }
 
 const heightPx = 160;
@@ -35,7 +37,7 @@ function useScheme(): boolean {
   return isDark;
 }
 
-export function Chart({ names, points, events = [], unit = "" }: ChartProps): JSX.Element {
+export function Chart({ names, points, events = [], unit = "", isInteger = false }: ChartProps): JSX.Element {
   const place = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
   const shownEvents = useRef(events);
@@ -48,7 +50,7 @@ export function Chart({ names, points, events = [], unit = "" }: ChartProps): JS
     const element = place.current;
     if (element === null) return undefined;
     const made = new uPlot(
-      optionsOf(element, names.length, () => shownEvents.current, setPointed),
+      optionsOf(element, names.length, { unit, isInteger }, () => shownEvents.current, setPointed),
       data,
       element,
     );
@@ -63,7 +65,8 @@ export function Chart({ names, points, events = [], unit = "" }: ChartProps): JS
   useEffect(() => plot.current?.setData(data), [points, events, isDark]);
   const textOf = (point: Point | undefined, line: number): string => {
     const value = point?.[line + 1] ?? null;
-    return value === null ? "–" : `${figure(value)}${unit}`;
+    if (value === null) return "–";
+    return isInteger ? integer(value.toFixed(0)) : `${figure(value)}${unit}`;
   };
   const last = points.at(-1);
   const shown = (pointed === null ? undefined : points[pointed]) ?? last;
@@ -100,6 +103,7 @@ function alone(plot: uPlot, line: number): number[] {
 function optionsOf(
   element: HTMLElement,
   lines: number,
+  { unit, isInteger }: Required<Pick<ChartProps, "unit" | "isInteger">>,
   eventsNow: () => readonly ClusterEvent[],
   onPointed: (index: number | null) => void,
 ): uPlot.Options {
@@ -141,7 +145,12 @@ function optionsOf(
         space: 70,
         values: (_plot, ticks, _axis, _space, step) => ticks.map((atSeconds) => timeText(atSeconds, step)),
       },
-      { ...axis, grid: { stroke: line, width: 1 }, size: 46, values: (_plot, ticks) => ticks.map(figure) },
+      {
+        ...axis,
+        grid: { stroke: line, width: 1 },
+        size: 46 + 7 * unit.length,
+        values: (_plot, ticks) => ticks.map((tick) => (isInteger && tick % 1 !== 0 ? "" : `${figure(tick)}${unit}`)),
+      },
     ],
     hooks: {
       draw: [(plot) => drawEvents(plot, eventsNow(), bad)],

@@ -1,5 +1,5 @@
-/** The view of one counter: its value, available amount, holds, rules and history. */
-import type { ComponentChildren, JSX } from "preact";
+/** The view of one counter: its value, limit, grants, holds, rules and history. */
+import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { commandOf, maySetRule } from "./actions.tsx";
 import { Alike } from "./alike.tsx";
@@ -7,13 +7,15 @@ import type { BoundChoice } from "./bound-change.ts";
 import { ChangeBounds } from "./bounds-dialog.tsx";
 import { Chart } from "./chart.tsx";
 import { useCounterPoints } from "./day-view.tsx";
-import { clock, integer } from "./format.ts";
+import { clock, duration, integer, moment, ruleName, ruleValue } from "./format.ts";
 import { gather } from "./gather.ts";
 import { History } from "./history.tsx";
 import { HoldTable } from "./holds.tsx";
+import { TaggedKeys } from "./keys-view.tsx";
 import type { DaySection, OpenHold, Overview } from "./overview.ts";
-import { Name, ReadAgain, Section } from "./parts.tsx";
+import { Breadcrumbs, Figure, Headings, Meter, Name, ReadAgain, Section } from "./parts.tsx";
 import { ask, RequestFailed } from "./server.ts";
+import { usedShare } from "./summary.ts";
 
 /** The reply of `GET /v1/counters/{key}/available`. */
 interface Amounts {
@@ -28,6 +30,7 @@ interface Amounts {
   readonly adding: string;
   readonly room: string | null;
   readonly holds: number;
+  readonly grants: readonly Readonly<Record<"id" | "amount" | "left" | "endsAtMs", string>>[];
   readonly rules: readonly { readonly property: string; readonly value: string; readonly prefix: string | null }[];
 }
 
@@ -74,10 +77,13 @@ export function CounterView({
   const [amounts, changed] = useCounter(database, name, news);
   const { user, cluster } = overview;
   const title = (
-    <h1 class="counter key">
-      <Name text={name} />
-      {database !== 0 && <span class="note"> database {database}</span>}
-    </h1>
+    <>
+      <Breadcrumbs place={{ view: "keys", database, prefix: name }} />
+      <h1 class="key">
+        <Name text={name} />
+        {database !== 0 && <span class="note"> database {database}</span>}
+      </h1>
+    </>
   );
   if (amounts === undefined) return title;
   if (amounts instanceof Error) {
@@ -91,22 +97,15 @@ export function CounterView({
       </>
     );
   }
-  const { value, min, expiresAtMs } = amounts.counter;
+  const tag = /^[^{]*\{([^}]+)\}/.exec(name)?.[1];
   return (
     <>
       {title}
-      <dl class="figures">
-        <Figure name="Value">{integer(value)}</Figure>
-        {min !== null && <Figure name="Available">{integer(amounts.available)}</Figure>}
-        {amounts.held !== "0" && <Figure name="Held">{integer(amounts.held)}</Figure>}
-        {amounts.room !== null && <Figure name="Room to the maximum">{integer(amounts.room)}</Figure>}
-        {amounts.adding !== "0" && <Figure name="Will be added">{integer(amounts.adding)}</Figure>}
-      </dl>
+      <Figures amounts={amounts} />
       <div class="grid">
         <CounterCurve database={database} name={name} day={overview.day} />
         <Section title="Bounds and rules">
           <Rules amounts={amounts} />
-          {expiresAtMs !== null && <p>Expires {new Date(Number(expiresAtMs)).toLocaleString()}.</p>}
           {user !== undefined && cluster !== undefined && maySetRule(user, name) && (
             <ChangeBounds
               {...{ database, name }}
@@ -116,9 +115,11 @@ export function CounterView({
             />
           )}
         </Section>
+        {amounts.grants.length > 0 && <Grants grants={amounts.grants} />}
         {amounts.holds > 0 && (
           <CounterHolds database={database} name={name} count={amounts.holds} overview={overview} />
         )}
+        {tag !== undefined && <TaggedKeys database={database} tag={tag} />}
         <History database={database} name={name} />
       </div>
     </>
@@ -208,7 +209,7 @@ function CounterCurve({
   const isWhole = (points.at(-1)?.[0] ?? 0) - sinceMs >= wholeDayMs;
   return (
     <Section title="Last day" note={isShown && !isReading && !isWhole ? `since ${clock(sinceMs)}` : undefined}>
-      {isShown && <Chart names={["value"]} points={points} events={day?.events ?? []} />}
+      {isShown && <Chart names={["value"]} points={points} events={day?.events ?? []} isInteger />}
       {isReading && <p class="note">Reading the archive …</p>}
       {!isShown && !isReading && sinceMs > 0 && (
         <p class="note">This node remembers the values of the counter from now on.</p>
@@ -220,12 +221,67 @@ function CounterCurve({
 /** The state before the first answer. */
 const unread = { points: [], sinceMs: 0, isReading: false } as const;
 
-function Figure({ name, children }: { readonly name: string; readonly children: ComponentChildren }): JSX.Element {
+function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
+  const { counter, rules, available, held, adding, room } = amounts;
+  const { value, min, max, expiresAtMs } = counter;
+  const hasWindows = rules.some((rule) => rule.property === "EVERY" && rule.value !== "NONE");
+  // As in Q.AVAILABLE, a quota counts up to its maximum, and every other counter down.
+  const isQuota = max !== null && (min === null || hasWindows);
+  const [reserved, returning] = isQuota ? [adding, held] : [held, adding];
   return (
-    <div>
-      <dt>{name}</dt>
-      <dd>{children}</dd>
-    </div>
+    <>
+      {expiresAtMs !== null && (
+        <p class="note">
+          {hasWindows ? "The present window ends" : "Expires"} {moment(Number(expiresAtMs))}
+        </p>
+      )}
+      <dl class="figures">
+        <Figure name={isQuota ? "Used" : "Value"}>{integer(value)}</Figure>
+        {reserved !== "0" && <Figure name="Held">{integer(reserved)}</Figure>}
+        {(min ?? max) !== null && <Figure name="Left">{integer(available)}</Figure>}
+        {isQuota && <Figure name="Limit">{integer(max)}</Figure>}
+        {isQuota && (
+          <Figure name="Used or held">
+            <Meter share={usedShare({ left: available, limit: max })} />
+          </Figure>
+        )}
+        {!isQuota && room !== null && <Figure name="Room to the maximum">{integer(room)}</Figure>}
+        {returning !== "0" && (
+          <Figure name={isQuota ? "Will be subtracted" : "Will be added"}>{integer(returning)}</Figure>
+        )}
+      </dl>
+    </>
+  );
+}
+
+function Grants({ grants }: Pick<Amounts, "grants">): JSX.Element {
+  return (
+    <Section title="Grants" isWide note="spent in this order">
+      <table class="stacked">
+        <Headings columns={["Grant", { number: "Granted" }, { number: "Left" }, { number: "Expires" }]} />
+        <tbody>
+          {grants.map(({ id, amount, left, endsAtMs }) => (
+            <tr key={id}>
+              <th scope="row">
+                <Name text={id} />
+              </th>
+              <td class="number" data-name="granted">
+                {integer(amount)}
+              </td>
+              <td class="number" data-name="left">
+                {integer(left)}
+              </td>
+              <td class="number" data-name="expires">
+                <span class="note">
+                  {Number(endsAtMs) > Date.now() ? `in ${duration(Number(endsAtMs) - Date.now())}` : "ended, but held"},
+                </span>{" "}
+                {moment(Number(endsAtMs))}
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Section>
   );
 }
 
@@ -236,9 +292,9 @@ function Rules({ amounts: { rules } }: { readonly amounts: Amounts }): JSX.Eleme
       <tbody>
         {rules.map(({ property, value, prefix }) => (
           <tr key={property}>
-            <th scope="row">{names[property] ?? property}</th>
-            <td class="number">{/^-?\d+$/.test(value) ? integer(value) : value.toLowerCase()}</td>
-            <td class="note">
+            <th scope="row">{ruleName(property)}</th>
+            <td>{ruleValue(value)}</td>
+            <td class="note key">
               {prefix === null ? "of this counter" : `rule for ${prefix === "" ? "all keys" : `${prefix}…`}`}
             </td>
           </tr>
@@ -247,13 +303,3 @@ function Rules({ amounts: { rules } }: { readonly amounts: Amounts }): JSX.Eleme
     </table>
   );
 }
-
-const names: Readonly<Record<string, string>> = {
-  MIN: "Minimum",
-  MAX: "Maximum",
-  ONLYUP: "Only up",
-  OVERDRAFT: "Overdraft",
-  RETENTION: "Remembers requests for",
-  REFUSALS: "Remembers refusals for",
-  EVERY: "Begins anew every",
-};

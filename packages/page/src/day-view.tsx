@@ -1,4 +1,4 @@
-/** Charts of the last day: the load, the latency of a write by stage, and the cluster's events. */
+/** Charts of the last day: the load, errors, the latency of writes, and the cluster's events. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { Chart } from "./chart.tsx";
@@ -58,15 +58,28 @@ export function useCounterPoints(path: string, news: unknown): CounterPoints | u
 
 const eventsShown = 6;
 const stages = ["wait", "disk and network", "apply", "reply"] as const;
+const spansMs = { "5 min": 300_000, "30 min": 1_800_000, "6 h": 21_600_000, "24 h": Infinity } as const;
 
 export function Day({ day: { lastAtMs, events } }: { readonly day: DaySection }): JSX.Element | null {
   const points = usePoints("/v1/overview/day?after=", lastAtMs);
+  const [spanMs, setSpan] = useState(Infinity);
+  const recent = points.filter(([atMs]) => (atMs ?? 0) >= (lastAtMs ?? 0) - spanMs);
+  const chart = (names: readonly string[], column: number, unit = ""): JSX.Element => (
+    <Chart {...{ names, events, unit }} points={recent.map((point) => [point[0] ?? 0, ...point.slice(column)])} />
+  );
   const isShown = points.length > 1;
   if (!isShown && events.length === 0) return null;
   return (
     <>
+      <div class="choices wide" role="group" aria-label="Time range of the charts">
+        {Object.entries(spansMs).map(([name, ms]) => (
+          <button key={name} type="button" aria-pressed={ms === spanMs} onClick={() => setSpan(ms)}>
+            {name}
+          </button>
+        ))}
+      </div>
       <Section title="Commands per second" note="of the whole cluster">
-        {isShown && <Chart names={["commands"]} points={points} events={events} />}
+        {isShown && chart(["commands"], 1)}
         {events.length > 0 && (
           <ol class="events" aria-label="Events">
             {events.slice(0, eventsShown).map(({ atMs, text }) => (
@@ -78,14 +91,17 @@ export function Day({ day: { lastAtMs, events } }: { readonly day: DaySection })
         )}
       </Section>
       {isShown && (
-        <Section title="Time of a write" note="on this node">
-          <Chart
-            names={stages}
-            points={points.map(([atMs = 0, , ...times]) => [atMs, ...times])}
-            events={events}
-            unit=" ms"
-          />
-        </Section>
+        <>
+          <Section title="Refusals and errors per second" note="on this node">
+            {chart(["refusals and errors"], 6)}
+          </Section>
+          <Section title="Write latency" note="until durable, on this node">
+            {chart(["p50", "p99"], 7, " ms")}
+          </Section>
+          <Section title="Stages of a write" note="means, on this node">
+            {chart(stages, 2, " ms")}
+          </Section>
+        </>
       )}
     </>
   );

@@ -24,6 +24,42 @@ export function clock(atMs: number): string {
   return new Date(atMs).toLocaleTimeString("en-GB");
 }
 
+/** Formats a date and a time in the browser's zone, such as `17 Jan 2027, 00:00:00 CET`. */
+export function moment(atMs: number): string {
+  return new Date(atMs).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" });
+}
+
+/** Formats a size, such as `1.5 GiB`. */
+export function size(mebibytes: number): string {
+  if (mebibytes < 1024) return `${Math.round(mebibytes)} MiB`;
+  return mebibytes < 1024 ** 2 ? `${(mebibytes / 1024).toFixed(1)} GiB` : `${(mebibytes / 1024 ** 2).toFixed(1)} TiB`;
+}
+
+const ruleNames: Readonly<Record<string, string>> = {
+  MIN: "Minimum",
+  MAX: "Maximum",
+  ONLYUP: "Only up",
+  OVERDRAFT: "Overdraft",
+  RETENTION: "Remembers requests for",
+  REFUSALS: "Remembers refusals for",
+  EVERY: "Resets every",
+  ZONE: "Time zone",
+  FROM: "Billing day",
+  WARNBELOW: "Warns below",
+  WARNABOVE: "Warns above",
+};
+
+/** Returns the label for a property of a rule, given as in Q.RULE (`WARN BELOW`) or as in JSON (`warnBelow`). */
+export function ruleName(property: string): string {
+  return ruleNames[property.replace(" ", "").toUpperCase()] ?? property;
+}
+
+/** Formats the value of such a property: `day ZONE Europe/Berlin` becomes `day (Europe/Berlin)`. */
+export function ruleValue(value: string): string {
+  if (/^-?\d+$/.test(value)) return integer(value);
+  return value.replace(/ZONE (\S+)/, "($1)").replace(/\b(?:FROM|NONE|YES)\b/, (word) => word.toLowerCase());
+}
+
 /** Matches control characters, which terminals interpret, and invisible characters. */
 const unseen = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u;
 
@@ -105,4 +141,23 @@ function decoded(text: string): string {
 
 export function counterLink(database: number, key: string): string {
   return `#/counter/${encodeURIComponent(key)}${database === 0 ? "" : `?database=${database}`}`;
+}
+
+/** A view of the keys with a prefix. */
+export interface PrefixPlace {
+  readonly view: "keys" | "limits" | "rules";
+  readonly database: number;
+  readonly prefix: string;
+}
+
+/** Returns the view of a prefix that a URL fragment names, or undefined if it names none. */
+export function linkedPrefix(hash: string): PrefixPlace | undefined {
+  const [, view, prefix = "", database] =
+    /^#\/(keys|limits|rules)(?:\/([^?]*))?(?:\?database=(\d+))?$/.exec(hash) ?? [];
+  if (view === undefined) return undefined;
+  return { view: view as PrefixPlace["view"], database: Number(database ?? 0), prefix: decoded(prefix) };
+}
+
+export function prefixLink({ view, database, prefix }: PrefixPlace): string {
+  return `#/${view}/${encodeURIComponent(prefix)}${database === 0 ? "" : `?database=${database}`}`;
 }

@@ -1,7 +1,7 @@
 /** The latest changes of a counter, from the archive. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { integer } from "./format.ts";
+import { integer, moment } from "./format.ts";
 import { Headings, Name, ReadAgain, Section } from "./parts.tsx";
 import { ask } from "./server.ts";
 
@@ -51,7 +51,7 @@ export function History({ database, name }: { readonly database: number; readonl
       {found instanceof Error && <p class="note">{found.message}</p>}
       {Array.isArray(found) && found.length === 0 && <p class="note">No change in the last week.</p>}
       {Array.isArray(found) && found.length > 0 && (
-        <table>
+        <table class="stacked">
           <Headings columns={["Time", { number: "Change" }, { number: "Value" }, "Request"]} />
           <tbody>{(found as readonly Change[]).map(changeRow)}</tbody>
         </table>
@@ -74,9 +74,13 @@ function changeRow({
   const who = idempotencyKey ?? holds.map(({ id, owner }) => (owner === null ? id : `${id} of ${owner}`)).join(", ");
   return (
     <tr key={`${position}:${at}:${value}`}>
-      <td>{new Date(at).toLocaleString()}</td>
-      <td class="number">{change === null ? "–" : integer(change).replace("-", "\u2212")}</td>
-      <td class="number">{value === null ? "–" : integer(value)}</td>
+      <th scope="row">{moment(Date.parse(at))}</th>
+      <td class="number" data-name="change">
+        {change === null ? "–" : integer(change).replace("-", "\u2212")}
+      </td>
+      <td class="number" data-name="value">
+        {value === null ? "–" : integer(value)}
+      </td>
       <td class="key">
         {operation}
         {requests > 1 && ` × ${requests}`}{" "}

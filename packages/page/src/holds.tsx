@@ -32,7 +32,7 @@ export function HoldTable({
   const { user, cluster } = overview;
   const nowMs = useNow(1_000);
   return (
-    <table class="holds">
+    <table class="holds stacked">
       <Headings columns={["Hold", "Owner", "Held", { number: "Age" }, { number: "Ends in" }, null]} />
       <tbody>
         {holds.map((hold) => (
@@ -40,8 +40,10 @@ export function HoldTable({
             <th scope="row" class="key">
               <Name text={hold.id} />
             </th>
-            <td>{hold.owner === null ? <span class="note">none</span> : <Name text={hold.owner} />}</td>
-            <td>
+            <td data-name="owner">
+              {hold.owner === null ? <span class="note">none</span> : <Name text={hold.owner} />}
+            </td>
+            <td class="whole">
               {hold.amounts.map(({ key, delta }) => (
                 <span key={key} class="amount">
                   {integer(delta.replace(/^-/, ""))} <span class="note">{delta.startsWith("-") ? "of" : "to"}</span>{" "}

@@ -1,9 +1,9 @@
-/** The first view: health, busy and scarce counters, open holds, nodes and shards. */
+/** The first view: health, busy and scarce counters, nodes, backups, charts, shards and open holds. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { DrainNode, SwitchEngine } from "./actions.tsx";
 import { Day } from "./day-view.tsx";
-import { duration, integer, quipuCommand } from "./format.ts";
+import { duration, integer, moment, quipuCommand, size } from "./format.ts";
 import { Health } from "./health.tsx";
 import { HoldTable } from "./holds.tsx";
 import type {
@@ -16,7 +16,7 @@ import type {
   StuckTransaction,
 } from "./overview.ts";
 import { type ChosenOwner, ownerChoices } from "./owners.ts";
-import { Command, CounterName, Headings, Name, Section } from "./parts.tsx";
+import { Command, CounterName, Headings, Meter, Name, Section } from "./parts.tsx";
 
 export function OverviewView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
   const { health, counters, holds, transactions, cluster, day, backup } = overview;
@@ -26,17 +26,30 @@ export function OverviewView({ overview }: { readonly overview: Partial<Overview
       <Health health={health} />
       <div class="grid">
         {transactions !== undefined && transactions.length > 0 && <Stuck transactions={transactions} />}
+        {cluster !== undefined && <MissingShards cluster={cluster} />}
         {counters !== undefined && <Scarce counters={counters} />}
         {counters !== undefined && <Busiest counters={counters} />}
-        {holds !== undefined && <Holds overview={overview} holds={holds} />}
-        {day !== undefined && <Day day={day} />}
         {cluster !== undefined && cluster.nodes.length > 0 && (
           <Nodes cluster={cluster} isAdmin={overview.user?.isAdmin === true} />
         )}
+        {cluster !== undefined && cluster.capacity.length > 0 && <Capacity cluster={cluster} />}
+        {backup !== undefined && <Backup backup={backup} />}
+        {day !== undefined && <Day day={day} />}
         {cluster !== undefined && cluster.shards.length > 0 && <Shards cluster={cluster} />}
-        {backup !== undefined && backup.state !== "unknown" && <Backup backup={backup} />}
+        {holds !== undefined && <Holds overview={overview} holds={holds} />}
       </div>
     </>
+  );
+}
+
+function MissingShards({ cluster: { name, shards } }: { readonly cluster: ClusterSection }): JSX.Element | null {
+  const own = shards.filter(({ replicas }) => replicas.length === 0 || replicas.includes(name));
+  if (own.length === shards.length) return null;
+  return (
+    <p class="note wide">
+      This node has {own.length} of {shards.length} shards, and this view lists only their counters and holds.{" "}
+      <a href="#/limits/">See the limits of the whole cluster</a>
+    </p>
   );
 }
 
@@ -95,7 +108,7 @@ function scarceRow({ database, key, value, left, end }: ScarceCounter): JSX.Elem
       <td class="number">{integer(value)}</td>
       <td class={isEmpty ? "number empty" : "number"}>
         {isEmpty ? "none" : integer(left)}
-        {end === "maximum" && <span class="note"> to its maximum</span>}
+        {end === "maximum" && <span class="note aside"> to its maximum</span>}
       </td>
     </tr>
   );
@@ -180,14 +193,33 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
   const mayDrain = isAdmin && cluster.nodes.length > 1;
   const { nodes, name: own, engine, version, keys } = cluster;
   return (
-    <Section title="Nodes" note={`${integer(String(keys))} keys, engine ${engine}, version ${version}`}>
-      <table class="nodes">
+    <Section title="Nodes" isWide note={`${integer(String(keys))} keys, engine ${engine}, version ${version}`}>
+      <table class="stacked">
         <Headings
-          columns={["Node", "State", { number: "Commands/s" }, { number: "Behind" }, ...(mayDrain ? [null] : [])]}
+          columns={[
+            "Node",
+            "State",
+            { number: "Commands/s" },
+            { number: "Behind" },
+            { number: "Memory" },
+            { number: "Disk left" },
+            ...(mayDrain ? [null] : []),
+          ]}
         />
         <tbody>
           {nodes.map(
-            ({ name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag, problem }) => (
+            ({
+              name,
+              isReachable,
+              isReady,
+              isLeader,
+              membership,
+              isDrained,
+              commandsPerSecond,
+              lag,
+              problem,
+              usage,
+            }) => (
               <tr key={name}>
                 <th scope="row">
                   {name}
@@ -203,12 +235,20 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
                         : membershipText[membership]}
                   {isDrained && ", drained"}
                 </td>
-                <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>
+                <td class="number" data-name="commands/s">
+                  {integer(String(Math.round(commandsPerSecond)))}
+                </td>
                 <td class="number" data-name="behind">
                   {lag === null ? "–" : integer(String(lag))}
                 </td>
+                <td class="number" data-name="memory">
+                  {usage && `${size(usage.memoryMebibytes)} of ${size(usage.memoryMebibytesMax)}`}
+                </td>
+                <td class="number" data-name="disk left">
+                  {usage?.diskRoomMebibytes !== undefined && size(usage.diskRoomMebibytes)}
+                </td>
                 {mayDrain && (
-                  <td class="number deed">
+                  <td class="number">
                     <DrainNode name={name} isDrained={isDrained} />
                   </td>
                 )}
@@ -222,39 +262,66 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
   );
 }
 
-function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
-  const moment = (ms: number | null): string =>
-    ms === null ? "none" : new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" });
+function Capacity({ cluster: { capacity } }: { readonly cluster: ClusterSection }): JSX.Element {
   return (
-    <Section title="Backup" isWide note={backup.state === "read" ? "as read from the archive" : undefined}>
-      {backup.state === "read" ? (
-        <table>
+    <Section title="Memory and disk" note="of this node; at 100 % it refuses new keys">
+      <table class="stacked">
+        <tbody>
+          {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (
+            <tr key={resource}>
+              <th scope="row">{resource === "disk" ? "Disk" : "Memory"}</th>
+              <td>
+                {size(usedBytes / 1024 ** 2)} of {size(limitBytes / 1024 ** 2)}
+                {fullInSeconds !== null && fullInSeconds > 0 && (
+                  <span class="note"> full in {duration(fullInSeconds * 1_000)}</span>
+                )}
+              </td>
+              <td class="number whole">
+                <Meter share={usedBytes / limitBytes} />
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Section>
+  );
+}
+
+function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
+  const time = (ms: number | null): string => (ms === null ? "none" : moment(ms));
+  return (
+    <Section title="Backup" note={backup.state === "read" ? "as read from the archive" : undefined}>
+      {backup.state === "read" && (
+        <table class="stacked">
           <tbody>
             <tr>
               <th scope="row">Restorable until</th>
-              <td class={backup.isBehind ? "number empty" : "number"}>{moment(backup.restorableUntilMs)}</td>
+              <td class={backup.isBehind ? "number empty" : "number"}>{time(backup.restorableUntilMs)}</td>
             </tr>
             <tr>
               <th scope="row">Last backup</th>
-              <td class="number">{moment(backup.lastBackupMs)}</td>
+              <td class="number">{time(backup.lastBackupMs)}</td>
             </tr>
           </tbody>
         </table>
-      ) : (
+      )}
+      {backup.state === "read" && backup.problem !== null && <p class="empty key">{backup.problem}</p>}
+      {backup.state === "unknown" && <p class="note">This node has not read the archive.</p>}
+      {backup.state === "off" && (
         <p class="note">There is no archive. If all disks are lost, only backups that you have made can be restored.</p>
       )}
     </Section>
   );
 }
 
-const membershipText = { voter: "follower", learner: "learner", none: "joining" } as const;
+const membershipText = { voter: "voter", learner: "learner", none: "joining" } as const;
 const shardsShown = 12;
 
 function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): JSX.Element {
   const busiestFirst = shards.toSorted((left, right) => right.commandsPerSecond - left.commandsPerSecond);
   const more = shards.length - shardsShown;
   return (
-    <Section title="Shards" note={more > 0 ? `the busiest ${shardsShown} of ${shards.length}` : undefined}>
+    <Section title="Shards" isWide note={more > 0 ? `the busiest ${shardsShown} of ${shards.length}` : undefined}>
       <table>
         <Headings columns={["Shard", "Leader", "In progress", { number: "Commands/s" }]} />
         <tbody>

@@ -28,6 +28,14 @@ export interface ClusterSection {
   readonly respPort: number;
   /** The address on which the node listens for Redis clients; 0.0.0.0 or :: for all addresses. */
   readonly respHost: string;
+  /** The memory and the disk of the node that answers. At the limit, it refuses new keys. */
+  readonly capacity: readonly {
+    readonly resource: "memory" | "disk";
+    readonly usedBytes: number;
+    readonly limitBytes: number;
+    /** At the growth of the last hour. Null without growth. */
+    readonly fullInSeconds: number | null;
+  }[];
   readonly nodes: readonly NodeRow[];
   readonly shards: readonly ShardRow[];
 }
@@ -44,7 +52,16 @@ export type BackupSection =
       readonly restorableUntilMs: number | null;
       readonly lastBackupMs: number | null;
       readonly isBehind: boolean;
+      /** What is missing in the archive, or why it could not be read. */
+      readonly problem: string | null;
     };
+
+interface NodeUsage {
+  readonly memoryMebibytes: number;
+  readonly memoryMebibytesMax: number;
+  /** What the disk takes before new keys are refused. */
+  readonly diskRoomMebibytes?: number | undefined;
+}
 
 export interface NodeRow {
   readonly name: string;
@@ -59,6 +76,7 @@ export interface NodeRow {
   /** The number of log positions by which the node is behind the newest commit. */
   readonly lag: number | null;
   readonly problem: string | null;
+  readonly usage?: NodeUsage | undefined;
   readonly http: { readonly host: string; readonly port: number } | null;
 }
 

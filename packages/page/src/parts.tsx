@@ -1,7 +1,7 @@
 /** Small parts that several views use. */
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
-import { counterLink } from "./format.ts";
+import { counterLink, type PrefixPlace, prefixLink } from "./format.ts";
 import { visibleText } from "./visible-text.ts";
 
 export function Section({
@@ -93,5 +93,47 @@ export function ReadAgain(props: {
     <button type="button" class="action" aria-label={`Read again: ${what}`} disabled={isReading} onClick={onClick}>
       Read again
     </button>
+  );
+}
+
+export function Figure({
+  name,
+  children,
+}: {
+  readonly name: string;
+  readonly children: ComponentChildren;
+}): JSX.Element {
+  return (
+    <div>
+      <dt>{name}</dt>
+      <dd>{children}</dd>
+    </div>
+  );
+}
+
+/** The share of a limit, as a bar and in percent. It says 100 % only once the limit is reached. */
+export function Meter({ share }: { readonly share: number }): JSX.Element {
+  const percent = Math.min(Math.round(share * 100), share < 1 ? 99 : Infinity);
+  return (
+    <span class={`meter${share >= 1 ? " bad" : share >= 0.9 ? " warning" : ""}`}>
+      <span class="track">
+        <span style={{ width: `${Math.max(0, Math.min(100, percent))}%` }} />
+      </span>
+      <span>{percent} %</span>
+    </span>
+  );
+}
+
+/** Links to all prefixes of `place.prefix` that end in a colon. */
+export function Breadcrumbs({ place }: { readonly place: PrefixPlace }): JSX.Element {
+  return (
+    <nav class="breadcrumbs" aria-label="Shorter prefixes">
+      <a href={prefixLink({ ...place, prefix: "" })}>All keys</a>
+      {Array.from(place.prefix.matchAll(/[^:]*:/gy), ({ 0: part, index }) => (
+        <a key={index} href={prefixLink({ ...place, prefix: place.prefix.slice(0, index + part.length) })}>
+          <Name text={part} />
+        </a>
+      ))}
+    </nav>
   );
 }

@@ -75,6 +75,25 @@ test("the time of a write is the mean of all writes, not of seconds; without wri
   expect(commits).toEqual([28 / 11, null]);
 });
 
+test("p50 and p99 are those of all writes of a step, and errors are counted per second", async () => {
+  const [writeTimes, clock] = [new WriteTimes(), clockAt(beginMs)];
+  const errorCount = (): number => (3 * (clock.ms - beginMs)) / 1_000;
+  const day = new Day({ handler: await memoryReplica(), watched: () => undefined, writeTimes, errorCount, clock });
+  for (const [commands, committedMs] of [
+    [980, 2],
+    [15, 80],
+    [5, 900],
+  ] as const) {
+    writeTimes.committed({ openedMs: 0, submittedMs: 1, committedMs }, commands);
+    run(day, clock, 1);
+  }
+  run(day, clock, 20);
+  const [busy, idle] = day.load.points.map((point) => point.slice(6));
+  expect(Math.abs(Number(busy?.[1]) / 2 - 1)).toBeLessThan(0.25);
+  expect(Math.abs(Number(busy?.[2]) / 80 - 1)).toBeLessThan(0.25);
+  expect(idle).toEqual([3, null, null]);
+});
+
 test("the chart of a busy counter begins before somebody looks for it", async () => {
   const replica = await memoryReplica();
   const key = keyOf("mug");

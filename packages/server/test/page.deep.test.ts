@@ -86,7 +86,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
 
   await page.getByRole("heading", { name: "stock:shirt" }).waitFor();
   const figures = page.locator(".figures");
-  expect(await figures.innerText()).toMatch(/Value\s+5\s+Available\s+0\s+Held\s+5/);
+  expect(await figures.innerText()).toMatch(/Value\s+5\s+Held\s+5\s+Left\s+0/);
   await row(page, "Bounds and rules", "Minimum").getByText("rule for stock:").waitFor();
   await page.getByRole("button", { name: "Release cart:1" }).click();
   const dialog = page.getByRole("dialog");
@@ -98,7 +98,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   expect(await ask("Q.AVAILABLE", "stock:shirt")).toBe(4);
   // The row goes, and its button with it; what came of it stays until the reader closes it, and the keyboard goes on
   // near there.
-  await until(async () => /Available\s+4\s/.test(await figures.innerText()), timeoutMs);
+  await until(async () => /Left\s+4\b/.test(await figures.innerText()), timeoutMs);
   await row(page, "Holds", "cart:1").waitFor({ state: "detached" });
   expect(await dialog.getByRole("status").innerText()).toBe("One counter has its amount back.");
   await dialog.getByRole("button", { name: "Close" }).click();
@@ -222,6 +222,89 @@ test("a wrong token is refused, a reader can change nothing, and another user se
   await other.getByLabel("Token").waitFor();
 });
 
+/** The page and its sections, if they are wider than their room. */
+const tooWide = `[document.documentElement, ...document.querySelectorAll("section")]
+  .filter((element) => element.scrollWidth > element.clientWidth)
+  .map((element) => element.ariaLabel ?? "page")`;
+
+test("on a phone, a user with prefixes finds the customer near its limit, with billing day, grants, holds and rules", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  for (const command of [
+    "Q.RULE SET quota: MAX 10 EVERY year ZONE Europe/Berlin",
+    "Q.RULE SET quota:{acme} EXACT MAX 900 FROM 2026-01-17",
+    "Q.RULE SET secret: MAX 5",
+    "MSET quota:{acme} 700 quota:{tiny} 5 secret:{acme} 5",
+    `Q.GRANT credit:{acme} payment-7 500 EXPIRES ${Date.now() + 3_600_000}`,
+    "Q.HOLD job:3f2b8c1e7a544d09b6e291c0d5a7e4833f2b8c1e7a544d09 600000 ADD quota:{acme} 110 ADD credit:{acme} -110",
+  ]) {
+    await admin(...command.split(" "));
+  }
+  const token = await server.add("customer-support-team", { read: ["credit:", "job:"], rules: ["quota:"] });
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/`);
+  await page.setViewportSize({ width: 390, height: 800 });
+  await page.getByLabel("Token").fill(token);
+  await page.keyboard.press("Enter");
+  const open = (name: string): Promise<void> => page.getByRole("link", { name, exact: true }).first().click();
+  const see = async (section: string, name: string, text: RegExp): Promise<void> => {
+    expect(await row(page, section, name).innerText()).toMatch(text);
+    expect(await page.evaluate(tooWide)).toEqual([]);
+    expect(await page.locator("main").innerText()).not.toContain("secret");
+  };
+  await see("Memory and disk", "Disk", /iB of .*iB/);
+  await open("Keys");
+  await see("Prefixes", "quota:", /\s2\s+705\s+110\s+95$/);
+  await open("quota:");
+  await see("Keys", "tiny", /50 %/);
+  await open("Limits");
+  await see("Near the limit", "acme", /90 %/);
+  await page.getByRole("region", { name: "Near the limit" }).getByRole("link").first().click();
+  await see("Bounds and rules", "Billing day", /2026-01-17/);
+  await see("Bounds and rules", "Resets every", /year \(Europe\/Berlin\)/);
+  await see("Holds", "job:", /110/);
+  expect(await page.locator(".figures").innerText()).toMatch(/Used\s+700\s+Held\s+110\s+Left\s+90\s+Limit\s+900/);
+  await see("Same hash tag", "credit:", /500\s+110/);
+  await open("credit:{acme}");
+  await see("Grants", "payment-7", /500[^]*in \d+ min/);
+  await open("Rules");
+  await see("Rules for prefixes", "quota:", /Maximum 10/);
+  await see("Rules for single keys", "acme", /Maximum 900/);
+  await page.getByRole("textbox", { name: "Prefix" }).fill("quota:{t");
+  await page.keyboard.press("Enter");
+  await page.getByRole("region", { name: "Rules for single keys" }).getByText("None.").waitFor();
+  await see("Rules for prefixes", "quota:", /Maximum 10/);
+});
+
+test("a node that lacks shards counts the seats of the whole cluster, in several requests", async () => {
+  const extraArguments = ["--shards", "4", "--replicas", "1"];
+  const spread = await LocalCluster.start({
+    directory: temporaryDirectory(),
+    nodes: 3,
+    startTimeoutMs: timeoutMs,
+    extraArguments,
+  });
+  afterTest(() => spread.killNow());
+  const { respPort, httpUrl } = (spread.nodes[2] as LocalNode).server;
+  const page = await visit(httpUrl);
+  await page.getByText(/This node has \d of 4 shards/).waitFor();
+  await row(page, "Nodes", "n1")
+    .getByText(/MiB of/)
+    .waitFor();
+  await RawConnection.askOnce(respPort, "Q.RULE", "SET", "seat:", "MIN", "0", "MAX", "1");
+  for (let show = 0; show < 300; show++) {
+    const seats = Array.from({ length: 400 }, (_, seat) => [`seat:{${show}}:${seat}`, seat < 3 ? "0" : "1"]);
+    await RawConnection.askOnce(respPort, "MSET", ...seats.flat());
+  }
+  const laterPart = page.waitForRequest(/summary.*cursor/);
+  await page.goto(`${httpUrl}/#/keys/seat:`);
+  await laterPart;
+  await page.getByText("Counted on all shards").waitFor();
+  expect(await page.locator(".figures").innerText()).toMatch(
+    /Keys\s+120\s000\s[^]*Left\s+119\s100\s+With nothing left\s+900/,
+  );
+  expect(await row(page, "Prefixes", "seat:{0}:").innerText()).toMatch(/400\s+397\s+397/);
+});
+
 test("a dead node: the others say which command repairs it, and its own page leads to them", async () => {
   const [watching, dying] = [await visit(nodeAt(0).server.httpUrl), await visit(nodeAt(2).server.httpUrl)];
   for (const page of [watching, dying]) await page.getByRole("heading", { name: "all 3 nodes are ready" }).waitFor();
@@ -249,6 +332,7 @@ test("an admin switches the engine and drains a node; the events are listed, and
   await dialog.getByRole("button", { name: "Close" }).click();
   await page.getByRole("list", { name: "Events" }).getByText("the log moved from raft to multi-paxos").waitFor();
   await page.getByRole("img", { name: /Chart; last: commands \d/ }).waitFor();
+  await page.getByRole("img", { name: /Chart; last: p50 .*, p99 / }).waitFor();
 
   await page.getByRole("button", { name: "Drain n3" }).click();
   expect(await dialog.locator("code").innerText()).toBe(`quipu cluster drain n3 --endpoint ${endpoint}`);

@@ -63,6 +63,15 @@ test.each<[what: string, value: number, bounds: readonly [number, number], rule:
   expect(shown([...search.scarce, ...search.empty])).toEqual([`a ${left}`]);
 });
 
+test("free seats do not hide a stock that runs out", () => {
+  const bench = new Bench();
+  for (const operation of [set("seat", 1), bound("seat", 0, 1), set("mug", 3), bound("mug", 0, 50)])
+    bench.run(operation);
+  const search = new LeastLeftSearch(3);
+  bench.machine.search(search);
+  expect(shown(search.scarce)).toEqual(["mug 3 minimum", "seat 1 minimum"]);
+});
+
 test("counters that the reader may not see take no place from others", () => {
   const bench = new Bench();
   for (const [index, key] of ["secret:1", "secret:2", "own"].entries()) {

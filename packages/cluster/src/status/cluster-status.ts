@@ -109,10 +109,17 @@ function nodeStatus(
     roundTripMs: link?.roundTripMs ?? null,
     resp: report?.resp ?? null,
     http: report?.http ?? null,
+    ...usageOf(report),
     ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
     ...(report?.failing === undefined ? {} : { failingControllers: report.failing }),
     problem: isOwn ? null : (link?.problem ?? null),
   };
+}
+
+function usageOf(report: NodeReport | undefined): Pick<ClusterPeerStatus, "usage"> {
+  if (report?.work === undefined) return {};
+  const { memoryMebibytes, memoryMebibytesMax, diskRoomMebibytes } = report.work;
+  return { usage: { memoryMebibytes, memoryMebibytesMax, diskRoomMebibytes } };
 }
 
 function numberOf({ node }: ClusterStatusParts): number {

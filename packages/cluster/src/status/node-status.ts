@@ -1,7 +1,7 @@
 /** The status of a node, as used by /v1/cluster, /metrics and `quipu status`. */
 import type { ControllerStatus } from "@quipu/shard";
 import type { Capacity } from "../controllers/capacity-watch.ts";
-import type { StoppedReplica } from "../peers/node-report.ts";
+import type { StoppedReplica, WorkReport } from "../peers/node-report.ts";
 
 export interface ListenAddress {
   readonly host: string;
@@ -54,6 +54,8 @@ export interface ClusterPeerStatus {
   readonly roundTripMs: number | null;
   readonly resp: ListenAddress | null;
   readonly http: ListenAddress | null;
+  /** The memory and disk of the node. Absent unless it is reachable and serves. */
+  readonly usage?: Pick<WorkReport, "memoryMebibytes" | "memoryMebibytesMax" | "diskRoomMebibytes">;
   /** The reason why the node is unreachable or was refused. */
   readonly problem: string | null;
   /** The names of the settings in which the node differs from the cluster. Absent if there are none. */

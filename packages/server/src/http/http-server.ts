@@ -21,6 +21,7 @@ import { registerPage } from "./page.ts";
 import { addRoutes, type RouteServices } from "./route.ts";
 import { ruleRoutes } from "./rules.ts";
 import { registerStatus } from "./status.ts";
+import { summaryRoute } from "./summary.ts";
 import { beginTrace, endTrace } from "./traces.ts";
 import { transactionRoutes } from "./transactions.ts";
 import { registerUpstash } from "./upstash.ts";
@@ -60,7 +61,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
     options.metrics.observeRequest(request.method, route, reply.statusCode, reply.elapsedTime, codeOf(reply));
     done();
   });
-  addRoutes(application, options, "counters", counterRoutes);
+  addRoutes(application, options, "counters", [...counterRoutes, summaryRoute()]);
   addRoutes(application, options, "holds", holdRoutes);
   addRoutes(application, options, "locks", lockRoutes);
   addRoutes(application, options, "transactions", transactionRoutes);
@@ -83,6 +84,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
       transactions,
       clock,
       writeTimes,
+      errorCount: () => metrics.errorCount,
       history,
     });
     registerOverview(application, { overviews, users, clock });

@@ -110,7 +110,7 @@ export function dayRoute(day: Day): Route {
     querystring: z.strictObject({ after }),
     reply: z.object({
       points: points(
-        "commands per second of the cluster, and means of a write on this node in ms: queue, commit, apply, reply (null: nothing was written)",
+        "commands per second of the cluster; of this node: means of a write in ms (queue, commit, apply, reply), refusals and other errors per second, p50 and p99 until a write is durable in ms (null: nothing was written)",
       ),
     }),
     handle: ({ query }) => ({ points: later(day.load.points, query.after) }),

@@ -38,6 +38,7 @@ export const commandPath: readonly string[] = ["/:command(^[A-Za-z._]+$)", "/:co
 const routesOfAllUsers: ReadonlySet<string> = new Set([
   "POST /v1/transactions",
   "GET /v1/rules",
+  "GET /v1/summary",
   "GET /v1/cluster",
   "GET /v1/events",
   "GET /v1/overview",

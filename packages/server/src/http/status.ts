@@ -94,6 +94,13 @@ const clusterSchema = z
         appliedPosition: position.nullable(),
         lag: count.nullable().describe("Log positions behind the latest commit that this node knows"),
         labels: z.array(z.string()).readonly().exactOptional().describe("Each key=value"),
+        usage: z
+          .object({
+            memoryMebibytes: count,
+            memoryMebibytesMax: count,
+            diskRoomMebibytes: count.optional().describe("What its disk takes before new keys are refused"),
+          })
+          .exactOptional(),
         failingControllers: z
           .array(z.string())
           .readonly()

@@ -313,7 +313,10 @@ const webhook: Families = [
   ),
 ];
 
-function errorsOf({ clients, httpErrors }: Figures): readonly { protocol: string; reason: string; count: number }[] {
+export function errorsOf({
+  clients,
+  httpErrors,
+}: Figures): readonly { protocol: string; reason: string; count: number }[] {
   const resp = clients?.resp.map(({ statistics }) => ["resp", statistics.errorsByReason] as const) ?? [];
   return [...resp, ["http", httpErrors] as const].flatMap(([protocol, errors]) =>
     [...errors].map(([reason, count]) => ({ protocol, reason, count })),

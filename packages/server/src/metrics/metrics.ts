@@ -5,7 +5,7 @@ import type { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
 import { WriteTimes } from "@quipu/shard";
 import { collectDefaultMetrics, Counter, Histogram, Registry } from "prom-client";
 import { registerFamily, registerHistograms } from "./families.ts";
-import { type ClientFigures, type Figures, metricTable, recordedMetrics } from "./metric-table.ts";
+import { type ClientFigures, errorsOf, type Figures, metricTable, recordedMetrics } from "./metric-table.ts";
 
 /** The buckets range from the fdatasync of a fast NVMe disk to that of a failing one. */
 const syncMsBuckets = [0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 25, 100, 500, 2_000];
@@ -46,6 +46,11 @@ export class Metrics {
 
   get contentType(): string {
     return this.#registry.contentType;
+  }
+
+  /** The number of errors that clients got, as in `quipu_errors_total`. */
+  get errorCount(): number {
+    return errorsOf({ ...this.figures, clients: this.#clients?.() }).reduce((sum, { count }) => sum + count, 0);
   }
 
   async text(): Promise<string> {

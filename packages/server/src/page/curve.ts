@@ -6,6 +6,9 @@ export type Point = readonly [atMs: number, ...figures: readonly (number | null)
 /** A sum and the number of measurements in it, such as the total duration of some writes and their count. */
 export type Sample = readonly [sum: number, count: number];
 
+/** Computes the figures of a point from the means of its samples. */
+export type FiguresOf = (means: readonly (number | null)[]) => readonly (number | null)[];
+
 export const fineStepMs = 10_000;
 const steps = [
   { stepMs: fineStepMs, pointsMax: 180 },
@@ -16,12 +19,14 @@ const steps = [
 class Steps {
   readonly #stepMs: number;
   readonly #pointsMax: number;
+  readonly #figuresOf: FiguresOf;
   readonly points: Point[] = [];
   /** The sums of the current step. Undefined until it has a sample. */
   #sums: readonly Sample[] | undefined;
   #endMs = 0;
 
-  constructor({ stepMs, pointsMax }: (typeof steps)[number]) {
+  constructor({ stepMs, pointsMax }: (typeof steps)[number], figuresOf: FiguresOf) {
+    this.#figuresOf = figuresOf;
     this.#stepMs = stepMs;
     this.#pointsMax = pointsMax;
   }
@@ -30,7 +35,8 @@ class Steps {
   add(atMs: number, samples: readonly Sample[]): boolean {
     const isComplete = atMs >= this.#endMs && this.#sums !== undefined;
     if (isComplete) {
-      this.points.push([this.#endMs, ...(this.#sums ?? []).map(([sum, count]) => (count === 0 ? null : sum / count))]);
+      const means = (this.#sums ?? []).map(([sum, count]) => (count === 0 ? null : sum / count));
+      this.points.push([this.#endMs, ...this.#figuresOf(means)]);
       if (this.points.length > this.#pointsMax) this.points.shift();
     }
     if (atMs >= this.#endMs) {
@@ -47,8 +53,13 @@ class Steps {
 }
 
 export class Curve {
-  readonly #fine = new Steps(steps[0]);
-  readonly #coarse = new Steps(steps[1]);
+  readonly #fine: Steps;
+  readonly #coarse: Steps;
+
+  constructor(figuresOf: FiguresOf = (means) => means) {
+    this.#fine = new Steps(steps[0], figuresOf);
+    this.#coarse = new Steps(steps[1], figuresOf);
+  }
 
   /** Adds samples, and returns true if {@link Curve.points} has a new point. `atMs` must never decrease. */
   add(atMs: number, samples: readonly Sample[]): boolean {

@@ -15,17 +15,23 @@ const stages = ["queue", "commit", "apply", "reply"] as const;
 
 export interface DayOptions extends FollowedCountersOptions {
   readonly writeTimes: WriteTimes | undefined;
+  /** Returns the number of errors that the clients of this node have got. */
+  readonly errorCount?: () => number;
 }
 
 export class Day {
   readonly #options: DayOptions;
-  /** The cluster's commands per second, followed by the mean ms of a write in each stage. */
-  readonly load: Curve = new Curve();
+  /** The cluster's commands per second, the mean ms of a write in each stage, errors per second, and p50 and p99 in ms. */
+  readonly load: Curve = new Curve((means) => {
+    const boundsMs = this.#options.writeTimes?.untilDurable.boundsMs ?? [];
+    const shares = means.slice(stages.length + 2);
+    return [...means.slice(0, stages.length + 2), ...[0.5, 0.99].map((share) => percentileMs(boundsMs, shares, share))];
+  });
   readonly counters: FollowedCounters;
   #events: readonly ClusterEvent[] = [];
   #status: NodeStatus | undefined;
-  /** The total duration and count of each stage since the node started. */
-  #stageSums: readonly Sample[] = [];
+  /** The sums since the node started, as of the last sample. */
+  #totals: readonly Sample[] = [];
 
   constructor(options: DayOptions) {
     this.#options = options;
@@ -45,24 +51,37 @@ export class Day {
     }
     this.#status = status;
     const commands = (status.cluster?.shards ?? []).reduce((sum, { commandsPerSecond }) => sum + commandsPerSecond, 0);
-    this.load.add(atMs, [[commands, 1], ...this.#stageMs()]);
+    this.load.add(atMs, [[commands, 1], ...this.#sinceLast()]);
     run(this.counters.sample(atMs));
   }
 
-  /** Returns the total duration and count of each stage since the last call. */
-  #stageMs(): readonly Sample[] {
-    const { writeTimes } = this.#options;
-    if (writeTimes === undefined) return stages.map(() => [0, 0]);
-    const before = this.#stageSums;
-    this.#stageSums = stages.map((stage) => {
-      const histogram = writeTimes.stages[stage];
-      return [histogram.sumMs, histogram.cumulative().at(-1) ?? 0] as const;
-    });
-    return this.#stageSums.map(([sumMs, count], index) => {
-      const [earlierMs, earlier] = before[index] ?? [0, 0];
-      return [sumMs - earlierMs, count - earlier];
+  /** Returns the samples since the last call: of each stage, of errors, and of the writes up to each bucket's bound. */
+  #sinceLast(): readonly Sample[] {
+    const { writeTimes, errorCount, clock } = this.#options;
+    const before = this.#totals;
+    const buckets = writeTimes?.untilDurable.cumulative() ?? [];
+    this.#totals = [
+      ...stages.map((stage): Sample => {
+        const histogram = writeTimes?.stages[stage];
+        return [histogram?.sumMs ?? 0, histogram?.cumulative().at(-1) ?? 0];
+      }),
+      [errorCount?.() ?? 0, clock.monotonicMs() / 1_000],
+      ...buckets.map((count): Sample => [count, buckets.at(-1) ?? 0]),
+    ];
+    return this.#totals.map(([sum, count], index) => {
+      const [earlierSum, earlierCount] = before[index] ?? [0, 0];
+      // CONFIG RESETSTAT sets the errors back.
+      return [Math.max(0, sum - earlierSum), count - earlierCount];
     });
   }
+}
+
+/** Interpolates a percentile from the shares of the durations up to each bound. Returns null if there were none. */
+function percentileMs(boundsMs: readonly number[], shares: readonly (number | null)[], wanted: number): number | null {
+  const at = shares.findIndex((share) => share !== null && share >= wanted);
+  if (at < 0) return null;
+  const [lowMs, below] = [boundsMs[at - 1] ?? 0, shares[at - 1] ?? 0];
+  return lowMs + (((boundsMs[at] ?? lowMs) - lowMs) * (wanted - below)) / ((shares[at] ?? 1) - below);
 }
 
 // Describes the differences between two statuses of a cluster as events: a leader has changed, a node is gone, a shard

@@ -249,24 +249,46 @@ function backupSection(status: NodeStatus): BackupSection {
       state: status.settings?.values["archive"] === undefined && status.follows === undefined ? "off" : "unknown",
     };
   if (archive.readAgoMs === null) return { state: "unknown" };
-  const { restorableUntilMs, lastBackupMs } = archive;
-  return { state: "read", restorableUntilMs, lastBackupMs, isBehind: isArchiveBehind(status) };
+  const { restorableUntilMs, lastBackupMs, problem } = archive;
+  return { state: "read", restorableUntilMs, lastBackupMs, problem, isBehind: isArchiveBehind(status) };
 }
 
-function clusterSection({ version, engine, cluster, node, shards, endpoints }: NodeStatus): ClusterSection {
+function clusterSection({
+  version,
+  engine,
+  cluster,
+  node,
+  shards,
+  endpoints,
+  capacity = [],
+}: NodeStatus): ClusterSection {
   const draining = new Set(cluster?.planning.draining);
   return {
     name: cluster?.name ?? `node ${node}`,
     version,
     engine,
     keys: shards.reduce((sum, { keys }) => sum + keys, 0),
+    capacity,
     respPort: endpoints.resp.port,
     respHost: endpoints.resp.host,
-    nodes: (cluster?.nodes ?? []).map(({ name, isLeader, isReachable, isReady, membership, lag, problem, http }) => {
+    nodes: (cluster?.nodes ?? []).map((peer) => {
+      const { name, isLeader, isReachable, isReady, membership, lag, problem, http, usage } = peer;
       const isDrained = draining.has(name);
       const led = (cluster?.shards ?? []).filter(({ leader }) => leader === name);
       const commandsPerSecond = led.reduce((sum, shard) => sum + shard.commandsPerSecond, 0);
-      return { name, isLeader, isReachable, isReady, membership, isDrained, commandsPerSecond, lag, problem, http };
+      return {
+        name,
+        isLeader,
+        isReachable,
+        isReady,
+        membership,
+        isDrained,
+        commandsPerSecond,
+        lag,
+        problem,
+        http,
+        usage,
+      };
     }),
     shards: (cluster?.shards ?? []).map(
       ({ shard, leader, replicas, commandsPerSecond, move, split, mergesInto, disputed }) => {

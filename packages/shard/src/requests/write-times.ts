@@ -24,7 +24,12 @@ export interface RecordTimes {
  */
 const sampleIntervalMs = 10;
 
+/** From 0.05 ms to 13 s. Each bound is a quarter above the last, which limits the error of a percentile. */
+const fineBoundsMs = Array.from({ length: 57 }, (_, index) => 0.05 * 1.25 ** index);
+
 export class WriteTimes {
+  /** The time from received to durable. Percentiles of the stages cannot be added up. */
+  readonly untilDurable: DurationHistogram = new DurationHistogram(fineBoundsMs);
   readonly stages: Readonly<Record<WriteStage, DurationHistogram>> = {
     queue: new DurationHistogram(),
     commit: new DurationHistogram(),
@@ -38,6 +43,7 @@ export class WriteTimes {
    */
   committed({ openedMs, submittedMs, committedMs }: RecordTimes, commands: number): boolean {
     if (commands === 0) return false;
+    this.untilDurable.observe(committedMs - openedMs, commands);
     this.stages.queue.observe(submittedMs - openedMs, commands);
     this.stages.commit.observe(committedMs - submittedMs, commands);
     if (committedMs - this.#sampledMs < sampleIntervalMs) return false;

@@ -248,6 +248,8 @@ function nearest(outcomes: readonly OutcomeValue[], chosenSlot: number): Outcome
     });
 }
 
-function slotOf(key: OutcomeValue): number {
-  return key.type === "bytes" ? keySlot(key.value) : 0;
+/** Returns the slot of a key, or of a row that begins with one. */
+function slotOf(item: OutcomeValue): number {
+  const key = item.type === "array" ? item.items[0] : item;
+  return key?.type === "bytes" ? keySlot(key.value) : 0;
 }

@@ -77,3 +77,9 @@ function exactSum(first: number | bigint, second: number | bigint, third: number
 export function amountReserved({ down, up }: Balance, end: BoundEnd): Int64 {
   return exactSum(end === minimumEnd ? -down : up, 0, 0);
 }
+
+/** True for a stock of which nothing is taken or held, such as a free seat. It is not running out, however small it is. */
+export function isFull(balance: Balance): boolean {
+  const { value, maximum, down } = balance;
+  return maximum !== null && value >= maximum && down >= 0 && usedEnd(balance) === minimumEnd;
+}

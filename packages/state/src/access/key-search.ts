@@ -1,11 +1,14 @@
 /**
  * Finds keys of a database for SCAN, KEYS and RANDOMKEY. The results do not depend on the order or layout of tables.
  */
-import { bytes, itemBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { resultItems } from "@quipu/core";
+import { maximumEnd } from "@quipu/tables/common/counter-entry";
+import { array, bytes, integer, itemBytes, nil, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
 import { listKeysMax, positionEnd, type SlotLists } from "@quipu/tables/storage/slot-lists";
 import { globMatches } from "../common/glob.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
+import { amountLeft, amountReserved, balanceOf, isFull, usedEnd } from "./amount-left.ts";
 import { isOverdue } from "./overdue.ts";
 
 /**
@@ -74,6 +77,28 @@ export class Search {
     const copy = (id: number): Uint8Array => counters.key(id);
     for (const ids of this.#matching) for (const key of sortBytes(ids.map(copy))) found.push(bytes(key));
     return found;
+  }
+
+  /** Like {@link found}, but with a `listedBalance` for each key. */
+  balances(database: number): readonly OutcomeValue[] {
+    return this.found().map((key) => {
+      const { counters } = this.#state;
+      const id = key.type === "bytes" ? counters.find(database, key.value) : -1;
+      if (id < 0 || counters.fields.isHash(id) || !counters.isInteger(id)) return array([key]);
+      const balance = balanceOf(this.#state, id);
+      const { value, minimum, maximum } = balance;
+      const end = usedEnd(balance);
+      return array(
+        resultItems("listedBalance", {
+          key,
+          value: integer(value),
+          left: minimum === null && maximum === null ? nil : integer(amountLeft(balance, end)),
+          held: integer(amountReserved(balance, end)),
+          limit: maximum !== null && end === maximumEnd ? integer(maximum) : nil,
+          isFull: isFull(balance) ? one : zero,
+        }),
+      );
+    });
   }
 
   /**

@@ -73,12 +73,15 @@ export interface Scan {
   readonly cursor: number;
   readonly count: number;
   readonly pattern: Uint8Array | null;
-  /** If set, lists only hashes, only counters and strings, or the keys that have rules, whether they exist or not. */
-  readonly of?: "hash" | "string" | "rule";
+  /**
+   * If set, lists only hashes, only counters and strings, or the keys that have rules, whether they exist or not.
+   * `balance` lists every key as a `listedBalance`; only nodes ask for that.
+   */
+  readonly of?: "hash" | "string" | "rule" | "balance";
 }
 
 /** The values of `of`, by their tag in the encoding. 0 means all types. */
-const types: readonly Scan["of"][] = [undefined, "hash", "string", "rule"];
+const types: readonly Scan["of"][] = [undefined, "hash", "string", "rule", "balance"];
 
 /**
  * Total size of keys after which a SCAN stops, whatever its COUNT, so that long keys do not make its reply too long.
@@ -132,7 +135,7 @@ function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue
   if (lists === undefined) return array([integer(0), array([])]);
   const count = Math.max(1, operation.count);
   const pageBytes = Math.min(bytesMax, pageBytesMax);
-  const search = new Search(state, pattern, bytesMax, of === "rule" ? undefined : of);
+  const search = new Search(state, pattern, bytesMax, of === "hash" || of === "string" ? of : undefined);
   let slot = slotOfCursor(cursor);
   let position = positionOfCursor(cursor);
   while (slot < slotCount && search.keys < count) {
@@ -151,7 +154,8 @@ function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue
     position = 0;
   }
   const next = scanCursor(slot, position);
-  return array([integer(slot === slotCount ? 0 : next), array(search.found())]);
+  const found = of === "balance" ? search.balances(database) : search.found();
+  return array([integer(slot === slotCount ? 0 : next), array(found)]);
 }
 
 export interface RandomKey {

@@ -7,12 +7,14 @@ import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { State } from "@quipu/tables/state";
-import { amountLeft, balanceOf, usedEnd } from "../access/amount-left.ts";
+import { amountLeft, balanceOf, isFull, usedEnd } from "../access/amount-left.ts";
+import { isOverdue } from "../access/overdue.ts";
 
 export interface LeftOfCounter extends KeyName {
   readonly left: Int64;
   readonly value: Int64;
   readonly end: "minimum" | "maximum";
+  readonly isFull: boolean;
   /** The record that changed it last. */
   readonly lsn: number;
 }
@@ -21,7 +23,7 @@ export interface LeftOfCounter extends KeyName {
 const sliceEntries = 2_000;
 
 export class LeastLeftSearch {
-  /** The counters with something left, the least first. */
+  /** The counters with something left, the least first. Full stocks come last, or free seats would hide all others. */
   readonly scarce: LeftOfCounter[] = [];
   /** The counters with nothing left, the most recently changed first. */
   readonly empty: LeftOfCounter[] = [];
@@ -44,7 +46,7 @@ export class LeastLeftSearch {
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
       if (!state.owns(id) || counters.database(id) >= firstFieldDatabase || !counters.isInteger(id)) continue;
-      this.#take(state, id);
+      if (!state.hasOverdue || !isOverdue(state, id)) this.#take(state, id);
     }
     return this.#id < counters.idLimit;
   }
@@ -65,15 +67,14 @@ export class LeastLeftSearch {
     if (isEmpty) this.emptyCount++;
     const [list, order] = isEmpty ? [this.empty, latestFirst] : [this.scarce, leastFirst];
     const last = list.at(-1);
-    const lsn = counters.versionLsn(id);
-    if (list.length >= this.#countMax && last !== undefined && order({ left, lsn }, last) >= 0) return;
+    const rank = { left, isFull: isFull(balance), lsn: counters.versionLsn(id) };
+    if (list.length >= this.#countMax && last !== undefined && order(rank, last) >= 0) return;
     const found: LeftOfCounter = {
       database: counters.database(id),
       key: counters.key(id),
-      left,
       value: balance.value,
       end: end === minimumEnd ? "minimum" : "maximum",
-      lsn,
+      ...rank,
     };
     const at = list.findIndex((each) => order(found, each) < 0);
     list.splice(at < 0 ? list.length : at, 0, found);
@@ -81,8 +82,8 @@ export class LeastLeftSearch {
   }
 }
 
-type Ordered = Pick<LeftOfCounter, "left" | "lsn">;
+type Ordered = Pick<LeftOfCounter, "left" | "isFull" | "lsn">;
 
 const latestFirst = (one: Ordered, other: Ordered): number => other.lsn - one.lsn;
 const leastFirst = (one: Ordered, other: Ordered): number =>
-  int64Compare(one.left, other.left) || latestFirst(one, other);
+  Number(one.isFull) - Number(other.isFull) || int64Compare(one.left, other.left) || latestFirst(one, other);

@@ -1,0 +1,213 @@
+/** The views of all keys with a prefix: as a tree with counts and sums, and by how near they are to their limits. */
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { clock, integer, type PrefixPlace, prefixLink } from "./format.ts";
+import { CounterName, Figure, Headings, Meter, Name, ReadAgain, Section } from "./parts.tsx";
+import { ask } from "./server.ts";
+import { type KeyBalance, type Summary, SummaryBuilder, usedShare } from "./summary.ts";
+
+interface Part extends Summary {
+  readonly cursor: string | null;
+  readonly progress: number;
+}
+
+interface Reading {
+  readonly summary?: Summary;
+  /** From 0 to 1. Below 1, the summary lacks keys. */
+  readonly progress: number;
+  readonly atMs: number;
+  readonly problem?: Error;
+}
+
+/** Reads a summary part by part, until it is complete or the view is left. Also returns a function that starts over. */
+function useSummary(query: Readonly<Record<string, string>>): readonly [Reading, () => void] {
+  const [reading, setReading] = useState<Reading>({ progress: 0, atMs: 0 });
+  const [attempt, setAttempt] = useState(0);
+  const path = `/v1/summary?${new URLSearchParams(query)}`;
+  useEffect(() => {
+    let isLeft = false;
+    const builder = new SummaryBuilder(query["prefix"] ?? "");
+    const read = (from: string): void => {
+      ask<Part>("GET", path + from).then(
+        (part) => {
+          if (isLeft) return;
+          builder.merge(part);
+          setReading({ summary: builder.summary, progress: part.progress, atMs: Date.now() });
+          if (part.cursor !== null) read(`&cursor=${part.cursor}`);
+        },
+        // Partial sums would look like complete ones.
+        (error: unknown) => isLeft || setReading({ progress: 1, atMs: Date.now(), problem: error as Error }),
+      );
+    };
+    setReading((now) => ({ ...now, progress: 0 }));
+    read("");
+    return () => void (isLeft = true);
+  }, [path, attempt]);
+  return [reading, () => setAttempt((count) => count + 1)];
+}
+
+export function KeysView({ place }: { readonly place: PrefixPlace }): JSX.Element {
+  const { view, database, prefix } = place;
+  const [{ summary, progress, atMs, problem }, again] = useSummary({ database: String(database), prefix });
+  return (
+    <>
+      <p class="note" role="status">
+        {progress < 1 && `Counting, ${Math.floor(progress * 100)} % done … `}
+        {progress === 1 && problem === undefined && `Counted on all shards at ${clock(atMs)} `}
+        <ReadAgain what="the keys" isReading={progress < 1} onClick={again} />
+      </p>
+      {problem !== undefined && <p role="alert">{problem.message}</p>}
+      {summary !== undefined && (
+        <div class={progress < 1 ? "stale" : undefined}>
+          <Totals {...summary.total} />
+          <div class="grid">
+            {view === "keys" ? (
+              <Tree place={place} summary={summary} />
+            ) : (
+              <Limits database={database} summary={summary} />
+            )}
+          </div>
+        </div>
+      )}
+    </>
+  );
+}
+
+function Totals({ count, sum, held, left, bounded, empty }: Summary["total"]): JSX.Element {
+  return (
+    <dl class="figures">
+      <Figure name="Keys">{integer(String(count))}</Figure>
+      <Figure name="Sum">{integer(sum)}</Figure>
+      {held !== "0" && <Figure name="Held">{integer(held)}</Figure>}
+      {bounded > 0 && <Figure name="Left">{integer(left)}</Figure>}
+      {bounded > 0 && <Figure name="With nothing left">{integer(String(empty))}</Figure>}
+    </dl>
+  );
+}
+
+/** A cell with an integer. On a phone it shows its `name`, or is hidden if there is no integer. */
+function Amount({ name, text }: { readonly name: string; readonly text: string | null }): JSX.Element {
+  return (
+    <td class={name === "left" && Number(text) <= 0 ? "number empty" : "number"} data-name={name}>
+      {text !== null && integer(text)}
+    </td>
+  );
+}
+
+function Tree({ place, summary }: { readonly place: PrefixPlace; readonly summary: Summary }): JSX.Element {
+  const { total, prefixes, keys } = summary;
+  const hidden = prefixes.reduce((rest, { count }) => rest - count, total.count - keys.length);
+  return (
+    <>
+      {total.count === 0 && <p class="note">No key begins with this.</p>}
+      {hidden > 0 && (
+        <p class="note wide">
+          These are the first by name. Enter a longer prefix to see the other {integer(String(hidden))} keys.
+        </p>
+      )}
+      {prefixes.length > 0 && (
+        <Section title="Prefixes" isWide>
+          <table class="stacked">
+            <Headings
+              columns={["Prefix", { number: "Keys" }, { number: "Sum" }, { number: "Held" }, { number: "Left" }]}
+            />
+            <tbody>
+              {prefixes.map(({ prefix, count, sum, held, left, bounded }) => (
+                <tr key={prefix}>
+                  <th scope="row">
+                    <a class="prefix" href={prefixLink({ ...place, prefix })}>
+                      <Name text={prefix} />
+                    </a>
+                  </th>
+                  <Amount name="keys" text={String(count)} />
+                  <Amount name="sum" text={sum} />
+                  <Amount name="held" text={held === "0" ? null : held} />
+                  <Amount name="left" text={bounded === 0 ? null : left} />
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        </Section>
+      )}
+      {keys.length > 0 && (
+        <Section title="Keys" isWide>
+          <Balances database={place.database} rows={keys} />
+        </Section>
+      )}
+    </>
+  );
+}
+
+function Limits({ database, summary }: { readonly database: number; readonly summary: Summary }): JSX.Element {
+  return (
+    <>
+      <Section title="Near the limit" isWide note="quotas, by the share of their own limit that is used or held">
+        <Balances database={database} rows={summary.nearLimit} />
+      </Section>
+      <Section title="Least left" isWide note="stock and credit that is not used up">
+        <Balances database={database} rows={summary.leastLeft} />
+      </Section>
+    </>
+  );
+}
+
+const rowsAtFirst = 15;
+
+function Balances({
+  database,
+  rows,
+}: {
+  readonly database: number;
+  readonly rows: readonly KeyBalance[];
+}): JSX.Element {
+  const [shown, setShown] = useState(rowsAtFirst);
+  if (rows.length === 0) return <p class="note">None with this prefix.</p>;
+  const hasQuotas = rows.some(({ limit }) => limit !== null);
+  const numbers = ["Value", "Held", "Left", ...(hasQuotas ? ["Limit", "Share"] : [])];
+  return (
+    <>
+      <table class="stacked">
+        <Headings columns={["Key", ...numbers.map((number) => ({ number }))]} />
+        <tbody>
+          {rows.slice(0, shown).map(({ key, value, held, left, limit }) => (
+            <tr key={key}>
+              <th scope="row">
+                {value === null ? <Name text={key} /> : <CounterName database={database} name={key} />}
+                {value === null && <span class="note"> hash or text</span>}
+              </th>
+              <Amount name="value" text={value} />
+              <Amount name="held" text={held === "0" ? null : held} />
+              <Amount name="left" text={left} />
+              {hasQuotas && <Amount name="limit" text={limit} />}
+              {hasQuotas && (
+                <td class="number whole">{limit !== null && <Meter share={usedShare({ left, limit })} />}</td>
+              )}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {rows.length > shown && (
+        <button type="button" class="action" onClick={() => setShown(Infinity)}>
+          Show {rows.length - shown} more
+        </button>
+      )}
+    </>
+  );
+}
+
+/** The keys that share a hash tag, such as the credit and the quotas of one customer. */
+export function TaggedKeys({ database, tag }: { readonly database: number; readonly tag: string }): JSX.Element | null {
+  const [{ summary, progress }, again] = useSummary({ database: String(database), tag, separator: "" });
+  if (summary === undefined || summary.total.count < 2) return null;
+  const note = (
+    <>
+      {integer(String(summary.total.count))} keys with <Name text={`{${tag}}`} />{" "}
+      <ReadAgain what="the keys" isReading={progress < 1} onClick={again} />
+    </>
+  );
+  return (
+    <Section title="Same hash tag" isWide note={note}>
+      <Balances database={database} rows={summary.keys} />
+    </Section>
+  );
+}

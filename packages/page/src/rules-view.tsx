@@ -1,0 +1,100 @@
+/** The view of the rules for prefixes and for single keys, and for admins the rights of the users. */
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { type PrefixPlace, prefixLink, ruleName, ruleValue } from "./format.ts";
+import { useListing } from "./listing.tsx";
+import type { UserSection } from "./overview.ts";
+import { CounterName, Headings, Name, Section } from "./parts.tsx";
+import { ask, hasToken } from "./server.ts";
+
+type Properties = Readonly<Record<string, string | boolean | null>>;
+type Rule<Member extends string> = Properties & Readonly<Record<Member, string>>;
+
+export function RulesView({ place, user }: { readonly place: PrefixPlace; readonly user: UserSection }): JSX.Element {
+  const { database, prefix: wanted } = place;
+  const ofPrefixes = useListing<Rule<"prefix">>(`/v1/rules?database=${database}`, "rules", user, "");
+  const ofKeys = useListing<Rule<"key">>(`/v1/key-rules?database=${database}&limit=15`, "rules", user, wanted);
+  // The rules of shorter prefixes apply to these keys too.
+  const applying = ofPrefixes.rows.filter(({ prefix }) => prefix.startsWith(wanted) || wanted.startsWith(prefix));
+  return (
+    <div class="grid">
+      <Section title="Rules for prefixes" isWide note="the longest prefix wins">
+        {ofPrefixes.isWhole && applying.length === 0 && <p class="note">None.</p>}
+        <table class="stacked rules">
+          <tbody>
+            {applying.map(({ prefix, ...properties }) => (
+              <tr key={prefix}>
+                <th scope="row">
+                  <a class="prefix" href={prefixLink({ view: "keys", database, prefix })}>
+                    {prefix === "" ? "All keys" : <Name text={prefix} />}
+                  </a>
+                </th>
+                {propertyCell(properties)}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+        {ofPrefixes.footer}
+      </Section>
+      <Section title="Rules for single keys" isWide note="in no order; they override those of prefixes">
+        {ofKeys.isWhole && ofKeys.rows.length === 0 && <p class="note">None.</p>}
+        <table class="stacked rules">
+          <tbody>
+            {ofKeys.rows.map(({ key, ...properties }) => (
+              <tr key={key}>
+                <th scope="row">
+                  <CounterName database={database} name={key} />
+                </th>
+                {propertyCell(properties)}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+        {ofKeys.footer}
+      </Section>
+      {user.isAdmin && hasToken() && <Users />}
+    </div>
+  );
+}
+
+function propertyCell(properties: Properties): JSX.Element {
+  return (
+    <td>
+      {Object.entries(properties).map(([name, value]) => (
+        <span key={name} class="amount">
+          <span class="note">{ruleName(name)}</span> {ruleValue(value === true ? "yes" : value || "none")}
+        </span>
+      ))}
+    </td>
+  );
+}
+
+function Users(): JSX.Element {
+  const [found, setFound] = useState<{ readonly users: readonly UserSection[] } | Error>({ users: [] });
+  useEffect(() => void ask<typeof found>("GET", "/v1/users").then(setFound, setFound), []);
+  if (found instanceof Error) return <p role="alert">{found.message}</p>;
+  return (
+    <Section title="Users" isWide note="and their prefixes">
+      <table class="stacked">
+        <Headings columns={["User", "Read", "Write", "Rules"]} />
+        <tbody>
+          {found.users.map((user) => (
+            <tr key={user.name}>
+              <th scope="row" class="key">
+                {user.name}
+                {user.isAdmin && <span class="note"> administrator</span>}
+              </th>
+              {(["read", "write", "rules"] as const).map((right) => (
+                <td key={right} data-name={right}>
+                  {user.isAdmin || user[right].includes("")
+                    ? "all keys"
+                    : user[right].length > 0 && <Name text={user[right].join(" ")} />}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Section>
+  );
+}

@@ -1,0 +1,135 @@
+/** `GET /v1/summary`: counts and sums the keys with a prefix, on all shards (docs/design/interfaces.md#web-page). */
+import { QuipuError } from "@quipu/core";
+import { type KeyBalance, SummaryBuilder } from "@quipu/page";
+import { prefixPattern } from "@quipu/protocol";
+import { keySlot, slotCount } from "@quipu/routing";
+import { readNow } from "@quipu/shard";
+import { type OutcomeValue, slotOfCursor } from "@quipu/state";
+import { z } from "zod";
+import { fieldsOf, integerText, itemsOf, numberOf, unexpected } from "../common/outcome-values.ts";
+import type { User } from "../users/rights.ts";
+import { encodeText } from "./counter-commands.ts";
+import { userOf } from "./request-user.ts";
+import { type Call, database, type Frozen, int64Text, type Route, route } from "./route.ts";
+
+/** The keys of one scan: a millisecond or two, for which other clients may have to wait. */
+const scanKeys = 500;
+/** The pause after each scan, for each summary in progress. So many summaries together cost little more than one. */
+const pauseMs = 1;
+
+const summaryQuery = z.strictObject({
+  database,
+  prefix: z.string().default("").describe("What the keys begin with"),
+  separator: z.string().max(16).default(":").describe("What ends a longer prefix; if empty, keys are not grouped"),
+  tag: z
+    .string()
+    .regex(/^[^}]+$/)
+    .optional()
+    .describe("Only keys with this hash tag after the prefix; reads one slot"),
+  cursor: z
+    .string()
+    .regex(/^\d{1,16}$/)
+    .optional()
+    .describe("From the reply with the previous part"),
+  count: z.coerce.number().int().min(1).max(100_000).default(50_000).describe("About how many keys to look at"),
+});
+
+const totals = z
+  .object({
+    prefix: z.string(),
+    count: z.int().describe("Keys of any type"),
+    bounded: z.int().describe("Counters with a minimum or a maximum"),
+    empty: z.int().describe("Those of them with nothing left"),
+    sum: z.string().describe("Of the values of the counters; it may have more than 64 bits"),
+    held: z.string().describe("What open holds have reserved"),
+    left: z.string().describe("What is left of the counters with bounds"),
+  })
+  .meta({ id: "PrefixTotals" });
+
+const balance = z
+  .object({
+    key: z.string(),
+    value: int64Text.nullable().describe("null: a hash or a byte string"),
+    left: int64Text.nullable().describe("null: it has no bounds"),
+    held: int64Text,
+    limit: int64Text.nullable().describe("The maximum of a quota"),
+    isFull: z.boolean().describe("It is a stock at its maximum"),
+  })
+  .meta({ id: "KeyBalance" });
+
+const summaryReply = z
+  .object({
+    total: totals,
+    prefixes: z.array(totals).describe("The first 50 longer prefixes, by name"),
+    keys: z.array(balance).describe("The first 50 keys without a further separator, by name"),
+    nearLimit: z.array(balance).describe("The 50 quotas that have used or hold the largest share of their limit"),
+    leastLeft: z.array(balance).describe("The 50 stocks with the least left, but more than nothing"),
+    cursor: z.string().nullable().describe("Send it to get the next part, and add that to this one. null: the end"),
+    progress: z.number().describe("The share of the hash slots that is done, from 0 to 1"),
+  })
+  .meta({ id: "Summary" });
+
+export function summaryRoute(): Route {
+  let inProgress = 0;
+  return route({
+    method: "GET",
+    url: "/v1/summary",
+    operationId: "summarizeCounters",
+    summary: "Count and sum the keys with a prefix that the user may read, and find those near their limit",
+    querystring: summaryQuery,
+    reply: summaryReply,
+    handle(call) {
+      inProgress++;
+      const pause = (): Promise<void> =>
+        new Promise((resume) => void call.clock.setTimer(pauseMs * inProgress, resume));
+      return summarize(call, pause).finally(() => inProgress--);
+    },
+  });
+}
+
+async function summarize(
+  { query, node, request }: Call<unknown, z.infer<typeof summaryQuery>>,
+  pause: () => Promise<void>,
+): Promise<Frozen<z.infer<typeof summaryReply>>> {
+  const { database, prefix, separator, tag } = query;
+  const user = userOf(request);
+  if (!user.mayRead(encodeText(prefix)) && !user.readable.some((own) => own.startsWith(prefix))) {
+    throw new QuipuError("NOT_PERMITTED", `user ${user.name} may not read any key with this prefix`);
+  }
+  const pattern = encodeText(prefixPattern(prefix) + (tag === undefined ? "" : prefixPattern(`{${tag}}`)));
+  const slot = tag === undefined ? undefined : keySlot(encodeText(`{${tag}}`));
+  const builder = new SummaryBuilder(prefix, separator);
+  const scan = { type: "scan", of: "balance", database, pattern, count: Math.min(scanKeys, query.count) } as const;
+  let next = Number(query.cursor ?? slot ?? 0);
+  for (let checked = 0; checked < query.count && !request.socket.destroyed; checked += scan.count) {
+    await pause();
+    // The user's own handler would need a pass for each of its prefixes. Here each key is checked instead.
+    const { outcome } = await readNow(node.replica, { ...scan, cursor: next });
+    const { cursor, keys } = fieldsOf("scan", outcome);
+    if (cursor === undefined || keys === undefined) throw unexpected(outcome);
+    for (const item of itemsOf(keys)) {
+      const row = readableBalance(item, user);
+      if (row !== undefined) builder.add(row);
+    }
+    next = numberOf(cursor);
+    if (next === 0 || slotOfCursor(next) > (slot ?? slotCount))
+      return { ...builder.summary, cursor: null, progress: 1 };
+  }
+  return { ...builder.summary, cursor: String(next), progress: slotOfCursor(next) / slotCount };
+}
+
+/** Keys that are not UTF-8 count too, with replacement characters. */
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+function readableBalance(item: OutcomeValue, user: User): KeyBalance | undefined {
+  const { key, value, left, held, limit, isFull } = fieldsOf("listedBalance", item);
+  if (key?.type !== "bytes" || !user.mayRead(key.value)) return undefined;
+  return {
+    key: decoder.decode(key.value),
+    value: integerText(value),
+    left: integerText(left),
+    held: integerText(held) ?? "0",
+    limit: integerText(limit),
+    isFull: integerText(isFull) === "1",
+  };
+}

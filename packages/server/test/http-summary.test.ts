@@ -1,0 +1,75 @@
+/** Tests `GET /v1/summary`, with its parts merged as the web page merges them. */
+import { type Summary, SummaryBuilder } from "@quipu/page";
+import { submit } from "@quipu/shard";
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
+import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
+import { expect, onTestFinished, test } from "vitest";
+import { adminSecret, openSecured } from "./secured-server.ts";
+
+const keysOf = (rows: Summary["keys"]): readonly string[] => rows.map(({ key }) => key);
+
+test("each key counts once, over shards, parts and a large slot; listed prefixes are exact although most are left out", async () => {
+  const cluster = await shardedReplica();
+  const http = await testApplication(cluster.router);
+  onTestFinished(() => http.application.close().then(() => cluster.close()));
+  const keys = Array.from({ length: 1_200 }, (_, index) => [`a:${100 + (index % 120)}:${index}`, `b:{hall}:${index}`]);
+  const add = { type: "add", database: 0, delta: 2n ** 62n + 1n } as const;
+  await Promise.all(keys.flat().map((key) => submit(cluster.router, { ...add, key: Buffer.from(key) })));
+  const read = async (prefix: string, more = ""): Promise<Summary & { readonly parts: number }> => {
+    const builder = new SummaryBuilder(prefix);
+    for (let parts = 1, cursor = "0"; ; parts++) {
+      const { body } = await http.send("GET", `/v1/summary?count=200&prefix=${prefix}&cursor=${cursor}${more}`);
+      const part = body as unknown as Summary & { readonly cursor: string | null };
+      builder.merge(part);
+      if (part.cursor === null) return { ...builder.summary, parts };
+      cursor = part.cursor;
+    }
+  };
+  const totals = (prefix: string, count: number): object => ({ prefix, count, sum: String(add.delta * BigInt(count)) });
+  expect(await read("")).toMatchObject({
+    total: totals("", 2_400),
+    prefixes: [totals("a:", 1_200), totals("b:", 1_200)],
+  });
+  const { prefixes, parts } = await read("a:");
+  expect(prefixes).toMatchObject(Array.from({ length: 50 }, (_, index) => totals(`a:${100 + index}:`, 10)));
+  expect(parts).toBeGreaterThan(5);
+  expect(await read("", "&tag=hall&separator=")).toMatchObject({ total: totals("", 1_200), prefixes: [], parts: 3 });
+});
+
+test("seats, quotas by their own limit, other types, and a user who sees only its prefixes", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  for (const command of [
+    "Q.RULE SET seat: MIN 0 MAX 1",
+    "Q.RULE SET stock: MIN 0",
+    "Q.RULE SET quota: MAX 10",
+    "Q.RULE SET quota:large EXACT MAX 1000",
+    "MSET seat:free 1 seat:held 1 seat:sold 0 stock:mug 7 quota:small 5 quota:large 400 quota:over 8 text x",
+    "Q.RULE SET quota:over EXACT MAX 4",
+    "Q.HOLD job 600000 ADD seat:held -1 ADD quota:large 500",
+    "HSET hash field 3",
+  ]) {
+    await admin(...command.split(" "));
+  }
+  const read = async (token: string, prefix: string): Promise<Summary> =>
+    (await server.ask(token, "GET", `/v1/summary?prefix=${prefix}`))[1] as Summary;
+  const all = await read(adminSecret, "");
+  expect(all.prefixes).toMatchObject([
+    { prefix: "quota:", count: 3, sum: "413", held: "500", left: "105", empty: 1 },
+    { prefix: "seat:", count: 3, sum: "2", held: "1", left: "1", empty: 2 },
+    { prefix: "stock:" },
+  ]);
+  expect(all.keys).toMatchObject([
+    { key: "hash", value: null },
+    { key: "text", value: null },
+  ]);
+  expect(keysOf(all.nearLimit)).toEqual(["quota:over", "quota:large", "quota:small"]);
+  expect(keysOf(all.leastLeft)).toEqual(["stock:mug", "seat:free"]);
+  expect((await read(adminSecret, "s*")).total.count).toBe(0);
+
+  const token = await server.add("office", { read: ["quota:s", "stock:"], write: ["stock:m"] });
+  const own = await read(token, "");
+  expect(own).toMatchObject({ total: { count: 2, sum: "12" }, keys: [] });
+  expect(keysOf([...own.nearLimit, ...own.leastLeft])).toEqual(["quota:small", "stock:mug"]);
+  expect(await read(token, "seat:")).toMatchObject({ code: "NOT_PERMITTED" });
+});
