@@ -28,8 +28,8 @@ const overview: Overview = {
       { ...counter("visits", "1234567"), share: 0.9 },
       { ...counter("mug", "9"), share: 0.1 },
     ],
-    scarce: [{ ...counter("mug", "9"), left: "4", end: "minimum" }],
-    empty: [{ ...counter("shirt\u001b[31m", "2"), left: "0", end: "minimum" }],
+    scarce: [{ ...counter("mug", "9"), left: "4" }],
+    empty: [{ ...counter("shirt\u001b[31m", "2"), left: "0" }],
     emptyCount: 1,
   },
   transactions: [],
@@ -99,7 +99,7 @@ test("keys sort, choose, open and close", () => {
 
 test("a small terminal shows the health first, and something of everything", () => {
   const many = Array.from({ length: 12 }, (_, index) => ({ ...counter(`stock:${index}`, "9"), left: "4" }));
-  const scarce = many.map((row) => ({ ...row, end: "minimum" as const }));
+
   const [hold] = overview.holds.oldest;
   const holds = { open: 8, isWhole: true, oldest: Array.from({ length: 8 }, () => hold as OpenHold) };
   const sentence =
@@ -108,7 +108,7 @@ test("a small terminal shows the health first, and something of everything", () 
   const full: Overview = {
     ...overview,
     health: { level: "bad", sentence, remedies },
-    counters: { ...overview.counters, scarce, empty: [] },
+    counters: { ...overview.counters, scarce: many, empty: [] },
     holds,
   };
   const small = { ...screen, columns: 79, linesMax: 23, endpoint: "http://10.0.0.5:7380" };

@@ -15,7 +15,7 @@ import { TaggedKeys } from "./keys-view.tsx";
 import type { DaySection, OpenHold, Overview } from "./overview.ts";
 import { Breadcrumbs, Figure, Headings, Meter, Name, ReadAgain, Section } from "./parts.tsx";
 import { ask, RequestFailed } from "./server.ts";
-import { usedShare } from "./summary.ts";
+import { hashTagOf, usedShare } from "./summary.ts";
 
 /** The reply of `GET /v1/counters/{key}/available`. */
 interface Amounts {
@@ -97,7 +97,7 @@ export function CounterView({
       </>
     );
   }
-  const tag = /^[^{]*\{([^}]+)\}/.exec(name)?.[1];
+  const tag = hashTagOf(name);
   return (
     <>
       {title}
@@ -232,7 +232,7 @@ function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
     <>
       {expiresAtMs !== null && (
         <p class="note">
-          {hasWindows ? "The present window ends" : "Expires"} {moment(Number(expiresAtMs))}
+          {hasWindows ? "The window ends" : "Expires"} {moment(Number(expiresAtMs))}
         </p>
       )}
       <dl class="figures">
@@ -288,7 +288,7 @@ function Grants({ grants }: Pick<Amounts, "grants">): JSX.Element {
 function Rules({ amounts: { rules } }: { readonly amounts: Amounts }): JSX.Element {
   if (rules.length === 0) return <p class="note">It has no bounds, and no rule names it.</p>;
   return (
-    <table>
+    <table class="stacked">
       <tbody>
         {rules.map(({ property, value, prefix }) => (
           <tr key={property}>

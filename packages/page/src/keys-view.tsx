@@ -139,14 +139,18 @@ function Tree({ place, summary }: { readonly place: PrefixPlace; readonly summar
 }
 
 function Limits({ database, summary }: { readonly database: number; readonly summary: Summary }): JSX.Element {
+  const list = (title: string, note: string, rows: readonly KeyBalance[]): JSX.Element | false =>
+    rows.length > 0 && (
+      <Section title={title} isWide note={note}>
+        <Balances database={database} rows={rows} />
+      </Section>
+    );
   return (
     <>
-      <Section title="Near the limit" isWide note="quotas, by the share of their own limit that is used or held">
-        <Balances database={database} rows={summary.nearLimit} />
-      </Section>
-      <Section title="Least left" isWide note="stock and credit that is not used up">
-        <Balances database={database} rows={summary.leastLeft} />
-      </Section>
+      {summary.total.bounded === 0 && <p class="note">No counter with this prefix has a minimum or maximum.</p>}
+      {list("Near the limit", "quotas, by the share of their own limit that is used or held", summary.nearLimit)}
+      {list("Least left", "stock and credit", summary.leastLeft)}
+      {list("Nothing left", "the first by name", summary.usedUp)}
     </>
   );
 }
@@ -161,7 +165,6 @@ function Balances({
   readonly rows: readonly KeyBalance[];
 }): JSX.Element {
   const [shown, setShown] = useState(rowsAtFirst);
-  if (rows.length === 0) return <p class="note">None with this prefix.</p>;
   const hasQuotas = rows.some(({ limit }) => limit !== null);
   const numbers = ["Value", "Held", "Left", ...(hasQuotas ? ["Limit", "Share"] : [])];
   return (

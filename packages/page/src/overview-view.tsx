@@ -98,7 +98,7 @@ function Scarce({ counters: { scarce, empty, emptyCount } }: { readonly counters
   );
 }
 
-function scarceRow({ database, key, value, left, end }: ScarceCounter): JSX.Element {
+function scarceRow({ database, key, value, left }: ScarceCounter): JSX.Element {
   const isEmpty = left === "0" || left.startsWith("-");
   return (
     <tr key={`${database}:${key}`}>
@@ -108,7 +108,6 @@ function scarceRow({ database, key, value, left, end }: ScarceCounter): JSX.Elem
       <td class="number">{integer(value)}</td>
       <td class={isEmpty ? "number empty" : "number"}>
         {isEmpty ? "none" : integer(left)}
-        {end === "maximum" && <span class="note aside"> to its maximum</span>}
       </td>
     </tr>
   );
@@ -201,7 +200,7 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
             "State",
             { number: "Commands/s" },
             { number: "Behind" },
-            { number: "Memory" },
+            { number: "Resident memory" },
             { number: "Disk left" },
             ...(mayDrain ? [null] : []),
           ]}
@@ -264,7 +263,7 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
 
 function Capacity({ cluster: { capacity } }: { readonly cluster: ClusterSection }): JSX.Element {
   return (
-    <Section title="Memory and disk" note="of this node; at 100 % it refuses new keys">
+    <Section title="Memory and disk" note="of this node, with reserves; at 100 % it refuses new keys">
       <table class="stacked">
         <tbody>
           {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (

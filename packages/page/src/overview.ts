@@ -104,10 +104,8 @@ export interface ScarceCounter {
   readonly database: number;
   readonly key: string;
   readonly value: string;
-  /** The distance from the bound that `end` names. */
+  /** As in Q.AVAILABLE. */
   readonly left: string;
-  /** The bound that is near. With `maximum`, the counter can still grow by `left`. */
-  readonly end: "minimum" | "maximum";
 }
 
 export interface CountersSection {

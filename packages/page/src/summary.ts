@@ -35,10 +35,12 @@ export interface Summary {
   readonly prefixes: readonly PrefixTotals[];
   /** The first keys by name that have no further separator. */
   readonly keys: readonly KeyBalance[];
-  /** The quotas that have used or hold the largest share of their limit. */
+  /** The quotas that have used or hold the largest share of their limit, but not all of it. */
   readonly nearLimit: readonly KeyBalance[];
   /** The stocks with the least left, but more than nothing. Full ones come last. */
   readonly leastLeft: readonly KeyBalance[];
+  /** The first counters by name that have nothing left. In the other lists, they could take all places. */
+  readonly usedUp: readonly KeyBalance[];
 }
 
 /** The length of each list. For more, the user enters a longer prefix. */
@@ -48,6 +50,11 @@ const rowsMax = 50;
 export function usedShare({ left, limit }: Pick<KeyBalance, "left" | "limit">): number {
   if (Number(limit) <= 0) return Number(left) > 0 ? 0 : 1;
   return (Number(limit) - Number(left)) / Number(limit);
+}
+
+/** Returns the hash tag of a key, or the one that all keys with this prefix have. */
+export function hashTagOf(text: string): string | undefined {
+  return /^[^{]*\{([^}]+)\}/.exec(text)?.[1];
 }
 
 type Order<Row> = (one: Row, other: Row) => number;
@@ -90,6 +97,7 @@ export class SummaryBuilder {
   readonly #prefixes: Tally[] = [];
   readonly #keys: KeyBalance[] = [];
   readonly #nearLimit: KeyBalance[] = [];
+  readonly #usedUp: KeyBalance[] = [];
   readonly #leastLeft: KeyBalance[] = [];
 
   /** With an empty `separator`, keys are not grouped. */
@@ -116,17 +124,19 @@ export class SummaryBuilder {
     addTo(this.#total, tally);
     if (at < 0) insert(this.#keys, balance, byKey);
     else this.#addPrefix(tally);
-    if (limit !== null) insert(this.#nearLimit, balance, byShare);
+    if (tally.empty > 0) insert(this.#usedUp, balance, byKey);
+    else if (limit !== null) insert(this.#nearLimit, balance, byShare);
     else if (left > 0n) insert(this.#leastLeft, balance, byLeft);
   }
 
   /** Adds the summary of other keys with the same prefix. */
-  merge({ total, prefixes, keys, nearLimit, leastLeft }: Summary): void {
+  merge({ total, prefixes, keys, nearLimit, leastLeft, usedUp }: Summary): void {
     addTo(this.#total, withSums(total, BigInt));
     for (const totals of prefixes) this.#addPrefix(withSums(totals, BigInt));
     for (const row of keys) insert(this.#keys, row, byKey);
     for (const row of nearLimit) insert(this.#nearLimit, row, byShare);
     for (const row of leastLeft) insert(this.#leastLeft, row, byLeft);
+    for (const row of usedUp) insert(this.#usedUp, row, byKey);
   }
 
   get summary(): Summary {
@@ -136,6 +146,7 @@ export class SummaryBuilder {
       keys: [...this.#keys],
       nearLimit: [...this.#nearLimit],
       leastLeft: [...this.#leastLeft],
+ usedUp: [...this.#usedUp],
     };
   }
 

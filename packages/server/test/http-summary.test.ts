@@ -32,6 +32,7 @@ test("each key counts once, over shards, parts and a large slot; listed prefixes
   });
   const { prefixes, parts } = await read("a:");
   expect(prefixes).toMatchObject(Array.from({ length: 50 }, (_, index) => totals(`a:${100 + index}:`, 10)));
+  expect(await read("b:{hall}:")).toMatchObject({ total: { count: 1_200 }, parts: 3 });
   expect(parts).toBeGreaterThan(5);
   expect(await read("", "&tag=hall&separator=")).toMatchObject({ total: totals("", 1_200), prefixes: [], parts: 3 });
 });
@@ -63,7 +64,8 @@ test("seats, quotas by their own limit, other types, and a user who sees only it
     { key: "hash", value: null },
     { key: "text", value: null },
   ]);
-  expect(keysOf(all.nearLimit)).toEqual(["quota:over", "quota:large", "quota:small"]);
+  expect(keysOf(all.nearLimit)).toEqual(["quota:large", "quota:small"]);
+  expect(keysOf(all.usedUp)).toEqual(["quota:over", "seat:held", "seat:sold"]);
   expect(keysOf(all.leastLeft)).toEqual(["stock:mug", "seat:free"]);
   expect((await read(adminSecret, "s*")).total.count).toBe(0);
 

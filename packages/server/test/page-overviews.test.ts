@@ -188,7 +188,7 @@ test.each<[Partial<NodeStatus>, Overview["backup"]]>([
   [{ settings, archive: { ...archived, readAgoMs: null } }, { state: "unknown" }],
   [
     { settings, archive: archived },
-    { state: "read", restorableUntilMs: 2_000, lastBackupMs: 1_000, isBehind: true },
+    { state: "read", restorableUntilMs: 2_000, lastBackupMs: 1_000, problem: null, isBehind: true },
   ],
 ])("the page shows only what the node has read from the archive: %#", async (change, backup) => {
   const world = await World.open();

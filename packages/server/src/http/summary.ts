@@ -1,6 +1,6 @@
 /** `GET /v1/summary`: counts and sums the keys with a prefix, on all shards (docs/design/interfaces.md#web-page). */
 import { QuipuError } from "@quipu/core";
-import { type KeyBalance, SummaryBuilder } from "@quipu/page";
+import { hashTagOf, type KeyBalance, SummaryBuilder } from "@quipu/page";
 import { prefixPattern } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import { readNow } from "@quipu/shard";
@@ -62,8 +62,9 @@ const summaryReply = z
     total: totals,
     prefixes: z.array(totals).describe("The first 50 longer prefixes, by name"),
     keys: z.array(balance).describe("The first 50 keys without a further separator, by name"),
-    nearLimit: z.array(balance).describe("The 50 quotas that have used or hold the largest share of their limit"),
+    nearLimit: z.array(balance).describe("The 50 quotas that have used or hold the largest share of their limit, but not all"),
     leastLeft: z.array(balance).describe("The 50 stocks with the least left, but more than nothing"),
+    usedUp: z.array(balance).describe("The first 50 counters with nothing left, by name"),
     cursor: z.string().nullable().describe("Send it to get the next part, and add that to this one. null: the end"),
     progress: z.number().describe("The share of the hash slots that is done, from 0 to 1"),
   })
@@ -97,10 +98,11 @@ async function summarize(
     throw new QuipuError("NOT_PERMITTED", `user ${user.name} may not read any key with this prefix`);
   }
   const pattern = encodeText(prefixPattern(prefix) + (tag === undefined ? "" : prefixPattern(`{${tag}}`)));
-  const slot = tag === undefined ? undefined : keySlot(encodeText(`{${tag}}`));
+  const commonTag = hashTagOf(prefix) ?? tag;
+  const slot = commonTag === undefined ? undefined : keySlot(encodeText(`{${commonTag}}`));
   const builder = new SummaryBuilder(prefix, separator);
   const scan = { type: "scan", of: "balance", database, pattern, count: Math.min(scanKeys, query.count) } as const;
-  let next = Number(query.cursor ?? slot ?? 0);
+  let next = Number(query.cursor ?? 0) || (slot ?? 0);
   for (let checked = 0; checked < query.count && !request.socket.destroyed; checked += scan.count) {
     await pause();
     // The user's own handler would need a pass for each of its prefixes. Here each key is checked instead.

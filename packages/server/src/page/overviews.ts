@@ -466,9 +466,9 @@ function openHold(database: number, item: OldHold["description"]): OpenHold {
   return { database, id, owner, openedAtMs: Number(openedAtMs), endsAtMs: Number(endsAtMs), amounts };
 }
 
-function scarceCounter({ database, key, value, left, end }: LeftOfCounter): readonly ScarceCounter[] {
+function scarceCounter({ database, key, value, left }: LeftOfCounter): readonly ScarceCounter[] {
   const text = exactText(key);
-  return text === undefined ? [] : [{ database, key: text, value: int64Format(value), left: int64Format(left), end }];
+  return text === undefined ? [] : [{ database, key: text, value: int64Format(value), left: int64Format(left) }];
 }
 
 /**
