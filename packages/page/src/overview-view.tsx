@@ -11,6 +11,7 @@ import type {
   ClusterSection,
   CountersSection,
   HoldsSection,
+  NodeRow,
   Overview,
   ScarceCounter,
   StuckTransaction,
@@ -106,9 +107,7 @@ function scarceRow({ database, key, value, left }: ScarceCounter): JSX.Element {
         <CounterName database={database} name={key} />
       </th>
       <td class="number">{integer(value)}</td>
-      <td class={isEmpty ? "number empty" : "number"}>
-        {isEmpty ? "none" : integer(left)}
-      </td>
+      <td class={isEmpty ? "number empty" : "number"}>{isEmpty ? "none" : integer(left)}</td>
     </tr>
   );
 }
@@ -205,65 +204,50 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
             ...(mayDrain ? [null] : []),
           ]}
         />
-        <tbody>
-          {nodes.map(
-            ({
-              name,
-              isReachable,
-              isReady,
-              isLeader,
-              membership,
-              isDrained,
-              commandsPerSecond,
-              lag,
-              problem,
-              usage,
-            }) => (
-              <tr key={name}>
-                <th scope="row">
-                  {name}
-                  {name === own && <span class="note"> this one</span>}
-                </th>
-                <td class={isReachable && isReady ? undefined : "empty"} title={problem ?? undefined}>
-                  {!isReachable
-                    ? "not reachable"
-                    : !isReady
-                      ? "not ready"
-                      : isLeader
-                        ? "leader"
-                        : membershipText[membership]}
-                  {isDrained && ", drained"}
-                </td>
-                <td class="number" data-name="commands/s">
-                  {integer(String(Math.round(commandsPerSecond)))}
-                </td>
-                <td class="number" data-name="behind">
-                  {lag === null ? "–" : integer(String(lag))}
-                </td>
-                <td class="number" data-name="memory">
-                  {usage && `${size(usage.memoryMebibytes)} of ${size(usage.memoryMebibytesMax)}`}
-                </td>
-                <td class="number" data-name="disk left">
-                  {usage?.diskRoomMebibytes !== undefined && size(usage.diskRoomMebibytes)}
-                </td>
-                {mayDrain && (
-                  <td class="number">
-                    <DrainNode name={name} isDrained={isDrained} />
-                  </td>
-                )}
-              </tr>
-            ),
-          )}
-        </tbody>
+        <tbody>{nodes.map((node) => nodeRow(node, node.name === own, mayDrain))}</tbody>
       </table>
       {isAdmin && <SwitchEngine present={engine} isCluster={nodes.length > 1} />}
     </Section>
   );
 }
 
+function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element {
+  const { name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag, problem, usage } = node;
+  const role = isLeader ? "leader" : membership === "none" ? "joining" : membership;
+  return (
+    <tr key={name}>
+      <th scope="row" class="key">
+        {name}
+        {isOwn && <span class="note"> this one</span>}
+      </th>
+      <td class={isReachable && isReady ? undefined : "empty"} title={problem ?? undefined}>
+        {!isReachable ? "not reachable" : isReady ? role : "not ready"}
+        {isDrained && ", drained"}
+      </td>
+      <td class="number" data-name="commands/s">
+        {integer(String(Math.round(commandsPerSecond)))}
+      </td>
+      <td class="number" data-name="behind">
+        {lag === null ? "–" : integer(String(lag))}
+      </td>
+      <td class="number" data-name="resident">
+        {usage && `${size(usage.memoryMebibytes)} of ${size(usage.memoryMebibytesMax)}`}
+      </td>
+      <td class="number" data-name="disk left">
+        {usage?.diskRoomMebibytes !== undefined && size(usage.diskRoomMebibytes)}
+      </td>
+      {mayDrain && (
+        <td class="number">
+          <DrainNode name={name} isDrained={isDrained} />
+        </td>
+      )}
+    </tr>
+  );
+}
+
 function Capacity({ cluster: { capacity } }: { readonly cluster: ClusterSection }): JSX.Element {
   return (
-    <Section title="Memory and disk" note="of this node, with reserves; at 100 % it refuses new keys">
+    <Section title="Memory and disk" note="of this node; at 100 % it refuses new keys">
       <table class="stacked">
         <tbody>
           {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (
@@ -313,7 +297,6 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
   );
 }
 
-const membershipText = { voter: "voter", learner: "learner", none: "joining" } as const;
 const shardsShown = 12;
 
 function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): JSX.Element {

@@ -146,7 +146,7 @@ export class SummaryBuilder {
       keys: [...this.#keys],
       nearLimit: [...this.#nearLimit],
       leastLeft: [...this.#leastLeft],
- usedUp: [...this.#usedUp],
+      usedUp: [...this.#usedUp],
     };
   }
 

@@ -64,8 +64,8 @@ test("a page sees what its user may see, and only what has changed", async () =>
   expect(last(all, "health")).toMatchObject({ level: "good", remedies: [] });
   expect(last(all, "cluster")).toMatchObject({ respPort: server.respPort, keys: 3 } satisfies Partial<ClusterSection>);
   expect(counters(all)?.scarce).toEqual([
-    { database: 0, key: "stock:1", value: "5", left: "2", end: "minimum" },
-    { database: 0, key: "stock:2", value: "5", left: "5", end: "minimum" },
+    { database: 0, key: "stock:1", value: "5", left: "2" },
+    { database: 0, key: "stock:2", value: "5", left: "5" },
   ]);
   const isBusy = (key: string): boolean => counters(all)?.busiest.some((each) => each.key === key) === true;
   // Only samples are taken, so one change is often not seen.

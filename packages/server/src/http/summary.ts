@@ -62,7 +62,9 @@ const summaryReply = z
     total: totals,
     prefixes: z.array(totals).describe("The first 50 longer prefixes, by name"),
     keys: z.array(balance).describe("The first 50 keys without a further separator, by name"),
-    nearLimit: z.array(balance).describe("The 50 quotas that have used or hold the largest share of their limit, but not all"),
+    nearLimit: z
+      .array(balance)
+      .describe("The 50 quotas that have used or hold the largest share of their limit, but not all"),
     leastLeft: z.array(balance).describe("The 50 stocks with the least left, but more than nothing"),
     usedUp: z.array(balance).describe("The first 50 counters with nothing left, by name"),
     cursor: z.string().nullable().describe("Send it to get the next part, and add that to this one. null: the end"),
