@@ -3,7 +3,7 @@ import { type Summary, SummaryBuilder } from "@quipu/page";
 import { submit } from "@quipu/shard";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { adminSecret, openSecured } from "./secured-server.ts";
 
 const keysOf = (rows: Summary["keys"]): readonly string[] => rows.map(({ key }) => key);
@@ -35,6 +35,20 @@ test("each key counts once, over shards, parts and a large slot; listed prefixes
   expect(await read("b:{hall}:")).toMatchObject({ total: { count: 1_200 }, parts: 3 });
   expect(parts).toBeGreaterThan(5);
   expect(await read("", "&tag=hall&separator=")).toMatchObject({ total: totals("", 1_200), prefixes: [], parts: 3 });
+});
+
+test("however many summaries are in progress, the node starts one scan in a turn of its event loop", async () => {
+  const cluster = await shardedReplica();
+  const http = await testApplication(cluster.router);
+  onTestFinished(() => http.application.close().then(() => cluster.close()));
+  const scans = vi.spyOn(cluster.router, "submit").mock.calls;
+  const replies = Promise.all(Array.from({ length: 20 }, () => http.send("GET", "/v1/summary")));
+  while (scans.length < 20) {
+    const before = scans.length;
+    await new Promise(setImmediate);
+    expect(scans.length - before).toBeLessThanOrEqual(1);
+  }
+  await replies;
 });
 
 test("seats, quotas by their own limit, other types, and a user who sees only its prefixes", async () => {

@@ -92,6 +92,7 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
     { ...key, body: {}, status: 400 },
   ],
   persistCounter: [key],
+  summarizeCounters: [{}],
   listCounters: [{}, { query: { prefix: "visits", limit: "1" } }, { query: { limit: "0" }, status: 400 }],
   readCounters: [{ body: { keys: ["visits/Köln", "absent"] } }, { body: { keys: [] }, status: 400 }],
   runTransaction: [

@@ -12,9 +12,9 @@ import { encodeText } from "./counter-commands.ts";
 import { userOf } from "./request-user.ts";
 import { type Call, database, type Frozen, int64Text, type Route, route } from "./route.ts";
 
-/** The keys of one scan: a millisecond or two, for which other clients may have to wait. */
+/** The keys of one scan: a few milliseconds, for which other clients may have to wait. */
 const scanKeys = 500;
-/** The pause after each scan, for each summary in progress. So many summaries together cost little more than one. */
+/** The pause between two scans. All summaries of a node take turns, so many delay other clients no more than one. */
 const pauseMs = 1;
 
 const summaryQuery = z.strictObject({
@@ -73,7 +73,7 @@ const summaryReply = z
   .meta({ id: "Summary" });
 
 export function summaryRoute(): Route {
-  let inProgress = 0;
+  let lastTurn = Promise.resolve();
   return route({
     method: "GET",
     url: "/v1/summary",
@@ -82,17 +82,18 @@ export function summaryRoute(): Route {
     querystring: summaryQuery,
     reply: summaryReply,
     handle(call) {
-      inProgress++;
+      const { clock } = call;
+      // The timer starts after the work of the last turn. Otherwise it would be due before the sockets are read.
       const pause = (): Promise<void> =>
-        new Promise((resume) => void call.clock.setTimer(pauseMs * inProgress, resume));
-      return summarize(call, pause).finally(() => inProgress--);
+        new Promise((resume) => clock.endOfTurn(() => void clock.setTimer(pauseMs, resume)));
+      return summarize(call, () => (lastTurn = lastTurn.then(pause)));
     },
   });
 }
 
 async function summarize(
   { query, node, request }: Call<unknown, z.infer<typeof summaryQuery>>,
-  pause: () => Promise<void>,
+  waitForTurn: () => Promise<void>,
 ): Promise<Frozen<z.infer<typeof summaryReply>>> {
   const { database, prefix, separator, tag } = query;
   const user = userOf(request);
@@ -106,7 +107,7 @@ async function summarize(
   const scan = { type: "scan", of: "balance", database, pattern, count: Math.min(scanKeys, query.count) } as const;
   let next = Number(query.cursor ?? 0) || (slot ?? 0);
   for (let checked = 0; checked < query.count && !request.socket.destroyed; checked += scan.count) {
-    await pause();
+    await waitForTurn();
     // The user's own handler would need a pass for each of its prefixes. Here each key is checked instead.
     const { outcome } = await readNow(node.replica, { ...scan, cursor: next });
     const { cursor, keys } = fieldsOf("scan", outcome);
