@@ -15,11 +15,13 @@ export async function fill(
   socket.setEncoding("latin1");
   await once(socket, "connect");
   let lines = 0;
+  let lastCharacter = "\n";
   let error: string | undefined;
   let wake: (() => void) | undefined;
   socket.on("data", (text: string) => {
     for (let at = text.indexOf("\n"); at !== -1; at = text.indexOf("\n", at + 1)) lines += 1;
-    if (text.startsWith("-")) error ??= text.slice(0, 200);
+    error ??= /\n(-.*)/.exec(lastCharacter + text)?.[1];
+    lastCharacter = text.slice(-1);
     wake?.();
   });
   for (let sent = 0; sent < count;) {

@@ -54,7 +54,7 @@ export async function openQuipuJobs(ports: readonly number[], customers: Custome
     (at) => `Q.GRANT ${keysOf(customers, at)[0]} pay-${at} ${plenty} EXPIRES ${endsAtMs}\r\n`,
     3,
   );
-  await fill(port, customers.count, (at) => `Q.BOUND ${keysOf(customers, at)[1]} MAX ${plenty - at}\r\n`, 3);
+  await fill(port, customers.count, (at) => `Q.BOUND ${keysOf(customers, at)[1]} MAX ${plenty - at}\r\n`, 5);
   const client = await connect(quipuAddress(ports));
   return {
     async run(customer) {

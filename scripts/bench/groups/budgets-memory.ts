@@ -9,10 +9,14 @@ const perRecord = 10_000;
 /** 2027-01-01. */
 const firstDay = 20_819;
 
-const keyOf = (number: number): Uint8Array => encodeUtf8(`quota:${String(number).padStart(12, "0")}`);
+export function benchmarkBudgetsMemory(): void {
+  print(`\n### A limit for each customer\n\n${customers.toLocaleString("en")} rules with MAX and FROM:`);
+  // A key of up to 24 bytes is in the entry. One with a UUID is not.
+  for (const digits of [12, 36]) measure((number) => encodeUtf8(`quota:${String(number).padStart(digits, "0")}`));
+}
 
 /** Each customer has a counter before its rule, and uses it afterwards, so that the link between them is counted. */
-export function benchmarkBudgetsMemory(): void {
+function measure(keyOf: (number: number) => Uint8Array): void {
   const apply = measuredMachine();
   const forAll = (operationOf: (number: number) => Operation): number => {
     let ms = 0;
@@ -29,7 +33,6 @@ export function benchmarkBudgetsMemory(): void {
   });
   forAll(add);
   const [bytes, { length }] = [(usedBytes() - before) / customers, keyOf(0)];
-  print(`\n### A limit for each customer\n\n${customers.toLocaleString("en")} rules with MAX and FROM:`);
   print(`${(bytes - length).toFixed(0)} bytes each beside a key of ${length} bytes (goal: 64).`);
   print(`Setting one takes ${setNs} ns; an addition ${forAll(add)} ns with it, and ${plainNs} ns without.`);
 }
