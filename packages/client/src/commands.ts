@@ -88,8 +88,10 @@ export interface GrantOptions {
 export function grantWords(id: string, amount: bigint | number, options: GrantOptions): readonly string[] {
   checkRecord(options);
   checkText(id, "the id of a grant");
-  // Other methods have this option. Ignoring it would give credit that never ends.
-  if ("expiresInMs" in options) throw new QuipuError("INVALID_ARGUMENT", "give the end of a grant as expiresAtMs");
+  // Ignoring a misspelled end would give credit that never ends.
+  const unknown = Object.keys(options).find((name) => !["expiresAtMs", "idempotencyKey", "fence"].includes(name));
+  if (unknown !== undefined)
+    throw new QuipuError("INVALID_ARGUMENT", `a grant has no option ${unknown}; give its end as expiresAtMs`);
   return [id, digitsOf(amount), ...optionWords("EXPIRES", options.expiresAtMs)];
 }
 

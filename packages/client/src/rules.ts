@@ -107,6 +107,7 @@ export function wordsOf(
   };
   const flag = (word: string, given: boolean | undefined): readonly string[] =>
     given === undefined ? [] : given ? [word] : [word, none];
+  if (rule.from !== undefined) checkText(rule.from, 'from (a day such as "2027-01-17")');
   return [
     ...value("MIN", rule.min),
     ...value("MAX", rule.max),

@@ -28,7 +28,8 @@ import {
 } from "./operations.ts";
 import { transactionBytesMax, transactionOperationsMax } from "./options.ts";
 import { available } from "./reads.ts";
-import type { GrantResult, SettleResult } from "./results.ts";
+import type { GrantResult, RuleResult, SettleResult } from "./results.ts";
+import { type KeyRuleOptions, setKeyRule, wordsOf } from "./rules.ts";
 
 export interface TransactionOptions extends ChangeOptions {
   /**
@@ -115,6 +116,12 @@ export class TransactionBuilder {
   /** See {@link Counter.grant}. */
   grant(key: string, id: string, amount: bigint | number, options: GrantOptions = {}): Step<GrantResult> {
     return this.#command(grant, ["Q.GRANT", key, ...grantWords(id, amount, options)]);
+  }
+
+  /** See {@link Counter.setRule}. */
+  setRule(key: string, rule: Omit<KeyRuleOptions, keyof ChangeOptions>): Step<RuleResult> {
+    checkRecord(rule, "a rule");
+    return this.#command(setKeyRule, ["Q.BOUND", key, ...wordsOf(rule)]);
   }
 
   /** Opens a hold, which {@link Client.heldAs} finds by its id. Resolves to what is held, in the order of `amounts`. */

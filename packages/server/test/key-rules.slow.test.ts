@@ -41,6 +41,14 @@ describe.each([1, 3])("with %d shards", (shards) => {
     expect([await ask("Q.RULE SCAN 0"), await ask("INCRBY b 10")]).toEqual([["0", []], 10]);
   });
 
+  test("a rule for a prefix needs FORCE if it would end grants early or never", async () => {
+    const client = await (await openSecured({ shards })).client(adminSecret);
+    await client("Q.GRANT", "credit:1", "payment", "50", "EXPIRES", String(Date.now() + 86_400_000));
+    for (const rule of ["EVERY day", "ONLYUP", "MIN 1"])
+      expect(await client("Q.RULE", "SET", "credit:", ...rule.split(" "))).toContain("credit:1 (50, has grants");
+    expect(await client("Q.RULE", "SET", "credit:", "MIN", "0")).toBe("OK");
+  });
+
   test("the SDK sets, reads, lists and deletes them", async () => {
     const server = await openSecured({ shards });
     const token = await server.add("billing", { write: [""], rules: ["quota:"] });
@@ -55,6 +63,8 @@ describe.each([1, 3])("with %d shards", (shards) => {
     const first = client.counter("quota:0");
     expect(await first.rule()).toEqual({ key: "quota:0", ...rule });
     expect([await first.deleteRule(), await first.deleteRule(), await first.rule()]).toEqual([true, false, null]);
+    const upgrade = await client.transaction((t) => [t.setRule("quota:1", { max: 9 }), t.add("quota:1", 9)]);
+    expect(upgrade).toMatchObject([{ max: 9n }, 9n]);
     const listed: string[] = [];
     for await (const { key } of client.keyRules({ prefix: "quota:" })) listed.push(key);
     expect(listed.toSorted()).toEqual(keys.slice(1).toSorted());

@@ -184,3 +184,39 @@ test("a refusal names the end of the next hold", () => {
     expect(bench.machine.run.detail).toMatchObject({ holdEndMs: Math.min(...ends.values()) });
   }
 });
+
+test("a payment without an end counts once for years, and a counter that expires takes none", () => {
+  const bench = new ShardBench();
+  bench.run(grant("c", "g", 5, null));
+  bench.tick(3_000 * dayMs);
+  expect(bench.run(grant("c", "g", 5, null))).toEqual(["0", "5"]);
+  bench.run(set("c", "5", 1_000));
+  expect(bench.run(grant("c", "h", 5, null))).toBe("INVALID_ARGUMENT");
+});
+
+test("work on a long list of grants costs steps", () => {
+  const bench = new ShardBench({ requestStepsMax: 10_000 });
+  for (let number = 0; number < 200; number++) bench.run(grant("c", `g${number}`, 1, 2_000));
+  for (let number = 0; number < 20; number++) bench.run(hold(`h${number}`, 9_000, { c: -10 }));
+  bench.tick(1_000);
+  const kinds: ((number: number) => Operation)[] = [
+    (number) => grant("c", `x${number}`, 1, null),
+    (number) => hold(`x${number}`, 9_000, { c: -1 }),
+    (number) => settle(`h${number}`),
+    (number) => release(`h${number}`),
+    (number) => (number === 0 ? release("h0") : get("c")),
+    () => ({ type: "info", database: 0, key: bytes("c") }),
+  ];
+  for (const kind of kinds) {
+    const operations = Array.from({ length: 20 }, (_, number) => kind(number));
+    expect(bench.run({ ...together, operations }), kind(1).type).toBe("TOO_MANY_STEPS");
+  }
+});
+
+test("after a new billing day, a refusal still names the end of the present window", () => {
+  const bench = new ShardBench();
+  for (const each of [windowRule("q", 7 * dayMs, { maximum: 1 }), add("q", 1)]) bench.run(each);
+  bench.run({ type: "setKeyRule", database: 0, key: bytes("q"), change: { fromDay: 3 } });
+  bench.run(add("q", 1));
+  expect(bench.machine.run.detail).toMatchObject({ windowEndMs: 7 * dayMs });
+});

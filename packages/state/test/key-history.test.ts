@@ -15,7 +15,7 @@ import type { Command } from "../src/record/command.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
-import { grant, hold, settle, windowRule } from "./support/hold-commands.ts";
+import { grant, hold, settleWith, windowRule } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { stamped } from "./support/views.ts";
 import * as steps from "./transactions/shard-bench.ts";
@@ -120,11 +120,11 @@ function told(changes: readonly KeyChange[]): string[] {
 }
 
 test.each([
-  ["alone", [settle("job")]],
+  ["alone", [settleWith("job", { c: -3, q: 4 })]],
   [
     "over shards, after an attempt that failed",
     [1, 2].flatMap((number) => [
-      steps.prepare(number, [settle("job", ["c", "q"])]),
+      steps.prepare(number, [settleWith("job", { c: -3, q: 4 })]),
       steps.finish(number, number === 2),
     ]),
   ],
@@ -144,7 +144,8 @@ test.each([
     "grant 9",
     "hold 9",
     "end 4",
-    "settle 0",
+    "settle 1",
+    "end 0",
   ]);
   expect(quota.filter(({ cause }) => cause.past !== undefined)).toMatchObject([
     { position: feed.position, after: null, cause: { type: "settle", past: { delta: 4, windowEndMs: 1_500 } } },

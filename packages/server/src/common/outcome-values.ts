@@ -153,6 +153,7 @@ function grantText({ key, problem }: Extract<ErrorDetail, { readonly type: "gran
     ended: `the grant for ${shown(key)} has ended already; give its end as a date, or as Unix time in milliseconds`,
     tooLong: `a grant for ${shown(key)} lasts at most ten years; leave out the end for credit that never expires`,
     rule: `${shown(key)} takes no grants, because its rule has EVERY, ONLYUP or a minimum above 0; see Q.RULE SHOW`,
+    expires: `${shown(key)} expires, and the credit would go with it; call PERSIST first`,
     tooMany: `${shown(key)} has ${grantLimits.perCounterMax} grants already; wait until one is used up or has ended`,
     tooMuch: `the grants of ${shown(key)} may have at most ${Number.MAX_SAFE_INTEGER} left together`,
     rename: `${shown(key)} has grants, so it cannot be renamed or replaced`,

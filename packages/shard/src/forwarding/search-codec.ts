@@ -71,7 +71,10 @@ const usage = codec.struct<Usage>(
 
 export const searchResultCodec: Codec<SearchResult> = codec.struct<SearchResult>({
   count: varint,
-  examples: codec.list(codec.struct<Breach>({ key: copiedBytes, value, held, expires: codec.flag }), examplesMax),
+  examples: codec.list(
+    codec.struct<Breach>({ key: copiedBytes, value, held, expires: codec.flag, hasGrants: codec.flag }),
+    examplesMax,
+  ),
   usage: codec.list(usage, itemsMax),
   holds: codec.list(codec.struct<KeyName>({ database: codec.u8, key: copiedBytes }), itemsMax),
 });

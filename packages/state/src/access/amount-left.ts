@@ -4,6 +4,7 @@ import { type BoundEnd, maximumEnd, minimumEnd } from "@quipu/tables/common/coun
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { State } from "@quipu/tables/state";
 import { valueForRead } from "./grant-ends.ts";
+import { expiryOfNew } from "./windows.ts";
 
 /** A counter with its bounds and holds. */
 export interface Balance {
@@ -29,7 +30,7 @@ export function balanceOf(state: State, id: number): Balance {
     down: counters.held.sum(id, minimumEnd),
     up: counters.held.sum(id, maximumEnd),
     holds: counters.held.holds(id),
-    windowEndMs: counters.ruleOf(id).times?.at(state.logTimeMs).endMs ?? 0,
+    windowEndMs: expiryOfNew(state, id, 0),
   };
 }
 

@@ -350,11 +350,15 @@ export class KeyHistory {
   /** Reports what has changed. Each addition of a transaction is a change, because transactions may have run as one. */
   #compare({ additions = [], ...cause }: ChangeCause, requests: number = 1): void {
     if (this.#pastBookings.size > 0) this.#reportPastBookings(cause);
-    const found = this.#currentValue();
-    const { position } = this.#machine.lastChangeOf(this.#options.name);
+    const visible = this.#currentValue();
+    const { position, value: stored } = this.#machine.lastChangeOf(this.#options.name);
+    // The stored value still has what a hold has just freed of an ended grant. Its end is a change of its own.
+    const isCurrent = stored === this.#value || !samePosition(position, this.#version);
+    const found = isCurrent && typeof stored !== "string" && cause.type !== "end" ? stored : visible;
     const values = samePosition(position, this.#version) ? [] : valuesAfter(this.#value ?? 0, additions);
     this.#version = position;
     for (const value of values.at(-1) === found ? values : [found]) this.#report(cause, requests, value);
+    this.#report(ofTime, 1, visible);
   }
 
   #reportPastBookings(cause: ChangeCause): void {

@@ -20,7 +20,7 @@ import {
 import type { FoundCounters } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
-import { endDueGrants, valueForRead } from "../access/grant-ends.ts";
+import { endDueGrants, spendOnEndedGrants, valueForRead } from "../access/grant-ends.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { admittedOf, afterSteps } from "../common/fold.ts";
@@ -74,6 +74,10 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   if (partsOf(spread) !== parts) return spreadHold(name);
   const wanted = amounts ?? held;
   const found = held.map((amount) => holds.counterOf(database, amount));
+  spendOnEndedGrants(
+    state,
+    held.map(({ key, mark }, at) => (mark === null ? state.counters.find(database, key) : (found[at] as number))),
+  );
   if (before === holdOpen) holds.giveBack(id, held, found);
   else if (state.hasOverdue) endGrantsOf(state, database, wanted);
   const isOpen = before === holdOpen || state.failpoint === "late-settle-without-room";

@@ -6,7 +6,7 @@ import type { KeyName } from "@quipu/tables/common/keys";
 import { grantLimits } from "@quipu/tables/common/limits";
 import { array, failure, type GrantProblem, integer, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
 import { ownerPrefix } from "@quipu/tables/common/owners";
-import { type Grant, listGrants, storeGrants, sumLeft } from "@quipu/tables/counters/grants";
+import { type Grant, listGrants, listStepsMax, storeGrants, sumLeft } from "@quipu/tables/counters/grants";
 import { receiptEndMs, receiptName } from "@quipu/tables/holds/receipt";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
@@ -33,6 +33,7 @@ export const grant: WriteKind<AddGrant> = {
   opcode: 46,
   level: 1,
   mode: "write",
+  stepsMax: listStepsMax,
   keys: oneKey,
   growsOnly: () => true,
   encoding: {
@@ -71,6 +72,7 @@ function outcomeOf(isNew: OutcomeValue, value: Int64): OutcomeValue {
 function addGrant(state: State, operation: AddGrant, counter: number, value: Int64): OutcomeValue {
   const { database, key, amount: delta } = operation;
   const { counters } = state;
+  if (counter >= 0) state.budget.spend(counters.grants.stepsOf(counter));
   const present = counter < 0 ? [] : listGrants(counters.grants.get(counter));
   const problem = problemOf(state, operation, counter, present);
   if (problem !== undefined) return failure("INVALID_ARGUMENT", { type: "grant", key: key.slice(), problem });
@@ -98,6 +100,7 @@ function problemOf(
   const rule = counters.rules.find(database, key);
   const minimum = counter < 0 ? rule.minimum : counters.bound(counter, minimumEnd);
   if (rule.times !== null || rule.onlyUp || (minimum ?? 0) > 0) return "rule";
+  if (counter >= 0 && counters.expiresAt(counter) >= 0) return "expires";
   if (endsAtMs === null) return undefined;
   if (present.length >= grantLimits.perCounterMax) return "tooMany";
   return Number.isSafeInteger(sumLeft(present) + amount) ? undefined : "tooMuch";

@@ -215,6 +215,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
       state.counters.rules.hasOnlyUp && kind.growsOnly?.(operation) !== true && mayOnlyGrow(state, operation);
     return isRefused ? failure("ONLY_UP") : applyWrite(state, operation, kind);
   }
+  if (state.hasOverdue) spendOnDueGrants(state, operation);
   const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.commandTimeMs);
   if (
     outcome.type === "error" &&
@@ -283,6 +284,14 @@ function removeOverdueOf(state: State, operation: Operation): void {
   const remove = isRead(operation) ? removeExpiredKey : removeOverdueKey;
   eachKey(operation, (database, key) => remove(state, database, key));
   eachImpliedKey(state, operation, (database, key) => removeOverdueKey(state, database, key));
+}
+
+/** Each read of a counter whose grants are due computes their end again. */
+function spendOnDueGrants({ counters, budget, logTimeMs }: State, operation: Operation): void {
+  eachKey(operation, (database, key) => {
+    const id = counters.find(database, key);
+    if (id >= 0 && counters.grants.isDue(id, logTimeMs)) budget.spend(counters.grants.stepsOf(id));
+  });
 }
 
 /** Executes a read that is not logged: see {@link ReadKind.evaluate}. */

@@ -1,7 +1,8 @@
 /**
  * Finds the counters that break new rules. Either they are outside their bounds, or will be once their open holds are
- * settled; or they may only grow, but expire or have a held amount that will be subtracted. The search reads one
- * replica in slices, outside the log, because a record must not visit all keys.
+ * settled; or they may only grow, but expire or have a held amount that will be subtracted; or they have grants,
+ * which the rules would end early or never. The search reads one replica in slices, outside the log, because a record
+ * must not visit all keys.
  */
 import type { Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
@@ -19,6 +20,7 @@ export interface Breach {
   /** The sums that open holds will subtract (negative) and add when they are settled. */
   readonly held: readonly [down: Int64, up: Int64];
   readonly expires: boolean;
+  readonly hasGrants: boolean;
 }
 
 /** Entries in one slice: a few milliseconds. */
@@ -62,7 +64,8 @@ export class BreachSearch {
       const last = this.examples[examplesMax - 1];
       if (last !== undefined && compareBytes(last.key, shown) < 0) continue;
       const held = [counters.held.sum(id, minimumEnd), counters.held.sum(id, maximumEnd)] as const;
-      const breach = { key: shown, value: counters.value(id), held, expires: counters.expiresAt(id) >= 0 };
+      const [expires, hasGrants] = [counters.expiresAt(id) >= 0, counters.grants.has(id)];
+      const breach = { key: shown, value: counters.value(id), held, expires, hasGrants };
       this.examples = firstBreaches([...this.examples, breach]);
     }
     return this.#id < counters.idLimit;
@@ -85,6 +88,8 @@ export class BreachSearch {
     if (mustGrow && (typeof value === "object" || expires || down !== 0)) return true;
     const minimum = isNew("minimum") ? after.minimum : null;
     const maximum = isNew("maximum") ? after.maximum : null;
+    const getsWindows = after.window !== null && before.window === null;
+    if (counters.grants.has(id) && (getsWindows || mustGrow || (minimum ?? 0) > 0)) return true;
     if (minimum === null && maximum === null) return false;
     if (typeof value === "object") return true;
     // A held amount must always fit when it is settled, so it must fit the new bounds.

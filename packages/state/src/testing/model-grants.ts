@@ -22,6 +22,7 @@ export function grant(state: ModelState, operation: Extract<Operation, { readonl
   if (receipt !== undefined && receipt.untilMs > state.logTimeMs)
     return receipt.amount === amount ? array(integer(0), integer(value)) : error("IDEMPOTENCY_MISMATCH");
   const isForbidden =
+    expiresAtMs !== undefined ||
     state.windowEndMs(database, key) !== undefined ||
     ruled(state.rules, database, key, "onlyUp") === true ||
     (state.boundsOf(database, key).minimum ?? 0n) > 0n;
@@ -40,7 +41,8 @@ export function grant(state: ModelState, operation: Extract<Operation, { readonl
       [...grants, added].sort((left, right) => left.endsAtMs - right.endsAtMs),
     );
   }
-  const untilMs = Math.ceil(Math.max(state.clockMs + 30 * dayMs, endsAtMs ?? 0) / dayMs) * dayMs;
+  const untilMs =
+    Math.ceil(Math.max(state.clockMs + 30 * dayMs, endsAtMs ?? state.clockMs + 3_660 * dayMs) / dayMs) * dayMs;
   state.receipts.set(name, { key, amount, untilMs });
   return array(integer(1), integer(value + amount));
 }

@@ -15,6 +15,8 @@ export function refusedValue(state: ModelState, code: ErrorCode, database: numbe
   const ends = openHoldsOn(state, counter ?? { database, key }).map(({ endsAtMs }) => endsAtMs);
   const value = typeof counter?.value === "bigint" ? counter.value : 0n;
   const isTooLow = typeof counter?.value === "bigint" ? next < value : next + down < minimum;
+  const windowEndMs = state.windowEndMs(database, key);
+  const keptEndMs = counter?.keepsWindow === true ? counter.expiresAtMs : undefined;
   return error(code, {
     type: "counter",
     key: clientKeyOf(database, bytesOf(key)),
@@ -24,6 +26,6 @@ export function refusedValue(state: ModelState, code: ErrorCode, database: numbe
     held: int64Saturate(isTooLow ? -down : up),
     available: int64Saturate(isTooLow ? value + down - minimum : maximum - value - up),
     holdEndMs: ends.length === 0 ? 0 : Math.min(...ends),
-    windowEndMs: state.windowEndMs(database, key) ?? 0,
+    windowEndMs: windowEndMs === undefined ? 0 : (keptEndMs ?? windowEndMs),
   });
 }

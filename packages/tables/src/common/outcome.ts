@@ -57,7 +57,7 @@ export type ErrorDetail =
     };
 
 /** The reasons to refuse a grant, or the RENAME of a counter that has one. */
-export const grantProblems = ["ended", "tooLong", "rule", "tooMany", "tooMuch", "rename"] as const;
+export const grantProblems = ["ended", "tooLong", "rule", "tooMany", "tooMuch", "rename", "expires"] as const;
 export type GrantProblem = (typeof grantProblems)[number];
 
 /** A self-contained outcome: its byte strings are never views of a buffer that changes. */

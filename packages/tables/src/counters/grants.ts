@@ -93,6 +93,9 @@ const fieldLastEndedMs = 1;
 /** Ending a grant takes as long as ending this many keys, and once more for each {@link costBytes} of the list. */
 const endCost = 2;
 const costBytes = 32;
+/** A list costs a step for each byte up to this number. More bytes are long ids, which are only copied. */
+export const listStepsMax = 4_000;
+const freeStepsMax = 256;
 
 /** The grants of all counters, by id. A counter without any takes no memory here. */
 export class CounterGrants {
@@ -142,6 +145,9 @@ export class CounterGrants {
 
   /** Only for {@link CounterStore.setGrants}, which tracks the change. */
   set(id: number, stored: StoredGrants | null): void {
+    // A rollback usually brings back the very list that is stored.
+    if (stored !== null && this.get(id)?.list === stored.list)
+      return this.#fields.set(id, stored.spendable, fieldSpendable);
     if (this.bytesOf(id) > 0) this.#lists.delete(id);
     if (stored !== null) this.#lists.set(id, stored.list);
     const grants = stored === null ? [] : decode(stored.list);
@@ -177,7 +183,8 @@ export class CounterGrants {
       if (sums.size === 0) this.#lateHolds.delete(id);
       else this.#lateHolds.set(id, sums);
     }
-    if (this.lastEndedMs(id) > 0) this.reschedule(id);
+    // A new hold frees nothing, and the end of one keeps nothing.
+    if (this.lastEndedMs(id) > 0 && this.isDue(id, 0) === (sign === 1)) this.reschedule(id);
   }
 
   /** Forgets the holds of a counter that is removed. */
@@ -205,19 +212,26 @@ export class CounterGrants {
 
   /** Ends the grants up to `untilMs`, and cuts each ended one to what its holds need beyond the earlier grants. */
   #endUntil(id: number, grants: readonly Grant[], untilMs: number): readonly Grant[] {
+    const late = [...(this.#lateHolds.get(id) ?? [])].sort(([one], [other]) => other - one);
+    // Begin with the holds from before all ends. Each later grant has more of them.
+    let held = late.reduce<number | bigint>(
+      (rest, [, sum]) => BigInt(rest) - sum,
+      this.#counters.held.sum(id, minimumEnd),
+    );
     let kept = 0;
     return grants.map((grant) => {
       if (!grant.hasEnded && grant.endsAtMs > untilMs) return grant;
-      const left = Math.max(0, Math.min(grant.left, this.#heldBefore(id, grant.endsAtMs) - kept));
+      while ((late.at(-1)?.[0] ?? Infinity) < grant.endsAtMs) held = BigInt(held) + (late.pop()?.[1] ?? 0n);
+      const left = Math.max(0, Math.min(grant.left, -Number(held) - kept));
       kept += left;
       return { id: grant.id, amount: grant.amount, left, endsAtMs: grant.endsAtMs, hasEnded: true };
     });
   }
 
-  #heldBefore(id: number, endMs: number): number {
-    let held = this.#counters.held.sum(id, minimumEnd);
-    for (const [afterMs, sum] of this.#lateHolds.get(id) ?? []) if (afterMs >= endMs) held = BigInt(held) - sum;
-    return -Number(held);
+  /** Returns the steps (budget.ts) to read and write the grants of a counter. A few grants are free. */
+  stepsOf(id: number): number {
+    const steps = Math.min(this.bytesOf(id), listStepsMax) + 8 * (this.#lateHolds.get(id)?.size ?? 0);
+    return steps <= freeStepsMax ? 0 : steps;
   }
 
   /** Returns the value and the grants that a counter has once its grants up to `untilMs` have ended. */

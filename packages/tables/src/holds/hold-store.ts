@@ -360,7 +360,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#change(id, amounts, -1, found);
   }
 
-  #change(id: number, amounts: readonly HeldAmount[], sign: 1 | -1, found?: FoundCounters): number {
+  #change(id: number, amounts: readonly HeldAmount[], sign: 1 | -1, found?: FoundCounters, tellsGrants = true): number {
     const counters = this.#counters;
     const [database, endsAtMs] = [this.database(id), this.endsAtMs(id)];
     let count = 0;
@@ -373,7 +373,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
       if (this.#failpoint === "held-amount-not-reserved") continue;
       if (mark === null) counters.heldNames.change({ database, key }, delta, sign, endsAtMs);
       else counters.changeHeld(counter, delta, sign, endsAtMs);
-      if (counter >= 0 && delta < 0) counters.grants.changeHeld(counter, delta, sign, amount.afterGrantMs);
+      if (tellsGrants && counter >= 0 && delta < 0)
+        counters.grants.changeHeld(counter, delta, sign, amount.afterGrantMs);
     }
     return count;
   }
@@ -401,9 +402,9 @@ export class HoldStore implements EndingTable, TrackedEntries {
   #moveEnd(id: number, end: HoldEnd): void {
     const { amounts } = this.content(id);
     this.tracker.beforeChange(id);
-    this.giveBack(id, amounts);
+    this.#change(id, amounts, -1, undefined, false);
     this.#setEnd(id, end);
-    this.take(id, amounts);
+    this.#change(id, amounts, 1, undefined, false);
   }
 
   /** Postpones the ends of open holds by `byMs`. */

@@ -3,10 +3,11 @@
  * settled hold. So it can be rolled back during its command, and then moves to the disk.
  */
 import { keySlot } from "@quipu/routing";
+import { grantLimits } from "../common/limits.ts";
 import { idOfPart, partName } from "./hold.ts";
 
 const dayMs = 86_400_000;
-/** A receipt is kept until its grant ends, and at least this long. */
+/** A receipt is kept until its grant ends, and at least this long. Without an end, it is kept as for the longest grant. */
 const receiptMsMin = 30 * dayMs;
 
 /** Returns the name of a receipt, which is in the slot of the counter. `id` has less than 256 bytes. */
@@ -26,5 +27,5 @@ export function keyOfReceipt(name: Uint8Array): Uint8Array {
 
 /** Returns the time at which a receipt is forgotten. It is a whole day, because the store counts its entries by their ends. */
 export function receiptEndMs(nowMs: number, grantEndMs: number | null): number {
-  return Math.ceil(Math.max(nowMs + receiptMsMin, grantEndMs ?? 0) / dayMs) * dayMs;
+  return Math.ceil(Math.max(nowMs + receiptMsMin, grantEndMs ?? nowMs + grantLimits.lifetimeMaxMs) / dayMs) * dayMs;
 }

@@ -36,7 +36,8 @@ const exactForms = operationRows("quipu", [
     since: "0.1.0",
     summary: "Change the rule of one key",
     plan(args, { database }) {
-      if (args.length === 4) throw sayingNothing(keyRuleSyntax);
+      if (args.length === 4)
+        throw sayingNothing(`${keyRuleSyntax} (in Q.TRANSACTION, begin it with *n, its number of words)`);
       return planSet(args, database, 2, 4);
     },
   },
