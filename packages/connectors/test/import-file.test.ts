@@ -78,8 +78,12 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
         await from.client.counter("day:idle").setRule({ max: 5n, from: "2027-01-17", warnAbove: "90%" });
         const credit = from.client.counter("stock:credit");
         await credit.add(7);
-        for (const days of [2, 1]) await credit.grant(`${days}`, 50, { expiresAtMs: Date.now() + days * 86_400_000 });
-        await credit.add(-20);
+        for (const days of [1, 2]) {
+          await credit.grant(`${days}`, 50, { expiresAtMs: Date.now() + days * 86_400_000 });
+          await credit.add(-10);
+        }
+        // The full amounts of both grants do not fit.
+        await from.client.setRule("stock:credit", { max: 90 });
         await from.client.run(["Q.BOUND", new Uint8Array([255]), "MAX", "1"]);
         await from.client.run(["SET", new Uint8Array([255, 10]), new Uint8Array([0, 254])]);
         await from.client.run(["HSET", "bytes", new Uint8Array([255, 10]), new Uint8Array([0, 254]), "", "1"]);

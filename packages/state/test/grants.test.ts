@@ -201,7 +201,7 @@ test("work on a long list of grants costs steps", () => {
   bench.tick(1_000);
   const kinds: ((number: number) => Operation)[] = [
     (number) => grant("c", `x${number}`, 1, null),
-    (number) => hold(`x${number}`, 9_000, { c: -1 }),
+    (number) => ({ type: "extend", database: 0, key: bytes(`h${number}`), lifetimeMs: 20_000 }),
     (number) => settle(`h${number}`),
     (number) => release(`h${number}`),
     (number) => (number === 0 ? release("h0") : get("c")),
@@ -211,6 +211,9 @@ test("work on a long list of grants costs steps", () => {
     const operations = Array.from({ length: 20 }, (_, number) => kind(number));
     expect(bench.run({ ...together, operations }), kind(1).type).toBe("TOO_MANY_STEPS");
   }
+  bench.run(add("c", 20));
+  const jobs = Array.from({ length: 20 }, (_, at) => [hold(`x${at}`, 9_000, { c: -1 }), settle(`x${at}`)]);
+  expect(bench.run({ ...together, operations: jobs.flat() }), "later holds cost nothing").toHaveLength(40);
 });
 
 test("after a new billing day, a refusal still names the end of the present window", () => {

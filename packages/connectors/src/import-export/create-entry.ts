@@ -69,16 +69,16 @@ async function createWithGrants(target: Target, entry: BoundedEntry, overwrites:
   const { key, grants: all = [], expiresAtMs } = entry;
   const grants = all.filter(({ endsAtMs }) => endsAtMs > Date.now());
   const lasting = all.reduce((rest, { left }) => rest - BigInt(left), integerOf(entry.value) ?? 0n);
-  let value = lasting;
+  let value = 0n;
   const addGrant = ({ id, amount, left, endsAtMs }: GrantRecord): readonly Words[] => [
     ["Q.GRANT", key, id, `${amount}`, "EXPIRES", `${endsAtMs}`],
     ["SET", key, `${(value += BigInt(left))}`],
   ];
-  // The latest comes first, so that each SET spends the grant before it.
-  const operations: Words[] = [
-    ["SET", key, `${lasting}`],
-    ...grants.toSorted((one, other) => other.endsAtMs - one.endsAtMs).flatMap(addGrant),
-  ];
+  // Grants that are partly spent come first, while their full amount fits under the maximum. Among them the latest is
+  // first, so that each SET spends the grant before it.
+  const used = grants.filter(({ amount, left }) => left < amount).sort((one, other) => other.endsAtMs - one.endsAtMs);
+  const operations = [...used, ...grants.filter((grant) => !used.includes(grant))].flatMap(addGrant);
+  operations.push(["SET", key, `${(value += lasting)}`]);
   if (expiresAtMs !== null) operations.push(expiryWords(entry));
   const words = ["Q.TRANSACTION", "IF", key, "ABSENT", ...operations.flatMap((each) => [`*${each.length}`, ...each])];
   try {

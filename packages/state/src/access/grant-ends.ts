@@ -36,11 +36,3 @@ export function grantsForRead(state: State, id: number): StoredGrants | null {
   const untilMs = state.hasOverdue ? dueUntilMs(state, id) : -1;
   return untilMs < 0 ? state.counters.grants.get(id) : state.counters.grants.afterEnds(id, untilMs).grants;
 }
-
-/**
- * Charges the steps for a change of a hold on these counters, of which -1 is none. Only those with an ended grant cost
- * any. Throws OutOfSteps.
- */
-export function spendOnEndedGrants({ counters: { grants }, budget }: State, ids: readonly number[]): void {
-  for (const id of ids) if (id >= 0 && grants.lastEndedMs(id) > 0) budget.spend(grants.stepsOf(id));
-}

@@ -12,8 +12,13 @@ import {
 } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 
-/** Finds a hold, open or ended. First ends it if it is due, which can be left over if many holds expired at once. */
+/**
+ * Finds a hold that is about to change, open or ended. First ends it if it is due, which can be left over if many holds
+ * expired at once. Throws OutOfSteps.
+ */
 export function findHold(state: State, name: KeyName): FoundHold | undefined {
+  const id = state.counters.grants.mayCostSteps ? state.holds.find(name.database, name.key) : -1;
+  if (id >= 0) state.budget.spend(state.holds.grantStepsOf(id));
   return state.holds.lookUp(name.database, name.key, endHoldIfDue(state, name));
 }
 

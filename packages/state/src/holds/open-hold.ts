@@ -20,7 +20,6 @@ import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { isOutside } from "../access/bounds.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
-import { spendOnEndedGrants } from "../access/grant-ends.ts";
 import { ensureCounter, isInWindow } from "../access/windows.ts";
 import type { Hold } from "./commands.ts";
 import { endedHold, endedWindowMs, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
@@ -64,10 +63,6 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   }
   const isFull = holds.size >= limits.holdsMax || (state.exhausted & resourcesOfHold) !== 0;
   if (isFull || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
-  spendOnEndedGrants(
-    state,
-    amounts.map(({ found }) => found),
-  );
   const outcome = outcomeOf(amounts);
   if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
   const ids = amounts.map(({ key, found }) => (found < 0 ? openWindow(state, database, key) : found));

@@ -20,7 +20,7 @@ import {
 import type { FoundCounters } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
-import { endDueGrants, spendOnEndedGrants, valueForRead } from "../access/grant-ends.ts";
+import { endDueGrants, valueForRead } from "../access/grant-ends.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { admittedOf, afterSteps } from "../common/fold.ts";
@@ -74,10 +74,6 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   if (partsOf(spread) !== parts) return spreadHold(name);
   const wanted = amounts ?? held;
   const found = held.map((amount) => holds.counterOf(database, amount));
-  spendOnEndedGrants(
-    state,
-    held.map(({ key, mark }, at) => (mark === null ? state.counters.find(database, key) : (found[at] as number))),
-  );
   if (before === holdOpen) holds.giveBack(id, held, found);
   else if (state.hasOverdue) endGrantsOf(state, database, wanted);
   const isOpen = before === holdOpen || state.failpoint === "late-settle-without-room";
@@ -263,7 +259,7 @@ function book(state: State, database: number, { key, delta, counter, next, reser
   if (delta === 0) return;
   const { counters } = state;
   const id = counter < 0 ? ensureCounter(state, database, key) : counter;
-  if (reserved === undefined || delta > 0 || counters.grants.lastEndedMs(id) === 0)
+  if (reserved === undefined || delta > 0 || !counters.grants.keepsEnded(id, reserved.afterGrantMs))
     return counters.write(id, next, state.lsn, state.index);
   const grants = counters.grants.afterSettling(id, delta, heldPartOf(delta, reserved), reserved.afterGrantMs);
   counters.write(id, next, state.lsn, state.index);

@@ -505,7 +505,7 @@ export const info: ReadKind<Info> = {
     const balance = id < 0 ? balanceOfMissing(state, { database, key }) : balanceOf(state, id);
     if (id < 0 && usedEnd(balance) === minimumEnd) return nil;
     const isInteger = id < 0 || counters.isInteger(id);
-    if (id >= 0) state.budget.spend(state.counters.grants.stepsOf(id) >> 1);
+    if (id >= 0) state.budget.spend(state.counters.grants.stepsOf(id));
     const amounts = {
       held: isInteger ? integer(amountReserved(balance, minimumEnd)) : nil,
       available: isInteger ? integer(amountLeft(balance)) : nil,

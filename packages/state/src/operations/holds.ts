@@ -40,7 +40,6 @@ import {
 import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
 import type { HoldStore } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
-import { spendOnEndedGrants } from "../access/grant-ends.ts";
 import { FirstOf } from "../common/first-of.ts";
 import { type Hold, type LimitedToWritable, mayChangeAll, type Settle, writableFields } from "../holds/commands.ts";
 import {
@@ -179,11 +178,6 @@ export const release: WriteKind<Release> = {
     const { amounts, spread } = found.content();
     if (isTooWideForBatch(found, operation)) return failure("CROSS_SLOT");
     if (partsOf(spread) !== parts) return spreadHold(key);
-    if (isOpen)
-      spendOnEndedGrants(
-        state,
-        amounts.map((amount) => state.counters.find(operation.database, amount.key)),
-      );
     // A counter that was removed meanwhile gets nothing back.
     const count = isOpen ? holds.giveBack(found.id, amounts) : 0;
     holds.finish(operation, found, holdReleased, state.clockMs);

@@ -304,6 +304,7 @@ export function evaluateRead(
   const kind = kinds[operation.type] as ReadKind<Operation>;
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
   try {
+    if (state.hasOverdue) spendOnDueGrants(state, operation);
     return kind.evaluate(state, operation, bytesMax, nowMs);
   } catch (error) {
     return refusalOfSteps(error);

@@ -93,9 +93,9 @@ const fieldLastEndedMs = 1;
 /** Ending a grant takes as long as ending this many keys, and once more for each {@link costBytes} of the list. */
 const endCost = 2;
 const costBytes = 32;
-/** A list costs a step for each byte up to this number. More bytes are long ids, which are only copied. */
-export const listStepsMax = 4_000;
-const freeStepsMax = 256;
+/** A list costs a step for two bytes, up to this number. So a full batch of the SDK has the steps for all its lists. */
+export const listStepsMax = 900;
+const freeStepsMax = 64;
 
 /** The grants of all counters, by id. A counter without any takes no memory here. */
 export class CounterGrants {
@@ -108,6 +108,8 @@ export class CounterGrants {
   onDue: () => void = () => undefined;
   /** True if any counter has had a grant since this table was loaded. */
   wasUsed = false;
+  /** False if {@link CounterGrants.stepsOf} is 0 for all counters with an ended grant. */
+  mayCostSteps = false;
   readonly #counters: Counters;
   readonly #lists = new ByteColumn();
   readonly #fields = new Float64Column(2);
@@ -143,6 +145,11 @@ export class CounterGrants {
     return this.#fields.get(id, fieldLastEndedMs);
   }
 
+  /** True if a hold with this {@link HeldAmount.afterGrantMs} was open at the end of a grant that is still held. */
+  keepsEnded(id: number, afterGrantMs: number): boolean {
+    return this.lastEndedMs(id) > afterGrantMs;
+  }
+
   /** Only for {@link CounterStore.setGrants}, which tracks the change. */
   set(id: number, stored: StoredGrants | null): void {
     // A rollback usually brings back the very list that is stored.
@@ -155,7 +162,12 @@ export class CounterGrants {
     this.#fields.ensure(id);
     this.#fields.set(id, stored?.spendable ?? 0, fieldSpendable);
     this.#fields.set(id, grants.findLast(({ hasEnded }) => hasEnded)?.endsAtMs ?? 0, fieldLastEndedMs);
+    this.#noteSteps(id);
     this.#schedule(id, grants);
+  }
+
+  #noteSteps(id: number): void {
+    this.mayCostSteps ||= this.lastEndedMs(id) > 0 && this.stepsOf(id) > 0;
   }
 
   /** Notes that the value of a counter with grants changes. */
@@ -182,9 +194,10 @@ export class CounterGrants {
       else sums.set(afterGrantMs, sum);
       if (sums.size === 0) this.#lateHolds.delete(id);
       else this.#lateHolds.set(id, sums);
+      this.#noteSteps(id);
     }
     // A new hold frees nothing, and the end of one keeps nothing.
-    if (this.lastEndedMs(id) > 0 && this.isDue(id, 0) === (sign === 1)) this.reschedule(id);
+    if (this.keepsEnded(id, afterGrantMs) && this.isDue(id, 0) === (sign === 1)) this.reschedule(id);
   }
 
   /** Forgets the holds of a counter that is removed. */
@@ -230,7 +243,7 @@ export class CounterGrants {
 
   /** Returns the steps (budget.ts) to read and write the grants of a counter. A few grants are free. */
   stepsOf(id: number): number {
-    const steps = Math.min(this.bytesOf(id), listStepsMax) + 8 * (this.#lateHolds.get(id)?.size ?? 0);
+    const steps = Math.min(this.bytesOf(id) >> 1, listStepsMax) + 8 * (this.#lateHolds.get(id)?.size ?? 0);
     return steps <= freeStepsMax ? 0 : steps;
   }
 

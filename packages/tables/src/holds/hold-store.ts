@@ -156,13 +156,23 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#storedBytes;
   }
 
-  /** At least the sum of {@link HoldStore.costOf} over all holds. */
+  /** At least the sum of {@link HoldStore.costOf} over all holds, without that of grants. */
   get cost(): number {
     return holdCost * (this.#size + this.#storedBytes / costBytes);
   }
 
   costOf(id: number): number {
-    return holdCost * (1 + Math.floor(this.contentBytes(id) / costBytes));
+    return holdCost * (1 + Math.floor((this.contentBytes(id) + this.grantStepsOf(id)) / costBytes));
+  }
+
+  /** Returns the steps (budget.ts) for the ended grants that the hold keeps. Each change of the hold reads them. */
+  grantStepsOf(id: number): number {
+    const { grants } = this.#counters;
+    if (!grants.mayCostSteps || !this.isOpen(id)) return 0;
+    return this.content(id).amounts.reduce((steps, { key, afterGrantMs }) => {
+      const counter = this.#counters.find(this.database(id), key);
+      return counter >= 0 && grants.keepsEnded(counter, afterGrantMs) ? steps + grants.stepsOf(counter) : steps;
+    }, 0);
   }
 
   get idLimit(): number {
