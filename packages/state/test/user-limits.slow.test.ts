@@ -335,6 +335,14 @@ describe("a user that has exhausted a resource", () => {
     expect(outcomes.map(codeOf)).toEqual(["OVERLOADED", "done", "done"]);
   });
 
+  test.each([settle("h"), release("h")])("can $type a hold under one more idempotency key", (end) => {
+    const feed = new Feed();
+    feed.apply([hold("h", "promised")], epochMs);
+    const commands = ["first", "first", "second"].map((id) => once("a", id, end));
+    const outcomes = feed.applyBuilt(recordOf(feed, "idempotencyKeys", commands));
+    expect(outcomes.map(codeOf)).toEqual(["done", "done", "OVERLOADED"]);
+  });
+
   /** Returns the command that a RENAME from another shard applies here. */
   const arrival = (key: string, value: string): Command => {
     return { type: "putEntry", ...at(key), value: bytesOf(value), expiresAtMs: -1 };

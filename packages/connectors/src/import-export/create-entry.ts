@@ -91,7 +91,9 @@ async function createWithGrants(target: Target, entry: BoundedEntry, overwrites:
     );
   } catch (error) {
     if (!(error instanceof QuipuError) || error.code !== "PRECONDITION_FAILED") return refused(entry, error);
-    return await create(target, { ...entry, value: encodeUtf8(`${value}`) }, overwrites);
+    const result = await create(target, { ...entry, value: encodeUtf8(`${value}`) }, overwrites);
+    if (result !== "replaced" || grants.length === 0) return result;
+    return problem(entry, "its value was replaced, but only a new counter gets the grants of the file", "left alone");
   }
 }
 

@@ -35,6 +35,9 @@ const fingerprintKind = 0x66; // f
 
 const unstoredCodes: readonly ErrorCode[] = ["OVERLOADED", "FENCED", "NO_SCRIPT"];
 
+/** The resources that a stored reply takes. */
+const ofStoring = resourceBits.idempotencyKeys | resourceBits.replyBytes;
+
 const fingerprint = new ContentHash();
 /** The request whose fingerprint is being computed. */
 const encoded = new ByteWriter();
@@ -112,12 +115,17 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   if (scope !== undefined) followRule(state, scope.database, scope.key, 0, scope.key.length);
   if (hasIgnoredParts(command)) setFingerprint(fingerprintOf(command));
   else takeFingerprint(reader.source, commandStart, reader.position);
-  const answer = answerWithoutApplying(state, reader.source, slot);
+  // A user at its limit can still end its holds. Each ends only once, and no error is stored, so that takes little.
+  const isExempt = (command.type === "settle" || command.type === "release") && (state.exhausted & ofStoring) !== 0;
+  const answer = isExempt
+    ? state.exempt(ofStoring, () => answerWithoutApplying(state, reader.source, slot))
+    : answerWithoutApplying(state, reader.source, slot);
   if (answer !== null) {
     state.index += operationsOf(command).length;
     return repeated(state, answer, firstKeyOf(command));
   }
   const outcome = command.type === "transaction" ? applyTransaction(state, command) : applyOperation(state, command);
+  if (isExempt && outcome.type === "error") return refusalOfLimit(state, reader.source);
   const description = takesDescription(outcome) ? describe(state, firstKeyOf(command)) : undefined;
   storeOutcome(state, reader.source, slot, outcome, isRefusal(command, outcome), description);
   return description === undefined ? outcome : array([outcome, description, zero]);
@@ -209,10 +217,13 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     if (madeAtMs <= logTimeMs - retentionMs || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
     if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
   }
-  const lacking = state.exhausted & (resourceBits.idempotencyKeys | resourceBits.replyBytes);
-  if (lacking === 0) return null;
+  return (state.exhausted & ofStoring) === 0 ? null : refusalOfLimit(state, bytes);
+}
+
+function refusalOfLimit(state: State, bytes: Uint8Array): OutcomeValue {
+  const lacking = state.exhausted & ofStoring;
   if ((state.exhausted & shortageBits.disk) !== 0) return overUserLimit(shortageBits.disk);
-  return ownerOf(bytes, idStart, idEnd) === undefined ? failure("OVERLOADED") : overUserLimit(lacking);
+  return ownerOf(bytes, head.idStart, head.idEnd) === undefined ? failure("OVERLOADED") : overUserLimit(lacking);
 }
 
 /**
