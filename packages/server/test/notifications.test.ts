@@ -40,7 +40,6 @@ test("ioredis gets the words of Redis for each change", async () => {
       .concat("__keyevent@0__:expired short")
       .toSorted(),
   );
-  await expect(client.subscribe("news")).rejects.toThrow("Quipu has only the channels of keyspace notifications");
   await expect(client.subscribe("__keyspace@0__:".padEnd(300_000, "x"))).rejects.toThrow("bytes together");
   await subscriber.punsubscribe("__keyspace@0__:page:*");
   await subscriber.unsubscribe();

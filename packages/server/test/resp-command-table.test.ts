@@ -54,7 +54,7 @@ test("HELP of every container command lists its subcommands", async () => {
 
 describe.skipIf(!hasRedis())("COMMAND INFO (skipped where redis-server 7.0 is not installed)", () => {
   /** Intended differences: see docs/reference/resp.md. Notes on keys and tips are left out. */
-  const differing = ["hello", "auth", "client|reply"];
+  const differing = ["hello", "auth", "client|reply", "publish", "spublish", "pubsub|help"];
 
   async function info(client: RawClient, name: string): Promise<string> {
     const reply = await client.ask(`COMMAND INFO ${name}`);

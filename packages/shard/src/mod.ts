@@ -34,8 +34,15 @@ export { EventLink } from "./events/event-messages.ts";
 export { EventService } from "./events/event-service.ts";
 export { EventSources } from "./events/event-sources.ts";
 export { EventReader } from "./events/event-reader.ts";
-export { type ChangeEvent, type EventQuery, parsePositions, type ReadEvent } from "./events/event.ts";
-export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
+export {
+  type ChangeEvent,
+  type ChannelMessage,
+  type EventQuery,
+  isOnChannels,
+  parsePositions,
+  type ReadEvent,
+} from "./events/event.ts";
+export { catchUp, KeyEvents, type WatchedShards } from "./events/key-events.ts";
 export { RemoteShard } from "./forwarding/remote-shard.ts";
 export { emptyTotals } from "./forwarding/remote-summary.ts";
 export { ShardLinks } from "./lifecycle/shard-links.ts";

@@ -129,11 +129,13 @@ export type { TransactionInProgress } from "./transactions/view.ts";
 export { ChangeSearch, type FoundChange } from "./watch/change-search.ts";
 export {
   type ChangedBy,
+  channelDatabases,
   type KeyWatcher,
   lastOperations,
   type WatchedChange,
   type WatchedRecord,
   type WatchedValue,
+  type WatchedMessage,
 } from "./watch/key-watch.ts";
 export { warnedName, type WarnedName, type Warning } from "@quipu/tables/warnings/warning-store";
 export type { Admission } from "@quipu/tables/sessions/writers";

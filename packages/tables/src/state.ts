@@ -10,6 +10,7 @@ import type { KeyName } from "./common/keys.ts";
 import type { MachineLimits } from "./common/limits.ts";
 import { outcomeBytes, type OutcomeValue } from "./common/outcome.ts";
 import { resourceBits, type StateResource } from "./common/owners.ts";
+import type { PlacedPublication } from "./common/publication.ts";
 import type { Resumed } from "./common/resumed.ts";
 import type { ShortageEnds } from "./common/shortage.ts";
 import type { SplitCommand } from "./common/split-command.ts";
@@ -55,6 +56,8 @@ export class State implements EndContext, Meta {
   readonly sessions: SessionStore;
   readonly holds: HoldStore;
   readonly journal: UndoJournal;
+  /** The messages that the present record has published so far. They are neither stored nor hashed. */
+  readonly outbox: PlacedPublication[] = [];
   readonly locks: LockStore;
   readonly fencingTokens: FencingTokens;
   readonly scripts: ScriptStore;
@@ -155,7 +158,7 @@ export class State implements EndContext, Meta {
         this.sum,
       ),
     );
-    this.journal = new UndoJournal(this.counters, this.holds);
+    this.journal = new UndoJournal(this.counters, this.holds, this.outbox);
     const answer = (resumed: Resumed): void => void this.waitQueue.ended.push(resumed);
     this.locks = store(new LockStore({ limits, failpoint, answer }, writer, this.sum));
     this.fencingTokens = store(new FencingTokens(writer, this.sum));

@@ -6,8 +6,8 @@
  * and nothing depends on which keys an operation names. Journals nest, since a script can fail inside a transaction
  * that continues.
  *
- * It covers counters with their hashes, the versions of removed keys, and holds. Operations on other tables are final
- * or on whole databases, and never run under a journal ({@link canBeUndone}).
+ * It covers counters with their hashes, the versions of removed keys, holds, and published messages. Operations on other
+ * tables are final or on whole databases, and never run under a journal ({@link canBeUndone}).
  */
 import { invariant } from "@quipu/core";
 import type { Position } from "./common/keys.ts";
@@ -100,8 +100,12 @@ export class UndoJournal {
   readonly #counters: TableJournal<CounterImage | null>;
   readonly #holds: TableJournal<Uint8Array | null>;
   readonly #removals: TableJournal<Position>;
+  readonly #outbox: unknown[];
+  /** The length of the outbox when each open journal began, the innermost last. */
+  readonly #outboxLengths: number[] = [];
 
-  constructor(counters: CounterStore, holds: HoldStore) {
+  constructor(counters: CounterStore, holds: HoldStore, outbox: unknown[]) {
+    this.#outbox = outbox;
     this.#counterStore = counters;
     this.#holdStore = holds;
     this.#counters = new TableJournal(counters.tracker, (id) => counters.image(id));
@@ -121,6 +125,7 @@ export class UndoJournal {
 
   /** Opens a journal, inside the present one if there is one. End it with `commit` or `rollBack`. */
   begin(): void {
+    this.#outboxLengths.push(this.#outbox.length);
     this.#counters.open();
     this.#holds.open();
     this.#removals.open();
@@ -148,10 +153,12 @@ export class UndoJournal {
       if (before !== null) holds.putImage(holds.database(id), holds.name(id), before);
     }
     for (const [place, { before }] of this.#removals.saved) counters.removals.set(place, before.lsn, before.index);
+    this.#outbox.length = this.#outboxLengths.at(-1) as number;
     this.#close();
   }
 
   #close(): void {
+    this.#outboxLengths.pop();
     this.#holds.close();
     this.#removals.close();
     this.#counters.close();

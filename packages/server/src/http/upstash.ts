@@ -148,7 +148,7 @@ function commandsOf(request: FastifyRequest): readonly CommandArguments[] {
   return all;
 }
 
-const ofNoConnection: ReadonlySet<string> = new Set(["ping", "echo"]);
+const ofNoConnection: ReadonlySet<string> = new Set(["ping", "echo", "publish", "spublish"]);
 const groupsOfConnections: ReadonlySet<string> = new Set(["connection", "transactions", "pubsub"]);
 
 /**

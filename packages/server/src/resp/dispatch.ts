@@ -141,7 +141,7 @@ function check(
     // Rights on keys are checked by the authorizing handler (authorizing-handler.ts).
     throw new Refusal(`NOPERM User ${user.name} has no permissions to run the '${entry.name}' command`);
   }
-  if (connection.transaction.isOpen && (hasFlag(entry, "no_multi") || hasFlag(entry, "pubsub"))) {
+  if (connection.transaction.isOpen && (hasFlag(entry, "no_multi") || changesSubscriptions(entry))) {
     throw new Refusal("ERR Command not allowed inside a transaction");
   }
   refuseAmongMessages(connection, entry);
@@ -150,11 +150,18 @@ function check(
   return entry;
 }
 
+const changesSubscriptions = ({ name }: CommandEntry): boolean => name.endsWith("subscribe");
+
 const allowedAmongMessages: ReadonlySet<string> = new Set(["ping", "quit", "reset"]);
 
 /** Refuses most commands of a subscribed RESP2 client, which could not tell a reply from a message. */
 function refuseAmongMessages({ transaction, protocol }: RespConnection, entry: CommandEntry): void {
-  if (!transaction.isSubscribed || protocol !== 2 || hasFlag(entry, "pubsub") || allowedAmongMessages.has(entry.name)) {
+  if (
+    !transaction.isSubscribed ||
+    protocol !== 2 ||
+    changesSubscriptions(entry) ||
+    allowedAmongMessages.has(entry.name)
+  ) {
     return;
   }
   const allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";

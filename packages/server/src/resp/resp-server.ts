@@ -26,6 +26,7 @@ import type { NodeAddress } from "./base/connection-interface.ts";
 import { LatencyEvents, ServerStatistics, SlowLog } from "./base/statistics.ts";
 import { ScriptQueue } from "./base/script-queue.ts";
 import { ServerSettings } from "./base/server-settings.ts";
+import { Subscribers } from "./base/subscribers.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";
 import { crossProtocolWarning } from "./cross-protocol.ts";
 
@@ -107,6 +108,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   readonly failedLogins: RareWarning;
   readonly statistics: ServerStatistics;
   readonly settings: ServerSettings = new ServerSettings();
+  readonly subscribers: Subscribers = new Subscribers();
   readonly slowLog: SlowLog = new SlowLog();
   readonly latencyEvents: LatencyEvents = new LatencyEvents();
   readonly memory: ClientMemory;

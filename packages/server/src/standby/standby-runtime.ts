@@ -233,6 +233,6 @@ class StandbyRuntime implements NodeRuntime {
   get watched(): NodeRuntime["watched"] {
     const { follower, followed } = this.#standby;
     if (follower === undefined) return this.#promoted?.watched;
-    return { map: follower.map, cluster: followed, machineOf: (shard) => follower.machineOf(shard) };
+    return { map: follower.map, cluster: followed, isStandby: true, machineOf: (shard) => follower.machineOf(shard) };
   }
 }

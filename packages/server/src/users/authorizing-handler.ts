@@ -184,14 +184,14 @@ class AuthorizingHandler extends DelegatingHandler {
   }
 
   /**
-   * Adapts a request for the inner handler. Hold operations get the user's writable prefixes. For a single shard,
+   * Adapts a request for the inner handler. Holds and scripts get the user's writable prefixes. For a single shard,
    * `readAfter` gets one position: callers normally convert it when they see the handler's machine, which this wrapper
    * hides.
    */
   #toHandler(request: HandlerRequest): HandlerRequest {
-    if (request.type === "write" && operationsOf(request.command).some(isOnHold)) {
+    if (request.type === "write" && operationsOf(request.command).some(needsWritable)) {
       const { writable } = this.#user;
-      return withOperations(request, (each) => (isOnHold(each) ? { ...each, writable } : each));
+      return withOperations(request, (each) => (needsWritable(each) ? { ...each, writable } : each));
     }
     if (request.type !== "readAfter" || typeof request.position === "number" || this.#handler.machine === undefined) {
       return request;
@@ -280,18 +280,19 @@ function mayRun(user: User, operation: Operation): boolean {
 }
 
 interface ForbiddenKey {
-  readonly need: "read" | "change" | "change the rule of";
+  readonly need: "read" | "change" | "publish on" | "change the rule of";
   readonly key: Uint8Array;
 }
 
 function needOf(operation: Operation): ForbiddenKey["need"] {
   if (changesRule(operation)) return "change the rule of";
+  if (operation.type === "publish") return "publish on";
   return isRead(operation) ? "read" : "change";
 }
 
 function hasRight(user: User, need: ForbiddenKey["need"], key: Uint8Array): boolean {
   if (need === "read") return user.mayRead(key);
-  return need === "change" ? user.mayWrite(key) : user.maySetRule(key);
+  return need === "change the rule of" ? user.maySetRule(key) : user.mayWrite(key);
 }
 
 function forbiddenKeyOf(user: User, operation: Operation): ForbiddenKey | undefined {
@@ -310,15 +311,15 @@ function refusalText({ name }: User, forbidden: ForbiddenKey | undefined): strin
 }
 
 /**
- * True for commands on a hold. They do not name the counters that they change, so the state machine checks those
- * (holds/commands.ts).
+ * True for commands on a hold, which do not name the counters that they change, and for scripts, which do not name their
+ * channels. The state machine checks those (holds/commands.ts, script-runner.ts).
  */
-function isOnHold(operation: Operation): operation is HoldOperation {
+function needsWritable(operation: Operation): operation is LimitedOperation {
   const { type } = operation;
-  return type === "settle" || type === "release" || type === "extend";
+  return type === "settle" || type === "release" || type === "extend" || type === "runScript";
 }
 
-type HoldOperation = Extract<Operation, { readonly type: "settle" | "release" | "extend" }>;
+type LimitedOperation = Extract<Operation, { readonly type: "settle" | "release" | "extend" | "runScript" }>;
 
 /**
  * True if the operation stores a script's text without naming keys that could be checked. The shards have limited room
@@ -338,7 +339,7 @@ export function keyText(key: Uint8Array): string {
 }
 
 /** Returns the prefix of all keys that match a glob pattern. A backslash escapes the next byte. */
-function literalStart(pattern: Uint8Array | null): Uint8Array {
+export function literalStart(pattern: Uint8Array | null): Uint8Array {
   const bytes: number[] = [];
   for (let at = 0; pattern !== null && at < pattern.length; at++) {
     const character = String.fromCharCode(pattern[at] as number);

@@ -43,12 +43,12 @@ const isNesting = (entry: CommandEntry): boolean => isWrapper(entry) || isList(e
 /** After these commands, a connection does not give one reply for each command, or belongs to another user. */
 function changesConnection({ name, group, flags }: CommandEntry): boolean {
   const isNamed = ["client|reply", "client|kill", "multi", "exec", "discard"].includes(name);
-  return isNamed || group === "cluster" || flags.includes("pubsub") || flags.includes("no_auth");
+  return isNamed || group === "cluster" || name.endsWith("subscribe") || flags.includes("no_auth");
 }
 
 /** Redis has these too, and their replies are about the data, not about the server. */
 function isComparable({ name, group, since }: CommandEntry): boolean {
-  const isAboutData = ["string", "hash", "generic", "scripting", "transactions"].includes(group);
+  const isAboutData = ["string", "hash", "generic", "scripting", "transactions", "pubsub"].includes(group);
   // In Redis, WAIT would wait for replicas.
   const isInRedis = group !== "quipu" && name !== "wait" && since <= "7.0.0" && !name.endsWith("|help");
   return isInRedis && (isAboutData || ["ping", "echo", "select", "dbsize", "flushdb", "flushall"].includes(name));
@@ -98,7 +98,9 @@ class Generator {
     this.#isForRedis = isForRedis;
     this.#values = new Values(random, isForRedis);
     this.#all = allCommands.filter((entry) => !isForRedis || (isComparable(entry) && !changesConnection(entry)));
-    this.#onKeys = this.#all.filter((entry) => entry.action.type === "state" && entry.keys !== undefined);
+    this.#onKeys = this.#all.filter(
+      (entry) => entry.action.type === "state" && (entry.keys !== undefined || entry.group === "pubsub"),
+    );
     const holds = /^q\.(hold|settle|release|extend|bound)$/;
     const writes = this.#onKeys.filter(({ flags }) => flags.includes("write"));
     const family = this.#pick([

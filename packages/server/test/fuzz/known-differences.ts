@@ -171,6 +171,11 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
+    text: "[Messages](resp.md#publish-and-subscribe) on different channels may overtake each other. Those of a script keep their order only with messages from the slot of its first key.",
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
     text: "When a hold expires, counters in other slots than its id get their amounts back up to a second later.",
   },
   {
@@ -232,10 +237,6 @@ const errors = about("Errors", [
 const missing = about("Missing", [
   { text: "Quipu has no sorted sets, lists, sets and streams.", example: commands("ZADD z 1 a") },
   { text: "Quipu has no `GETRANGE`, `SETRANGE` and commands on bits.", example: commands("GETRANGE a 0 1") },
-  {
-    text: "There are no other channels than those of [keyspace notifications](resp.md#watch-changes), and no `PUBLISH`.",
-    example: commands("PUBLISH news 1"),
-  },
   {
     text: "`OBJECT IDLETIME` and `CLIENT TRACKING ON` are errors.",
     example: commands("SET a 1", "OBJECT IDLETIME a"),
@@ -410,8 +411,22 @@ const transactions = about("Transactions", [
   },
 ]);
 
+const channels = about("Channels", [
+  {
+    text: "`PUBLISH` is a write: it needs a majority, and does not work while the node is loading. In a script it returns 0. See [channels](resp.md#publish-and-subscribe).",
+  },
+  {
+    text: "A message has at most 64 KiB, and its channel 4 KiB. Clients cannot publish keyspace notifications.",
+    example: commands("PUBLISH __keyspace@0__:a del"),
+    changesState: true,
+    matches: ({ reply }) => fails(reply, /the (channel|message) is longer|only the server publishes/),
+  },
+]);
+
 const notifications = about("Keyspace notifications", [
-  { text: "`CONFIG SET notify-keyspace-events` is accepted, and changes nothing: you get what you subscribe to." },
+  {
+    text: "`CONFIG SET notify-keyspace-events` is accepted, and changes nothing: you get what you subscribe to, also with `PSUBSCRIBE *`.",
+  },
   {
     text: "A `MULTI` or a script sends one message for each key, that of its last change: only `expire` after `INCR` and `EXPIRE`. A key that it creates and deletes sends none. `HDEL` of the last field sends only `del`.",
   },
@@ -527,6 +542,7 @@ export const knownDifferences: readonly KnownDifference[] = [
   hashes,
   expiry,
   transactions,
+  channels,
   notifications,
   scripts,
   server,

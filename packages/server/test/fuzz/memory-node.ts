@@ -14,9 +14,9 @@ import {
 import { type Clock, SeededRandom } from "@quipu/core";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
-import { type RequestHandler, KeyEvents, machinesOf } from "@quipu/shard";
+import { type RequestHandler, type EventReader, KeyEvents, machinesOf } from "@quipu/shard";
 import { SimulatedDisk, storeOn } from "@quipu/simulator";
-import type { CounterMachine, CounterFailpoint } from "@quipu/state";
+import { channelDatabases, type CounterFailpoint, type CounterMachine } from "@quipu/state";
 import { storedEntries, type StoredEntry } from "@quipu/state/testing";
 import { verifyCheckpoint } from "@quipu/store";
 import type { RedisClusterView } from "../../src/resp/base/cluster-view.ts";
@@ -131,6 +131,8 @@ interface Incarnation {
   readonly plain: RespServer;
   readonly cluster: RespServer;
   readonly admin: User | undefined;
+  /** The readers of all channels. */
+  readonly subscribers: readonly EventReader[];
   readonly sockets: Map<string, MemorySocket>;
 }
 
@@ -174,6 +176,16 @@ export class MemoryNode {
   /** False: the next request of the client opens a new connection, for example after CLIENT KILL. */
   isConnected(client: string): boolean {
     return this.#up.sockets.get(client)?.destroyed === false;
+  }
+
+  /** Returns the messages since the last call, each as its channel and its text. */
+  takeMessages(): readonly string[] {
+    return this.#up.subscribers.flatMap((reader) => {
+      if (reader.hasGap || reader.endedBecause !== undefined) throw new Failure("answered", "a subscriber is dropped");
+      return reader
+        .takeMessages()
+        .map(({ key, message }) => [key, message].map((each) => Buffer.from(each).toString("latin1")).join(" "));
+    });
   }
 
   shardOf(key: string): number {
@@ -232,6 +244,9 @@ export class MemoryNode {
       plain,
       cluster,
       admin: users.find(undefined, adminSecret),
+      subscribers: Object.values(channelDatabases).map((database) =>
+        events.open({ database, key: new Uint8Array(0), isPrefix: true }),
+      ),
       sockets: new Map(),
     };
     await this.#settle();

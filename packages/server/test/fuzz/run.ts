@@ -111,6 +111,8 @@ class EndOfScenario extends Error {}
 /** One of the two nodes, with the checks that need no other server. */
 class CheckedNode {
   readonly node: MemoryNode;
+  /** The messages that the last step has published, sorted. */
+  messages: readonly string[] = [];
   readonly #name: string;
   readonly #coverage: Coverage | undefined;
   /** The first reply to each request with an idempotency key. */
@@ -148,6 +150,7 @@ class CheckedNode {
     // Each shard has positions of its own, so the nodes cannot be compared after that.
     if (readsMs > 0 && replies.some((reply) => /OVERLOADED position \d+ was not reached/.test(shown(reply))))
       throw new EndOfScenario();
+    this.messages = node.takeMessages().toSorted();
     const internal = replies.map(shown).find((text) => text.includes("an internal error"));
     if (internal !== undefined) throw new Failure("throws", `${this.#name}: ${internal.slice(0, 200)}`);
     if (client.endsWith("visitor")) {
@@ -245,6 +248,10 @@ class CheckedNode {
 
   #checkChanges(before: MemoryNode["entries"], client: string, mustBeUnchanged: boolean): void {
     if (!mustBeUnchanged && !client.endsWith("shop")) return;
+    if (mustBeUnchanged && this.messages.length > 0)
+      throw new Failure("unchanged", `a request that should change nothing publishes on ${this.#name}`);
+    if (this.messages.some((text) => !shopRights.write.some((prefix) => text.startsWith(prefix))))
+      throw new Failure("rights", `a user publishes on a foreign channel on ${this.#name}`);
     const changed = changedEntries(before, this.node.entries, bookkeeping);
     if (mustBeUnchanged && changed.length > 0) {
       const summary = `a request that should change nothing changes table ${changed[0]?.table} on ${this.#name}`;
@@ -361,6 +368,8 @@ class Run {
   }
 
   #compareStates(): void {
+    const messages = this.#both.map((each) => each.messages.join());
+    if (messages[0] !== messages[1]) throw new Failure("shards", "the messages differ", messages.map(abridged));
     const key = differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0);
     if (key !== undefined)
       throw new Failure("shards", "the keys differ", [`one shard: ${key[1]}`, `several:   ${key[0]}`]);

@@ -66,7 +66,7 @@ const usual: Readonly<Record<string, Words>> = {
   password: [adminSecret],
   name: words("get q.once"),
   section: words("server keyspace everything"),
-  channel: ["__keyspace@0__:a", "__keyevent@0__:expired"],
+  channel: ["a", "a", "b", "b", "{t}a", "news", "news", "__keyspace@0__:a", "__keyevent@0__:expired"],
   position: ["0-0", "1-0"],
   address: ["127.0.0.1:1"],
   timeout: words("0 1"),

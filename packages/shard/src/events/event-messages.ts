@@ -104,6 +104,7 @@ const event = codec.union<ReportedEvent>("type", {
     1,
     { ...ofKey, field: codec.nullable(copiedBytes), end: oneOf(["below", "above"]), limit: int64, value: int64 },
   ],
+  message: [2, { ...ofKey, index: varint, message: copiedBytes }],
 });
 
 const page = codec.struct<EventPage>({

@@ -1,6 +1,7 @@
 /**
  * One reader of events. The events that it has not taken yet wait in a queue. If the queue gets long, only the last
- * change and the last warning of each key are kept; if there are too many keys, the reader gets a gap instead.
+ * change and the last warning of each key are kept; if there are too many keys, the reader gets a gap instead. A
+ * reader of messages gets the gap at once.
  *
  * A reader follows legs, at most one for each slot. Each of them reports to it from a local replica or from another node,
  * and that can change at any time. An event counts only if it is above the reader's position in its slot, which keeps the
@@ -11,10 +12,12 @@ import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { digestOf, type KeyName } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import {
-  type ChangeEvent,
+  type ChannelMessage,
+  coversAllSlots,
   type EventPage,
   type EventQuery,
   type GapReason,
+  isOnChannels,
   type Leg,
   positionsText,
   type ReadEvent,
@@ -109,7 +112,7 @@ export class EventReader {
   constructor(host: ReaderHost, query: EventQuery, after: SlotPositions, isLive = false) {
     this.#host = host;
     this.query = query;
-    this.#seen = query.isPrefix ? after : SlotPositions.all(after.ofKey(query.key));
+    this.#seen = coversAllSlots(query) ? after : SlotPositions.all(after.ofKey(query.key));
     this.#taken = this.#seen;
     this.#isLive = isLive;
   }
@@ -132,9 +135,17 @@ export class EventReader {
       if (item.type === "mark" && item.isFirst) this.#takenSlots.set(item.shard, item.slots);
       const slots = item.type === "mark" ? item.slots : (this.#takenSlots.get(item.shard) as SlotSet);
       if (isLast) this.#taken = this.#taken.raised(slots, item.position);
-      if (item.type !== "mark") events.push({ event: item, resumeAt: isLast ? this.#takenText : undefined });
+      if (item.type === "change" || item.type === "warning")
+        events.push({ event: item, resumeAt: isLast ? this.#takenText : undefined });
     }
     return events;
+  }
+
+  /** Takes all messages that wait, oldest first. If {@link EventReader.hasGap}, some before them may be missing. */
+  takeMessages(): readonly ChannelMessage[] {
+    const messages = this.#queue.filter((item) => item.type === "message");
+    this.#replaceQueue([]);
+    return messages;
   }
 
   /** Takes all that waits, for a node that reads only this shard. Returns undefined during a search. */
@@ -267,7 +278,7 @@ export class EventReader {
 
   /** Translates slots of the cluster to those of the reader's positions: see {@link Leg.slots}. */
   shareOf(slots: SlotSet): SlotSet {
-    if (this.query.isPrefix) return slots;
+    if (coversAllSlots(this.query)) return slots;
     return slots.has(keySlot(this.query.key)) ? allSlots : noSlots;
   }
 
@@ -315,7 +326,7 @@ export class EventReader {
     const later = this.#endSearch(shard);
     const [count, keyBytes] = [this.#queue.length, this.#keyBytes];
     const isAhead = upTo > this.#seen.lowest(slots);
-    this.#push(events.filter((event) => this.#isNew(event) && (event.type === "warning" || !this.#skipsChanges)));
+    this.#push(events.filter((event) => this.#isNew(event, leg) && (event.type === "warning" || !this.#skipsChanges)));
     if (isAhead) this.#queue.push({ type: "mark", shard, slots, position: upTo });
     this.#push(later);
     if (!leg.isLive && (end === undefined || upTo > 0)) this.#begin(leg, upTo);
@@ -327,7 +338,9 @@ export class EventReader {
     this.#queued(this.#queue.length - count, this.#keyBytes - keyBytes);
   }
 
-  #isNew({ key, position }: ReportedEvent): boolean {
+  #isNew({ type, key, position }: ReportedEvent, { slots }: Leg): boolean {
+    // A message belongs to its whole leg, wherever the slot of its channel is.
+    if (type === "message") return position > this.#seen.highest(slots);
     const seen = this.#seen.ofKey(key);
     // A key that has never existed has its present value at position 0.
     return position > seen || (seen === 0 && !this.#isLive);
@@ -353,13 +366,18 @@ export class EventReader {
     this.#keyBytes += keyBytesOf(items);
   }
 
-  /** Queues the changes and warnings of one record. */
-  changed(shard: number, position: Lsn, changes: readonly ChangeEvent[], warnings: readonly WarningEvent[] = []): void {
+  /** Queues the changes and warnings, or the messages, of one record. */
+  changed(
+    shard: number,
+    position: Lsn,
+    changes: readonly ReportedEvent[],
+    warnings: readonly WarningEvent[] = [],
+  ): void {
     const leg = this.#followed.get(shard);
     // This node may be behind the node that the reader used before.
     if (leg === undefined || position <= leg.upTo) return;
     const fresh = <Event extends ReportedEvent>(all: readonly Event[]): readonly Event[] =>
-      position > leg.newAbove ? all : all.filter((event) => this.#isNew(event));
+      position > leg.newAbove ? all : all.filter((event) => this.#isNew(event, leg));
     const [newChanges, newWarnings] = [this.#skipsChanges ? [] : fresh(changes), fresh(warnings)];
     this.#advance(leg, position);
     // The changes of a record all have different keys, so the queue could not be shortened.
@@ -393,6 +411,7 @@ export class EventReader {
   /** Called after `count` events were queued. Shortens the queue if necessary, and wakes the reader in its turn. */
   #queued(count: number, keyBytes: number): void {
     if (this.fullness > 1) {
+      if (isOnChannels(this.query)) return this.lose("changes");
       this.#replaceQueue(withLastChanges(this.#queue, this.waitingMax / 2));
       // Require half of the queue to be free, so that it is not shortened again for each new event.
       if (this.fullness > 1 / 2) return this.lose("changes");
@@ -405,12 +424,13 @@ export class EventReader {
 /** The room for keys in a queue, for each event that it may hold. */
 const keyBytesPerEvent = 512;
 
-/** Returns the size of the keys and fields. */
+/** Returns the size of the keys, fields and messages. */
 export function keyBytesOf(items: readonly Waiting[]): number {
   let bytes = 0;
   for (const item of items) {
     if (item.type !== "mark") bytes += item.key.length;
     if (item.type === "warning") bytes += item.field?.length ?? 0;
+    if (item.type === "message") bytes += item.message.length;
   }
   return bytes;
 }

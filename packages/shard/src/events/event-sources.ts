@@ -16,6 +16,8 @@ export interface EventSourcesOptions {
   readonly machines: () => ReadonlyMap<number, CounterMachine>;
   /** True if the shard has a local replica that keeps up with its log, as far as this node knows. */
   readonly isServing: (shard: number) => boolean;
+  /** See {@link WatchedShards.isStandby}. */
+  readonly isStandby?: boolean | undefined;
   readonly failpoint?: EventFailpoint | undefined;
 }
 
@@ -47,7 +49,7 @@ export class EventSources {
 
   /** Watches the present machines. If this is called before a new one applies a record, none of its events is missed. */
   refresh(): void {
-    const { clock, failpoint } = this.#options;
+    const { clock, isStandby, failpoint } = this.#options;
     const interest = this.#interest;
     const machines = interest.isEmpty ? undefined : this.#options.machines();
     for (const [shard, source] of this.#shards) {
@@ -58,7 +60,7 @@ export class EventSources {
     const journalRoom = (): number => journaledMax / this.#shards.size;
     for (const [shard, machine] of machines ?? []) {
       if (this.#shards.has(shard)) continue;
-      this.#shards.set(shard, new ShardEvents({ shard, machine, interest, clock, journalRoom, failpoint }));
+      this.#shards.set(shard, new ShardEvents({ shard, machine, interest, clock, journalRoom, isStandby, failpoint }));
     }
   }
 

@@ -1,10 +1,19 @@
-/** Types of queries and of the events that readers get: changes of keys, and gaps. */
+/** Types of queries and of the events that readers get: changes of keys, messages, and gaps. */
 import type { Lsn } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
-import { type ChangedBy, type WatchedChange, warnedName, type WarnedName, type Warning } from "@quipu/state";
+import {
+  type ChangedBy,
+  channelDatabases,
+  type WatchedChange,
+  type WatchedMessage,
+  warnedName,
+  type WarnedName,
+  type Warning,
+} from "@quipu/state";
 import { SlotPositions, type SlotRun } from "./slot-positions.ts";
 
 export interface EventQuery {
+  /** One of the {@link channelDatabases} for a reader of messages. */
   readonly database: number;
   /** The key, or the prefix of the keys. */
   readonly key: Uint8Array;
@@ -20,6 +29,21 @@ export interface EventQuery {
   readonly skipsPresentValue?: boolean;
   /** The reading user. An owner gets only its share of the readers of a node, and no more than its limit. */
   readonly user?: { readonly owner: string | undefined; readonly limits: { readonly readers?: number } } | undefined;
+}
+
+export function isOnChannels({ database }: Pick<EventQuery, "database">): boolean {
+  return database === channelDatabases.plain || database === channelDatabases.sharded;
+}
+
+/** True if the events can come from any shard. Those of one channel can, because a script publishes where its keys are. */
+export function coversAllSlots(query: EventQuery): boolean {
+  return query.isPrefix || isOnChannels(query);
+}
+
+export interface ChannelMessage extends WatchedMessage {
+  readonly type: "message";
+  readonly shard: number;
+  readonly position: Lsn;
 }
 
 export interface ChangeEvent extends WatchedChange {
@@ -55,7 +79,7 @@ export interface GapEvent {
   readonly reason: GapReason;
 }
 
-export type ReportedEvent = ChangeEvent | WarningEvent;
+export type ReportedEvent = ChangeEvent | WarningEvent | ChannelMessage;
 
 /** A shard during one of its epochs, in which its slots do not change. */
 export interface Leg {
@@ -83,7 +107,7 @@ export interface EventPage {
 }
 
 export interface ReadEvent {
-  readonly event: ReportedEvent | GapEvent;
+  readonly event: ChangeEvent | WarningEvent | GapEvent;
   /** The position from which to resume after this event. Undefined if the record has more events. */
   readonly resumeAt: string | undefined;
 }

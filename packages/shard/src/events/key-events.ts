@@ -12,7 +12,9 @@ import { keySlot, type ShardMap } from "@quipu/routing";
 import { type CounterMachine, defaultLimits, isWithinShare, OwnerUsage } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/samplers.ts";
-import type { EventPosition, EventQuery, Leg } from "./event.ts";
+import type { RequestHandler } from "../requests/caller.ts";
+import { readNow } from "../requests/promise-caller.ts";
+import { coversAllSlots, type EventPosition, type EventQuery, isOnChannels, type Leg } from "./event.ts";
 import { EventReader, type Followed, type ReaderHost, SendingTurns, waitingMaxOf } from "./event-reader.ts";
 import { EventSources } from "./event-sources.ts";
 import { type EventPeers, RemoteFeeds, unservedMsMax } from "./remote-feeds.ts";
@@ -32,6 +34,8 @@ export interface WatchedShards {
   readonly map: ShardMap;
   /** The cluster whose logs the replicas apply. Undefined on an external-log node. */
   readonly cluster?: string | undefined;
+  /** True if the replicas replay the logs of another cluster, which has delivered their messages already. */
+  readonly isStandby?: boolean;
   /** Returns the shard's machine, or undefined if the node has no serving replica of the shard. */
   machineOf(shard: number): CounterMachine | undefined;
   /** Absent if no other node can stand in for these replicas, as on a standby. */
@@ -103,7 +107,7 @@ export class KeyEvents implements ReaderHost {
       );
     }
     // A reader of one key gets its present value as a change after position 0.
-    const beginning = SlotPositions.all(query.isPrefix || query.skipsPresentValue === true ? Infinity : 0);
+    const beginning = SlotPositions.all(coversAllSlots(query) || query.skipsPresentValue === true ? Infinity : 0);
     const reader = new EventReader(this, query, isForeign || after === undefined ? beginning : after.slots);
     if (isForeign && query.isPrefix) reader.lose("changes");
     this.#readers.add(reader);
@@ -190,7 +194,7 @@ export class KeyEvents implements ReaderHost {
   }
 
   /** Brings the reader's legs in line with the map, and gives each a source: the local replica, or else another node. */
-  #connect(reader: EventReader, { sources, feeds }: Supply): void {
+  #connect(reader: EventReader, { sources, feeds, events }: Supply): void {
     const wanted = legsOf(sources.map, reader.query);
     const outdated: Leg[] = [];
     for (const leg of reader.legs) {
@@ -213,7 +217,11 @@ export class KeyEvents implements ReaderHost {
     }
     for (const leg of reader.legs) {
       if (leg.end !== undefined) continue;
-      if (sources.serving(leg.shard)?.join(reader) === true) feeds.leave(reader, leg.shard);
+      const source = sources.serving(leg.shard);
+      // A replica that has just arrived here may be behind the read of `catchUp`.
+      const atLeast = leg.isLive || !isOnChannels(reader.query) ? 0 : (events?.peers.seenOf(leg.shard) ?? 0);
+      if (source !== undefined && source.machine.appliedLsn >= atLeast && source.join(reader))
+        feeds.leave(reader, leg.shard);
       else feeds.join(reader, leg);
     }
   }
@@ -250,19 +258,31 @@ export class KeyEvents implements ReaderHost {
       map,
       machines: () => new Map(map().shards.flatMap(entryOf)),
       isServing: () => true,
+      isStandby: first.isStandby,
     });
   }
+}
+
+/**
+ * Resolves when this node has seen all that any shard has committed so far. Call it before opening a reader of messages:
+ * a replica that is behind would report old ones, which the client may have received from another node. Rejects as a
+ * linearizable read does.
+ */
+export async function catchUp(handler: RequestHandler): Promise<void> {
+  // The cheapest read that goes to every shard.
+  await readNow(handler, { type: "knownScripts", database: 0, hashes: [] });
 }
 
 const legsOfMaps = new WeakMap<ShardMap, ReadonlyMap<number, Leg>>();
 
 /** Returns the legs that have the keys of a query at present, by shard. */
-function legsOf(map: ShardMap, { key, isPrefix }: EventQuery): ReadonlyMap<number, Leg> {
+function legsOf(map: ShardMap, query: EventQuery): ReadonlyMap<number, Leg> {
+  const isOnAll = coversAllSlots(query);
   const entryOf = (shard: number): readonly [number, Leg] => [
     shard,
-    { shard, epoch: map.epochOf(shard), slots: isPrefix ? map.slotsOf(shard) : allSlots },
+    { shard, epoch: map.epochOf(shard), slots: isOnAll ? map.slotsOf(shard) : allSlots },
   ];
-  if (!isPrefix) return new Map([entryOf(map.shardOf(slotOf(key)))]);
+  if (!isOnAll) return new Map([entryOf(map.shardOf(slotOf(query.key)))]);
   const legs = legsOfMaps.get(map) ?? new Map(map.shards.map(entryOf).filter(([, { slots }]) => slots.size > 0));
   legsOfMaps.set(map, legs);
   return legs;

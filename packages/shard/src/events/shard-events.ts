@@ -16,6 +16,7 @@ import {
   type ChangeEvent,
   type Departure,
   type GapReason,
+  isOnChannels,
   type Leg,
   type ReportedEvent,
   warningEvent,
@@ -52,6 +53,8 @@ export interface ShardEventsOptions {
   readonly interest: Interest;
   /** Returns the number of recent events that this replica may remember. */
   readonly journalRoom: () => number;
+  /** See {@link WatchedShards.isStandby}. */
+  readonly isStandby?: boolean | undefined;
   readonly failpoint?: EventFailpoint | undefined;
   readonly clock: Pick<Clock, "setTimer">;
 }
@@ -116,6 +119,8 @@ export class ShardEvents implements KeyWatcher {
     reader.attach(shard, this);
     if (recent !== undefined) this.#report(reader, upTo, recent);
     else if (after.lowest() >= upTo || this.#skipsSearch) this.#report(reader, upTo, []);
+    // The state has no messages.
+    else if (isOnChannels(reader.query)) this.#report(reader, upTo, [], "changes");
     else if (reader.query.isPrefix) {
       this.#absent.set(reader, { reader, after, upTo, found: [] });
       this.#searchSoon();
@@ -208,12 +213,14 @@ export class ShardEvents implements KeyWatcher {
     const warnings = interest.divide(raised);
     // All readers share the objects of the events.
     const events = changes.map((change) => ({ type: "change" as const, shard: this.#shard, position, ...change }));
-    const wanted = interest.divide(events);
+    const published = this.#options.isStandby === true ? [] : record.messages;
+    const messages = published.map((each) => ({ type: "message" as const, shard: this.#shard, position, ...each }));
+    const wanted = interest.divide<ReportedEvent>([...events, ...messages]);
     if ([...wanted.keys()].some((audience) => [...audience.watchers].some(({ query }) => query.includesOperations))) {
       const operationOn = lastOperations(bytes, byScripts);
       for (const event of events) Object.assign(event, { changedBy: operationOn(event) });
     }
-    this.#journal.add(position, isWhole ? [...events, ...raised] : undefined, journalRoom());
+    this.#journal.add(position, isWhole ? [...events, ...raised, ...messages] : undefined, journalRoom());
     for (const [audience, own] of wanted) {
       for (const watcher of audience.watchers) {
         if (this.has(watcher)) watcher.changed(this.#shard, position, own, warnings.get(audience));
@@ -242,6 +249,7 @@ export class ShardEvents implements KeyWatcher {
 
   /** Handles a record that has changed more keys than it reports. */
   #reportTruncated(reader: EventReader, position: WatchedRecord["position"]): void {
+    if (isOnChannels(reader.query)) return;
     if (reader.query.isPrefix) return reader.lose("changes");
     const change = this.machine.lastChangeOf(reader.query);
     if (change.position.lsn === position) reader.changed(this.#shard, position, [this.#eventOf(change)]);

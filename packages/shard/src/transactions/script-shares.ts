@@ -54,9 +54,10 @@ export function shareScript(call: ScriptOperation, run: AssumedRun | undefined):
     const { image: expected, entries, room } = run?.keys[at] ?? { image: null, ...noChanges };
     const script = at === 0 && run === undefined && call.source === null ? call.hash : null;
     const outcome = (at === 0 ? run?.stored : undefined) ?? ok;
+    const publications = (at === 0 ? run?.publications : undefined) ?? [];
     return call.type === "readScript"
       ? { type: "compareImage", database, key, script, expected, outcome }
-      : { type: "swapImage", database, key, script, expected, outcome, entries, room };
+      : { type: "swapImage", database, key, script, expected, outcome, entries, room, publications };
   });
   return { operations, reply: { type: "script", reply: run?.reply } };
 }

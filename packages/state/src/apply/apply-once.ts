@@ -334,10 +334,11 @@ function hasIgnoredParts(command: OnceCommand["command"]): boolean {
   return isFenced(command) || operationsOf(command).some((operation) => asAsked(operation) !== operation);
 }
 
-/** EVAL and EVALSHA of one script are the same request. */
+/** EVAL and EVALSHA of one script are the same request, also after the user's rights have changed. */
 function asAsked(operation: Operation): Operation {
   const isScript = operation.type === "runScript" || operation.type === "readScript";
-  return isScript && operation.source !== null ? { ...operation, source: null } : operation;
+  if (!isScript || (operation.source === null && operation.writable === undefined)) return operation;
+  return { ...operation, source: null, writable: undefined };
 }
 
 function commandAsAsked(command: OnceCommand["command"]): OnceCommand["command"] {

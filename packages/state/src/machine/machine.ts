@@ -477,6 +477,7 @@ export class CounterMachine extends MachineView {
       this.#inRecord = false;
       this.#crossings.endRecord();
       this.#watch?.endRecord();
+      if (this.state.outbox.length > 0) this.state.outbox.length = 0;
     } catch (error) {
       throw this.failed(endingWork, error);
     }

@@ -16,6 +16,7 @@ import type { State } from "@quipu/tables/state";
 import type { IntentMode } from "@quipu/tables/storage/intents";
 import { mayHaveField } from "../access/apply-run.ts";
 import { findForRead, removeExpiredKey, removeOverdueKey } from "../access/overdue.ts";
+import { type ChannelKind, channelKinds } from "./channels.ts";
 import { type CounterKind, counterKinds } from "./counters.ts";
 import { type DatabaseKind, databaseKinds } from "./databases.ts";
 import { type GrantKind, grantKinds } from "./grants.ts";
@@ -29,6 +30,7 @@ import { type ScriptKind, scriptKinds } from "./scripts.ts";
 import { type SetMany, type StringKind, stringKinds } from "./strings.ts";
 
 type EveryKind =
+  | ChannelKind
   | CounterKind
   | StringKind
   | KeyKind
@@ -45,6 +47,7 @@ export type ReadOperation = ReadBy<EveryKind>;
 export type Operation = WriteOperation | ReadOperation;
 
 const table: Kinds<EveryKind> = {
+  ...channelKinds,
   ...counterKinds,
   ...stringKinds,
   ...keyKinds,

@@ -14,6 +14,7 @@ import {
 import { outcomeCodec } from "@quipu/tables/common/codec-outcome";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import { array, bytes, failure, integer, nil, ok, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
+import { type Publication, publicationFields } from "@quipu/tables/common/publication";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { hashBytes, type ScriptCall, type ScriptRunner } from "@quipu/tables/scripts/script-store";
 import type { State } from "@quipu/tables/state";
@@ -31,6 +32,7 @@ export const callFields: codec.Fields<ScriptCall> = {
   hash: codec.checked(codec.bytes, ({ length }) => length !== hashBytes && "not the hash of a script"),
   source: bytesOrNull,
   args: bytesList,
+  writable: codec.optional(bytesList),
 };
 
 /** EVAL, EVALSHA: bytes, the reply of the script in the notation of RESP2 | error. */
@@ -137,6 +139,8 @@ export const noChanges: ImageChanges = { entries: [], room: { keys: 0, bytes: 0 
 
 export interface SwapImage extends ImageCheck, ImageChanges {
   readonly type: "swapImage";
+  /** The messages of the script, if this is its first key. */
+  readonly publications: readonly Publication[];
 }
 
 /** For EVAL: as {@link compareImage}, but a key with the expected image gets the changes | error OVERLOADED. */
@@ -148,7 +152,12 @@ export const swapImage: WriteKind<SwapImage> = {
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  encoding: { ...checkFields, entries: listOf(changeCodec), room: roomCodec },
+  encoding: {
+    ...checkFields,
+    entries: listOf(changeCodec),
+    room: roomCodec,
+    publications: listOf(codec.struct<Publication>(publicationFields)),
+  },
   apply(state, swap) {
     const mismatch = mismatchOf(state, swap);
     const outcome = mismatch ?? array([swap.outcome]);
@@ -161,6 +170,7 @@ export const swapImage: WriteKind<SwapImage> = {
     if (!state.shardHasRoom(swap.room.keys, swap.room.bytes)) return failure("OVERLOADED");
     state.budget.spend(swap.entries.length * entrySteps);
     writeBack(state, swap.entries);
+    for (const each of swap.publications) state.outbox.push({ ...each, place: state.index });
     return outcome;
   },
 };

@@ -35,3 +35,9 @@ export const scanCountMax = 10_000;
 
 /** The maximum expiry. Its sum with log time is still exact in a double. */
 export const expiryMsMax: number = 2 ** 52;
+
+/** The maximum size of a channel's name. Each pattern of each subscriber may be matched against it. */
+export const channelBytesMax: number = 4 * kibibyte;
+
+/** The maximum size of a published message. Several must fit into the queue of a subscriber on a busy node. */
+export const messageBytesMax: number = 64 * kibibyte;

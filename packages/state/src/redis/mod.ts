@@ -5,5 +5,6 @@ export * from "./reply-format.ts";
 export * from "./rows.ts";
 export * from "./table.ts";
 export { refuseTooManyFields, repeatedKeyBytes } from "./hashes.ts";
+export { isNotificationChannel } from "./channels.ts";
 export { lockNameAt, tokenAt } from "./locks.ts";
 export { planScan } from "./keys.ts";

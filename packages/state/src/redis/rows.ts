@@ -119,6 +119,8 @@ export interface PlanContext {
   readonly database: number;
   /** Only for commands that name no key, because scripts can call the others. */
   readonly random: Random;
+  /** The subscribers of this node. Absent in scripts, whose results must be the same on every node. */
+  readonly subscribers?: { receiversOf(channel: Uint8Array, isSharded: boolean): number } | undefined;
 }
 
 /** A command that is one operation. */
@@ -131,7 +133,7 @@ export interface OperationCommand extends CommandDescription {
 type Derived = "arity" | "keys" | "group" | "complexity" | "action";
 
 export interface OperationRow
-  extends Omit<OperationCommand, Derived>, Partial<Pick<OperationCommand, "group" | "complexity">> {
+  extends Omit<OperationCommand, Derived>, Partial<Pick<OperationCommand, "keys" | "group" | "complexity">> {
   /** Has no side effects, so it may be called again for the same command. Throws a Refusal if the words are invalid. */
   readonly plan: (args: CommandArguments, context: PlanContext) => Plan;
 }

@@ -1,4 +1,5 @@
 /** The table of the Redis commands on data. Clients, transactions, batches, HTTP and scripts all use these rows. */
+import { channelCommands } from "./channels.ts";
 import { counterCommands } from "./counters.ts";
 import { expiryCommands } from "./expiry.ts";
 import { grantCommands } from "./grants.ts";
@@ -18,4 +19,5 @@ export const operationCommands: readonly OperationCommand[] = [
   ...holdCommands,
   ...grantCommands,
   ...lockCommands,
+  ...channelCommands,
 ];

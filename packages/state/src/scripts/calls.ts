@@ -13,12 +13,12 @@ import { type ReplyWriter, writeReply } from "../redis/reply-format.ts";
 import { hasArity, keyIndexes, type OperationCommand } from "../redis/rows.ts";
 import { operationCommands } from "../redis/table.ts";
 
-/** The commands that scripts can call: those of Redis that name their keys. */
+/** The commands that scripts can call: those of Redis that name their keys or their channel. */
 const callable: ReadonlyMap<string, OperationCommand> = new Map(
   operationCommands
     .filter(
-      ({ name, keys, isUnknownToScripts }) =>
-        keys !== undefined && !name.startsWith("q.") && isUnknownToScripts !== true,
+      ({ name, keys, group, isUnknownToScripts }) =>
+        (keys !== undefined || group === "pubsub") && !name.startsWith("q.") && isUnknownToScripts !== true,
     )
     .map((command) => [command.name, command]),
 );

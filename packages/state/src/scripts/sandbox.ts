@@ -6,6 +6,7 @@ import { invariant, lsn, OutOfSteps, stringOfBytes } from "@quipu/core";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
 import { failure, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { Publication } from "@quipu/tables/common/publication";
 import { encodeRules } from "@quipu/tables/rules/rule";
 import { State } from "@quipu/tables/state";
 import { changesInJournal, redoEntries } from "../access/key-changes.ts";
@@ -23,6 +24,7 @@ export interface ImagedKey extends KeyName {
 export interface ScriptRun {
   readonly reply: OutcomeValue;
   readonly steps: number;
+  readonly publications: readonly Publication[];
   /** The keys as the script found them, each with its changes and the image that these lead to. */
   readonly keys: readonly (ImagedKey & ImageChanges & { readonly after: Uint8Array })[];
 }
@@ -109,9 +111,11 @@ export class ScriptSandbox {
       const { entries, room } = changes?.get(keyText(each.database, each.key)) ?? noChanges;
       return { entries, room, after: entries.length === 0 ? each.image : this.#imageAfter(each), ...each };
     });
+    const publications = [...state.outbox];
     state.journal.rollBack();
     return {
       reply,
+      publications,
       steps: state.budget.spent - spent,
       keys: found.map(({ database, key, image, after, entries, room }) => ({
         database,
@@ -158,5 +162,10 @@ export class ScriptSandbox {
 }
 
 function unchanged(keys: readonly ImagedKey[], reply: OutcomeValue): ScriptRun {
-  return { reply, steps: 0, keys: keys.map((each) => ({ ...each, ...noChanges, after: each.image })) };
+  return {
+    reply,
+    steps: 0,
+    publications: [],
+    keys: keys.map((each) => ({ ...each, ...noChanges, after: each.image })),
+  };
 }

@@ -22,7 +22,7 @@ import {
 import { clientKeyOf } from "@quipu/tables/common/field-name";
 import { type Database, type KeyName, keyText } from "@quipu/tables/common/keys";
 import { failure, outcomeBytes, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
-import { compareBytes } from "@quipu/tables/common/store-key";
+import { beginsWith, compareBytes } from "@quipu/tables/common/store-key";
 import {
   hashText,
   scriptBytesMax,
@@ -32,6 +32,7 @@ import {
 } from "@quipu/tables/scripts/script-store";
 import type { State } from "@quipu/tables/state";
 import { imagesBytesMax, sizeOfKey } from "../access/key-image.ts";
+import type { Publish } from "../operations/channels.ts";
 import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
 import { spansSlots } from "../operations/scripts.ts";
 import { Refusal } from "../redis/arguments.ts";
@@ -290,7 +291,8 @@ export class StateScriptRunner implements ScriptRunner {
     if (!isReading && run.isReadOnly) throw new Refusal("ERR Write commands are not allowed from read-only scripts.");
     eachKey(operation, (database, name) => {
       runtime.spend(keySteps);
-      if (!run.keys.has(run.call.database, clientKeyOf(database, name))) {
+      if (operation.type === "publish") admitMessage(state, run.call, operation);
+      else if (!run.keys.has(run.call.database, clientKeyOf(database, name))) {
         throw new Refusal("ERR Script attempted to access a key that is not in KEYS");
       }
     });
@@ -306,6 +308,17 @@ export class StateScriptRunner implements ScriptRunner {
     runtime.spend(stepsOfOutcome(operation, outcome));
     return outcome;
   }
+}
+
+/** Checks the right to a channel, which need not be in KEYS, and pays for the message. Throws a Refusal or OutOfSteps. */
+function admitMessage(state: State, { writable }: ScriptCall, { key, message }: Publish): void {
+  const bytes = key.length + message.length;
+  // With a step for each byte, the messages of a request fit into one command of a transaction over shards.
+  state.budget.spend(bytes + (writable?.length ?? 0) * (1 + (key.length >> 5)));
+  if (writable?.some((prefix) => beginsWith(key, prefix)) === false) {
+    throw new Refusal("NOPERM the user of this script may not publish on this channel");
+  }
+  state.copiedBytes += bytes;
 }
 
 class KeysTooLarge extends Error {}

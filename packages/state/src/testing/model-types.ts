@@ -22,7 +22,7 @@ const onAnything: readonly string[] = [
     "awaitLock",
   ],
   ...["deliverWarnings", "deleteKeyRule"],
-  ...["enterWindows", "runScript", "readScript"],
+  ...["enterWindows", "runScript", "readScript", "publish"],
 ];
 const onHashes: readonly string[] = ["countFields", "fields", "scanFields"];
 const reads: readonly string[] = [

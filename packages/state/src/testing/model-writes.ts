@@ -32,7 +32,7 @@ const freeTypes: readonly string[] = [
   ...["add", "addDecimal", "setKeyRule", "deleteKeyRule", "persist", "enterWindows", "runScript", "loadScript"],
   // These operations check the additions that they make.
   ...["hold", "settle", "release", "extend", "followPrimary", "book", "grant"],
-  ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
+  ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings", "publish"],
 ];
 
 /** True if ONLYUP forbids the operation. Additions without an expiry, changes of rules, and PERSIST are allowed. */
@@ -143,6 +143,8 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return callScript(state, operation, false, (each) =>
         each.type === "get" ? answerRead(state, each) : applyWrite(state, each as WriteOperation),
       );
+    case "publish":
+      return integer(0n);
     case "swapImage":
       throw new Error("the model has no images: tests compare scripts over shards with those on one shard");
     case "loadScript":

@@ -96,6 +96,10 @@ function applyReservations(state: State, branch: Branch, reservations: readonly 
     }
   }
   for (const { database, key, hold } of holds) state.holds.putImage(database, key, hold);
+  const publications = branch.slots
+    .flatMap((slot) => slot.publications)
+    .sort((left, right) => left.place - right.place);
+  for (const each of publications) state.outbox.push({ ...each, place: state.index });
 }
 
 /** Applies a reservation. Returns the outcome of an addition. */

@@ -105,9 +105,11 @@ export function hasRoom({ branches, decisions, limits }: State): boolean {
  */
 function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
   const { operations, places, atomicity } = step.work;
+  const [firstIndex, publishedBefore] = [state.index + 1, state.outbox.length];
   state.journal.begin();
   const { outcomes, failedAt } = runOperations(state, operations, atomicity);
   const changes = changesInJournal(state);
+  const publications = state.outbox.slice(publishedBefore);
   state.journal.rollBack();
   if (failedAt >= 0) return refusedAt(outcomes, places, failedAt);
   if (bytesOfChanges(changes.values()) > state.limits.branchBytesMax)
@@ -145,6 +147,11 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
         .in(keySlot(operation.key))
         .reservations.push(deltaOf(operation, place, state.counters.find(operation.database, operation.key) < 0));
     else branch.in(slotOf(operation) ?? step.transaction.primarySlot).outcomes.push({ place, outcome });
+  }
+  for (const publication of publications) {
+    const index = publication.place - firstIndex;
+    const slot = slotOf(operations[index] as Operation) ?? step.transaction.primarySlot;
+    branch.in(slot).publications.push({ ...publication, place: places[index] as number });
   }
   state.branches.add(branch);
   return { type: "prepared", outcomes: branch.outcomes };

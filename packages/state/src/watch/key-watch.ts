@@ -33,10 +33,22 @@ export interface WatchedChange extends KeyName {
   readonly value: WatchedValue;
 }
 
+/** Channels are watched as the keys of two databases that no table has. */
+export const channelDatabases = { plain: 254, sharded: 255 } as const;
+
+/** A published message. Its channel is a key of one of the {@link channelDatabases}. */
+export interface WatchedMessage extends KeyName {
+  /** Its number among all messages of the record. */
+  readonly index: number;
+  readonly message: Uint8Array;
+}
+
 export interface WatchedRecord {
   readonly position: Lsn;
   /** One change for each key, in the order of their first changes. */
   readonly changes: readonly WatchedChange[];
+  /** The messages that the record has published on watched channels. */
+  readonly messages: readonly WatchedMessage[];
   /** The warnings that the record has raised for watched keys. */
   readonly warnings: readonly Warning[];
   /**
@@ -136,22 +148,27 @@ export class KeyWatch {
 
   endRecord(): void {
     this.#isInRecord = false;
-    const { lsn, split, appliedMerge: merge, warnings: all } = this.#state;
+    const { lsn, split, appliedMerge: merge, warnings: all, outbox } = this.#state;
     const isNewEpoch = (split ?? merge) !== undefined;
     if (this.#state.counters.removals.allRemovedAt === lsn) this.#isWhole = false;
-    if (this.#noted.size === 0 && this.#isWhole && !isNewEpoch) return;
+    if (this.#noted.size + outbox.length === 0 && this.#isWhole && !isNewEpoch) return;
     const warnings = all.afterRecord(lsn - 1).filter((warning) => {
       const { database, key } = warnedName(warning);
       return warning.raisedAt === undefined && this.#watcher.wants(database, key);
     });
     const changes = [...this.#noted.values()].flatMap((noted) => this.#changeOf(noted) ?? []);
+    const messages = outbox.flatMap(({ isSharded, channel: key, message }, index) => {
+      const database = isSharded ? channelDatabases.sharded : channelDatabases.plain;
+      return this.#watcher.wants(database, key) ? [{ database, key, index, message }] : [];
+    });
     const isWhole = this.#isWhole;
     this.#noted.clear();
     this.#isWhole = true;
-    if (changes.length > 0 || !isWhole || isNewEpoch) {
+    if (changes.length + messages.length > 0 || !isWhole || isNewEpoch) {
       this.#watcher.applied({
         position: lsn,
         changes,
+        messages,
         warnings,
         isWhole,
         bytes: this.#bytes,
@@ -190,7 +207,7 @@ export type ChangedBy = Operation["type"] | "setWithEnd" | "end" | "unknown";
 function eachChange(operation: Operation, onChange: (name: string, changedBy: ChangedBy) => void): boolean {
   const changedBy = changeOf(operation);
   return eachKey(operation, (database, key) => {
-    if (database === systemDatabase) return;
+    if (database === systemDatabase || operation.type === "publish") return;
     onChange(keyText(clientDatabaseOf(database), clientKeyOf(database, key)), changedBy);
   });
 }

@@ -87,6 +87,10 @@ function writes(fields: Fields): fc.WeightedArbitrary<Operation>[] {
       }),
     },
     { weight: 1, arbitrary: fc.record({ type: fc.constant("persist" as const), ...on }) },
+    {
+      weight: 1,
+      arbitrary: fc.record({ type: fc.constant("publish" as const), ...on, isSharded: fc.boolean(), message: on.key }),
+    },
     { weight: 5, arbitrary: keyRule(fields) },
     { weight: 4, arbitrary: compareAndSet(fields) },
     ...holds(fields),

@@ -32,6 +32,8 @@ export interface ScriptCall {
   readonly hash: Uint8Array;
   /** The text of the script, or null if the shard must already have it. A text that comes with a call is not stored. */
   readonly source: Uint8Array | null;
+  /** Prefixes of the channels on which the user may publish, which a script need not name. Undefined if on all. */
+  readonly writable?: readonly Uint8Array[] | undefined;
 }
 
 /** Runs scripts: see script-runner.ts. `read` runs a read-only script at the time `nowMs`. */

@@ -86,9 +86,9 @@ export class BranchStore implements EndingTable {
     // The deadline has passed when log time is after it.
     if (first !== undefined && branch.state === "prepared")
       this.entries.expiry.set(first.entry, branch.head.deadlineMs + 1);
-    for (const { reservations, outcomes } of branch.slots) {
-      for (const reservation of reservations) this.#addIntent(branch, reservation);
-      for (const { outcome } of outcomes) this.#byteLength += outcomeBytes(outcome);
+    for (const slot of branch.slots) {
+      for (const reservation of slot.reservations) this.#addIntent(branch, reservation);
+      this.#byteLength += bytesOf(slot);
     }
   }
 
@@ -135,9 +135,9 @@ export class BranchStore implements EndingTable {
   }
 
   remove(branch: Branch): void {
-    for (const { entry, outcomes } of branch.slots) {
-      this.entries.remove(entry);
-      for (const { outcome } of outcomes) this.#byteLength -= outcomeBytes(outcome);
+    for (const slot of branch.slots) {
+      this.entries.remove(slot.entry);
+      this.#byteLength -= bytesOf(slot);
     }
     this.#branches.delete(branch);
     if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
@@ -145,9 +145,9 @@ export class BranchStore implements EndingTable {
 
   /** Removes the part of a branch in one slot, which moves to another shard. Returns the intents that it had. */
   cut(id: number): readonly KeyIntents[] {
-    const { branch, slot, reservations, outcomes } = this.entries.item(id);
+    const { branch, slot, reservations } = this.entries.item(id);
     const intents = [...new Set(reservations.map((reservation) => this.release(branch, reservation)))];
-    for (const { outcome } of outcomes) this.#byteLength -= outcomeBytes(outcome);
+    this.#byteLength -= bytesOf(this.entries.item(id));
     this.entries.remove(id);
     // The next slot gets the participants.
     const [lowest, next] = branch.slots;
@@ -190,4 +190,11 @@ export class BranchStore implements EndingTable {
       this.#reserve(branch);
     }
   }
+}
+
+function bytesOf({ outcomes, publications }: BranchSlot): number {
+  let bytes = 0;
+  for (const { outcome } of outcomes) bytes += outcomeBytes(outcome);
+  for (const { channel, message } of publications) bytes += channel.length + message.length;
+  return bytes;
 }

@@ -9,6 +9,7 @@ import { copiedKeyFields, listOf } from "../common/codec-fields.ts";
 import { outcomeCodec } from "../common/codec-outcome.ts";
 import { type CounterContent, readContent, writeContent } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
+import { type PlacedPublication, publicationFields } from "../common/publication.ts";
 import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import {
   type Age,
@@ -67,6 +68,8 @@ export interface BranchSlot {
   reservations: Reservation[];
   /** Outcomes that are known after the prepare. */
   readonly outcomes: PlacedOutcome[];
+  /** The messages that a commit publishes. */
+  readonly publications: PlacedPublication[];
   /** Id among the entries of the table. */
   entry: number;
 }
@@ -130,7 +133,7 @@ export class Branch implements Age, OfTransaction<Branch> {
     const place = this.#placeOf(slot);
     const present = this.#slots[place];
     if (present?.slot === slot) return present;
-    const added: BranchSlot = { branch: this, slot, reservations: [], outcomes: [], entry: -1 };
+    const added: BranchSlot = { branch: this, slot, reservations: [], outcomes: [], publications: [], entry: -1 };
     if (present === undefined) this.#slots.push(added);
     else this.#slots.splice(place, 0, added);
     return added;
@@ -169,6 +172,8 @@ export const copiedOnceCodec: Codec<TransactionOnce | null> = codec.mapped(onceC
 export const placedOutcomesCodec: Codec<readonly PlacedOutcome[]> = listOf(
   codec.struct<PlacedOutcome>({ place: varint, outcome: outcomeCodec }),
 );
+
+const publicationsCodec = listOf(codec.struct<PlacedPublication>({ place: varint, ...publicationFields }));
 
 /** The id of the transaction is in the store key. */
 const headCodec = codec.struct<Omit<BranchHead, "transaction">>({
@@ -219,6 +224,7 @@ export function writeBranchSlot(
   progressCodec.write(writer, branch);
   reservationsCodec.write(writer, reservations);
   placedOutcomesCodec.write(writer, outcomes);
+  publicationsCodec.write(writer, part.publications);
 }
 
 /** Decodes one slot of a branch. `known` is the branch, if another of its slots is already loaded. */
@@ -235,6 +241,7 @@ export function readBranchSlot(
   const entry = branch.in(slot);
   for (const reservation of reservationsCodec.read(reader)) entry.reservations.push(reservation);
   for (const outcome of placedOutcomesCodec.read(reader)) entry.outcomes.push(outcome);
+  for (const publication of publicationsCodec.read(reader)) entry.publications.push(publication);
   return entry;
 }
 

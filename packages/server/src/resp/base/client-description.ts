@@ -17,6 +17,7 @@ const connectionBytes = 8 * 1024;
 
 export function describeClient(connection: RespConnection): string {
   const { client, transaction, buffers } = connection;
+  const { subscriptions } = transaction;
   const nowMs = connection.server.clock.monotonicMs();
   const seconds = (sinceMs: number): number => Math.max(0, Math.floor((nowMs - sinceMs) / 1000));
   const queuedBytes = transaction.isOpen ? transaction.queuedBytes : 0;
@@ -29,11 +30,14 @@ export function describeClient(connection: RespConnection): string {
     ["name", client.name],
     ["age", seconds(client.connectedAtMs)],
     ["idle", seconds(client.lastActiveAtMs)],
-    ["flags", (transaction.isOpen ? "x" : "") + (client.isNoEvict ? "e" : "") || "N"],
+    [
+      "flags",
+      (transaction.isSubscribed ? "P" : "") + (transaction.isOpen ? "x" : "") + (client.isNoEvict ? "e" : "") || "N",
+    ],
     ["db", client.database],
-    ["sub", 0],
-    ["psub", 0],
-    ["ssub", 0],
+    ["sub", subscriptions.channel],
+    ["psub", subscriptions.pattern],
+    ["ssub", subscriptions.sharded],
     ["multi", transaction.isOpen ? transaction.queued.length : -1],
     ["qbuf", buffers.input],
     // Input is parsed where the socket has put it, so no buffer has free space.

@@ -18,6 +18,7 @@ import type { ConnectionScripts } from "./connection-scripts.ts";
 import type { PlanCommand, ReplyContext } from "./plan.ts";
 import type { ScriptQueue } from "./script-queue.ts";
 import type { ServerSettings } from "./server-settings.ts";
+import type { Subscribers } from "./subscribers.ts";
 import type { TransactionState } from "./transaction-state.ts";
 
 /** Buffers of one connection, in bytes. */
@@ -140,6 +141,7 @@ export interface ServerServices {
   readonly history: Pick<HistoryReader, "read"> | undefined;
   /** Undefined only in tests that need no events. */
   readonly events: KeyEvents | undefined;
+  readonly subscribers: Subscribers;
   readonly isFlushAllowed: boolean;
   readonly idempotencyRetentionMs: number;
   /** The port of the listening socket. */

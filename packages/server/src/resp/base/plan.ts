@@ -41,5 +41,6 @@ export function planContextOf({
   readonly server: Omit<ConnectionContext, "database" | "scripts">;
   readonly scripts: ConnectionScripts;
 }): ConnectionContext {
-  return { database: client.database, random: server.random, isFlushAllowed: server.isFlushAllowed, scripts };
+  const { random, isFlushAllowed, subscribers } = server;
+  return { database: client.database, random, isFlushAllowed, subscribers, scripts };
 }

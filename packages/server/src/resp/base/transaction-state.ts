@@ -3,6 +3,7 @@ import { createHash } from "node:crypto";
 import type { Operation, Watch } from "@quipu/state";
 import type { CommandArguments } from "@quipu/state/redis";
 import type { PlannedReply } from "./planned-reply.ts";
+import type { SubscriptionKind } from "./subscribers.ts";
 
 export interface QueuedCommand<Entry> {
   readonly entry: Entry;
@@ -50,6 +51,8 @@ export class TransactionState<Entry> {
   isBlocking = false;
   /** True while the client has subscriptions. In RESP2, only a few commands are allowed then. */
   isSubscribed = false;
+  /** The number of subscriptions of each kind. */
+  readonly subscriptions: Record<SubscriptionKind, number> = { channel: 0, pattern: 0, sharded: 0 };
   /**
    * True while a client waits for a lock or an event. Its socket is then read continuously, so that a disconnect is
    * noticed.

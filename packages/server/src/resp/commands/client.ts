@@ -24,7 +24,7 @@ function list(connection: RespConnection, args: CommandArguments, reply: RespWri
     const filter = keywordAt(args, 2);
     if (filter === "TYPE" && args.length === 4) {
       const type = clientTypeAt(args, 3);
-      matches = () => type === "normal";
+      matches = (other) => type === typeOf(other);
     } else if (filter === "ID" && args.length > 3) {
       const ids = new Set<number>();
       for (let index = 3; index < args.length; index++) ids.add(integerAt(args, index, "ERR Invalid client ID"));
@@ -36,7 +36,8 @@ function list(connection: RespConnection, args: CommandArguments, reply: RespWri
   reply.verbatim([...connection.server.connections()].filter(matches).map(describeClient).join(""));
 }
 
-/** Parses a client type. In Quipu all clients have the type "normal". */
+const typeOf = ({ transaction }: RespConnection): string => (transaction.isSubscribed ? "pubsub" : "normal");
+
 function clientTypeAt(args: CommandArguments, index: number): string {
   const type = textAt(args, index).toLowerCase();
   if (!["normal", "master", "replica", "slave", "pubsub"].includes(type)) {
@@ -89,7 +90,7 @@ function killFilter(
       return ({ client }) => client.localAddress === text;
     case "TYPE": {
       const type = clientTypeAt(args, value);
-      return () => type === "normal";
+      return (other) => type === typeOf(other);
     }
     case "USER": {
       const listed = server.users.areRequired ? [adminName, ...server.users.list().map(({ name }) => name)] : [];

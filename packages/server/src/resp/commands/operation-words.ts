@@ -29,12 +29,12 @@ import {
 import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
 
 /**
- * The operation commands that name their keys, by name. Commands on whole databases cannot be in a transaction over
- * shards.
+ * The operation commands that name their keys or their channel, by name. Commands on whole databases cannot be in a
+ * transaction over shards.
  */
 const byName = new Map(
   [...operationCommands, ...keyRuleCommands]
-    .filter(({ keys }) => keys !== undefined)
+    .filter(({ keys, group }) => keys !== undefined || group === "pubsub")
     .flatMap((entry) => [entry.name, entry.shortName ?? entry.name].map((name) => [name, entry] as const)),
 );
 

@@ -123,7 +123,7 @@ export const serverCommands: readonly CommandEntry[] = commandRows({ group: "ser
 ]);
 
 // The fields of each section of INFO: those that clients or monitoring tools read, if Quipu has a true value for them.
-// For features that Quipu does not have (eviction, general publish/subscribe, Redis replicas), the value is 0, as in a
+// For features that Quipu does not have (eviction, Redis replicas), the value is 0, as in a
 // Redis that does not use them.
 
 type Fields = Readonly<Record<string, string | number>>;
@@ -245,7 +245,7 @@ function persistence({ replica, loading }: ServerServices): Fields {
   };
 }
 
-function stats({ statistics, replica, memory: { evictions } }: ServerServices): Fields {
+function stats({ statistics, replica, subscribers, memory: { evictions } }: ServerServices): Fields {
   const machines = machinesOf(replica);
   const states = summariesOf(replica).map((shard) => shard.statistics);
   const rates = statistics.rates();
@@ -264,8 +264,8 @@ function stats({ statistics, replica, memory: { evictions } }: ServerServices): 
     evicted_clients: evictions,
     keyspace_hits: sumOf(machines, ({ lookups }) => lookups.hits),
     keyspace_misses: sumOf(machines, ({ lookups }) => lookups.misses),
-    pubsub_channels: 0,
-    pubsub_patterns: 0,
+    pubsub_channels: subscribers.names("channel").length,
+    pubsub_patterns: subscribers.names("pattern").length,
     latest_fork_usec: 0,
     total_forks: 0,
     tracking_total_keys: 0,
