@@ -1,13 +1,11 @@
 /** The basic functions (Lua 5.1 reference manual, §5.1), without those that load code or change environments. */
 import { Arguments, type LibraryFunction } from "./arguments.ts";
+import { resultsMax } from "./limits.ts";
 import type { Runtime } from "./runtime.ts";
 import { isTrue, LuaError, noValues, typeName } from "./value.ts";
 import type { Value } from "./table.ts";
 
 type Values = readonly Value[];
-
-/** The maximum number of values that `unpack` and similar functions return (Lua's LUAI_MAXCSTACK). */
-const resultsMax = 8_000;
 
 const next: LibraryFunction = (args, read) => {
   const found = read.runtime.next(read.table(args, 1), args[1]);

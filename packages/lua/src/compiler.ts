@@ -2,7 +2,7 @@
  * Compiles statements and functions to JavaScript closures. A closure takes the frame of the running function.
  */
 import { type Evaluate, ExpressionCompiler } from "./expression-compiler.ts";
-import { Cell, type Frame, newFrame } from "./frame.ts";
+import { Cell, type Frame, newFrame, type RunBody, scriptFunction } from "./frame.ts";
 import type { Runtime } from "./runtime.ts";
 import type { Block, Expression, FunctionBody, Local, Statement, Target } from "./syntax.ts";
 import type { LuaFunction, Value } from "./table.ts";
@@ -18,7 +18,7 @@ type Execute = (frame: Frame) => Ending;
 type Assign = (frame: Frame, value: Value) => void;
 
 /** The stack levels that a call takes besides those of its syntax tree. */
-const callDepth = 2;
+const callDepth = 3;
 /** The stack levels that a statement takes in its block. */
 const statementDepth = 2;
 const loopDepth = 3;
@@ -41,15 +41,16 @@ export class Compiler extends ExpressionCompiler {
     const { result: run, depth } = this.measured(() => this.#block(body));
     const count = parameters.length;
     const shared = parameters.filter(({ isShared }) => isShared);
-    return (outers) => (args) => {
+    const runBody: RunBody = (outers, args) => {
       runtime.enter(cost + frameSize + args.length, depth + callDepth);
       const frame = newFrame(frameSize, outers, hasVarargs ? args.slice(count) : noValues);
       for (let at = 0; at < count; at++) frame.places[at] = args[at];
       for (const { place } of shared) frame.places[place] = new Cell(frame.places[place] as Value);
-      const ending = run(frame);
+      run(frame);
       runtime.leave(depth + callDepth);
-      return ending === returned ? frame.result : noValues;
+      return frame;
     };
+    return (outers) => scriptFunction(runBody, outers);
   }
 
   #block(block: Block): Execute {
@@ -96,7 +97,9 @@ export class Compiler extends ExpressionCompiler {
       case "each":
         return this.#each(statement);
       case "return": {
-        const values = this.list(statement.values);
+        const [only] = statement.values;
+        const isTailCall = statement.values.length === 1 && (only?.type === "call" || only?.type === "method");
+        const values = isTailCall ? this.many(only, true) : this.list(statement.values);
         return (frame) => {
           frame.result = values(frame);
           return returned;

@@ -1,5 +1,5 @@
 /** Compiles expressions to JavaScript closures. */
-import { Cell, type Frame } from "./frame.ts";
+import { Cell, defersCall, type Frame } from "./frame.ts";
 import { type Arithmetic, calculate, type Named, powerSteps, type Runtime } from "./runtime.ts";
 import type { Expression, FunctionBody, OpenExpression } from "./syntax.ts";
 import { LuaTable, type LuaFunction, type Value } from "./table.ts";
@@ -101,6 +101,13 @@ export abstract class ExpressionCompiler {
         return this.#index(expression);
       case "varargs":
         return (frame) => frame.varargs[0];
+      case "varargsTable":
+        return ({ varargs }) => {
+          runtime.spend(tableSteps + varargs.length);
+          const table = new LuaTable([...varargs]);
+          table.set("n", varargs.length);
+          return table;
+        };
       case "call":
       case "method": {
         const all = this.many(expression);
@@ -123,12 +130,15 @@ export abstract class ExpressionCompiler {
     }
   }
 
-  /** Compiles a call or `...` so that it yields all its values. */
-  protected many(expression: OpenExpression): EvaluateAll {
-    return this.deeper(argumentsDepth, () => this.#many(expression));
+  /**
+   * Compiles a call or `...` so that it yields all its values. In a tail call (§2.5.8), a function of the script
+   * is not called: it becomes the frame's `tailCallee`, and the values are its arguments.
+   */
+  protected many(expression: OpenExpression, isTail: boolean = false): EvaluateAll {
+    return this.deeper(argumentsDepth, () => this.#many(expression, isTail));
   }
 
-  #many(expression: OpenExpression): EvaluateAll {
+  #many(expression: OpenExpression, isTail: boolean): EvaluateAll {
     const { runtime } = this;
     if (expression.type === "varargs") return (frame) => frame.varargs;
     const { line } = expression;
@@ -137,7 +147,8 @@ export abstract class ExpressionCompiler {
       const [callee, named] = [this.one(expression.callee), this.nameOf(expression.callee)];
       return (frame) => {
         const called = callee(frame);
-        return runtime.call(called, args(frame), line, named);
+        const values = args(frame);
+        return isTail && defersCall(frame, called) ? values : runtime.call(called, values, line, named);
       };
     }
     const { name } = expression;
@@ -146,7 +157,8 @@ export abstract class ExpressionCompiler {
     return (frame) => {
       const self = object(frame);
       const method = runtime.index(self, name, line, named);
-      return runtime.call(method, [self, ...args(frame)], -line, methodNamed);
+      const values = [self, ...args(frame)];
+      return isTail && defersCall(frame, method) ? values : runtime.call(method, values, -line, methodNamed);
     };
   }
 

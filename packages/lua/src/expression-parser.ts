@@ -53,8 +53,8 @@ export abstract class ExpressionParser {
   /** The number of nodes in the syntax tree so far. */
   protected parts = 0;
 
-  constructor(source: string, chunk: string) {
-    this.#tokens = new Tokenizer(source, chunk);
+  constructor(source: string, chunk: string, onToken: (() => void) | undefined) {
+    this.#tokens = new Tokenizer(source, chunk, onToken);
     this.#chunk = chunk;
     this.token = this.#tokens.next();
   }
@@ -214,6 +214,7 @@ export abstract class ExpressionParser {
     if (!this.isAt("...")) return this.suffixed();
     if (!this.scope.hasVarargs) throw this.error("cannot use '...' outside a vararg function");
     this.#next();
+    this.scope.usesVarargs = true;
     return { type: "varargs" };
   }
 

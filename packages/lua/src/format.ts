@@ -93,7 +93,7 @@ function byteOf(value: number): number {
  * Reads an argument as an unsigned 64-bit integer. Numbers from 2^63 to 2^64 keep their value, and C converts higher
  * ones to 0.
  */
-function unsignedOf(read: Arguments, args: readonly Value[], number: number): bigint {
+export function unsignedOf(read: Arguments, args: readonly Value[], number: number): bigint {
   const value = read.number(args, number);
   if (value < 2 ** 63 || Number.isNaN(value)) return BigInt.asUintN(64, BigInt(read.integer(args, number)));
   return value < 2 ** 64 ? BigInt(value) : 0n;

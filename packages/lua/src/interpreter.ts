@@ -6,14 +6,17 @@
 import type { Budget } from "@quipu/core";
 import { type LibraryFunction, libraryOf } from "./arguments.ts";
 import { baseFunctions, ipairsOf, pairsOf } from "./base-library.ts";
+import { bitFunctions } from "./bit-library.ts";
 import { compile } from "./compiler.ts";
+import { jsonFunctions } from "./json-library.ts";
 import { type LuaLimits, luaLimits } from "./limits.ts";
 import { mathConstants, mathFunctions, RandomNumbers } from "./math-library.ts";
 import { parseScript } from "./parser.ts";
 import { Runtime, stringOf } from "./runtime.ts";
 import { stringFunctions } from "./string-library.ts";
+import { structFunctions } from "./struct-library.ts";
 import { tableFunctions } from "./table-library.ts";
-import { LuaTable, type LuaFunction, type Value } from "./table.ts";
+import { jsonNull, LuaTable, type LuaFunction, type Value } from "./table.ts";
 import { noValues } from "./value.ts";
 
 export class Interpreter {
@@ -32,6 +35,11 @@ export class Interpreter {
     const math = libraryOf(runtime, mathFunctions(this.#random));
     for (const [name, value] of Object.entries(mathConstants)) math.set(name, value);
     this.addLibrary("math", math);
+    this.addLibrary("bit", libraryOf(runtime, bitFunctions));
+    this.addLibrary("struct", libraryOf(runtime, structFunctions));
+    const json = libraryOf(runtime, jsonFunctions);
+    json.set("null", jsonNull);
+    this.addLibrary("cjson", json);
     globals.set("_G", globals);
     globals.set("_VERSION", "Lua 5.1");
     const metatable = new LuaTable();
@@ -51,9 +59,9 @@ export class Interpreter {
     this.globals.set(name, library);
   }
 
-  /** Compiles a script. Throws LuaError if it has a syntax error. */
-  compile(source: string): LuaFunction {
-    return compile(parseScript(source, this.runtime.chunk), this.runtime, this.globals);
+  /** Compiles a script, and calls `onToken` for each of its tokens. Throws LuaError if it has a syntax error. */
+  compile(source: string, onToken?: () => void): LuaFunction {
+    return compile(parseScript(source, this.runtime.chunk, onToken), this.runtime, this.globals);
   }
 
   /**

@@ -33,9 +33,13 @@ class Parser extends ExpressionParser {
     const scope = new FunctionScope(this.scope, hasVarargs);
     const parameters = names.map((name) => scope.create(name));
     return this.inFunction(scope, parameters, () => {
+      // As in Lua 5.0, a function that does not use its `...` gets these values in the table `arg` (§7.1).
+      const locals = hasVarargs ? [scope.create("arg")] : [];
+      this.show(locals);
       const body = this.#statements();
       this.close("end", "function", line);
-      return body;
+      if (!hasVarargs) return body;
+      return [{ type: "locals", locals, values: scope.usesVarargs ? [] : [{ type: "varargsTable" }] }, ...body];
     });
   }
 
@@ -197,6 +201,6 @@ class Parser extends ExpressionParser {
 }
 
 /** Parses a script. `chunk` is its name in error messages. Throws LuaError. */
-export function parseScript(source: string, chunk: string): FunctionBody {
-  return new Parser(source, chunk).script();
+export function parseScript(source: string, chunk: string, onToken: (() => void) | undefined): FunctionBody {
+  return new Parser(source, chunk, onToken).script();
 }

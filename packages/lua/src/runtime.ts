@@ -364,6 +364,7 @@ export class Runtime {
     const method = this.metamethod(value, "__tostring");
     if (method !== undefined) return this.callBack(method, [value])[0];
     if (value === undefined) return "nil";
+    if (typeof value === "symbol") return "userdata: (nil)";
     if (typeof value === "boolean") return String(value);
     return this.textFrom(value) ?? this.#numberedText(value);
   }

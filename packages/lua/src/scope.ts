@@ -17,6 +17,7 @@ export class FunctionScope {
   readonly #outerPlaces = new Map<Local, number>();
   readonly #blocks: number[] = [];
   frameSize = 0;
+  usesVarargs = false;
   /** The number of loops around the current statement. */
   loops = 0;
 

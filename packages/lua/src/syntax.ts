@@ -45,6 +45,8 @@ export type Expression =
   | OpenExpression
   | { readonly type: "constant"; readonly value: Value }
   | { readonly type: "function"; readonly body: FunctionBody }
+  /** The values of `...` as a table, with their number in the field `n`. */
+  | { readonly type: "varargsTable" }
   /** An expression in parentheses, which yields only its first value. */
   | { readonly type: "first"; readonly inner: Expression }
   | { readonly type: "unary"; readonly operator: UnaryOperator; readonly operand: Expression; readonly line: number }

@@ -7,7 +7,10 @@
  * A value of Lua 5.1. A string is a JavaScript string in which each character is one byte (0 to 255); nil is undefined.
  * Numbers are doubles.
  */
-export type Value = undefined | boolean | number | string | LuaTable | LuaFunction;
+export type Value = undefined | boolean | number | string | LuaTable | LuaFunction | symbol;
+
+/** `cjson.null`, the only symbol and the only value of the type `userdata`. */
+export const jsonNull: symbol = Symbol("cjson.null");
 
 /** Takes all arguments and returns all results. */
 export type LuaFunction = (args: readonly Value[]) => readonly Value[];

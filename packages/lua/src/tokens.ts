@@ -1,4 +1,5 @@
 /** Splits a script into tokens (Lua 5.1 reference manual, §2.1). */
+import { tokensMax } from "./limits.ts";
 import { numberOfText } from "./number.ts";
 import { LuaError } from "./value.ts";
 
@@ -40,11 +41,14 @@ export function syntaxError(chunk: string, line: number, text: string, near: str
 export class Tokenizer {
   readonly #source: string;
   readonly #chunk: string;
+  readonly #onToken: (() => void) | undefined;
+  #count = 0;
   #at = 0;
   #line = 1;
 
   /** `chunk` is the name of the script in error messages. */
-  constructor(source: string, chunk: string) {
+  constructor(source: string, chunk: string, onToken: (() => void) | undefined) {
+    this.#onToken = onToken;
     this.#source = source;
     this.#chunk = chunk;
     if (source.startsWith("#")) this.#skipLine();
@@ -56,6 +60,8 @@ export class Tokenizer {
     const line = this.#line;
     const first = source[this.#at];
     if (first === undefined) return { type: "end", text: "<eof>", raw: "<eof>", line };
+    if (++this.#count > tokensMax) throw this.#error(`the script has more than ${tokensMax} tokens`, first);
+    this.#onToken?.();
     const name = this.#match(namePattern);
     if (name !== undefined) return { type: keywords.has(name) ? "keyword" : "name", text: name, raw: name, line };
     const number = this.#match(numberPattern);

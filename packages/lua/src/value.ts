@@ -14,6 +14,8 @@ export function typeName(value: Value): string {
       return "nil";
     case "object":
       return "table";
+    case "symbol":
+      return "userdata";
     default:
       return typeof value;
   }

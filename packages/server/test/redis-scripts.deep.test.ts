@@ -5,6 +5,7 @@ import { luaSnippets, printable, showing } from "@quipu/state/testing";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { describe, expect, test } from "vitest";
+import { RandomLibraryCalls } from "./random-library-calls.ts";
 import { RandomScripts } from "./random-scripts.ts";
 import { repliesTo } from "./script-runs.ts";
 import { SlowClock } from "./slow-clock.ts";
@@ -18,7 +19,8 @@ const scriptsCount = Number(process.env["SCRIPTS"] ?? 4_000);
  * RandomScripts avoids.
  */
 const knownDifferences: readonly { readonly reason: string; readonly reply: RegExp }[] = [
-  { reason: "JavaScript does not show the sign of NaN, which Lua writes", reply: /nan/i },
+  { reason: "JavaScript does not show the sign of NaN, which Lua writes", reply: /nan|NAN/ },
+  { reason: "Quipu names the command", reply: /Unknown Redis command/i },
   {
     reason: "fields are counters, so HINCRBY fails with the text of INCRBY",
     reply: /ERR hash value is not an integer/,
@@ -26,9 +28,12 @@ const knownDifferences: readonly { readonly reason: string; readonly reply: RegE
 ];
 
 describe.skipIf(!hasRedis())("scripts (skipped where redis-server 7.0 is not installed)", () => {
-  test("random ones answer as in Redis", async () => {
-    const writer = new RandomScripts(new SeededRandom(seed));
-    const scripts = Array.from({ length: scriptsCount }, (_, at) => {
+  test.each([
+    ["scripts", RandomScripts, scriptsCount],
+    ["calls of cjson, struct and bit", RandomLibraryCalls, scriptsCount / 4],
+  ])("random %s answer as in Redis", async (_, Writer, count) => {
+    const writer = new Writer(new SeededRandom(seed));
+    const scripts = Array.from({ length: count }, (_, at) => {
       return at % 3 === 0 ? writer.script() : showing(writer.script());
     });
     const { client } = await openTestServer({}, { clock: new SlowClock() });
@@ -40,7 +45,7 @@ describe.skipIf(!hasRedis())("scripts (skipped where redis-server 7.0 is not ins
       .sort((a, b) => a.script.length - b.script.length);
     expect(different.slice(0, 20)).toEqual([]);
     // Otherwise the scripts would test little more than error messages.
-    expect(theirs.filter((reply) => !reply.startsWith("-")).length).toBeGreaterThan(scriptsCount / 2);
+    expect(theirs.filter((reply) => !reply.startsWith("-")).length).toBeGreaterThan(count / 2);
   });
 
   test("the table of lua-in-redis.txt matches a real Redis", async () => {

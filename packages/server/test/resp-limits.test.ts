@@ -99,12 +99,12 @@ test("keys and fields also count inside other commands", async () => {
   expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-ERR .* 16384 keys.*\r\n-ERR .* 16384 fields/);
 });
 
-test("the SCRIPT LOADs of a MULTI share the steps of one request", async () => {
+test("the SCRIPT LOADs of a MULTI may together be as long as one script", async () => {
   const { client } = await openTestServer();
   const caller = await client();
   const load = `SCRIPT LOAD --${"x".repeat(50_000)}\r\n`;
-  const replies = await caller.ask(`MULTI\r\n${load}${load}INCR a\r\nEXEC`);
-  expect(replies).toMatch(/\*3\r\n\$40\r\n\w+\r\n-ERR The request takes more than .*\r\n:1\r\n$/);
+  const replies = await caller.ask(`MULTI\r\n${load.repeat(6)}INCR a\r\nEXEC`);
+  expect(replies).toMatch(/\*7\r\n(?:\$40\r\n\w+\r\n){5}-ERR The request takes more than .*\r\n:1\r\n$/);
 });
 
 test("the key of a hash counts once for each field, alone and in a transaction", async () => {

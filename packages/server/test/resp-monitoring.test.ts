@@ -120,6 +120,13 @@ describe("INFO", () => {
     expect(await infoField(caller, "errorstats", "errorstat_NOPROTO")).toBe("count=1");
   });
 
+  test("scripts: their number, and their errors", async () => {
+    const caller = await connected();
+    for (const source of ["return -1", "error()", "return {err = 'MINE'}"]) await caller.ask(`EVAL "${source}" 0`);
+    expect(await infoField(caller, "errorstats", "errorstat_ERR")).toBe("count=2");
+    expect(await infoField(caller, "memory", "number_of_cached_scripts")).toBe("3");
+  });
+
   test("`INFO all` and `everything` include the statistics of commands, `INFO` does not", async () => {
     const caller = await connected();
     for (const name of ["all", "everything"]) expect(await caller.ask(`INFO ${name}`)).toContain("# Commandstats\r\n");

@@ -147,8 +147,8 @@ export const scriptReplies: readonly (readonly [command: string, reply: string])
   ["EVAL \"return redis.call('DECRBY', KEYS[1], 10)\" 1 n", ":2\r\n"],
   ["EVAL \"return redis.call('INCRBYFLOAT', KEYS[1], 0.5)\" 1 n", "$3\r\n2.5\r\n"],
   [
-    "EVAL \"return redis.call('nosuch')\" 0",
-    "-ERR Unknown Redis command called from script script: 206396248e12c6e742fd7296250433c8d7343b74, on @user_script:1.\r\n",
+    "EVAL \"return redis.call('incr')\" 0",
+    "-ERR Wrong number of args calling Redis command from script script: 5ec1df981d6970587b00ab8f88abcfbd2ca726e7, on @user_script:1.\r\n",
   ],
   [
     'EVAL "return redis.call()" 0',
@@ -176,6 +176,7 @@ export const scriptReplies: readonly (readonly [command: string, reply: string])
   ],
   ["EVAL \"return redis.call('PING')\" 0", "+PONG\r\n"],
   ["EVAL \"return redis.call('ECHO', 'x')\" 0", "$1\r\nx\r\n"],
+  ['EVAL "return redis.sha1hex(nil)" 0', "$40\r\nda39a3ee5e6b4b0d3255bfef95601890afd80709\r\n"],
   ["EVAL \"return redis.sha1hex('')\" 0", "$40\r\nda39a3ee5e6b4b0d3255bfef95601890afd80709\r\n"],
   [
     "EVAL \"return redis.sha1hex('The quick brown fox jumps over the lazy dog, and then it jumps over it again and again')\" 0",
@@ -230,12 +231,12 @@ export const scriptReplies: readonly (readonly [command: string, reply: string])
     "-ERR user_script:2: attempt to index local 't' (a nil value) script: 5e383a4a9d10a799a7bdaae726524fbbe9af80c0, on @user_script:2.\r\n",
   ],
   [
-    "EVAL \"\\n\\nredis.call('nosuch')\" 0",
-    "-ERR Unknown Redis command called from script script: ca71006aaadecdd17cf06438ab5bd7599cc32db2, on @user_script:3.\r\n",
+    "EVAL \"\\n\\nredis.call('incr')\" 0",
+    "-ERR Wrong number of args calling Redis command from script script: 40a6eada35e04a87b995b157ecbf1dbfe48ae9ce, on @user_script:3.\r\n",
   ],
   [
-    "EVAL \"local function f()\\nredis.call('nosuch')\\nend\\n\\nf()\" 0",
-    "-ERR Unknown Redis command called from script script: 1b84ed6485320388a31e55ae8dbe5b0921e4f223, on @user_script:2.\r\n",
+    "EVAL \"local function f()\\nredis.call('incr')\\nend\\n\\nf()\" 0",
+    "-ERR Wrong number of args calling Redis command from script script: d3fd2c977f99382f213cbc0e2aca2a53b4009cad, on @user_script:2.\r\n",
   ],
   [
     'EVAL "return 1 +" 0',
@@ -263,11 +264,11 @@ export const scriptReplies: readonly (readonly [command: string, reply: string])
   ["MULTI", "+OK\r\n"],
   ["EVAL \"return redis.call('SET', KEYS[1], 5)\" 1 n", "+QUEUED\r\n"],
   ["EVAL \"return redis.call('INCR', KEYS[1])\" 1 n", "+QUEUED\r\n"],
-  ["EVAL \"return redis.call('nosuch')\" 0", "+QUEUED\r\n"],
+  ["EVAL \"return redis.call('incr')\" 0", "+QUEUED\r\n"],
   ["EVAL \"return {1, {ok='A'}, false}\" 0", "+QUEUED\r\n"],
   [
     "EXEC",
-    "*4\r\n+OK\r\n:6\r\n-ERR Unknown Redis command called from script script: 206396248e12c6e742fd7296250433c8d7343b74, on @user_script:1.\r\n*3\r\n:1\r\n+A\r\n$-1\r\n",
+    "*4\r\n+OK\r\n:6\r\n-ERR Wrong number of args calling Redis command from script script: 5ec1df981d6970587b00ab8f88abcfbd2ca726e7, on @user_script:1.\r\n*3\r\n:1\r\n+A\r\n$-1\r\n",
   ],
   ['EVAL "return ARGV[1] .. \'|\' .. #ARGV[1]" 0 "a\\x00\\xff\\r\\nb"', "$8\r\na\u0000\u00ff\r\nb|6\r\n"],
   ['EVAL "return string.byte(ARGV[1], 1, -1)" 0 "\\x80\\xff"', ":128\r\n"],

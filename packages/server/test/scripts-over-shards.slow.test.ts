@@ -160,6 +160,29 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
     expect(await say(client, ...lines)).toBe(expected);
   });
 
+  test("each script on a key gets a later TIME", async () => {
+    const connect = await open();
+    const clients = await Promise.all(Array.from({ length: 4 }, connect));
+    const body = "local t = call('TIME') t = t[1] * 1e6 + t[2] return t > tonumber(call('GETSET', 'a', t) or 0)";
+    const lines = Array.from({ length: 30 }, (_, at) => (at % 6 < 3 ? onBoth(body) : `EVAL "${sourceOf(body)}" 1 a`));
+    const replies = await Promise.all(clients.map((client) => say(client, ...lines)));
+    expect(new Set(replies.join(" ").split(" "))).toEqual(new Set([":1"]));
+  });
+
+  test("a script may have 256 KiB", async () => {
+    const connect = await open();
+    const [client, other] = [await connect(), await connect()];
+    const lines = "  if total < 10000 then total = total + 1 end -- a comment\n".repeat(4_400);
+    const source = `local total = 0 ${lines} return redis.call('INCRBY', 'a', total)`.padEnd(256 * 1024);
+    const byHash = `EVALSHA ${createHash("sha1").update(source).digest("hex")}`;
+    const word = `$${source.length}\r\n${source}\r\n`;
+    client.send(`*4\r\n$4\r\nEVAL\r\n${word}$1\r\n1\r\n$1\r\na\r\n`);
+    expect(await say(client, `${byHash} 2 a b`, "SCRIPT FLUSH")).toBe(":4400 :8800 +OK");
+    client.send(`MULTI\r\n*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n${word}`);
+    expect(await say(client, `${byHash} 1 a`, "EXEC")).toMatch(/^\+OK \*2 \w{40} :13200$/);
+    expect(await say(other, `${byHash} 1 a`, `Q.ONCE id ${byHash} 2 a b`)).toBe(":17600 :22000");
+  });
+
   test("scripts that read and then write lose no addition of others", async () => {
     const connect = await open();
     const clients = await Promise.all(Array.from({ length: 8 }, connect));

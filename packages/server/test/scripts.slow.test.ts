@@ -7,6 +7,7 @@ import { describe, expect, test } from "vitest";
 import { authorizingHandler } from "../src/users/authorizing-handler.ts";
 import { User } from "../src/users/rights.ts";
 import { redisReplies } from "./redis-replies.ts";
+import { repliesTo } from "./script-runs.ts";
 import { SlowClock } from "./slow-clock.ts";
 
 async function open(): Promise<RawClient> {
@@ -120,11 +121,21 @@ describe("a script", () => {
     expect(await client.ask(`SCRIPT LOAD "return 1"`)).toMatch(/^\$40/);
   });
 
+  test("has a limited number of tokens", async () => {
+    const client = await open();
+    const [most, more] = await repliesTo(
+      client,
+      ["return", "return 1"].map((end) => `local a; ${"a=1;".repeat(16_383)} ${end}`),
+    );
+    expect(most).toBe("$-1\r\n");
+    expect(more).toContain("the script has more than 65536 tokens");
+  });
+
   test("has a limited length", async () => {
     const client = await open();
-    const long = "x".repeat(65_537);
+    const long = "x".repeat(262_145);
     client.send(`*3\r\n$4\r\nEVAL\r\n$${long.length}\r\n${long}\r\n$1\r\n0\r\n`);
-    const refusal = "-ERR the script is longer than 65536 bytes\r\n";
+    const refusal = "-ERR the script is longer than 262144 bytes\r\n";
     expect(await client.take(refusal)).toBe(refusal);
   });
 });

@@ -53,7 +53,7 @@ describe("a request", () => {
   });
 
   test("takes the same steps whether or not this replica has compiled its scripts before", () => {
-    const texts = Array.from({ length: 20 }, (_, index) => `return ${index} --${"x".repeat(100)}`);
+    const texts = Array.from({ length: 20 }, (_, index) => `return ${index} --${"x".repeat(1_000)}`);
     const [warm, cold] = [feedOf(10_000), feedOf(10_000)];
     for (const text of texts) warm.machine.read({ type: "readScript", ...scriptOf(text) });
     const [outcome] = cold.apply([transaction(texts.map(script))], 1);

@@ -18,7 +18,17 @@ function replyTo(source: string, machine = new CounterMachine(), ...args: string
 
 const oddValues: readonly string[] = [
   ...["nil", "false", "0", "-1", "0.5", "2^31", "-2^63", "1/0", "0/0", "''", "'k'", "'%'", "'(%1'", "'%99.99g%c%q'"],
-  ...["'constructor'", "'get'", "{}", "{1, nil, 'a', {}}", "_G", "pcall", "function(...) return ... end"],
+  ...[
+    "'constructor'",
+    "'get'",
+    "{}",
+    "{1, nil, 'a', {}}",
+    "_G",
+    "cjson.null",
+    "'!i0c0ds'",
+    "pcall",
+    "function(...) return ... end",
+  ],
   "setmetatable({}, {__index = error, __tostring = next, __call = 1, __lt = type, __metatable = 0/0})",
 ];
 

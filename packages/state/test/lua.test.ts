@@ -165,6 +165,11 @@ describe("limits of Lua", () => {
     "local t = {k = 1} for i = 1, 2e3 do t[-i] = 1 end for i = 1, 2e3 do t[-i] = nil end while true do next(t, 'k') end",
     "while true do local s = 0.1 .. '' end",
     "while true do local t = {} end",
+    "local function f() return f() end f()",
+    "local t = {} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
+    "return cjson.encode(('/'):rep(1e5))",
+    "return cjson.decode('[' .. ('1,'):rep(5e4))",
+    "return struct.pack(('x'):rep(1e5))",
   ];
   test.each(endless)("%s: ends after a number of steps", (source) => {
     expect(messageOf(source, { steps: 100_000 })).toBe("the request has no steps left");
@@ -250,7 +255,7 @@ describe("limits of Lua", () => {
       `t = {} function t${".x".repeat(100 * deep)}() end`,
     ];
     for (const source of sources) expect(messageOf(source), source.slice(0, 30)).toContain("too many syntax levels");
-    expect(messageOf(`local a${",a".repeat(80 * deep)}`)).toContain("too many local variables");
+    expect(messageOf(`local a${",a".repeat(6 * deep)}`)).toContain("too many local variables");
   });
 
   test("ends recursion long before the stack of the process does", () => {

@@ -10,11 +10,13 @@ import type { ShortageEnds } from "./common/shortage.ts";
 import { slotSetCodec } from "./common/split-command.ts";
 import { makeStoreKey } from "./common/store-key.ts";
 import type { RetainedMeta } from "./retained/retained-table.ts";
+import { ScriptClock } from "./scripts/script-clock.ts";
 
 export interface Meta {
   logTimeMs: number;
   /** See `State.keyLagMs`. */
   keyLagMs: number;
+  scriptClock: ScriptClock;
   readonly retained: { readonly meta: RetainedMeta };
   readonly shortageEnds: ShortageEnds;
   readonly flushes: number[];
@@ -32,7 +34,7 @@ const featureLevelEnd = 0xffff;
 /** First byte of the key. */
 export const metaPrefix = 0x6d; // m
 /** First byte of the value. */
-const storeFormat = 5;
+const storeFormat = 6;
 const checksumBytes = 4;
 
 export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Array; readonly value: Uint8Array } {
@@ -55,6 +57,7 @@ export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Ar
   writer.varint(meta.epoch);
   codec.flag.write(writer, meta.slots !== undefined);
   if (meta.slots !== undefined) slotSetCodec.write(writer, meta.slots);
+  meta.scriptClock.write(writer, meta.logTimeMs);
   for (const count of flushesOf(meta.flushes)) writer.varint(count);
   writer.u32(checkOf(meta, position));
   return { key: makeStoreKey(metaPrefix, 0, 0, 0), value: writer.copy() };
@@ -79,6 +82,7 @@ export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   meta.featureLevel = readLevel(reader);
   meta.epoch = reader.varint();
   meta.slots = codec.flag.read(reader) ? slotSetCodec.read(reader) : undefined;
+  meta.scriptClock = ScriptClock.read(reader);
   for (const at of meta.flushes.keys()) meta.flushes[at] = reader.remaining > checksumBytes ? reader.varint() : 0;
   if (reader.u32() !== checkOf(meta, position)) throw new DecodeError("wrong checksum");
   return position;
@@ -96,6 +100,7 @@ export function importMeta(meta: Meta, reader: ByteReader): void {
   loadMeta(other, reader);
   meta.keyLagMs = Math.min(meta.keyLagMs, other.keyLagMs);
   meta.featureLevel = Math.max(meta.featureLevel, other.featureLevel);
+  meta.scriptClock.merge(other.scriptClock);
   meta.expiredKeys += other.expiredKeys;
 }
 
@@ -127,13 +132,14 @@ function checkOf(meta: Meta, position: number): number {
 /** Adds the fields that replicas compare to `hash`. */
 export function hashMeta(
   hash: ContentHash,
-  { logTimeMs, keyLagMs, featureLevel, epoch, slots, retained, shortageEnds, flushes }: Meta,
+  { logTimeMs, keyLagMs, featureLevel, epoch, slots, retained, shortageEnds, flushes, scriptClock }: Meta,
 ): void {
   for (const value of Object.values(retained.meta)) hash.double(value as number);
   hash.double(shortageEnds.memoryMs);
   hash.double(shortageEnds.diskMs);
   hash.double(logTimeMs);
   if (keyLagMs !== Infinity) hash.double(keyLagMs);
+  for (const value of scriptClock.entries(logTimeMs).flat()) hash.double(value);
   hash.word(featureLevel);
   hash.double(epoch);
   for (const count of flushesOf(flushes)) hash.double(count);

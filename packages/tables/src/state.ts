@@ -24,6 +24,7 @@ import { MergeTable } from "./merge/merge-table.ts";
 import type { Meta } from "./meta-entry.ts";
 import { idempotencyPrefix, isRetainedPrefix } from "./retained/retained-entry.ts";
 import { RetainedTable } from "./retained/retained-table.ts";
+import { ScriptClock } from "./scripts/script-clock.ts";
 import { ScriptStore } from "./scripts/script-store.ts";
 import { IdempotencyStore } from "./sessions/idempotency-store.ts";
 import { SessionStore } from "./sessions/session-store.ts";
@@ -80,6 +81,7 @@ export class State implements EndContext, Meta {
    * trusted yet. So if that clock is right, nothing ends too early.
    */
   clockMs = 0;
+  scriptClock: ScriptClock = new ScriptClock();
   /** While a branch is amended: the time of its transaction. No key expires meanwhile. */
   pinnedMs: number | undefined = undefined;
   /**

@@ -41,6 +41,16 @@ const loops: readonly (readonly [before: string, body: string])[] = [
   ["", `local ${locals}`],
   [`${many} local function f(...) while true do local a, b = 1, ... end end`, "f(many())"],
   [many, "select('#', many())"],
+  ["local function f() return f() end", "f()"],
+  ["local function f(...) end", "f()"],
+  ...["1", "0.1", "null", "[]", '{"k":1}', '""', `"${"\\n".repeat(20)}"`, '"\\u20ac\\u20ac"'].flatMap((item) => {
+    const before = `local s = '[' .. ([[${item},]]):rep(500) .. '1]' local t = cjson.decode(s)`;
+    return [[before, "cjson.decode(s)"] as const, [before, "cjson.encode(t):byte()"] as const];
+  }),
+  ...["b", "i32", "d", "x", "!", "c"].flatMap((option) => {
+    const before = `local f, s = ('${option}'):rep(200), ('x'):rep(6400)`;
+    return [[before, "struct.pack(f, s:byte(1, 200))"] as const, [before, "struct.unpack(f, s)"] as const];
+  }),
   ["", "pcall(error)"],
   ["", "redis.pcall('none')"],
   ["", "redis.call('INCR', KEYS[1])"],
@@ -128,8 +138,8 @@ function timeScripts(times: Times, tries: number): void {
       source,
       bench.time(() => script(source)),
     );
-  for (const part of ["a=1 ", "f()", "f{}", "a=a+a*a ", "a=function()end "]) {
-    const text = (run: number): string => `do return ${run} end ${part.repeat(61_000 / part.length)}`;
+  for (const part of ["a=1 ", "f()", "f{}", "a=a+a*a ", "a=function()end ", `a="${"\\1".repeat(99)}"`]) {
+    const text = (run: number): string => `do return ${run} end ${part.repeat(260_000 / part.length)}`;
     const operations = (run: number): Operation[] => [script(text(run)), script(text(run + 2))];
     times.set(
       `compiling ${part}`,

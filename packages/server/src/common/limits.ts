@@ -126,9 +126,9 @@ export const connectionScriptBytesMax: number = mebibyte;
 export const carriedScriptBytesMax: number = 256 * kibibyte;
 
 /**
- * The total size of the scripts that the SCRIPT LOADs of one MULTI compile. It matches the step budget of one request.
+ * The total size of the scripts that the SCRIPT LOADs of one MULTI compile. The longest script fits.
  */
-export const loadedScriptBytesMax: number = 80 * kibibyte;
+export const loadedScriptBytesMax: number = 256 * kibibyte;
 
 export const lookBackMsDefault: number = 7 * 86_400_000;
 export const changesDefault = 50;

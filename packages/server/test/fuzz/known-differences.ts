@@ -467,12 +467,13 @@ const scripts = about("Scripts", [
   },
   { text: "A script can use only the keys that it names in `KEYS`.", example: lua("return redis.call('GET', 'a')") },
   {
-    text: "Scripts cannot call `HSTRLEN`, `HSCAN`, `OBJECT`, `KEYS` and `SCAN`.",
-    example: [script("return r", "HSTRLEN h f")],
-    changesState: true,
-    matches: (difference) =>
-      fails(difference.reply, /^ERR Unknown Redis command/) &&
-      has(difference, "hstrlen hscan object|encoding object|refcount object|idletime object|freq"),
+    text: "Scripts cannot call commands on whole databases, such as `KEYS` and `SCAN`.",
+    example: lua("return redis.call('KEYS', '*')"),
+  },
+  {
+    text: "The error for an unknown command in a script names the command.",
+    example: lua("return redis.call('NONE')"),
+    matches: ({ reply, expected }) => [reply, expected].every((each) => fails(each, /^ERR Unknown Redis command/)),
   },
   {
     text: "If a read-only script calls a command that writes, with invalid arguments, the error is about the arguments. It may call `GETEX` without options.",
@@ -481,25 +482,30 @@ const scripts = about("Scripts", [
       fails(difference.expected, /^ERR Write commands are not allowed/) &&
       (fails(difference.reply, /^ERR/) || named(difference, "getex").some(({ length }) => length === 2)),
   },
-  { text: "There are no `cjson`, `cmsgpack`, `struct` and `bit`.", example: lua("return cjson.encode(1)") },
+  { text: "There is no `cmsgpack`.", example: lua("return cmsgpack.pack(1)") },
+  {
+    text: "`cjson` has `encode`, `decode` and `null`, but no settings.",
+    example: lua("return cjson.encode_max_depth()"),
+  },
+  {
+    text: "`pairs` and `cjson.encode` take the keys of a table in the order in which they were added.",
+    example: lua("return cjson.encode({c = 1, b = 2, a = 3})"),
+  },
   {
     text: "There are no `redis.acl_check_cmd`, `redis.breakpoint`, `gcinfo` and `table.setn`.",
     example: lua("return type(gcinfo)"),
   },
   {
-    text: "Tail calls count towards the depth of calls, which is limited to some hundreds.",
-    example: lua("local function f(n) if n == 0 then return 0 end return f(n - 1) end return f(5000)"),
+    text: "About 200 calls can run inside each other. Tail calls do not count.",
+    example: lua("local function f(n) if n == 0 then return 0 end return 1 + f(n - 1) end return f(5000)"),
   },
   {
-    text: "A function with `...` has no table `arg`.",
-    example: lua("local function f(...) return arg.n end return f(1, 2)"),
+    text: "The clock of `TIME` has milliseconds. In a script with keys, the microseconds [make the time unique](resp.md#scripts); elsewhere they are a multiple of 1,000.",
   },
-  { text: "The microseconds of `TIME` are a multiple of 1,000." },
   { text: "NaN is always written `-nan`.", example: lua("return tostring(tonumber('nan'))") },
   { text: "`0` and `-0` in one script stay different constants.", example: lua("local a = 0 return tostring(-0)") },
   { text: "`tonumber` does not stop at a zero byte.", example: lua("return tonumber('a\\0b', 16)") },
   { text: "`string.format` ignores `#` in `%g`.", example: lua("return string.format('%#.0g', 2)") },
-  { text: "`redis.sha1hex` refuses nil.", example: lua("return redis.sha1hex(nil)") },
   { text: "`next` returns nil for a key that the table does not have.", example: lua("return next({}, 1)") },
   { text: "An error that is a function has another text.", example: lua("error(type)") },
   { text: "An error that is only a line break becomes a space.", example: lua("return {err = '\\n'}") },
@@ -524,7 +530,7 @@ const server = about("Server", [
   },
   { text: "`COMMAND INFO` has no tips." },
   {
-    text: "`INFO errorstats` leaves out the errors that scripts return, and `INFO memory` has no `number_of_cached_scripts`.",
+    text: "`INFO errorstats` counts the errors of scripts as `ERR`, whatever their first word.",
   },
   {
     text: "Commands about the server, such as `INFO` and `CLIENT LIST`, cover one node and one port. Each port counts the ids of its connections.",

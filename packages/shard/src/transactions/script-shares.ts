@@ -57,7 +57,18 @@ export function shareScript(call: ScriptOperation, run: AssumedRun | undefined):
     const publications = (at === 0 ? run?.publications : undefined) ?? [];
     return call.type === "readScript"
       ? { type: "compareImage", database, key, script, expected, outcome }
-      : { type: "swapImage", database, key, script, expected, outcome, entries, room, publications };
+      : {
+          type: "swapImage",
+          database,
+          key,
+          script,
+          expected,
+          outcome,
+          entries,
+          room,
+          publications,
+          timeUs: run?.timeUs ?? 0,
+        };
   });
   return { operations, reply: { type: "script", reply: run?.reply } };
 }
@@ -94,14 +105,15 @@ export class ScriptPass {
     votes: readonly (OutcomeValue | undefined)[],
   ): AssumedRun | undefined {
     const { database } = call;
-    let [exhausted, clockMs] = [assumed?.exhausted ?? 0, assumed?.clockMs ?? 0];
+    let [exhausted, clockMs, timeUs] = [assumed?.exhausted ?? 0, assumed?.clockMs ?? 0, assumed?.timeUs ?? 0];
     let isValid = true;
     const keys = distinctKeys(call).map((key, at): ImagedKey => {
-      const [clock, found, bits] = itemsOf(votes[at]);
+      const [clock, found, bits, , lastTime] = itemsOf(votes[at]);
       const before = assumed?.keys[at]?.image;
       const image = (this.#predicted.get(keyText(database, key)) ?? bytesIn(found) ?? before) as Uint8Array;
       exhausted |= numberOf(bits);
       clockMs = Math.max(clockMs, numberOf(clock));
+      timeUs = Math.max(timeUs, numberOf(lastTime));
       isValid &&= image === before;
       return { database, key, image };
     });
@@ -110,7 +122,7 @@ export class ScriptPass {
       return assumed;
     }
     const source = call.source ?? assumed?.source ?? bytesIn(itemsOf(votes[0])[3]) ?? null;
-    const run = this.#sandbox.run({ ...call, source }, keys, { exhausted, clockMs });
+    const run = this.#sandbox.run({ ...call, source }, keys, { exhausted, clockMs, timeUs });
     if (run === undefined) return undefined;
     for (const { key, after } of run.keys) this.#predicted.set(keyText(database, key), after);
     const isStored = this.#storesReplies && outcomeBytes(run.reply) <= storedBytesMax;

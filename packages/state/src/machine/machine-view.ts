@@ -186,6 +186,11 @@ export abstract class MachineView {
     return scripts.hasRoomForEval && scripts.get(hash) === undefined;
   }
 
+  /** The number of scripts that the shard knows. */
+  get scriptCount(): number {
+    return this.state.scripts.size;
+  }
+
   /**
    * Returns roughly the most steps that the script has recently taken on this replica. Undefined if it has not run here
    * recently.

@@ -111,6 +111,7 @@ function mismatchOf(state: State, check: ImageCheck): OutcomeValue | undefined {
     bytes(image),
     integer(state.exhausted),
     source === undefined ? nil : bytes(source),
+    integer(state.scriptClock.lastUs([check.key], state.logTimeMs)),
   ]);
 }
 
@@ -118,7 +119,10 @@ export interface CompareImage extends ImageCheck {
   readonly type: "compareImage";
 }
 
-/** For EVAL_RO: array [outcome] if the key has the expected image, otherwise [clock in ms, image, exhausted resources, text]. */
+/**
+ * For EVAL_RO: array [outcome] if the key has the expected image, otherwise [clock in ms, image, exhausted resources,
+ * text, last time of a script in µs].
+ */
 export const compareImage: ReadKind<CompareImage> = {
   opcode: 87,
   level: 1,
@@ -141,6 +145,8 @@ export interface SwapImage extends ImageCheck, ImageChanges {
   readonly type: "swapImage";
   /** The messages of the script, if this is its first key. */
   readonly publications: readonly Publication[];
+  /** The last time that this script or an earlier one on its keys got, in µs; 0 if that was long ago. */
+  readonly timeUs: number;
 }
 
 /** For EVAL: as {@link compareImage}, but a key with the expected image gets the changes | error OVERLOADED. */
@@ -157,6 +163,7 @@ export const swapImage: WriteKind<SwapImage> = {
     entries: listOf(changeCodec),
     room: roomCodec,
     publications: listOf(codec.struct<Publication>(publicationFields)),
+    timeUs: codec.varint,
   },
   apply(state, swap) {
     const mismatch = mismatchOf(state, swap);
@@ -171,6 +178,7 @@ export const swapImage: WriteKind<SwapImage> = {
     state.budget.spend(swap.entries.length * entrySteps);
     writeBack(state, swap.entries);
     for (const each of swap.publications) state.outbox.push({ ...each, place: state.index });
+    state.scriptClock.advance([swap.key], swap.timeUs);
     return outcome;
   },
 };

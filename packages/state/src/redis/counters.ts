@@ -205,7 +205,6 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
   },
   {
     name: "increx",
-    isUnknownToScripts: true,
     syntax:
       "key [BYFLOAT decimal | BYINT integer] [LBOUND lowerbound] [UBOUND upperbound] [SATURATE] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]",
     flags: ["write", "denyoom", "fast"],

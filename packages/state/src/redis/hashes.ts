@@ -220,7 +220,6 @@ export const hashCommands: readonly OperationCommand[] = operationRows("hash", [
   {
     ...read,
     name: "hstrlen",
-    isUnknownToScripts: true,
     syntax: "key field",
     keyUse: ["RO"],
     since: "3.2.0",
@@ -257,7 +256,6 @@ export const hashCommands: readonly OperationCommand[] = operationRows("hash", [
   { ...readAll, name: "hvals", summary: "Get all values of a hash", plan: planFields("values") },
   {
     name: "hscan",
-    isUnknownToScripts: true,
     syntax: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
     flags: ["readonly"],
     since: "2.8.0",

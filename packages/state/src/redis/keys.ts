@@ -92,7 +92,6 @@ export const keyCommands: readonly OperationCommand[] = operationRows("generic",
   },
   {
     name: "delex",
-    isUnknownToScripts: true,
     syntax: "key [IFEQ value | IFNE value]",
     flags: ["write", "fast"],
     keyUse: ["RW delete variable_flags"],

@@ -7,4 +7,5 @@ export * from "./table.ts";
 export { refuseTooManyFields, repeatedKeyBytes } from "./hashes.ts";
 export { isNotificationChannel } from "./channels.ts";
 export { lockNameAt, tokenAt } from "./locks.ts";
+export { memorySubcommands, objectSubcommands } from "./objects.ts";
 export { planScan } from "./keys.ts";

@@ -117,7 +117,7 @@ export type ShowOutcome<Writer = ReplyWriter> = (reply: Writer, outcome: Outcome
 /** The context that a plan can use in addition to the command's arguments. */
 export interface PlanContext {
   readonly database: number;
-  /** Only for commands that name no key, because scripts can call the others. */
+  /** In a script, these numbers follow from its place in the log. */
   readonly random: Random;
   /** The subscribers of this node. Absent in scripts, whose results must be the same on every node. */
   readonly subscribers?: { receiversOf(channel: Uint8Array, isSharded: boolean): number } | undefined;
@@ -125,8 +125,6 @@ export interface PlanContext {
 
 /** A command that is one operation. */
 export interface OperationCommand extends CommandDescription {
-  /** Set if scripts cannot call the command, although it names its keys and is not one of Quipu's own. */
-  readonly isUnknownToScripts?: true;
   readonly action: { readonly type: "state"; readonly plan: OperationRow["plan"] };
 }
 

@@ -2,24 +2,22 @@
  * Runs the commands that a script calls. They are parsed and answered by the same rows as those of clients (`redis/`).
  * So a change of such a row changes what a logged script computes, and needs a feature level after the first release.
  */
-import { type Int64, SeededRandom, stringOfBytes } from "@quipu/core";
+import { type Int64, type Random, stringOfBytes } from "@quipu/core";
 import { bytesOfString, LuaTable, type Runtime, type Value } from "@quipu/lua";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { scriptErrorText } from "../common/fields-text.ts";
 import type { Operation } from "../operations/operations.ts";
 import { Refusal } from "../redis/arguments.ts";
 import { keyRepetitions } from "../redis/hashes.ts";
+import { memorySubcommands, objectSubcommands } from "../redis/objects.ts";
 import { type ReplyWriter, writeReply } from "../redis/reply-format.ts";
 import { hasArity, keyIndexes, type OperationCommand } from "../redis/rows.ts";
 import { operationCommands } from "../redis/table.ts";
 
 /** The commands that scripts can call: those of Redis that name their keys or their channel. */
 const callable: ReadonlyMap<string, OperationCommand> = new Map(
-  operationCommands
-    .filter(
-      ({ name, keys, group, isUnknownToScripts }) =>
-        (keys !== undefined || group === "pubsub") && !name.startsWith("q.") && isUnknownToScripts !== true,
-    )
+  [...operationCommands, ...objectSubcommands, ...memorySubcommands]
+    .filter(({ name, keys, group }) => (keys !== undefined || group === "pubsub") && !name.startsWith("q."))
     .map((command) => [command.name, command]),
 );
 
@@ -31,14 +29,17 @@ const refused: ReadonlySet<string> = new Set(
   ).split(" "),
 );
 
-/** Never used, because the commands name their keys. */
-const random = new SeededRandom(0);
+/** An error quotes this many bytes of an unknown name, as for clients. */
+const quotedBytesMax = 128;
 
 export interface CallContext {
   /** Throws a Refusal. */
   apply(operation: Operation): OutcomeValue;
   database(): number;
-  timeMs(): number;
+  /** The time of the script, in µs since 1970. */
+  timeUs(): number;
+  /** Random numbers that are the same on every replica. */
+  random(): Random;
 }
 
 export function wrongCount(): Refusal {
@@ -57,11 +58,13 @@ export function field(name: "err" | "ok", text: string): LuaTable {
  * Throws a Refusal or OutOfSteps.
  */
 export function runCall(name: string, words: readonly string[], context: CallContext, runtime: Runtime): Value {
-  const command = callable.get(name);
+  const command = callable.get(name) ?? callable.get(`${name}|${words[1]?.toLowerCase() ?? ""}`);
   if (command === undefined) {
     const isRefused = refused.has(name) || name.startsWith("q.");
     throw new Refusal(
-      isRefused ? "ERR This Redis command is not allowed from script" : "ERR Unknown Redis command called from script",
+      isRefused
+        ? "ERR This Redis command is not allowed from script"
+        : `ERR Unknown Redis command called from script: '${words[0]?.slice(0, quotedBytesMax) ?? ""}'`,
     );
   }
   if (!hasArity(command, words.length)) throw wrongCount();
@@ -69,7 +72,10 @@ export function runCall(name: string, words: readonly string[], context: CallCon
   // A command on a hash copies its key once for each field.
   const keyBytes = keyIndexes(command, args).reduce((sum, index) => sum + (words[index]?.length ?? 0), 0);
   runtime.walkString(keyBytes * (1 + keyRepetitions(name, args)));
-  const { operation, format, show } = command.action.plan(args, { database: context.database(), random });
+  const { operation, format, show } = command.action.plan(args, {
+    database: context.database(),
+    random: context.random(),
+  });
   const outcome = context.apply(operation);
   if (outcome.type === "error") throw new Refusal(scriptErrorText(outcome));
   const reply = new LuaReply();

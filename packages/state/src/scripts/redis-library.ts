@@ -45,8 +45,8 @@ function call(context: CallContext, args: Values, runtime: Runtime): Value {
     case "echo":
       return words[1];
     case "time": {
-      const ms = context.timeMs();
-      return new LuaTable([String(Math.floor(ms / 1000)), String((ms % 1000) * 1000)]);
+      const us = context.timeUs();
+      return new LuaTable([String(Math.floor(us / 1e6)), String(us % 1e6)]);
     }
     default:
       return runCall(name, words, context, runtime);
@@ -106,10 +106,10 @@ export function redisLibrary(runtime: Runtime, context: CallContext): LuaTable {
       ),
     error_reply: replyOf("err"),
     status_reply: replyOf("ok"),
-    sha1hex: (args, read) => {
+    sha1hex: (args) => {
       if (args.length !== 1) return raise(field("err", "ERR wrong number of arguments"));
-      const text = read.string(args, 1);
-      read.runtime.spend(200 + text.length);
+      const text = runtime.textFrom(args[0]) ?? "";
+      runtime.spend(200 + text.length);
       return [hashText(sha1(bytesOfString(text)))];
     },
     log: (args) => {

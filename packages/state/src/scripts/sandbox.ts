@@ -8,6 +8,7 @@ import { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
 import { failure, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { Publication } from "@quipu/tables/common/publication";
 import { encodeRules } from "@quipu/tables/rules/rule";
+import { ScriptClock } from "@quipu/tables/scripts/script-clock";
 import { State } from "@quipu/tables/state";
 import { changesInJournal, redoEntries } from "../access/key-changes.ts";
 import { decodeImage, encodeImage, imageOf, imagesBytesMax, type KeyImage } from "../access/key-image.ts";
@@ -25,12 +26,14 @@ export interface ScriptRun {
   readonly reply: OutcomeValue;
   readonly steps: number;
   readonly publications: readonly Publication[];
+  /** See `SwapImage.timeUs`. */
+  readonly timeUs: number;
   /** The keys as the script found them, each with its changes and the image that these lead to. */
   readonly keys: readonly (ImagedKey & ImageChanges & { readonly after: Uint8Array })[];
 }
 
 /** What the shards of the keys have reported besides the images. */
-export type Circumstances = Pick<State, "exhausted" | "clockMs">;
+export type Circumstances = Pick<State, "exhausted" | "clockMs"> & Pick<ScriptRun, "timeUs">;
 
 type Loaded = ImagedKey & { readonly decoded: KeyImage };
 
@@ -57,6 +60,7 @@ export class ScriptSandbox {
     state.budget.begin();
     state.outcomeBytesLeft = state.limits.outcomeBytesMax;
     state.logTimeMs = logTimeMs;
+    state.scriptClock = new ScriptClock();
     state.lsn = lsn(seed);
   }
 
@@ -72,7 +76,11 @@ export class ScriptSandbox {
    * Returns undefined if the images do not belong together: one shard has newer rules, or is not yet at the
    * time at which a held counter expires. After an exception, the sandbox must not be used again.
    */
-  run(call: ScriptOperation, keys: readonly ImagedKey[], { exhausted, clockMs }: Circumstances): ScriptRun | undefined {
+  run(
+    call: ScriptOperation,
+    keys: readonly ImagedKey[],
+    { exhausted, clockMs, timeUs }: Circumstances,
+  ): ScriptRun | undefined {
     const state = this.#state;
     if (state.budget.isUsedUp) return unchanged(keys, failure("TOO_MANY_STEPS"));
     const loaded = keys.map((each) => ({ decoded: decodeImage(each.image), ...each }));
@@ -88,6 +96,7 @@ export class ScriptSandbox {
     state.clockMs = Math.max(state.logTimeMs, clockMs);
     state.lsn = lsn(state.lsn + 1);
     state.index = 0;
+    state.scriptClock.advance(call.keys, timeUs);
     state.journal.begin();
     for (const { entries } of images) redoEntries(state, entries);
     // Under the journal, a missing key keeps its id even if it holds an amount of 0.
@@ -117,6 +126,7 @@ export class ScriptSandbox {
       reply,
       publications,
       steps: state.budget.spent - spent,
+      timeUs: state.scriptClock.lastUs(call.keys, state.logTimeMs),
       keys: found.map(({ database, key, image, after, entries, room }) => ({
         database,
         key,
@@ -165,6 +175,7 @@ function unchanged(keys: readonly ImagedKey[], reply: OutcomeValue): ScriptRun {
   return {
     reply,
     steps: 0,
+    timeUs: 0,
     publications: [],
     keys: keys.map((each) => ({ ...each, ...noChanges, after: each.image })),
   };

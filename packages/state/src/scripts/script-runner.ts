@@ -5,7 +5,7 @@
  * A script may use only the keys that it names, because permissions, intents of transactions and the choice of the
  * shard depend on them.
  */
-import { invariant, OutOfSteps, splitRefusal, stringOfBytes } from "@quipu/core";
+import { invariant, OutOfSteps, type Random, SeededRandom, splitRefusal, stringOfBytes } from "@quipu/core";
 import {
   errorSteps,
   formatGeneral,
@@ -41,12 +41,18 @@ import { sha1 } from "./sha1.ts";
 
 /** The name that Redis gives to every script in its messages. */
 const chunk = "user_script";
-/** The most source bytes of the compiled scripts in memory. Compiled, they need up to a hundred times as much. */
-const compiledBytesMax: number = 512 * 1024;
-/** The least size that a script counts against `compiledBytesMax`. */
-const compiledBytesMin = 256;
-/** Steps to compile a byte of a script. A request spends them once for each script, also if it was compiled before. */
-const sourceByteSteps = 12;
+/** The most steps that compiling the scripts in memory has taken. They need up to ten bytes for each. */
+const compiledStepsMax = 6_000_000;
+/** The least that a script counts against `compiledStepsMax`. */
+const compiledStepsMin = 3_000;
+/**
+ * Steps to compile a token and a byte of a script. A request spends them once for each script, also if it was compiled
+ * before.
+ */
+const tokenSteps = 12;
+const sourceByteSteps = 0.5;
+/** The first microsecond of scripts in an amended branch, which cannot know the times of others. Those rarely get so far. */
+const amendedUs = 500;
 /** Steps to begin and end a script. */
 const scriptSteps = 150;
 const replyBytesMax: number = 8 * 1024 * 1024;
@@ -60,11 +66,11 @@ const itemSteps = 5;
 const stepsFading = 31 / 32;
 
 /**
- * The results of recent compilations in this process, by script name: null, or the error message. All shards of a node
+ * The results of recent compilations in this process, by script name: their tokens, and any error. All shards of a node
  * load a script at the same moment, so only those that run it have to compile it again. A result depends on the text
  * alone, so this cache changes no reply and no steps.
  */
-const verdicts = new Map<string, string | null>();
+const verdicts = new Map<string, { readonly tokens: number; readonly mistake: string | undefined }>();
 const verdictsMax = 256;
 
 /** The script that was hashed last in this process. Otherwise each shard of a node would hash and convert it again. */
@@ -81,6 +87,7 @@ function textWithHash(source: Uint8Array, hash: Uint8Array): string | undefined 
 interface Compiled {
   readonly script: () => LuaFunction;
   readonly isReadOnly: boolean;
+  readonly compileSteps: number;
   /** The last request that has spent the steps to compile it. */
   request: number;
   /** See {@link ScriptRunner.stepsOf}. */
@@ -94,6 +101,11 @@ interface Run {
   readonly isReadOnly: boolean;
   /** The time at which a read outside the log runs. Undefined if the script is part of the log. */
   readonly nowMs: number | undefined;
+  /** The seed of its random numbers. */
+  readonly seed: number;
+  /** The random numbers of its commands, and its time in µs, once it has asked for them. */
+  random?: Random;
+  timeUs?: number;
   /** The last command that was refused for lack of room. */
   overloaded?: OutcomeValue;
 }
@@ -104,7 +116,7 @@ export class StateScriptRunner implements ScriptRunner {
   readonly #state: State;
   #interpreter: Interpreter | undefined;
   readonly #compiled = new Map<string, Compiled>();
-  #compiledBytes = 0;
+  #compiledSteps = 0;
   /** The last request that had a script. */
   #request = -1;
   #run: Run | undefined;
@@ -119,7 +131,12 @@ export class StateScriptRunner implements ScriptRunner {
       this.#interpreter = new Interpreter(chunk, this.#state.budget);
       const { runtime } = this.#interpreter;
       const apply = (operation: Operation): OutcomeValue => this.#apply(operation);
-      const context = { apply, database: () => this.#present.call.database, timeMs: () => this.#timeMs };
+      const context = {
+        apply,
+        database: () => this.#present.call.database,
+        timeUs: () => (this.#present.timeUs ??= this.#nextTimeUs()),
+        random: () => (this.#present.random ??= new SeededRandom(this.#present.seed)),
+      };
       this.#interpreter.addLibrary("redis", redisLibrary(runtime, context));
     }
     return this.#interpreter;
@@ -130,8 +147,14 @@ export class StateScriptRunner implements ScriptRunner {
     return this.#run;
   }
 
-  get #timeMs(): number {
-    return this.#present.nowMs ?? this.#state.commandTimeMs;
+  #nextTimeUs(): number {
+    const { scriptClock, commandTimeMs, pinnedMs } = this.#state;
+    const { call, nowMs } = this.#present;
+    const firstUs = (nowMs ?? commandTimeMs) * 1_000 + (pinnedMs === undefined ? 0 : amendedUs);
+    const nextUs = Math.max(firstUs, scriptClock.lastUs(call.keys, commandTimeMs) + 1);
+    // Only a clock after the year 2255 gives an unsafe integer.
+    if (nowMs === undefined && Number.isSafeInteger(nextUs)) scriptClock.advance(call.keys, nextUs);
+    return nextUs;
   }
 
   check(hash: Uint8Array, source: Uint8Array): OutcomeValue | undefined {
@@ -149,9 +172,9 @@ export class StateScriptRunner implements ScriptRunner {
     if (!budget.take(scriptSteps)) return failure("TOO_MANY_STEPS");
     // Clear the cache only between requests: the steps of a request must not depend on what this replica has compiled
     // before.
-    if (request !== this.#request && this.#compiledBytes > compiledBytesMax) {
+    if (request !== this.#request && this.#compiledSteps > compiledStepsMax) {
       this.#compiled.clear();
-      this.#compiledBytes = 0;
+      this.#compiledSteps = 0;
     }
     this.#request = request;
     const name = scriptName(hash);
@@ -160,9 +183,10 @@ export class StateScriptRunner implements ScriptRunner {
     if (source.length > scriptBytesMax) {
       return textOutcome(errorReply(`ERR the script is longer than ${scriptBytesMax} bytes`));
     }
-    if (!budget.take(source.length * sourceByteSteps)) return failure("TOO_MANY_STEPS");
+    const byteSteps = Math.ceil(source.length * sourceByteSteps);
+    if (!budget.take(known?.compileSteps ?? byteSteps)) return failure("TOO_MANY_STEPS");
     if (known !== undefined) {
-      budget.saved(source.length * sourceByteSteps);
+      budget.saved(known.compileSteps);
       known.request = request;
       return known;
     }
@@ -170,11 +194,13 @@ export class StateScriptRunner implements ScriptRunner {
     if (whole === undefined) return failure("INVALID_ARGUMENT");
     try {
       const { text, isReadOnly } = readShebang(whole);
-      const compiled = { script: this.#checked(name, text), isReadOnly, request, steps: undefined };
-      this.#compiledBytes += Math.max(source.length, compiledBytesMin);
+      const { script, tokens } = this.#checked(name, text);
+      const compiled = { script, isReadOnly, compileSteps: byteSteps + tokens * tokenSteps, request, steps: undefined };
+      this.#compiledSteps += Math.max(compiled.compileSteps, compiledStepsMin);
       this.#compiled.set(name, compiled);
       return compiled;
     } catch (error) {
+      if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
       budget.take(2 * errorSteps);
       if (error instanceof Refusal) return textOutcome(errorReply(error.text));
       if (!(error instanceof LuaError)) throw error;
@@ -183,24 +209,29 @@ export class StateScriptRunner implements ScriptRunner {
   }
 
   /**
-   * Checks that the text compiles, and returns a function that gives the compiled script. Throws LuaError if it does
-   * not.
+   * Checks that the text compiles, and spends the steps for its tokens. `script` gives the compiled script. Throws
+   * LuaError or OutOfSteps.
    */
-  #checked(name: string, text: string): () => LuaFunction {
+  #checked(name: string, text: string): { readonly script: () => LuaFunction; readonly tokens: number } {
+    const { budget } = this.#state;
     let script: LuaFunction | undefined;
+    let { tokens, mistake } = verdicts.get(name) ?? { tokens: 0, mistake: undefined };
+    budget.spend(tokens * tokenSteps);
     if (!verdicts.has(name)) {
-      if (verdicts.size >= verdictsMax) verdicts.clear();
       try {
-        script = this.#lua.compile(text);
-        verdicts.set(name, null);
+        script = this.#lua.compile(text, () => {
+          tokens++;
+          budget.spend(tokenSteps);
+        });
       } catch (error) {
         if (!(error instanceof LuaError)) throw error;
-        verdicts.set(name, error.message);
+        mistake = error.message;
       }
+      if (verdicts.size >= verdictsMax) verdicts.clear();
+      verdicts.set(name, { tokens, mistake });
     }
-    const mistake = verdicts.get(name);
-    if (typeof mistake === "string") throw new LuaError(mistake);
-    return () => (script ??= this.#lua.compile(text));
+    if (mistake !== undefined) throw new LuaError(mistake);
+    return { script: () => (script ??= this.#lua.compile(text)), tokens };
   }
 
   run(call: ScriptCall): OutcomeValue {
@@ -230,7 +261,8 @@ export class StateScriptRunner implements ScriptRunner {
     if (!state.budget.take(stepsOfArguments(call))) return failure("TOO_MANY_STEPS");
     const keys = new NameList();
     for (const key of call.keys) keys.add(call.database, key);
-    const run: Run = { call, keys, isReadOnly, nowMs };
+    const seed = state.pinnedMs === undefined ? seedOf(state.lsn, index) : seedOf(state.pinnedMs, outcomeBytesLeft);
+    const run: Run = { call, keys, isReadOnly, nowMs, seed };
     this.#run = run;
     const { globals } = this.#lua;
     globals.set("KEYS", new LuaTable(call.keys.map(stringOfBytes)));
@@ -241,10 +273,7 @@ export class StateScriptRunner implements ScriptRunner {
     try {
       const limited = spansSlots(call) ? keys.names : [];
       requireSmall(state, limited);
-      const [value] = this.#lua.run(
-        script,
-        state.pinnedMs === undefined ? state.lsn + index : state.pinnedMs + outcomeBytesLeft,
-      );
+      const [value] = this.#lua.run(script, seed);
       if (!isReadOnly) requireSmall(state, limited);
       outcome = textOutcome(ScriptReply.of(this.#lua.runtime, value, replyBytesMax));
       if (nowMs === undefined) state.outcomeBytesLeft = outcomeBytesLeft;
@@ -321,6 +350,11 @@ function admitMessage(state: State, { writable }: ScriptCall, { key, message }: 
   state.copiedBytes += bytes;
 }
 
+/** Returns a seed of 32 bits. The factor keeps the scripts of nearby records from getting the same one. */
+function seedOf(record: number, place: number): number {
+  return (Math.imul(record, 0x9e37_79b1) + place) >>> 0;
+}
+
 class KeysTooLarge extends Error {}
 
 export const keysTooLarge: OutcomeValue = textOutcome(
@@ -360,7 +394,7 @@ const noScript: OutcomeValue = failure("NO_SCRIPT");
 function textOfError(value: Value): string {
   const text = typeof value === "object" ? value.get("err") : undefined;
   if (typeof text === "string") return text;
-  return typeof value === "object" || typeof value === "function"
+  return typeof value === "object" || typeof value === "function" || typeof value === "symbol"
     ? "ERR the script failed with a value"
     : `ERR ${value === undefined ? "nil" : value}`;
 }

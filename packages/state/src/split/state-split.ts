@@ -107,9 +107,20 @@ export class StateSplit<Child extends NewShard> {
     const [state, prepared, { leaving, base }] = [this.#state, this.#prepared, this.split];
     while (prepared.next(this.#left)) yield;
     prepared.close();
-    const { logTimeMs, keyLagMs, featureLevel, epoch, counters, retained, shortageEnds, flushes } = state;
+    const { logTimeMs, keyLagMs, featureLevel, epoch, counters, retained, shortageEnds, flushes, scriptClock } = state;
     const meta = metaEntry(
-      { logTimeMs, keyLagMs, featureLevel, epoch, retained, shortageEnds, flushes, expiredKeys: 0, slots: leaving },
+      {
+        logTimeMs,
+        keyLagMs,
+        featureLevel,
+        epoch,
+        retained,
+        shortageEnds,
+        flushes,
+        scriptClock,
+        expiredKeys: 0,
+        slots: leaving,
+      },
       base,
     );
     prepared.put(meta.key, meta.value);

@@ -1,5 +1,5 @@
 /** Makes calls of scripts, for tests and benchmarks. */
-import { Budget } from "@quipu/core";
+import { Budget, SeededRandom } from "@quipu/core";
 import { Interpreter, type LuaTable } from "@quipu/lua";
 import { ok } from "@quipu/tables/common/outcome";
 import type { ScriptCall } from "@quipu/tables/scripts/script-store";
@@ -19,7 +19,15 @@ export function scriptOf(text: string, keys: readonly string[] = [], args: reado
  */
 export function libraryFunctionNames(): readonly string[] {
   const lua = new Interpreter("", new Budget(0));
-  lua.addLibrary("redis", redisLibrary(lua.runtime, { apply: () => ok, database: () => 0, timeMs: () => 0 }));
+  lua.addLibrary(
+    "redis",
+    redisLibrary(lua.runtime, {
+      apply: () => ok,
+      database: () => 0,
+      timeUs: () => 0,
+      random: () => new SeededRandom(0),
+    }),
+  );
   const names = ["ipairs({})", "('abc'):gmatch('.')", "getmetatable(_G).__index"];
   const visit = (table: LuaTable, prefix: string): void => {
     for (let entry = table.next(undefined); entry; entry = table.next(entry[0])) {

@@ -1,5 +1,6 @@
 /** Amends a prepared branch: aborts it and prepares other work in one step, ahead of all commands that wait for its keys. */
 import { keyText } from "@quipu/tables/common/keys";
+import { ScriptClock } from "@quipu/tables/scripts/script-clock";
 import type { State } from "@quipu/tables/state";
 import type { Need } from "@quipu/tables/storage/intents";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
@@ -28,11 +29,15 @@ export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
   branch.state = "aborted";
   settle(state, branch, false);
   state.branches.remove(branch);
-  const { clockMs } = state;
+  const { clockMs, scriptClock } = state;
+  // Scripts must get the same times in each amendment, or those that read their results would never be valid.
+  state.scriptClock = new ScriptClock();
   // The writer's clock is rarely ahead. In whole seconds, its lead is the same for the next amendment.
   state.clockMs = step.atMs + 1_000 * Math.ceil((clockMs - state.logTimeMs) / 1_000);
   const answer = vote(state, { ...step, type: "prepare" }, needs);
   state.clockMs = clockMs;
+  scriptClock.merge(state.scriptClock);
+  state.scriptClock = scriptClock;
   state.pinnedMs = undefined;
   for (const each of reservations) if (!state.nameHasIntent(each.database, each.key)) expireIfDue(state, each);
   if (answer.type !== "prepared") fence(state, step.transaction, step.deadlineMs, "aborted");

@@ -49,7 +49,7 @@ const recursions: readonly string[] = [
 function recursive(expression: string): string {
   return `local t, pattern = {}, ('a?'):rep(199) local text = ('a'):rep(199)
     function t.m(_, x) return x end local function id(x) return x end
-    local function f() text:find(pattern) return ${expression} end return f()`;
+    local function f() text:find(pattern) return (${expression}) end return f()`;
 }
 
 const replies: string[] = recursions.map((call) => replyTo(recursive(call)));
@@ -66,6 +66,15 @@ for (const head of ["for i = 1, 1 do", "for k in pairs{1} do", "if f then", "whi
   replies.push(replyTo(`local function f() ${`${head} local a `.repeat(40)} f() ${"end ".repeat(40)} end f()`));
 }
 replies.push(
+  ...[
+    "cjson.decode(('['):rep(999))",
+    `cjson.decode(('{"k":'):rep(999))`,
+    "cjson.encode(list)",
+    "cjson.encode(map)",
+  ].map((call) =>
+    replyTo(`local list, map = {}, {} list[1], map.k = list, map
+      local function f(n) if n == 0 then ${call} end f(n - 1) end f(40)`),
+  ),
   // The order function is called from the deepest part of a sort.
   replyTo(`local function f() local t, n = {('x'):rep(512):byte(1, -1)}, 0
     table.sort(t, function() n = n + 1 if n == 1100 then f() end end) end f()`),

@@ -13,7 +13,7 @@ import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.t
 import type { StateTable } from "../storage/state-table.ts";
 
 /** The longest script in bytes. A longer one would take too long to parse. */
-export const scriptBytesMax: number = 64 * 1024;
+export const scriptBytesMax: number = 256 * 1024;
 /** The most scripts in a shard. An application typically has a few dozen. */
 const scriptsMax = 10_000;
 const allScriptsBytesMax: number = 16 * 1024 * 1024;

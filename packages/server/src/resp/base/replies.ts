@@ -107,6 +107,8 @@ export class Replies {
       writeOutcome(this.writer, outcome, how);
     } else if ((how & formatByContext) === formatByContext) {
       const reply = how >= silentFlag ? this.#scratch : this.writer;
+      // Not by its own first word: scripts could invent any number of them.
+      if (this.#isErrorOfScript(tag, given)) this.#countError(tag, "ERR");
       this.#contexts.shift()?.write(reply, outcome);
       if (how >= silentFlag) this.#scratch.truncate(0);
     }
@@ -132,7 +134,12 @@ export class Replies {
     writeFailure(reply, error, (tag & formatByContext) === formatByContext ? this.#contexts.pop() : undefined);
   }
 
-  #countError(tag: number, code: ErrorCode): void {
+  #isErrorOfScript(tag: number, outcome: OutcomeValue): boolean {
+    if (outcome.type !== "bytes" || outcome.value[0] !== 0x2d) return false; // -
+    return this.#statistics.byCommand.at(commandNumberOf(tag))?.name.startsWith("eval") === true;
+  }
+
+  #countError(tag: number, code: ErrorCode | "ERR"): void {
     this.#statistics.failed(code);
     const row = this.#statistics.byCommand.at(commandNumberOf(tag));
     if (row !== undefined) row.failed += 1;

@@ -1,7 +1,14 @@
 /** The table of all commands, and how to find one by the words of a client. */
 import { exactFormAt, keyRuleCommands } from "./key-rules.ts";
-import { type CommandArguments, nameAt, operationCommands } from "@quipu/state/redis";
+import {
+  type CommandArguments,
+  memorySubcommands,
+  nameAt,
+  objectSubcommands,
+  operationCommands,
+} from "@quipu/state/redis";
 import type { CommandEntry, CommandTable, FoundCommand } from "../base/connection-interface.ts";
+import { container } from "../base/command-rows.ts";
 import { aclCommands } from "./acl.ts";
 import { awaitCommands } from "./await.ts";
 import { batchCommands } from "./batch.ts";
@@ -13,7 +20,6 @@ import { eventCommands } from "./events.ts";
 import { fenceCommands, onceCommands } from "./wrappers.ts";
 import { introspectionCommands } from "./introspection.ts";
 import { latencyCommands, slowLogCommands } from "./latency.ts";
-import { objectCommands } from "./objects.ts";
 import { quipuCommands } from "./quipu.ts";
 import { ruleCommands } from "./rules.ts";
 import { scriptCommands } from "./scripts.ts";
@@ -42,7 +48,14 @@ const byName = new Map<string, CommandEntry>(
     ...latencyCommands,
     ...introspectionCommands(commandTable),
     ...operationCommands,
-    ...objectCommands,
+    container(
+      { name: "object", group: "generic", since: "2.2.3", summary: "Show how Redis would store a value" },
+      objectSubcommands,
+    ),
+    container(
+      { name: "memory", group: "server", since: "4.0.0", summary: "Show how much memory is used" },
+      memorySubcommands,
+    ),
     ...transactionCommands,
     ...strictTransactionCommands,
     ...onceCommands(commandTable),

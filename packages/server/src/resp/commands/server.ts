@@ -184,7 +184,7 @@ function clients(server: ServerServices): Fields {
   };
 }
 
-function memory(): Fields {
+function memory({ replica }: ServerServices): Fields {
   const { rss, heapUsed, arrayBuffers } = memoryUsage();
   // A load allocates tables ahead, which take no memory until they are used.
   const used = Math.min(rss, heapUsed + arrayBuffers);
@@ -202,6 +202,7 @@ function memory(): Fields {
     total_system_memory: total,
     total_system_memory_human: humanBytes(total),
     used_memory_lua: 0,
+    number_of_cached_scripts: Math.max(0, ...machinesOf(replica).map(({ scriptCount }) => scriptCount)),
     maxmemory: 0,
     maxmemory_human: humanBytes(0),
     maxmemory_policy: "noeviction",

@@ -1,18 +1,7 @@
 /** Commands about the value of a key: OBJECT, MEMORY USAGE. Tools use them to find large keys. */
-import {
-  type CommandArguments,
-  formatByContext,
-  int64At,
-  isWord,
-  keyAt,
-  operationRows,
-  type Plan,
-  type PlanContext,
-  type ReplyWriter,
-  syntaxError,
-} from "@quipu/state/redis";
-import type { CommandEntry } from "../base/connection-interface.ts";
-import { container } from "../base/command-rows.ts";
+import { type CommandArguments, int64At, isWord, keyAt, syntaxError } from "./arguments.ts";
+import { formatByContext, type ReplyWriter } from "./reply-format.ts";
+import { type OperationCommand, operationRows, type Plan, type PlanContext } from "./rows.ts";
 
 /** The result of the operation `measure` for a key. */
 interface Measured {
@@ -85,49 +74,42 @@ const noFrequencies =
 
 const readonlyKey = { syntax: "key", flags: ["readonly"], keyUse: ["RO"], since: "2.2.3" } as const;
 
-export const objectCommands: readonly CommandEntry[] = [
-  container(
-    { name: "object", group: "generic", since: "2.2.3", summary: "Show how Redis would store a value" },
-    operationRows("generic", [
-      {
-        ...readonlyKey,
-        name: "object|encoding",
-        summary: "Return int, embstr, raw, listpack or hashtable, as Redis would",
-        plan: measuring((reply, measured) => reply.bulkText(encodingOf(measured))),
-      },
-      {
-        ...readonlyKey,
-        name: "object|refcount",
-        summary: "Return 1: no two keys share a value",
-        plan: measuring((reply) => reply.integer(1)),
-      },
-      {
-        ...readonlyKey,
-        name: "object|idletime",
-        summary: "Refused: the time of the last read is not recorded",
-        plan: notKept("ERR idle times are not recorded, because keys are never evicted"),
-      },
-      {
-        ...readonlyKey,
-        name: "object|freq",
-        since: "4.0.0",
-        summary: "Refused: reads of keys are not counted",
-        plan: notKept(noFrequencies),
-      },
-    ]),
-  ),
-  container(
-    { name: "memory", group: "server", since: "4.0.0", summary: "Show how much memory is used" },
-    operationRows("server", [
-      {
-        ...readonlyKey,
-        name: "memory|usage",
-        syntax: "key [SAMPLES count]",
-        categories: [],
-        since: "4.0.0",
-        summary: "Estimate the bytes that a key and its value take",
-        plan: memoryUsage,
-      },
-    ]),
-  ),
-];
+export const objectSubcommands: readonly OperationCommand[] = operationRows("generic", [
+  {
+    ...readonlyKey,
+    name: "object|encoding",
+    summary: "Return int, embstr, raw, listpack or hashtable, as Redis would",
+    plan: measuring((reply, measured) => reply.bulkText(encodingOf(measured))),
+  },
+  {
+    ...readonlyKey,
+    name: "object|refcount",
+    summary: "Return 1: no two keys share a value",
+    plan: measuring((reply) => reply.integer(1)),
+  },
+  {
+    ...readonlyKey,
+    name: "object|idletime",
+    summary: "Refused: the time of the last read is not recorded",
+    plan: notKept("ERR idle times are not recorded, because keys are never evicted"),
+  },
+  {
+    ...readonlyKey,
+    name: "object|freq",
+    since: "4.0.0",
+    summary: "Refused: reads of keys are not counted",
+    plan: notKept(noFrequencies),
+  },
+]);
+
+export const memorySubcommands: readonly OperationCommand[] = operationRows("server", [
+  {
+    ...readonlyKey,
+    name: "memory|usage",
+    syntax: "key [SAMPLES count]",
+    categories: [],
+    since: "4.0.0",
+    summary: "Estimate the bytes that a key and its value take",
+    plan: memoryUsage,
+  },
+]);

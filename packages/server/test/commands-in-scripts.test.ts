@@ -1,0 +1,61 @@
+/** Scripts can call every Redis command of the command table that names its keys, and all replicas compute the same. */
+import { lsn } from "@quipu/core";
+import { CounterMachine, RecordBuilder } from "@quipu/state";
+import { type CommandArgument, readSyntax } from "@quipu/state/redis";
+import { scriptOf, textOf } from "@quipu/state/testing";
+import { expect, test } from "vitest";
+import { commandTable } from "../src/resp/commands/command-table.ts";
+
+const commands = [...commandTable.entries()]
+  .flatMap((entry) => (entry.action.type === "container" ? entry.action.subcommands : [entry]))
+  .filter(({ name, keys, flags }) => keys !== undefined && !name.startsWith("q.") && !flags.includes("noscript"));
+
+/** Ways to add the number `i` to a key, one for each type. */
+const fillers = ["'INCRBY', 'k', i", "'HSET', 'k', i, i"];
+
+function wordsOf({ name, type, token, parts, isOptional }: CommandArgument): readonly string[] {
+  if (isOptional) return [];
+  const before = token === undefined ? [] : [token];
+  if (type === "pure-token") return before;
+  if (parts.length > 0) return [...before, ...parts.slice(0, type === "oneof" ? 1 : undefined).flatMap(wordsOf)];
+  return [...before, type === "key" ? "k" : name === "cursor" ? "0" : "1"];
+}
+
+/** Returns a function that logs a script on a replica whose hash tables have this seed, and gives its reply. */
+function replica(seed: number): (source: string, args: readonly string[]) => string {
+  const machine = new CounterMachine({ seed });
+  let number = 0;
+  return (source, args) => {
+    const builder = new RecordBuilder();
+    builder.command({ type: "runScript", ...scriptOf(source, ["k"], args) });
+    machine.beginRecord(lsn(++number), builder.finish({ node: 1, incarnation: 1, number }, 1_000));
+    machine.applyNext();
+    const { outcome } = machine;
+    machine.endRecord();
+    return outcome.type === "bytes" ? textOf(outcome.value) : `-${JSON.stringify(outcome)}`;
+  };
+}
+
+test("every command works on some type of key, with the same reply on two replicas", () => {
+  expect(commands.length).toBeGreaterThan(50);
+  const [first, second] = [replica(1), replica(2)];
+  const failing = commands.filter(({ name, syntax = "" }) => {
+    const words = [...name.split("|"), ...readSyntax(syntax).flatMap(wordsOf)];
+    const replies = fillers.flatMap((filler) =>
+      [0, 3, 150].map((count) => {
+        const source = `redis.call('DEL', 'k') for i = 1, ${count} do redis.call(${filler}) end return redis.call(unpack(ARGV))`;
+        const reply = first(source, words);
+        expect(second(source, words), name).toBe(reply);
+        return reply;
+      }),
+    );
+    return replies.every((reply) => reply.startsWith("-"));
+  });
+  expect(failing.map(({ name }) => name)).toEqual([]);
+});
+
+test("the error names an unknown command", () => {
+  expect(replica(1)("return redis.pcall('LPUSH', 'k', 1)", [])).toBe(
+    "-ERR Unknown Redis command called from script: 'LPUSH'\r\n",
+  );
+});
