@@ -9,6 +9,7 @@ import { SeededRandom } from "@quipu/core";
 import { Progress, type ProgressOutput } from "@quipu/platform/terminal/progress";
 import { TemporaryDirectory } from "@quipu/processes";
 import { delay, within } from "@quipu/testkit/delay";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { Services } from "@quipu/testkit/services";
 import { type Client, connect } from "quipudb-client";
 import { countHits } from "./access-log/count-hits.ts";
@@ -142,7 +143,7 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   bar.finish(hits);
   const differences = await compare(client, expected.tally);
   const found = await readTop(client, expected.tally);
-  const keys = await countKeys(cluster, expected.tally.counts.size);
+  const keys = await countKeys(cluster);
   await client.close();
   await within(stopMsMax, "the nodes were told to stop", cluster.stop());
   await services?.stop();
@@ -160,17 +161,14 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   };
 }
 
-const catchUpMsMax = 10_000;
-const catchUpPollMs = 100;
-
-/** The node that answers may have been paused, and may still be behind: waits until it has `expected` keys. */
-async function countKeys(cluster: Pick<LocalCluster, "status">, expected: number): Promise<number> {
-  const deadline = performance.now() + catchUpMsMax;
-  for (;;) {
-    const keys = (await cluster.status())?.shards[0]?.keys ?? 0;
-    if (keys >= expected || performance.now() > deadline) return keys;
-    await new Promise((resolve) => setTimeout(resolve, catchUpPollMs));
-  }
+/** Counts with a linearizable read. The status of a node that is behind may still include the deleted probe. */
+async function countKeys(cluster: LocalCluster): Promise<number> {
+  const keys = cluster.nodes.map(async ({ server }) => {
+    const reply = await RawConnection.askOnce(server.respPort, "DBSIZE");
+    if (typeof reply === "object") throw new Error(`DBSIZE failed: ${JSON.stringify(reply)}`);
+    return Number(reply);
+  });
+  return Promise.any(keys);
 }
 
 /** Passes on hits slowly during events, and the last tenth only when all events are over. */

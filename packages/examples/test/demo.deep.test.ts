@@ -21,12 +21,14 @@ async function demo(input?: string): Promise<{ readonly result: DemoResult; read
   const result = await runDemo(input === undefined ? options : { ...options, input }, resources);
   resources.dispose();
   expect(existsSync(resources.directory)).toBe(false);
+  expect(result.differences).toEqual([]);
+  expect(result.surplusKeys, "surplus keys").toBe(0);
   return { result, printed: printed.join("") };
 }
 
 test("2,000 generated hits through a kill, a restart and a pause: every counter equal", async () => {
   const { result, printed } = await demo();
-  expect(result).toMatchObject({ hits: 2000, linesRefused: 0, surplusKeys: 0, differences: [] });
+  expect(result).toMatchObject({ hits: 2000, linesRefused: 0 });
   expect(result.events.map(({ what }) => what.replaceAll(/n\d/g, "nX"))).toEqual([
     "kill -9 of nX, the leader",
     "nX is started again",
@@ -68,6 +70,6 @@ test("a user's file with invalid lines", async () => {
   const file = path.join(temporaryDirectory(), "access.log");
   writeFileSync(file, lines.join("\n"));
   const { result } = await demo(file);
-  expect(result).toMatchObject({ hits: 399, linesRefused: 1, surplusKeys: 0, differences: [] });
+  expect(result).toMatchObject({ hits: 399, linesRefused: 1 });
   expect(result.counters).toBe(9 + 13 + 1);
 });
