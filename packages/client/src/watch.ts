@@ -36,7 +36,7 @@ export interface CounterChanged {
   /** The new value. Null if the key no longer exists or is not a counter (see `holds`). */
   readonly value: bigint | null;
   /** The type of the key's new value. */
-  readonly holds: "integer" | "string" | "hash" | "none";
+  readonly holds: "integer" | "string" | "hash" | "set" | "zset" | "none";
   /**
    * The position to pass as `after`. Null if the next event happened at the same moment; that one has the position of
    * both.

@@ -44,6 +44,11 @@ export class Budget {
     this.request++;
   }
 
+  /** The steps that the request has left. */
+  get left(): number {
+    return this.#left;
+  }
+
   get isUsedUp(): boolean {
     return this.#left === 0;
   }

@@ -34,7 +34,8 @@ export {
   firstFieldDatabase,
   writeFieldKey,
 } from "@quipu/tables/common/field-name";
-export { hashValue } from "@quipu/tables/common/counter-entry";
+export { decodeMoved } from "./access/moved-collection.ts";
+export { collectionValue } from "@quipu/tables/common/counter-entry";
 export { type Database, type KeyName, keyText, type Position } from "@quipu/tables/common/keys";
 export { defaultLimits, grantLimits, type MachineLimits } from "@quipu/tables/common/limits";
 export { HashingMachine } from "./machine/hashing-machine.ts";
@@ -159,4 +160,4 @@ export type { MergeCommand, MergeStep } from "@quipu/tables/common/merge-command
 export type { MergeExport } from "./merge/merge-export.ts";
 export { isEmptyRule, type KeyRuleChange } from "@quipu/tables/rules/key-rule";
 export { refusedAt } from "@quipu/tables/common/outcome";
-export { fieldsText } from "./common/fields-text.ts";
+export { collectionTexts, fieldsText } from "./common/fields-text.ts";

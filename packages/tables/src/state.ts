@@ -122,6 +122,8 @@ export class State implements EndContext, Meta {
   outcomeBytesLeft = 0;
   /** Bytes that the present transaction copies between slots: see {@link MachineLimits.copiedBytesMax}. */
   copiedBytes = 0;
+  /** The number of the present read outside the log, so that each makes other random choices. 0 within the log. */
+  unloggedRead = 0;
   /** The `resourceBits` that the sender of the current command has exhausted, and the `shortageBits`. */
   exhausted = 0;
   readonly shortageEnds: ShortageEnds = { memoryMs: 0, diskMs: 0 };

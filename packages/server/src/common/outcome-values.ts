@@ -10,7 +10,15 @@ import {
   QuipuError,
   type ResultName,
 } from "@quipu/core";
-import { fieldsText, grantLimits, type OutcomeValue, resourceBits, shortageBits, stateResources } from "@quipu/state";
+import {
+  collectionTexts,
+  fieldsText,
+  grantLimits,
+  type OutcomeValue,
+  resourceBits,
+  shortageBits,
+  stateResources,
+} from "@quipu/state";
 import { wordOf } from "./user-limits.ts";
 
 export function integerText(outcome: OutcomeValue | undefined): string | null {
@@ -109,6 +117,8 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.key)} has ${detail.count} open ${detail.count === 1 ? "hold" : "holds"}`;
     case "largeHash":
       return `the hash ${shown(detail.key)} has more than ${detail.max} fields, too many for one reply; read it with HSCAN`;
+    case "collection":
+      return collectionTexts[detail.problem];
     case "holdParts":
       return `the holds of a transaction have at most ${detail.max} counters outside the slots of their ids; send fewer holds at once`;
     case "userLimit": {

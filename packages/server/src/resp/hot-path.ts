@@ -5,7 +5,7 @@
 import { type Int64, int64Parse } from "@quipu/core";
 import type { RespRequestParser } from "@quipu/protocol";
 import type { AddRequest, Caller, OnceAddRequest, RequestHandler } from "@quipu/shard";
-import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/state";
+import { fieldNameBytes, firstFieldDatabase, collectionValue, type ReadOperation, writeFieldKey } from "@quipu/state";
 import {
   expiryCleared,
   formatBulk,
@@ -328,7 +328,7 @@ export class HotPath {
       return isTaken ? hotPathStarted : hotPathHeld;
     }
     const handle = machine.find(client.database, bytes, start, end);
-    if (handle >= 0 && machine.valueOf(handle) === hashValue) return hotPathNotTaken;
+    if (handle >= 0 && machine.valueOf(handle) === collectionValue) return hotPathNotTaken;
     this.#begin(this.#getRow, formatBulk);
     if (handle < 0) {
       this.#replies.writer.null();

@@ -82,7 +82,7 @@ export function differingKey(
     const isSame =
       one !== undefined &&
       other !== undefined &&
-      (["value", "held"] as const).every((property) => one[property] === other[property]) &&
+      (["type", "value", "held"] as const).every((property) => one[property] === other[property]) &&
       Math.abs(one.expiresAtMs - other.expiresAtMs) <= toleranceMs;
     if (!isSame) return [describe(one), describe(other)];
   }

@@ -36,6 +36,8 @@ const events = [
   ...["transactions over shards", "holds over shards", "scripts in transactions over shards", "aborted EXECs"],
   ...["failed scripts", "writes of a user", "requests that a user may not send", "accepted words of 64 KiB"],
   "requests past the limit of a user",
+  "sets of several pages in transactions over shards",
+  "renames of collections over shards",
   "settlements after the end of a window",
 ];
 
@@ -76,6 +78,13 @@ export class Coverage {
     if (headOf(request) === "q.batch" || new Set(lines.flatMap(keysOf).map((key) => node.shardOf(key))).size < 2)
       return;
     this.count("transactions over shards");
+    const keys = lines.flatMap(keysOf);
+    const stored = node.entries
+      .flat()
+      .flatMap(({ content }) => (content && content.type !== "string" && keys.includes(content.key) ? content : []));
+    if (stored.length > 0 && headOf(request) === "rename") this.count("renames of collections over shards");
+    if (stored.some(({ value }) => (value?.length ?? 0) > 4_400))
+      this.count("sets of several pages in transactions over shards");
     if (headOf(request) === "q.hold") this.count("holds over shards");
     if (done.some(({ around }) => around.some(({ type }) => type === "script")))
       this.count("scripts in transactions over shards");

@@ -22,7 +22,7 @@ import {
   treeOf,
   type Words,
 } from "./request.ts";
-import { Values } from "./values.ts";
+import { longMembers, Values } from "./values.ts";
 
 /** All commands and subcommands that can run. */
 export const allCommands: readonly CommandEntry[] = [...commandTable.entries()].flatMap((entry) => {
@@ -48,7 +48,16 @@ function changesConnection({ name, group, flags }: CommandEntry): boolean {
 
 /** Redis has these too, and their replies are about the data, not about the server. */
 function isComparable({ name, group, since }: CommandEntry): boolean {
-  const isAboutData = ["string", "hash", "generic", "scripting", "transactions", "pubsub"].includes(group);
+  const isAboutData = [
+    "string",
+    "hash",
+    "set",
+    "sorted-set",
+    "generic",
+    "scripting",
+    "transactions",
+    "pubsub",
+  ].includes(group);
   // In Redis, WAIT would wait for replicas.
   const isInRedis = group !== "quipu" && name !== "wait" && since <= "7.0.0" && !name.endsWith("|help");
   return isInRedis && (isAboutData || ["ping", "echo", "select", "dbsize", "flushdb", "flushall"].includes(name));
@@ -106,6 +115,7 @@ class Generator {
     const family = this.#pick([
       /^h|^del$/,
       /^(hset|hget|hdel|hincrby|del|expire)$/,
+      /^z|^(sadd|srem|del|rename)$/,
       holds,
       holds,
       /^q\.(.*lock|renew)$/,
@@ -179,7 +189,7 @@ class Generator {
       return { ...earlier, name, parts: this.#inOneSlot(earlier.parts, this.#pick(this.#values.keys)) };
     }
     // Most scripts keep to one type of keys, and to what they may call. Otherwise few would get past their first calls.
-    const groups = ["generic", this.#pick(["hash", "string"])];
+    const groups = ["generic", this.#pick(["hash", "hash", "string", "string", "sorted-set", "set"])];
     const fits = (words: Words): boolean =>
       groups.includes(entryOf(words)?.group ?? "") && (!name.endsWith("_RO") || isFlagged(words, "readonly"));
     const callable = (): PlainCommand => {
@@ -187,9 +197,7 @@ class Generator {
       return fits(command.words) || this.#random.chance(1, 30) ? command : callable();
     };
     const parts = this.#random.chance(1, 10) ? [] : this.#several(5, callable);
-    const first = this.#random.chance(1, 2)
-      ? undefined
-      : this.#pick(groups.includes("hash") ? this.#values.hashes : this.#values.counters);
+    const first = this.#random.chance(1, 2) ? undefined : this.#pick(this.#values.keysOf(groups[1] ?? ""));
     const call = this.#random.chance(1, 3) ? "pcall" : "call";
     const ending = this.#ending();
     // Without the replies of its calls, we could not tell a known difference from Redis from a fault.
@@ -448,10 +456,13 @@ class Generator {
     // Otherwise nearly every fence would refuse its command.
     const locks = this.#isForRedis ? [] : this.#values.locks.filter(() => this.#random.chance(2, 3));
     for (const lock of locks) steps.push(this.#send([plain("Q.LOCK", lock, "80000000")]));
-    const { counters, hashes } = this.#values;
+    const { counters, hashes, sortedSets, sets } = this.#values;
+    const members = this.#pick([["a", "b", "1"], longMembers]);
     const filling = [
       ...counters.map((key) => plain("SET", key, "5")),
       ...hashes.map((key) => plain("HSET", key, "f", "1", "e", "2")),
+      ...sortedSets.map((key) => plain("ZADD", key, ...members.flatMap((member, at) => [`${at % 3}`, member]))),
+      ...sets.map((key) => plain("SADD", key, ...members)),
     ];
     if (this.#random.chance(2, 3)) steps.push(...filling.map((command) => this.#send([command])));
     if (!this.#isForRedis && this.#random.chance(1, 4)) steps.push(...this.#budget());

@@ -6,15 +6,15 @@
 import { defaultLimits, fieldNameBytes } from "@quipu/state";
 import type { Difference } from "./comparison.ts";
 import { areEqual, isAggregate, isError, type Reply, shown } from "./reply.ts";
-import { headOf, keysOf, plain, type PlainCommand, type Request, type Script, treeOf, type Words } from "./request.ts";
+import { headOf, plain, type PlainCommand, type Request, type Script, treeOf, type Words } from "./request.ts";
 import { session } from "./values.ts";
 
 /** The information that a row can use besides the request and the replies. */
 export interface Context {
   /** See `Scenario.isLarge`. */
   readonly isLarge: boolean;
-  /** The key was a hash before the step, or the step has a command that can make it one. */
-  mayBeHash(this: void, key: string): boolean;
+  /** The scenario has a field or a value of a hash that is too long for Redis to keep the order. */
+  readonly hasLongFields: boolean;
 }
 
 export interface KnownDifference {
@@ -90,13 +90,23 @@ function differInChoiceOfKeys(difference: Difference): boolean {
   const { reply, expected } = difference;
   if (is(difference, "randomkey")) return reply.type === "$" && expected.type === "$";
   if (is(difference, "keys")) return differOnlyInOrder(difference);
-  if (!is(difference, "scan hscan q.rule|scan") || !bothSucceed(difference)) return false;
+  if (!is(difference, "scan hscan sscan q.rule|scan") || !bothSucceed(difference)) return false;
   const [ours, theirs] = [reply.items[1], expected.items[1]];
   const isWhole = (each: Reply): boolean => each.items[0]?.text === "0";
   const isFromStart =
-    named(difference, "scan")[0]?.[1] === "0" || named(difference, "hscan q.rule|scan")[0]?.[2] === "0";
+    named(difference, "scan")[0]?.[1] === "0" || named(difference, "hscan sscan q.rule|scan")[0]?.[2] === "0";
   if (!isFromStart || !isWhole(reply) || !isWhole(expected)) return true;
   return ours !== undefined && theirs !== undefined && sorted(ours) === sorted(theirs);
+}
+
+function differInRandomFields(difference: Difference): boolean {
+  const { reply, expected } = difference;
+  return (
+    is(difference, "hrandfield") &&
+    bothSucceed(difference) &&
+    reply.type === expected.type &&
+    reply.items.length === expected.items.length
+  );
 }
 
 const fromShards: readonly KnownDifference[] = [
@@ -130,9 +140,10 @@ const fromShards: readonly KnownDifference[] = [
   },
   {
     from: "shards",
-    matches: (difference) => !is(difference, "hscan") && differInChoiceOfKeys(difference),
+    matches: (difference) =>
+      (!is(difference, "hscan sscan") && differInChoiceOfKeys(difference)) || differInRandomFields(difference),
     subject: "Other replies",
-    text: "`KEYS` and `SCAN` return the keys in another order, `SCAN` with other cursors, and `RANDOMKEY` chooses another key.",
+    text: "`KEYS` and `SCAN` return the keys in another order, `SCAN` with other cursors, and `RANDOMKEY` and `HRANDFIELD` make other choices.",
   },
   {
     from: "shards",
@@ -235,8 +246,8 @@ const errors = about("Errors", [
 ]);
 
 const missing = about("Missing", [
-  { text: "Quipu has no sorted sets, lists, sets and streams.", example: commands("ZADD z 1 a") },
-  { text: "Quipu has no `GETRANGE`, `SETRANGE` and commands on bits.", example: commands("GETRANGE a 0 1") },
+  { text: "Quipu has no lists and streams.", example: commands("LPUSH l a") },
+  { text: "Quipu has no `SETRANGE` and commands on bits.", example: commands("SETRANGE a 0 1") },
   {
     text: "`OBJECT IDLETIME` and `CLIENT TRACKING ON` are errors.",
     example: commands("SET a 1", "OBJECT IDLETIME a"),
@@ -253,13 +264,15 @@ const objects = about("Objects", [
       is(difference, "object|refcount") && difference.reply.text === "1" && difference.expected.type === ":",
   },
   {
-    text: "`OBJECT ENCODING` tells how Redis would store a new key with this value, not how the value came about.",
+    text: "`OBJECT ENCODING` tells how Redis would store a new key with this value, not how the value came about. A set or sorted set is a `listpack` while Quipu stores it as one value.",
     example: commands("SET a 1", "APPEND a 1", "OBJECT ENCODING a"),
     matches: (difference) => {
       const encodings = [difference.reply.text, difference.expected.text];
       return (
         is(difference, "object|encoding") &&
-        [/^(int|embstr|raw)$/, /^(listpack|hashtable)$/].some((kind) => encodings.every((each) => kind.test(each)))
+        [/^(int|embstr|raw)$/, /^(listpack|hashtable|intset|skiplist)$/].some((kind) =>
+          encodings.every((each) => kind.test(each)),
+        )
       );
     },
   },
@@ -298,31 +311,19 @@ const numbers = about("Numbers", [
 
 const hashes = about("Hashes", [
   {
-    text: "`SET`, `SETEX`, `PSETEX`, `MSET` and `RENAME` do not replace a hash: you get `WRONGTYPE`. Delete it first. `RENAME` and `RENAMENX` do not move one either.",
-    example: commands("HSET h f 1", "SET h 1"),
+    text: "`RENAME` copies a hash, set or sorted set, so it refuses one of more than 1 MiB: about 10,000 short fields or members.",
     changesState: true,
-    matches: (difference, { mayBeHash }) =>
-      fails(difference.reply, /^WRONGTYPE/) &&
-      named(difference, "set setex psetex mset rename renamenx").some((words) => keysOf(words).some(mayBeHash)),
+    matches: ({ reply }, { hasLongFields }) => hasLongFields && fails(reply, /^ERR RENAME moves/),
   },
   {
-    text: "If the value of a field is no number, `HINCRBY` and `HINCRBYFLOAT` fail with the texts of `INCRBY` and `INCRBYFLOAT`.",
-    example: commands("HSET h f x", "HINCRBY h f 1"),
-    matches: ({ reply, expected }) => fails(expected, /^ERR hash value is not/) && fails(reply, /^ERR value is not/),
+    text: "`HRANDFIELD` makes other random choices. In a hash of more than 1,024 fields, those of one reply are not independent. A negative count costs [steps](resp.md#steps).",
+    matches: differInRandomFields,
   },
   {
-    text: "If the key is no hash and the step is no number, `HINCRBYFLOAT` complains about the key, and Redis about the step.",
-    example: commands("SET a 1", "HINCRBYFLOAT a f abc"),
-    matches: (difference) =>
-      has(difference, "hincrbyfloat") &&
-      fails(difference.reply, /^WRONGTYPE/) &&
-      fails(difference.expected, /^ERR value is (not a valid float|NaN or Infinity)/),
-  },
-  {
-    text: "`HSCAN` refuses invalid options even if the key is no hash.",
+    text: "`HSCAN` and `SSCAN` refuse invalid options even if the key is missing or has another type.",
     example: commands("HSCAN absent 0 COUNT 0"),
     matches: (difference) =>
-      is(difference, "hscan") &&
+      has(difference, "hscan sscan") &&
       fails(difference.reply, /^ERR (syntax|value is not an integer)/) &&
       (fails(difference.expected, /^WRONGTYPE/) || shown(difference.expected) === '["0", []]'),
   },
@@ -334,10 +335,44 @@ const hashes = about("Hashes", [
       named(difference, "hscan").some((words) => words.includes("NOVALUES")),
   },
   {
-    text: "`HGETALL`, `HKEYS` and `HVALS` return the fields in alphabetical order.",
-    example: commands("HSET h z 1 a 2", "HVALS h"),
+    text: "`HGETALL`, `HKEYS` and `HVALS` return up to 512 fields in the order of insertion, and more in alphabetical order. Redis has no order for those, nor if a field or value has more than 64 bytes.",
+    matches: (difference, { hasLongFields }) =>
+      hasLongFields &&
+      is(difference, "hgetall hkeys hvals") &&
+      differOnlyInOrder(difference, is(difference, "hgetall") ? 2 : 1),
+  },
+]);
+
+/** The reply with each double of RESP3 in one form, and without the sign of a zero. */
+const withPlainScores = ({ type, text, items }: Reply): Reply => ({
+  type,
+  text: type === "," || text === "-0" ? `${Number(text.replace("inf", "Infinity"))}` : text,
+  items: items.map(withPlainScores),
+});
+
+const sets = about("Sets and sorted sets", [
+  {
+    text: "Quipu has only [the commands](commands.md#sorted-set) that limiters, locks and leaderboards use: none that pop, block or combine sets, and no `ZSCAN`.",
+    example: commands("ZPOPMIN z"),
+  },
+  {
+    text: "A member has at most 16 KiB, and a set 10,000,000 members. Commands on many members cost [steps](resp.md#sets-and-sorted-sets).",
+    changesState: true,
+    matches: ({ reply }) => fails(reply, /^ERR a member has at most/),
+  },
+  {
+    text: "`SMEMBERS` and `SSCAN` have another order, unless all members are integers below 2^52.",
+    matches: (difference) => is(difference, "smembers") && differOnlyInOrder(difference),
+  },
+  {
+    text: "In RESP3, a score has the fewest digits that give the same number. The score `-0` is stored as 0 also in a large sorted set.",
+    matches: ({ request, reply, expected }) =>
+      headOf(request).startsWith("z") && areEqual(withPlainScores(reply), withPlainScores(expected)),
+  },
+  {
+    text: "`BYLEX` returns other members if the scores are not all the same. Redis does not define that case.",
     matches: (difference) =>
-      is(difference, "hgetall hkeys hvals") && differOnlyInOrder(difference, is(difference, "hgetall") ? 2 : 1),
+      bothSucceed(difference) && is(difference, "zrange") && named(difference, "zrange").flat().includes("BYLEX"),
   },
 ]);
 
@@ -546,6 +581,7 @@ export const knownDifferences: readonly KnownDifference[] = [
   objects,
   numbers,
   hashes,
+  sets,
   expiry,
   transactions,
   channels,

@@ -2,21 +2,23 @@
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { startRedis } from "@quipu/processes";
-import type { StoredKey } from "@quipu/state/testing";
+import { membersText, type StoredKey } from "@quipu/state/testing";
 import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
 import { encode, Inbox, type Reply } from "./reply.ts";
 import type { Words } from "./request.ts";
 
-/** Returns [database, key, field, value, expiry] for each key and field; false for what an entry does not have. */
+/** Returns [database, key, field, value, expiry, type] for each key and field; false for what an entry does not have. */
 const listKeys = `
 local all = {}
 for database = 0, 15 do
   redis.call('SELECT', database)
   for _, key in ipairs(redis.call('KEYS', '*')) do
-    local isHash = redis.call('TYPE', key).ok == 'hash'
-    all[#all + 1] = {database, key, false, not isHash and redis.call('GET', key), redis.call('PEXPIRETIME', key)}
-    local fields = isHash and redis.call('HGETALL', key) or {}
-    for at = 1, #fields, 2 do all[#all + 1] = {database, key, fields[at], fields[at + 1], -1} end
+    local kind = redis.call('TYPE', key).ok
+    local value = kind == 'string' and redis.call('GET', key)
+      or kind ~= 'hash' and redis.call('ZUNION', 1, key, 'WEIGHTS', kind == 'set' and 0 or 1, 'WITHSCORES')
+    all[#all + 1] = {database, key, false, value, redis.call('PEXPIRETIME', key), kind}
+    local fields = kind == 'hash' and redis.call('HGETALL', key) or {}
+    for at = 1, #fields, 2 do all[#all + 1] = {database, key, fields[at], fields[at + 1], -1, 'string'} end
   end
 end
 return all`;
@@ -63,15 +65,19 @@ export class RedisPeer {
   async keys(): Promise<readonly StoredKey[]> {
     const [reply] = await this.#control.send([["EVAL", listKeys, "0"]]);
     return (reply?.items ?? []).map(({ items }) => {
-      const [database, key, field = null, value = null, expiresAtMs] = items.map(({ type, text }) =>
+      const [database, key, field = null, value = null, expiresAtMs, kind] = items.map(({ type, text }) =>
         type === "_" ? null : text,
       );
-      const unbounded = { isRule: false, held: "0" };
+      const pairs = (items[3]?.items ?? []).map(({ text }) => text);
+      const members = pairs.flatMap((member, at) =>
+        at % 2 === 0 ? [[member, Number(pairs[at + 1]?.replace("inf", "Infinity"))] as const] : [],
+      );
+      const unbounded = { type: kind ?? "", ordinal: 0, isRule: false, held: "0" };
       return {
         database: Number(database),
         key: key ?? "",
         field,
-        value,
+        value: members.length > 0 ? membersText(members) : value,
         expiresAtMs: Number(expiresAtMs),
         ...unbounded,
       };
@@ -81,10 +87,20 @@ export class RedisPeer {
   /** Replaces all keys. */
   async load(keys: readonly StoredKey[]): Promise<void> {
     const inDatabase = (database: number, ...words: Words): Words[] => [["SELECT", `${database}`], words];
-    const values = keys.flatMap(({ database, key, field, value }) => {
-      if (value === null) return [];
-      return field === null ? inDatabase(database, "SET", key, value) : inDatabase(database, "HSET", key, field, value);
-    });
+    const values = keys
+      .toSorted((left, right) => left.ordinal - right.ordinal)
+      .flatMap(({ database, key, field, value, type }) => {
+        if (value === null) return [];
+        if (type !== "string")
+          return (JSON.parse(value) as [string, string][]).flatMap(([member, score]) =>
+            type === "set"
+              ? inDatabase(database, "SADD", key, member)
+              : inDatabase(database, "ZADD", key, score, member),
+          );
+        return field === null
+          ? inDatabase(database, "SET", key, value)
+          : inDatabase(database, "HSET", key, field, value);
+      });
     const expiries = keys
       .filter(({ expiresAtMs }) => expiresAtMs >= 0)
       .flatMap(({ database, key, expiresAtMs }) => inDatabase(database, "PEXPIREAT", key, `${expiresAtMs}`));

@@ -19,7 +19,6 @@ import {
   abridged,
   headOf,
   isFlagged,
-  keysOf,
   linesOf,
   plain,
   printed,
@@ -305,14 +304,20 @@ class Run {
   /** False after a known difference has given the nodes different states. */
   #areNodesAlike = true;
   #client = "admin";
-  #hashes: ReadonlySet<string> = new Set();
   readonly #context: Context;
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
     this.#options = options;
     this.#context = {
       isLarge: scenario.isLarge === true,
-      mayBeHash: (key) => this.#hashes.has(key),
+      hasLongFields: scenario.steps
+        .flatMap((step) => (step.type === "send" ? step.requests.flatMap(treeOf) : []))
+        .some(
+          (part) =>
+            part.type === "plain" &&
+            /^h(m?set|incr)/.test(headOf(part)) &&
+            part.words.slice(2).some(({ length }) => length > 64),
+        ),
     };
     this.#redis = scenario.isForRedis ? options.redis : undefined;
     const sizeOf = (step: Step): number =>
@@ -322,7 +327,13 @@ class Run {
             .flat()
             .reduce((sum, word) => sum + word.length, 0)
         : 0;
-    const requestBytesMax = Math.max(scenario.isLarge ? 3 * 2 ** 20 : 0, ...scenario.steps.map(sizeOf));
+    const sizes = scenario.steps.map(sizeOf);
+    // A short script or RENAME over shards writes the pages of whole sets, which many steps may have filled.
+    const setBytes = Math.min(
+      32 * 1_024,
+      sizes.reduce((sum, size) => sum + size, 0),
+    );
+    const requestBytesMax = Math.max(scenario.isLarge ? 3 * 2 ** 20 : setBytes, ...sizes);
     const common = {
       nowMs: this.#redis === undefined ? startMs : Date.now(),
       requestBytesMax,
@@ -416,12 +427,6 @@ class Run {
     if (step.requests.length > 1) this.transcript.push(`# ${step.requests.length} requests in a pipeline`);
     const lines = step.requests.flatMap(linesOf);
     this.transcript.push(...lines.map((words) => printed(withTokens(words, this.#sharded.node.tokens))));
-    this.#hashes = new Set([
-      ...storedKeysOf(this.#single.node).flatMap(({ key, field }) => (field === null ? [] : [key])),
-      ...step.requests
-        .flatMap(treeOf)
-        .flatMap((part) => (part.type === "plain" && /^h(m?set|incr)/.test(headOf(part)) ? keysOf(part.words) : [])),
-    ]);
     const single = await this.#single.send(step);
     const sharded = await this.#sharded.send(step);
     if (this.#areNodesAlike) {

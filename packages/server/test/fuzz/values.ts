@@ -18,6 +18,10 @@ export const shopRights = { read: ["b", "g"], write: ["a", "h", "{t}", "job", "c
 /** Keys with the tag `{t}` share a slot. The others are spread over the slots. */
 const counterKeys = ["a", "b", "c", "{t}a", "{t}b"];
 const hashKeys = ["h", "g", "{t}h"];
+const sortedSetKeys = ["z", "az", "{t}z"];
+const setKeys = ["s", "as", "{t}s"];
+/** A few of these fill a page, so that a set with all of them is a tree of three levels. */
+export const longMembers: Words = Array.from({ length: 9 }, (_, at) => `${at}`.padEnd(1_100, "m"));
 const lockNames = ["job", "{t}job", "a"];
 const holdIds = ["cart1", "cart2", "{t}cart", "a"];
 
@@ -43,6 +47,14 @@ const usual: Readonly<Record<string, Words>> = {
   amount: words("3 3 10"),
   time: [`${startMs + 3_000}`, "2031-03-11", "2031-03-11T02:00:00+01:00", "2031-04-01"],
   field: words("f f e x"),
+  member: [...words("a a b b c 1 2 10 -3"), ...longMembers],
+  score: words("0 1 1 2 2 3 -1 0.1 2.5 1e20 inf -inf 1767225600000123"),
+  min: words("-inf -inf 0 1 (1 (0 2 2.5"),
+  max: words("+inf (inf 1 2 (2 (3 0.1"),
+  start: words("0 0 0 0 1 2 -2 -1 -100 (1 - [a"),
+  stop: words("-1 -1 -1 0 1 2 -2 100 +inf + (c"),
+  end: words("-1 0 1 5 -2 -100"),
+  offset: words("0 0 1 2"),
   decimal: words("0.5 1 -1.25 2 10.5 0"),
   lowerbound: words("0 -5"),
   upperbound: words("3 100"),
@@ -54,7 +66,7 @@ const usual: Readonly<Record<string, Words>> = {
   protover: words("2 3"),
   pattern: words("* * a* ? {t}* [a-c] *a*b \\a [^a]"),
   prefix: ["a", "h", "{t}", "b", ""],
-  type: words("string hash"),
+  type: words("string hash set zset"),
   owner: words("ann bob"),
   window: words("minute day 10s NONE"),
   zone: words("UTC Europe/Berlin"),
@@ -86,6 +98,8 @@ export class Values {
   readonly #isForRedis: boolean;
   readonly counters: string[];
   readonly hashes: string[];
+  readonly sortedSets: Words;
+  readonly sets: Words;
   readonly locks: Words;
   /** One in this many values is odd. */
   readonly #oddEvery: number;
@@ -97,6 +111,8 @@ export class Values {
     this.#isForRedis = isForRedis;
     this.counters = [this.pick(counterKeys), ...counterKeys.filter(() => random.chance(1, 2))];
     this.hashes = [this.pick(hashKeys), ...hashKeys.filter(() => random.chance(1, 3))];
+    this.sortedSets = [this.pick(sortedSetKeys), this.pick(sortedSetKeys)];
+    this.sets = [this.pick(setKeys)];
     this.locks = [this.pick(lockNames), this.pick(lockNames)];
     this.#oddEvery = this.pick([6, 20, 100]);
     this.#hasLongWords = random.chance(1, 8);
@@ -105,7 +121,12 @@ export class Values {
   }
 
   get keys(): Words {
-    return [...new Set([...this.counters, ...this.hashes])];
+    return [...new Set([...this.counters, ...this.hashes, ...this.sortedSets, ...this.sets])];
+  }
+
+  /** The keys that usually have the type for this group of commands. */
+  keysOf(group: string): Words {
+    return { hash: this.hashes, "sorted-set": this.sortedSets, set: this.sets }[group] ?? this.counters;
   }
 
   pick<Item>(items: readonly Item[]): Item {
@@ -124,6 +145,8 @@ export class Values {
     if (type === "key" || name === "counter") return this.#key(command, before, isOdd);
     if (name === "token") return isOdd ? this.pick(words("0 -1 x 1 888888")) : tokenOf(this.#lockBefore(before));
     if (this.#isForRedis && name.endsWith("seconds")) return this.#timeForRedis(name, isOdd);
+    // Redis would write a reply of any length.
+    if (this.#isForRedis && command.name === "hrandfield") return this.pick(words("0 1 2 10 -1 -5 x"));
     if (isOdd) return this.#odd(argument);
     if (command.name === "config|set") return name === "name" ? "slowlog-max-len" : "10";
     if (name === "script") return this.pick(this.scripts);
@@ -143,7 +166,7 @@ export class Values {
     if (isFirst && /^q\.(lock|renew|unlock|fence|await)$/.test(name)) return this.pick(this.locks);
     if (isFirst && /^q\.(hold|settle|release|extend)$/.test(name)) return this.pick(holdIds);
     if (group === "generic" || this.#random.chance(1, 10)) return this.pick(this.keys);
-    return this.pick(group === "hash" ? this.hashes : this.counters);
+    return this.pick(this.keysOf(group));
   }
 
   #lockBefore(before: Words): string {

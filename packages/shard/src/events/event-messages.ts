@@ -99,7 +99,10 @@ const changedBy = codec.mapped(
 const ofKey = { shard: varint, position: lsnCodec, database: u8, key: copiedBytes };
 
 const event = codec.union<ReportedEvent>("type", {
-  change: [0, { ...ofKey, value: wordOr(["string", "hash", null], int64), changedBy: optional(changedBy) }],
+  change: [
+    0,
+    { ...ofKey, value: wordOr(["string", "hash", null, "set", "zset"], int64), changedBy: optional(changedBy) },
+  ],
   warning: [
     1,
     { ...ofKey, field: codec.nullable(copiedBytes), end: oneOf(["below", "above"]), limit: int64, value: int64 },

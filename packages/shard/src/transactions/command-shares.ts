@@ -6,7 +6,7 @@
  * are built for the outcomes that the probes are assumed to have (see `revise`).
  */
 import type { Int64 } from "@quipu/core";
-import { eachKey, type Operation, type OutcomeValue, pairsByKey } from "@quipu/state";
+import { decodeMoved, eachKey, type Operation, type OutcomeValue, pairsByKey } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import {
   askHold,
@@ -45,7 +45,7 @@ export function probesOf(operation: Operation): readonly Operation[] {
     // RENAMENX of a key to itself changes nothing, and is refused for the same reasons as the whole command.
     { type: "rename", database, key, target: key, ifAbsent: true },
     { type: "rename", database, key: target, target, ifAbsent: true },
-    { type: "describe", database, key },
+    { type: "dump", database, key },
   ];
 }
 
@@ -110,10 +110,11 @@ function shareRename(operation: Variant<"rename">, probed: Probed, isOnOneShard:
   // The shard moves the value itself. Two operations here too, so that stored outcomes have the same places after a
   // split.
   if (isOnOneShard) return { operations: [{ type: "typeOf", database, key }, operation], reply };
-  const [value, , , , expiry] = itemsOf(description);
+  const [value, expiry, collection] = itemsOf(description);
   const entry = {
     value: value?.type === "bytes" ? value.value : (integerOf(value) ?? 0),
     expiresAtMs: numberOf(expiry),
+    collection: collection?.type === "bytes" ? decodeMoved(collection.value) : undefined,
   };
   return {
     operations: [

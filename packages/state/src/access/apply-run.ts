@@ -57,8 +57,7 @@ export function applyRun(
   if (end - start > state.limits.keyBytesMax) return refuse(run, "KEY_TOO_LARGE");
   const found = counters.lookup(database, bytes, start, end, hash);
   const isPresent = found >= 0 && counters.isPresent(found);
-  if (isPresent && !counters.isInteger(found))
-    return refuse(run, counters.fields.isHash(found) ? "WRONG_TYPE" : "NOT_AN_INTEGER");
+  if (isPresent && !counters.isInteger(found)) return refuseValue(state, run, found);
   if (!isPresent && database >= firstFieldDatabase && !mayCreate(state, database, bytes, start, end)) {
     return refuse(run, "WRONG_TYPE");
   }
@@ -163,11 +162,19 @@ export function refusalOfAdd(
   const { counters } = state;
   if (key.length > state.limits.keyBytesMax) return "KEY_TOO_LARGE";
   const isPresent = id >= 0 && counters.isPresent(id);
-  if (isPresent && !counters.isInteger(id)) return counters.fields.isHash(id) ? "WRONG_TYPE" : "NOT_AN_INTEGER";
+  if (isPresent && !counters.isInteger(id)) return counters.collections.has(id) ? "WRONG_TYPE" : "NOT_AN_INTEGER";
   const value = isPresent ? (counters.value(id) as Int64) : 0;
   const rule = ruleAt(state, id, database, key, 0, key.length);
   if (admittedWithin(state, rule, id, value, delta, 1) === 0) return refusalWithin(state, rule, id, delta);
   return isPresent ? null : state.refusalOfStoring(-1, database, key.length, 0);
+}
+
+/** Refuses the additions to an entry that is no integer. A field with the name of a page of a set is none either. */
+function refuseValue({ counters: { collections, fields } }: State, run: RunOutcome, id: number): void {
+  const owner = fields.ownerOf(id);
+  if (owner < 0 ? collections.has(id) : collections.typeOf(owner) !== "hash") return refuse(run, "WRONG_TYPE");
+  if (owner >= 0) run.detail = { type: "collection", problem: "integer" };
+  refuse(run, "NOT_AN_INTEGER");
 }
 
 function refuse(run: RunOutcome, code: ErrorCode): void {
@@ -175,8 +182,8 @@ function refuse(run: RunOutcome, code: ErrorCode): void {
 }
 
 /**
- * Checks that a field can be created: its hash must exist, or be possible to create. False if the key of the hash is a
- * counter or a string, or if a hold has reserved that name for a counter. `bytes[start, end)` is the key of the field.
+ * Checks that a field can be created: its hash must exist, or be possible to create. False if the key of the hash has
+ * another type, or if a hold has reserved that name for a counter. `bytes[start, end)` is the key of the field.
  */
 export function mayHaveField(
   { counters }: State,
@@ -193,5 +200,5 @@ export function mayHaveField(
     keyEnd,
   );
   if (place < 0) return true;
-  return counters.isPresent(place) ? counters.fields.isHash(place) : counters.held.holds(place) === 0;
+  return counters.isPresent(place) ? counters.collections.typeOf(place) === "hash" : counters.held.holds(place) === 0;
 }

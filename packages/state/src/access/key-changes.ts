@@ -2,7 +2,7 @@
  * The prepared changes of a key on which a transaction has an exclusive intent. `prepare` reads them from the undo
  * journal, and `finish` redoes them. Nobody else changes the key in between, so redoing them cannot fail.
  */
-import { type CounterContent, hashValue } from "@quipu/tables/common/counter-entry";
+import { type CounterContent, collectionValue } from "@quipu/tables/common/counter-entry";
 import { firstFieldDatabase, hashNameOf, isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import { grantReceipt } from "@quipu/tables/holds/hold";
@@ -62,6 +62,7 @@ export function bytesOfChanges(changes: Iterable<KeyChanges>): number {
 }
 
 function textBytes(content: CounterContent | null): number {
+  if (content?.collection) return content.collection.packed.length;
   return typeof content?.value === "object" ? content.value.length : (content?.grants?.list.length ?? 0);
 }
 
@@ -106,5 +107,6 @@ function redoContent(state: State, { database, key }: KeyName, content: CounterC
   if (isSameVersion) counters.setVersion(id, versionLsn, versionIndex);
   // A hash keeps the birth that it has just been given. A counter with open holds was not removed, and still has its
   // mark.
-  if (content.value !== hashValue && counters.held.holdsByMark(id) === 0) counters.setHeldMark(id, content.heldMark);
+  if (content.value !== collectionValue && counters.held.holdsByMark(id) === 0)
+    counters.setHeldMark(id, content.heldMark);
 }

@@ -44,22 +44,23 @@ const imageCodec = codec.struct<KeyImage>({
 /** Stands for a counter's mark for holds, which stays on its shard. */
 const someMark: Position = { lsn: lsn(0), index: 0 };
 
-/** Returns the size of a key with its fields, or just more than {@link imagesBytesMax}. Throws OutOfSteps. */
-export function sizeOfKey(state: State, { database, key }: KeyName): number {
+/** Returns the size of a key with its fields, or just more than `bytesMax`. Throws OutOfSteps. */
+export function sizeOfKey(state: State, { database, key }: KeyName, bytesMax: number = imagesBytesMax): number {
   const { counters } = state;
   const id = findForRead(state, database, key);
   if (id < 0) return 0;
-  const count = counters.fields.isHash(id) ? counters.fields.count(id) : 0;
+  const count = counters.fields.hasFields(id) ? counters.fields.count(id) : 0;
   let bytes = (1 + count) * entryBytes + key.length + counters.textBytes(id);
-  if (count > 0 && bytes <= imagesBytesMax) {
+  if (count > 0 && bytes <= bytesMax) {
     state.budget.spend(2 * count);
     for (const field of fieldsOf(state, id)) bytes += counters.keyLength(field) + counters.textBytes(field);
   }
-  return Math.min(bytes, imagesBytesMax + 1);
+  return Math.min(bytes, bytesMax + 1);
 }
 
-function fieldsOf({ counters: { fields } }: State, id: number): readonly number[] {
-  return fields.isHash(id) ? fields.lists.idsOf(fields.listOf(id)) : [];
+/** Returns the fields of an entry, in an order that differs between replicas. */
+export function fieldsOf({ counters: { fields } }: State, id: number): readonly number[] {
+  return fields.hasFields(id) ? fields.lists.idsOf(fields.listOf(id)) : [];
 }
 
 /** Returns the image of a key, which is the same on every replica. Throws OutOfSteps. */
@@ -90,6 +91,8 @@ function entryOf(state: State, id: number, heldMark: Position | null, expiresAtM
   const [value, keepsWindow] = [valueForRead(state, id), counters.keepsWindow(id) && expiresAtMs >= 0];
   const content = {
     value,
+    collection: counters.collections.get(id),
+    ordinal: counters.fields.ordinalOf(id),
     versionLsn: 0,
     versionIndex: 0,
     expiresAtMs,

@@ -1,6 +1,7 @@
 /**
  * Finds keys of a database for SCAN, KEYS and RANDOMKEY. The results do not depend on the order or layout of tables.
  */
+import type { KeyType } from "@quipu/tables/common/counter-entry";
 import { resultItems } from "@quipu/core";
 import { maximumEnd } from "@quipu/tables/common/counter-entry";
 import { array, bytes, integer, itemBytes, nil, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
@@ -35,13 +36,13 @@ export class Search {
   bytes = 0;
   readonly #state: State;
   readonly #pattern: Uint8Array | null;
-  readonly #of: "hash" | "string" | undefined;
+  readonly #of: KeyType | undefined;
   #bytesLeft: number;
   /** The keys that match, by slot. They are copied only if the search succeeds. */
   readonly #matching: (readonly number[])[] = [];
 
   /** `of` restricts the search to hashes, or to counters and strings. */
-  constructor(state: State, pattern: Uint8Array | null, bytesMax: number, of?: "hash" | "string") {
+  constructor(state: State, pattern: Uint8Array | null, bytesMax: number, of?: KeyType) {
     this.#of = of;
     this.#state = state;
     this.#pattern = pattern;
@@ -59,7 +60,7 @@ export class Search {
       this.bytes += itemBytes + length;
       if (this.#state.hasOverdue && isOverdue(this.#state, id)) continue;
       if (this.#pattern !== null && !globMatches(this.#pattern, this.#shown(id, length), budget)) continue;
-      if (this.#of !== undefined && counters.fields.isHash(id) !== (this.#of === "hash")) continue;
+      if (this.#of !== undefined && counters.collections.typeOf(id) !== this.#of) continue;
       this.#bytesLeft -= itemBytes + length;
       budget.spend(listSteps + (length >> 5));
       matching.push(id);
@@ -84,7 +85,7 @@ export class Search {
     return this.found().map((key) => {
       const { counters } = this.#state;
       const id = key.type === "bytes" ? counters.find(database, key.value) : -1;
-      if (id < 0 || counters.fields.isHash(id) || !counters.isInteger(id)) return array([key]);
+      if (id < 0 || !counters.isInteger(id)) return array([key]);
       const balance = balanceOf(this.#state, id);
       const { value, minimum, maximum } = balance;
       const end = usedEnd(balance);

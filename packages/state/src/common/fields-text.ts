@@ -1,7 +1,7 @@
 /** Writes the fields of a refusal (`RefusalFields`). Scripts can read them, so a change needs a feature level. */
-import { redisErrorText, refusedNameText } from "@quipu/core";
+import { errorCatalogue, redisErrorText, refusedNameText } from "@quipu/core";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
-import type { ErrorDetail, OutcomeValue } from "@quipu/tables/common/outcome";
+import type { CollectionProblem, ErrorDetail, OutcomeValue } from "@quipu/tables/common/outcome";
 
 type Failure = Extract<OutcomeValue, { readonly type: "error" }>;
 
@@ -22,9 +22,21 @@ function textOfDetail(detail: ErrorDetail): string {
   return `${refusedNameText(key, field)}&bound=${end === minimumEnd ? "min" : "max"}&available=${available}${times}`;
 }
 
+/** The texts after the first word. The first three are those of Redis. */
+export const collectionTexts: Readonly<Record<CollectionProblem, string>> = {
+  integer: "hash value is not an integer",
+  float: "hash value is not a float",
+  score: "resulting score is not a number (NaN)",
+  bounded: "the key has a rule with bounds, or open holds, so it cannot be a set or sorted set; use another key",
+  full: "a set or sorted set has at most 10,000,000 members; divide it among several keys",
+  longMember: "a member has at most 16 KiB; store its id or its hash instead",
+  rename: "RENAME moves a hash, set or sorted set of at most 1 MiB, about 10,000 fields or members; copy it in parts",
+};
+
 /** Returns the error as a script sees it. It lacks the end of holds, which a script over several shards cannot know. */
 export function scriptErrorText({ type, code, detail }: Failure): string {
   if (detail === undefined) return redisErrorText(code);
+  if (detail.type === "collection") return `${errorCatalogue[code].resp} ${collectionTexts[detail.problem]}`;
   const fields = fieldsText({ type, code, detail: detail.type === "counter" ? { ...detail, holdEndMs: 0 } : detail });
   return fields === "" ? redisErrorText(code) : `${redisErrorText(code)} ${fields}`;
 }

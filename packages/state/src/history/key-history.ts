@@ -6,7 +6,7 @@ import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { ByteReader, DecodeError, type Int64, int64Add, int64Narrow, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount, systemDatabase } from "@quipu/tables/common/codec-fields";
-import { hashValue } from "@quipu/tables/common/counter-entry";
+import { collectionValue } from "@quipu/tables/common/counter-entry";
 import { hashNameOf } from "@quipu/tables/common/field-name";
 import { type KeyName, type Position, samePosition } from "@quipu/tables/common/keys";
 import { allTerms, termBorn } from "@quipu/tables/common/once-terms";
@@ -110,7 +110,7 @@ export class KeyHistory {
 
   /** True if the key is a hash. A hash has no changes of its own, only those of its fields. */
   get isHash(): boolean {
-    return this.#find() === hashValue;
+    return this.#find() === collectionValue;
   }
 
   get held(): bigint {
@@ -337,7 +337,7 @@ export class KeyHistory {
 
   #currentValue(): Int64 | Uint8Array | null {
     const value = this.#find();
-    return value === hashValue ? null : value;
+    return value === collectionValue ? null : value;
   }
 
   #hasChanged(): boolean {

@@ -36,6 +36,7 @@ export abstract class MachineView {
   /** Counts the lookups of {@link MachineView.read} and {@link MachineView.find}. */
   readonly lookups: KeyLookups = new KeyLookups();
   #presentMs: () => number = () => 0;
+  #reads = 0;
 
   constructor(state: State) {
     this.state = state;
@@ -319,6 +320,7 @@ export abstract class MachineView {
     // Log time stops while no record is written, but the remaining time of a key does not.
     const nowMs = operation.type === "timeToLive" || operation.type === "readScript" ? this.presentMs : state.logTimeMs;
     state.budget.begin();
+    state.unloggedRead = ++this.#reads;
     try {
       const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
       // Reads of the system database do not count, because the cluster reads its own documents all the time.
@@ -328,6 +330,8 @@ export abstract class MachineView {
       // The store has noted the damage, and a read has changed nothing.
       if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return failure("OVERLOADED");
       throw error;
+    } finally {
+      state.unloggedRead = 0;
     }
   }
 

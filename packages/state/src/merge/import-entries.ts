@@ -6,7 +6,7 @@ import { databaseEnd } from "@quipu/tables/common/field-name";
 import { ByteReader, DecodeError } from "@quipu/core";
 import { keySlot, type ShardMerge } from "@quipu/routing";
 import { isDatabase, systemDatabase } from "@quipu/tables/common/codec-fields";
-import { type CounterContent, hashValue, readContent } from "@quipu/tables/common/counter-entry";
+import { type CounterContent, readContent } from "@quipu/tables/common/counter-entry";
 import { samePosition } from "@quipu/tables/common/keys";
 import type { ImportStep } from "@quipu/tables/common/merge-command";
 import { EntryCursor } from "@quipu/tables/common/store-entry";
@@ -69,7 +69,7 @@ function importCounter({ counters }: State, { bytes, keyStart, keyEnd, isDeletio
   const { fields } = counters;
   let id = counters.lookup(database, bytes, start, keyEnd);
   if (id >= 0 && counters.isPresent(id) && (content === undefined || !isSameKey(counters, id, content))) {
-    if (fields.isHash(id)) for (const field of fields.lists.idsOf(fields.listOf(id))) counters.dropAlone(field);
+    if (fields.hasFields(id)) for (const field of fields.lists.idsOf(fields.listOf(id))) counters.dropAlone(field);
     counters.dropAlone(id);
     id = counters.lookup(database, bytes, start, keyEnd);
   }
@@ -79,8 +79,9 @@ function importCounter({ counters }: State, { bytes, keyStart, keyEnd, isDeletio
 }
 
 /** False if the source has made the key anew, so that the fields or holds of the entry do not belong to the content. */
-function isSameKey(counters: State["counters"], id: number, { value, heldMark }: CounterContent): boolean {
-  if (counters.fields.isHash(id) !== (value === hashValue)) return false;
+function isSameKey(counters: State["counters"], id: number, { collection, heldMark }: CounterContent): boolean {
+  if (counters.collections.typeOf(id) !== (collection?.type ?? "string")) return false;
+  if (counters.fields.hasFields(id) !== (collection?.packed.length === 0)) return false;
   const mark = counters.heldMark(id);
   return mark === null || (heldMark !== null && samePosition(mark, heldMark));
 }
@@ -166,8 +167,8 @@ function discardList(state: State, lists: SlotLists, list: number, count: number
   // Each hash of the page gets the same share, because their order differs between replicas.
   const share = Math.ceil(discardedMax / ids.length);
   for (const id of ids) {
-    if (fields.isHash(id)) left -= share - discardList(state, fields.lists, fields.listOf(id), share);
-    if (!fields.isHash(id) || fields.count(id) === 0) counters.dropAlone(id);
+    if (fields.hasFields(id)) left -= share - discardList(state, fields.lists, fields.listOf(id), share);
+    if (!fields.hasFields(id) || fields.count(id) === 0) counters.dropAlone(id);
   }
   return lists.sizeOf(list) === 0 ? left : Math.min(left, 0);
 }

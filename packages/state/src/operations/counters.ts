@@ -1,4 +1,5 @@
 /** The operations on counters: additions, token buckets, and what a counter has available. */
+import { isFieldDatabase } from "@quipu/tables/common/field-name";
 import {
   codec,
   DecodeError,
@@ -112,13 +113,15 @@ export const addDecimal: WriteKind<AddDecimal> = {
   keys: oneKey,
   growsOnly: () => true,
   encoding: { ...keyFields, increment: codec.bytes },
-  apply: (state, operation) => takeStep(state, operation, (current) => sum(state, current, operation.increment)),
+  apply: (state, operation) => takeStep(state, operation, (current) => sum(state, current, operation)),
 };
 
-function sum(state: State, current: Int64 | Uint8Array, increment: Uint8Array): Step {
+function sum(state: State, current: Int64 | Uint8Array, { database, increment }: AddDecimal): Step {
   spendOnDecimals(state, current, increment);
   const before = decimalOf(current);
   const by = parseDecimal(increment);
+  if (before === "NOT_A_FLOAT" && isFieldDatabase(database))
+    return stay(failure(before, { type: "collection", problem: "float" }));
   const refusal = failureOf([before, by]);
   if (refusal !== null) return stay(failure(refusal));
   const target = addDecimals(before as Decimal, by as Decimal);

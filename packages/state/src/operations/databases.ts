@@ -1,4 +1,5 @@
 /** The operations on whole databases: counting, listing and flushing keys, and ending sessions. */
+import type { KeyType } from "@quipu/tables/common/counter-entry";
 import { ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import { codec, DecodeError, tableWalkSteps } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
@@ -74,14 +75,14 @@ export interface Scan {
   readonly count: number;
   readonly pattern: Uint8Array | null;
   /**
-   * If set, lists only hashes, only counters and strings, or the keys that have rules, whether they exist or not.
+   * If set, lists only the keys of this type, or the keys that have rules, whether they exist or not.
    * `balance` lists every key as a `listedBalance`; only nodes ask for that.
    */
-  readonly of?: "hash" | "string" | "rule" | "balance";
+  readonly of?: KeyType | "rule" | "balance";
 }
 
 /** The values of `of`, by their tag in the encoding. 0 means all types. */
-const types: readonly Scan["of"][] = [undefined, "hash", "string", "rule", "balance"];
+const types: readonly Scan["of"][] = [undefined, "hash", "string", "rule", "balance", "set", "zset"];
 
 /**
  * Total size of keys after which a SCAN stops, whatever its COUNT, so that long keys do not make its reply too long.
@@ -135,7 +136,7 @@ function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue
   if (lists === undefined) return array([integer(0), array([])]);
   const count = Math.max(1, operation.count);
   const pageBytes = Math.min(bytesMax, pageBytesMax);
-  const search = new Search(state, pattern, bytesMax, of === "hash" || of === "string" ? of : undefined);
+  const search = new Search(state, pattern, bytesMax, of === "rule" || of === "balance" ? undefined : of);
   let slot = slotOfCursor(cursor);
   let position = positionOfCursor(cursor);
   while (slot < slotCount && search.keys < count) {
@@ -279,7 +280,7 @@ function removeSome(counters: CounterStore, ids: readonly number[], count: numbe
   const { fields } = counters;
   let left = count;
   for (const id of ids) {
-    const isHash = fields.isHash(id);
+    const isHash = fields.hasFields(id);
     left -= 1 + (isHash ? fields.count(id) : 0);
     if (left < 0) return;
     if (isHash) for (const field of fields.lists.idsOf(fields.listOf(id))) counters.departed?.remove(field);

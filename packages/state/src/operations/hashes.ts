@@ -1,5 +1,6 @@
 /** The operations on whole hashes. A single field uses those of counters and strings, under its own name. */
-import { codec } from "@quipu/core";
+import { codec, SeededRandom } from "@quipu/core";
+import { orderedFieldsMax } from "@quipu/tables/collections/hash-fields";
 import { bytesOrNull, keyFields } from "@quipu/tables/common/codec-fields";
 import { fieldStartOf, hashNameOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
@@ -10,6 +11,7 @@ import {
   integer,
   isZero,
   itemBytes,
+  outcomeBytes,
   type OutcomeValue,
   valueOutcome,
   zero,
@@ -34,7 +36,7 @@ export const countFields: ReadKind<CountFields> = {
   opcode: 100,
   level: 1,
   mode: "read",
-  on: "hashes",
+  on: "hash",
   keys: oneKey,
   encoding: keyFields,
   evaluate(state, { database, key }) {
@@ -71,13 +73,13 @@ function measure(
   return { size, steps };
 }
 
-/** HGETALL, HKEYS, HVALS: array of fields, values, or both in turn, in the order of the fields. */
+/** HGETALL, HKEYS, HVALS: array of fields, values, or both in turn, in the order of {@link SortedFields}. */
 export const fields: ReadKind<Fields> = {
   opcode: 101,
   level: 1,
   mode: "read",
   stepsMax: Infinity,
-  on: "hashes",
+  on: "hash",
   keys: oneKey,
   encoding: { ...keyFields, what: codec.oneOf(["all", "names", "values"]) },
   evaluate(state, { database, key, what }, bytesMax) {
@@ -96,7 +98,7 @@ export const fields: ReadKind<Fields> = {
     const { size, steps } = measure(counters, ids, fieldStartOf(key.length), what);
     state.budget.spend(steps);
     if (size > bytesMax) return failure("VALUE_TOO_LARGE");
-    const sorted = new SortedFields(counters, ids, key.length);
+    const sorted = new SortedFields(counters, ids, key.length, count);
     const items: OutcomeValue[] = [];
     for (let index = 0; index < sorted.length; index++) {
       if (what !== "values") items.push(bytes(sorted.name(index)));
@@ -122,7 +124,7 @@ export const scanFields: ReadKind<ScanFields> = {
   level: 1,
   mode: "read",
   stepsMax: Infinity,
-  on: "hashes",
+  on: "hash",
   keys: oneKey,
   encoding: { ...keyFields, cursor: codec.varint, count: codec.varint, pattern: bytesOrNull, withValues: codec.flag },
   evaluate(state, { database, key, cursor, count, pattern, withValues }, bytesMax) {
@@ -134,7 +136,7 @@ export const scanFields: ReadKind<ScanFields> = {
     const room = { keys: Math.max(slotPageKeys, count), bytes: Math.min(bytesMax, pageBytesMax), isEmpty: true };
     budget.spend(Math.min(room.keys, fields.count(id)) * (checkSteps + listSteps));
     const { ids, end } = pageOf(state, fields.lists, fields.listOf(id), cursor, room);
-    const sorted = new SortedFields(counters, Int32Array.from(ids), key.length);
+    const sorted = new SortedFields(counters, Int32Array.from(ids), key.length, fields.count(id));
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;
     for (let index = 0; index < sorted.length; index++) {
@@ -148,6 +150,58 @@ export const scanFields: ReadKind<ScanFields> = {
       if (withValues) items.push(valueOutcome(counters.value(each)));
     }
     return array([integer(end >= positionEnd ? 0 : end), array(items)]);
+  },
+};
+
+export interface RandomFields extends KeyName {
+  readonly type: "randomFields";
+  /** The most distinct fields. If it is negative, exactly that many, of which some may be the same. */
+  readonly count: number;
+  readonly withValues: boolean;
+}
+
+/** Returns at least `count` fields, or all. In a large hash they follow a random position, in the order of HSCAN. */
+function someFields(state: State, hash: number, count: number, random: SeededRandom): readonly number[] {
+  const { fields } = state.counters;
+  const list = fields.listOf(hash);
+  const room = { keys: Math.max(slotPageKeys, count), bytes: Infinity, isEmpty: true };
+  state.budget.spend(Math.min(2 * room.keys, fields.count(hash)) * (checkSteps + listSteps));
+  if (fields.count(hash) <= 2 * room.keys) return fields.lists.idsOf(list);
+  const { ids } = pageOf(state, fields.lists, list, random.below(positionEnd), room);
+  if (ids.length >= room.keys) return ids;
+  return [...ids, ...pageOf(state, fields.lists, list, 0, { ...room, keys: room.keys - ids.length }).ids];
+}
+
+/** HRANDFIELD: array of fields, or of fields and values in turn. */
+export const randomFields: ReadKind<RandomFields> = {
+  opcode: 84,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  on: "hash",
+  keys: oneKey,
+  encoding: { ...keyFields, count: codec.safeInteger, withValues: codec.flag },
+  evaluate(state, { database, key, count, withValues }, bytesMax) {
+    const { counters, budget } = state;
+    const hash = findForRead(state, database, key);
+    if (hash < 0) return array([]);
+    // The seed is not a part of the operation, because a retry must have the same bytes.
+    const moment = state.pinnedMs ?? ((state.lsn + state.unloggedRead) % 2 ** 30) * 2 ** 20 + state.index + budget.left;
+    const random = new SeededRandom(moment + bytesMax);
+    const ids = Int32Array.from(someFields(state, hash, Math.abs(count), random));
+    const length = count < 0 ? -count : Math.min(count, ids.length);
+    budget.spend(length * listSteps + measure(counters, ids, fieldStartOf(key.length), "names").steps);
+    const sorted = new SortedFields(counters, ids, key.length, counters.fields.count(hash));
+    const items: OutcomeValue[] = [];
+    for (let [next, left] = [0, length]; left > 0; next++) {
+      // Selection sampling (Knuth, TAOCP 3.4.2, algorithm S).
+      if (count > 0 && random.below(ids.length - next) >= left) continue;
+      const index = count > 0 ? next : random.below(ids.length);
+      items.push(bytes(sorted.name(index)));
+      if (withValues) items.push(valueOutcome(counters.value(sorted.id(index))));
+      left--;
+    }
+    return outcomeBytes(array(items)) > bytesMax ? failure("VALUE_TOO_LARGE") : array(items);
   },
 };
 
@@ -187,12 +241,13 @@ function countOf({ counters }: State, { database, pairs: [first] }: SetFields): 
   return id < 0 ? 0 : counters.fields.count(id);
 }
 
-export type HashKind = typeof countFields | typeof fields | typeof scanFields | typeof setFields;
+export type HashKind = typeof countFields | typeof fields | typeof scanFields | typeof randomFields | typeof setFields;
 
-export const hashKinds: Kinds<HashKind> = { countFields, fields, scanFields, setFields };
+export const hashKinds: Kinds<HashKind> = { countFields, fields, scanFields, randomFields, setFields };
 
 /**
- * The fields of a hash in alphabetical order. Their names share one buffer, because creating an object for each would
+ * The fields of a small hash in the order of insertion, and of a large one in alphabetical order.
+ * Their names share one buffer, because creating an object for each would
  * cost more than sorting.
  */
 class SortedFields {
@@ -202,8 +257,8 @@ class SortedFields {
   readonly #buffer: ArrayBuffer;
   readonly #order: Uint32Array;
 
-  /** `ids` are the fields, in any order, of a hash whose key has `hashKeyLength` bytes. */
-  constructor(counters: CounterStore, ids: Int32Array, hashKeyLength: number) {
+  /** `ids` are the fields, in any order, of a hash with `size` fields whose key has `hashKeyLength` bytes. */
+  constructor(counters: CounterStore, ids: Int32Array, hashKeyLength: number, size: number) {
     const from = fieldStartOf(hashKeyLength);
     const starts = new Uint32Array(ids.length + 1);
     for (let index = 0; index < ids.length; index++) {
@@ -217,6 +272,9 @@ class SortedFields {
     this.#names = { bytes, starts };
     this.#buffer = bytes.buffer;
     this.#order = orderOf(this.#names);
+    if (size > orderedFieldsMax) return;
+    const ordinalAt = (index: number): number => counters.fields.ordinalOf(ids[index] as number);
+    this.#order.sort((left, right) => ordinalAt(left) - ordinalAt(right));
   }
 
   get length(): number {

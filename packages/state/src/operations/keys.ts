@@ -1,6 +1,7 @@
-/** The operations on keys with any value: existence, expiry, deletion, renaming, size. */
-import { codec, type Codec, type Int64, int64Parse } from "@quipu/core";
+/** The operations on keys with any value: existence, expiry, deletion, size. */
+import { codec, int64Parse } from "@quipu/core";
 import { keyFields, type TimedExpiry, timedExpiryCodec } from "@quipu/tables/common/codec-fields";
+import { keyTypes } from "@quipu/tables/common/counter-entry";
 import { fieldOf } from "@quipu/tables/common/field-name";
 import { type KeyName, positionText } from "@quipu/tables/common/keys";
 import {
@@ -9,7 +10,6 @@ import {
   integer,
   isZero,
   nil,
-  ok,
   one,
   type OutcomeValue,
   textOutcome,
@@ -19,14 +19,10 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
-import { refusalOfEntry } from "../access/bounds.ts";
-import { refusalOfRemoval, refusalOfValue } from "../access/hold-refusal.ts";
+import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
-import { putEntryIn } from "../access/put-content.ts";
-import { storedForm } from "../access/steps.ts";
 import { versionAt } from "../access/version.ts";
-import { exemptionsOfRename } from "../users/shares.ts";
 import { pageBytesMax } from "./databases.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
@@ -50,7 +46,7 @@ export interface TypeOf extends KeyName {
   readonly type: "typeOf";
 }
 
-/** TYPE: integer 0 if the key does not exist, 1 for a counter or string, 2 for a hash. */
+/** TYPE: integer 0 if the key does not exist, otherwise one more than the index in `keyTypes`. */
 export const typeOf: ReadKind<TypeOf> = {
   opcode: 67,
   level: 1,
@@ -61,7 +57,7 @@ export const typeOf: ReadKind<TypeOf> = {
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
     if (id < 0) return zero;
-    return state.counters.fields.isHash(id) ? integer(2) : one;
+    return integer(1 + keyTypes.indexOf(state.counters.collections.typeOf(id)));
   },
   hits: (outcome) => (isZero(outcome) ? 0 : 1),
 };
@@ -256,123 +252,13 @@ export const deleteIf: WriteKind<DeleteIf> = {
   isRefusal: (_, outcome) => isZero(outcome),
 };
 
-export interface Rename extends KeyName {
-  readonly type: "rename";
-  readonly target: Uint8Array;
-  readonly ifAbsent: boolean;
-}
-
-/**
- * RENAME: ok | error NOT_FOUND, HELD. RENAMENX (ifAbsent): integer 1, or 0 if `target` exists. Moves value and
- * expiry; rules stay with their keys. The value must satisfy the rule of the target.
- */
-export const rename: WriteKind<Rename> = {
-  opcode: 28,
-  level: 1,
-  mode: "write",
-  keys({ key, target }, take) {
-    take(key);
-    take(target);
-  },
-  encoding: { ...keyFields, target: codec.bytes, ifAbsent: codec.flag },
-  apply(state, { database, key, target, ifAbsent }) {
-    const { counters } = state;
-    const tooLarge = state.refusalOfLength(target);
-    if (tooLarge !== null) return failure(tooLarge);
-    const source = counters.find(database, key);
-    const replaced = counters.find(database, target);
-    // The ids of grants belong to the key, so a payment could be granted again under a new one.
-    const granted = [source, replaced].find((id) => id >= 0 && counters.grants.has(id));
-    if (granted !== undefined)
-      return failure("WRONG_TYPE", { type: "grant", key: counters.key(granted), problem: "rename" });
-    if (source < 0) return failure("NOT_FOUND");
-    if (ifAbsent && replaced >= 0) return zero;
-    if (compareBytes(key, target) === 0) return ok;
-    const held =
-      refusalOfRemoval(counters, source) ??
-      refusalOfRemoval(counters, counters.lookup(database, target, 0, target.length));
-    if (held !== undefined) return held;
-    const freedBytes = replaced < 0 ? 0 : target.length + counters.textBytes(replaced);
-    const newBytes = target.length - key.length - freedBytes;
-    if (!state.exempt(exemptionsOfRename(state, target), () => state.hasRoomFor(newBytes)))
-      return failure("OVERLOADED");
-    const content = counters.content(source);
-    const refusal = refusalOfEntry(counters, { database, key: target }, content.value);
-    if (refusal !== null) return refusalOfValue(state, { database, key: target }, content.value, refusal);
-    counters.remove(source, state.lsn, state.index);
-    // Ended holds on the replaced counter must not affect the new one.
-    if (replaced >= 0) counters.setHeldMark(replaced, null);
-    putEntryIn(state, database, target, content);
-    return ifAbsent ? one : ok;
-  },
-  isRefusal: ({ ifAbsent }, outcome) => ifAbsent && isZero(outcome),
-};
-
-export interface PutEntry extends KeyName {
-  readonly type: "putEntry";
-  readonly value: Int64 | Uint8Array;
-  /** The absolute expiry time, or -1 if the entry does not expire. */
-  readonly expiresAtMs: number;
-}
-
-/** A flag says whether the value is a byte string. */
-const valueCodec: Codec<PutEntry["value"]> = {
-  bytesMin: 2,
-  write(writer, value) {
-    codec.flag.write(writer, typeof value === "object");
-    if (typeof value === "object") writer.bytesWithLength(value);
-    else writer.int64(value);
-  },
-  read: (reader) => (codec.flag.read(reader) ? reader.bytes() : reader.int64()),
-};
-
-/**
- * Writes a whole entry, as `describe` has returned it for another key: the second half of a RENAME over shards.
- * Replaces the expiry too. If the expiry has passed, deletes the key. ok.
- */
-export const putEntry: WriteKind<PutEntry> = {
-  opcode: 29,
-  level: 1,
-  mode: "write",
-  keys: oneKey,
-  encoding: {
-    ...keyFields,
-    value: valueCodec,
-    expiresAtMs: codec.safeInteger,
-  },
-  apply(state, operation) {
-    const { counters } = state;
-    const { database, key, expiresAtMs } = operation;
-    const bytes = typeof operation.value === "object" ? operation.value : undefined;
-    const tooLarge = state.refusalOfLength(key, bytes);
-    if (tooLarge !== null) return failure(tooLarge);
-    const value = bytes === undefined ? operation.value : storedForm(bytes);
-    const present = counters.find(database, key);
-    const held = refusalOfRemoval(counters, counters.lookup(database, key, 0, key.length));
-    if (held !== undefined) return held;
-    const isInWindows = counters.rules.find(database, key).window !== null;
-    if (expiresAtMs >= 0 && expiresAtMs <= state.commandTimeMs && !isInWindows) {
-      if (present >= 0) counters.remove(present, state.lsn, state.index);
-      return ok;
-    }
-    const refusal =
-      refusalOfEntry(counters, operation, value) ??
-      state.exempt(exemptionsOfRename(state, key), () => state.refusalOfStoring(present, database, key.length, value));
-    if (refusal !== null) return refusalOfValue(state, operation, value, refusal);
-    // Ended holds on the replaced counter must not affect the new one.
-    if (present >= 0) counters.setHeldMark(present, null);
-    putEntryIn(state, database, key, { value, expiresAtMs: Math.max(-1, expiresAtMs) });
-    return ok;
-  },
-};
-
 export interface Measure extends KeyName {
   readonly type: "measure";
 }
 
 /**
  * Measures the size of a value, for tools that search for large keys: nil, or array [kind, fields, measured fields,
- * their bytes, the longest]. Kind 0 is an integer, 1 a string (only its bytes are reported), and 2 a hash. Only some
+ * their bytes, the longest]. Kind 0 is an integer; the others are those of TYPE. The fields of a set are its pages. Only some
  * fields of a large hash are measured.
  */
 export const measure: ReadKind<Measure> = {
@@ -387,9 +273,10 @@ export const measure: ReadKind<Measure> = {
     const { counters } = state;
     const id = findForRead(state, database, key);
     if (id < 0) return nil;
-    if (!counters.fields.isHash(id)) {
+    const kind = counters.isInteger(id) ? 0 : 1 + keyTypes.indexOf(counters.collections.typeOf(id));
+    if (!counters.fields.hasFields(id)) {
       const bytes = valueBytes(counters, id);
-      return numbers(counters.isInteger(id) ? 0 : 1, 0, 0, bytes, bytes);
+      return numbers(kind, 0, 0, bytes, bytes);
     }
     const { fields } = counters;
     const room = { keys: slotPageKeys, bytes: pageBytesMax, isEmpty: true };
@@ -401,15 +288,14 @@ export const measure: ReadKind<Measure> = {
       bytes += name + value;
       longest = Math.max(longest, name, value);
     }
-    return numbers(2, fields.count(id), ids.length, bytes, longest);
+    return numbers(kind, fields.count(id), ids.length, bytes, longest);
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };
 
 /** Integers are stored in the entry itself. */
 function valueBytes(counters: CounterStore, id: number): number {
-  const value = counters.value(id);
-  return typeof value === "object" ? value.length : 0;
+  return counters.isInteger(id) ? 0 : counters.textBytes(id);
 }
 
 function numbers(...values: readonly number[]): OutcomeValue {
@@ -425,8 +311,6 @@ export type KeyKind =
   | typeof persist
   | typeof deleteKeys
   | typeof deleteIf
-  | typeof rename
-  | typeof putEntry
   | typeof measure;
 
 export const keyKinds: Kinds<KeyKind> = {
@@ -438,7 +322,5 @@ export const keyKinds: Kinds<KeyKind> = {
   persist,
   delete: deleteKeys,
   deleteIf,
-  rename,
-  putEntry,
   measure,
 };

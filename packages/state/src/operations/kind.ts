@@ -2,6 +2,7 @@
  * The interface that each operation implements. Everything else (encoding, intents, slots and shards, the
  * feature level of a record) is derived from the table in `operations.ts`.
  */
+import type { KeyType } from "@quipu/tables/common/counter-entry";
 import { codec } from "@quipu/core";
 import { bytesList, databaseCodec } from "@quipu/tables/common/codec-fields";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
@@ -27,7 +28,7 @@ interface Kind<Operation extends { readonly type: string }> {
    * The type that its keys must have if they exist; others get WRONG_TYPE. Default: counters and strings. "anything" is
    * also for operations whose keys are names of holds and locks.
    */
-  readonly on?: "hashes" | "anything";
+  readonly on?: KeyType | "anything" | ((operation: Operation) => KeyType | "anything");
   /**
    * The most steps that the operation spends of `state.budget`, which it does before it changes anything. Infinity
    * means all the steps of a request. Set only if the operation's length does not limit its work. Protocol servers pace

@@ -27,6 +27,8 @@ import type { Kinds, ReadBy, ReadKind, WriteKind, WrittenBy } from "./kind.ts";
 import { type LockKind, lockKinds } from "./locks.ts";
 import { type RuleKind, ruleKinds } from "./rules.ts";
 import { type ScriptKind, scriptKinds } from "./scripts.ts";
+import { type RenameKind, renameKinds } from "./rename.ts";
+import { type SetKind, setKinds } from "./sets.ts";
 import { type SetMany, type StringKind, stringKinds } from "./strings.ts";
 
 type EveryKind =
@@ -39,6 +41,8 @@ type EveryKind =
   | HashKind
   | HoldKind
   | LockKind
+  | RenameKind
+  | SetKind
   | RuleKind
   | ScriptKind;
 
@@ -56,6 +60,8 @@ const table: Kinds<EveryKind> = {
   ...hashKinds,
   ...holdKinds,
   ...lockKinds,
+  ...renameKinds,
+  ...setKinds,
   ...ruleKinds,
   ...scriptKinds,
 };
@@ -245,22 +251,13 @@ function applyWrite(state: State, operation: Operation, kind: WriteKind<Operatio
   return failure(kind.isRefusal?.(operation, outcome) === true ? "VALUE_TOO_LARGE" : "INDOUBT");
 }
 
-/**
- * True for SET NX and MSETNX, which only check that a key exists, whatever its type. SET NX with GET is excluded,
- * because it returns the value.
- */
-function isIfAbsent(operation: Operation): boolean {
-  if (operation.type === "setMany") return operation.ifNoneExists;
-  return operation.type === "set" && operation.condition === "ifAbsent" && !operation.returnPrevious;
-}
-
 /** True if a key of the operation has a type that the operation does not accept. */
 function hasWrongType(state: State, operation: Operation, { on, keys, mode }: AnyKind): boolean {
-  const { fields } = state.counters;
+  const { collections } = state.counters;
   const { database } = operation;
   if (keys === null || database === null || database === systemDatabase) return false;
-  const isForHashes = on === "hashes" || database >= firstFieldDatabase;
-  if (!isForHashes && (on === "anything" || fields.size === 0 || isIfAbsent(operation))) return false;
+  const type = database >= firstFieldDatabase ? "hash" : typeof on === "function" ? on(operation) : (on ?? "string");
+  if (type === "anything" || (type === "string" && collections.size === 0)) return false;
   let isWrong = false;
   eachKey(operation, (of, key) => {
     if (of >= firstFieldDatabase) {
@@ -268,7 +265,7 @@ function hasWrongType(state: State, operation: Operation, { on, keys, mode }: An
       return;
     }
     const id = findForRead(state, of, key);
-    isWrong ||= id >= 0 && fields.isHash(id) !== isForHashes;
+    isWrong ||= id >= 0 && collections.typeOf(id) !== type;
   });
   return isWrong;
 }

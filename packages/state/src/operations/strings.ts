@@ -1,7 +1,7 @@
 /** The operations that read and write whole values. */
 import { codec, stringOfBytes } from "@quipu/core";
 import { databaseCodec, type ExpiryChange, expiryCodec, keyFields, listOf } from "@quipu/tables/common/codec-fields";
-import { hashValue } from "@quipu/tables/common/counter-entry";
+import { collectionValue } from "@quipu/tables/common/counter-entry";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
@@ -13,6 +13,7 @@ import {
   one,
   outcomeBytes,
   type OutcomeValue,
+  textOutcome,
   valueOutcome,
   zero,
 } from "@quipu/tables/common/outcome";
@@ -22,6 +23,7 @@ import { refusalOfStep, refusalOfWrite } from "../access/bounds.ts";
 import { refusalOfRemoval, refusalOfValue } from "../access/hold-refusal.ts";
 import { valueForRead } from "../access/grant-ends.ts";
 import { findForRead } from "../access/overdue.ts";
+import { renewKey } from "../access/put-content.ts";
 import { storedForm } from "../access/steps.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { formatDecimal } from "../common/decimal.ts";
@@ -66,6 +68,30 @@ export const lengthOf: ReadKind<LengthOf> = {
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };
 
+export interface GetRange extends KeyName {
+  readonly type: "getRange";
+  /** Both offsets are included. Negative ones count from the end. */
+  readonly start: number;
+  readonly end: number;
+}
+
+/** GETRANGE: bytes. A key that does not exist counts as empty. */
+export const getRange: ReadKind<GetRange> = {
+  opcode: 78,
+  level: 1,
+  returnsValues: () => true,
+  mode: "read",
+  keys: oneKey,
+  encoding: { ...keyFields, start: codec.safeInteger, end: codec.safeInteger },
+  evaluate(state, { database, key, start, end }) {
+    const id = findForRead(state, database, key);
+    if (id < 0 || (start < 0 && start > end)) return textOutcome("");
+    const value = valueForRead(state, id);
+    const text = typeof value === "object" ? value : textOutcome(value.toString()).value;
+    return valueOutcome(text.subarray(start, 1 + (end < 0 ? Math.max(0, text.length + end) : end)));
+  },
+};
+
 export interface GetMany extends KeyNames {
   readonly type: "getMany";
 }
@@ -84,8 +110,8 @@ export const getMany: ReadKind<GetMany> = {
     let bytesLeft = bytesMax;
     for (const key of keys) {
       const found = get.evaluate(state, { type: "get", database, key }, bytesLeft, nowMs);
-      // As in Redis, MGET returns nil for a hash.
-      const item = found.type === "bytes" && found.value === hashValue ? nil : found;
+      // As in Redis, MGET returns nil for a collection.
+      const item = found.type === "bytes" && found.value === collectionValue ? nil : found;
       bytesLeft -= outcomeBytes(item);
       if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
       items.push(item);
@@ -165,6 +191,7 @@ export const set: WriteKind<SetValue> = {
   opcode: 18,
   level: 1,
   returnsValues: ({ returnPrevious }) => returnPrevious,
+  on: ({ returnPrevious }) => (returnPrevious ? "string" : "anything"),
   mode: "write",
   keys: oneKey,
   encoding: {
@@ -189,7 +216,7 @@ export const set: WriteKind<SetValue> = {
     if (refusal !== null) return refusalOfValue(state, { database, key }, value, refusal);
     const held = refusalOfExpiry(state, found, expiresAtMs);
     if (held !== undefined) return held;
-    const id = found >= 0 ? found : ensureCounter(state, database, key);
+    const id = found >= 0 ? asString(state, found) : ensureCounter(state, database, key);
     counters.write(id, value, state.lsn, state.index);
     if (state.failpoint === "bounds-lost-on-set") {
       const rule = counters.keyRules.idOf(database, key);
@@ -203,6 +230,11 @@ export const set: WriteKind<SetValue> = {
     returnPrevious && condition === "ifAbsent" ? type !== "nil" : condition !== "always" && type === "nil",
 };
 
+/** Returns the entry that takes the new value of a key. A collection is replaced. */
+function asString(state: State, id: number): number {
+  return state.counters.collections.has(id) ? renewKey(state, id, "type") : id;
+}
+
 export interface SetMany {
   readonly type: "setMany";
   readonly database: Database;
@@ -213,6 +245,7 @@ export interface SetMany {
 /** MSET: ok. MSETNX (ifNoneExists): integer 1 or 0. All or nothing: if a bound refuses one value, none is set. */
 export const setMany: WriteKind<SetMany> = {
   opcode: 19,
+  on: "anything",
   level: 1,
   mode: "write",
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
@@ -235,7 +268,7 @@ export const setMany: WriteKind<SetMany> = {
     if (refusal !== null) return refusalOf(state, { ...operation, pairs: pairsByKey(pairs).flat() }) ?? refusal;
     // Each pair was checked against the key's old value. If a key appears twice, the last value counts.
     for (const { key, value } of pairs) {
-      const id = ensureCounter(state, database, key);
+      const id = asString(state, ensureCounter(state, database, key));
       counters.write(id, storedForm(value), state.lsn, state.index);
       changeExpiry(state, id, clearExpiry);
     }
@@ -314,6 +347,7 @@ export const append: WriteKind<Append> = {
 export type StringKind =
   | typeof get
   | typeof lengthOf
+  | typeof getRange
   | typeof getMany
   | typeof getAndDelete
   | typeof getAndExpire
@@ -324,6 +358,7 @@ export type StringKind =
 export const stringKinds: Kinds<StringKind> = {
   get,
   lengthOf,
+  getRange,
   getMany,
   getAndDelete,
   getAndExpire,

@@ -74,6 +74,12 @@ export function integerAt(args: CommandArguments, index: number, refusal: string
   return value;
 }
 
+/** Reads an offset, rank or count. Beyond the exact doubles they all mean the same, so it returns the nearest of those. */
+export function indexAt(args: CommandArguments, index: number): number {
+  const value = int64At(args, index);
+  return typeof value === "number" ? value : value < 0 ? Number.MIN_SAFE_INTEGER : Number.MAX_SAFE_INTEGER;
+}
+
 export function keyAt(args: CommandArguments, index: number): Uint8Array {
   const key = args[index] as Uint8Array;
   if (key.length > keyBytesMax) throw new Refusal(`ERR the key is longer than ${keyBytesMax} bytes`);

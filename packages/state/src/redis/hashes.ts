@@ -6,13 +6,18 @@ import type { Int64 } from "@quipu/core";
 import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import { fieldName, fieldNameBytes } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
+import { nil } from "@quipu/tables/common/outcome";
+import { parseDecimal, stepsOfDecimal } from "../common/decimal.ts";
+import type { ScanFields } from "../operations/hashes.ts";
 import type { Operation } from "../operations/operations.ts";
 import {
   type CommandArguments,
   expiryCleared,
+  indexAt,
   int64At,
   keyAt,
   keywordAt,
+  notAFloatText,
   Refusal,
   requireOptionValue,
   syntaxError,
@@ -27,6 +32,7 @@ import {
   formatInteger,
   formatStatus,
   formatWhetherSet,
+  showPairs,
   writeReply,
 } from "./reply-format.ts";
 import { type OperationCommand, operationRows, type Plan, type PlanContext, type ShowOutcome } from "./rows.ts";
@@ -117,9 +123,8 @@ function planFields(what: "all" | "names" | "values") {
   };
 }
 
-/** `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`. */
-function planScan(args: CommandArguments, { database }: PlanContext): Plan {
-  const cursor = cursorAt(args, 2);
+/** Reads `[MATCH pattern] [COUNT count] [NOVALUES]` after a key and a cursor. */
+export function scanOptions(args: CommandArguments): Pick<ScanFields, "count" | "pattern" | "withValues"> {
   let count = 10;
   let pattern: Uint8Array | null = null;
   let withValues = true;
@@ -135,9 +140,33 @@ function planScan(args: CommandArguments, { database }: PlanContext): Plan {
     else count = Number(int64At(args, index));
     if (count < 1) throw syntaxError();
   }
-  const on = { database, key: keyAt(args, 1) };
-  const page = { cursor, count: Math.min(count, scanCountMax), pattern, withValues };
-  return { operation: { type: "scanFields", ...on, ...page }, format: formatBulk };
+  return { count: Math.min(count, scanCountMax), pattern, withValues };
+}
+
+function planScan(args: CommandArguments, { database }: PlanContext): Plan {
+  const page = { cursor: cursorAt(args, 2), ...scanOptions(args) };
+  return { operation: { type: "scanFields", database, key: keyAt(args, 1), ...page }, format: formatBulk };
+}
+
+const showFirst: ShowOutcome = (reply, outcome) =>
+  writeReply(reply, (outcome.type === "array" ? outcome.items[0] : undefined) ?? nil, formatBulk);
+
+function planRandom(args: CommandArguments, { database }: PlanContext): Plan {
+  const [count, withValues] = [args.length > 2 ? indexAt(args, 2) : 1, args.length > 3];
+  if (withValues && (args.length > 4 || keywordAt(args, 3) !== "WITHVALUES")) throw syntaxError();
+  const operation: Operation = { type: "randomFields", database, key: keyAt(args, 1), count, withValues };
+  if (args.length === 3) return { operation, format: formatBulk };
+  return { operation, format: formatByContext, show: withValues ? showPairs(formatBulk) : showFirst };
+}
+
+/** Unlike INCRBYFLOAT, Redis checks this increment before the key. */
+function planAddDecimal(args: CommandArguments, context: PlanContext): Plan {
+  const increment = args[3] as Uint8Array;
+  // A long number is parsed only where its steps are counted.
+  const parsed = increment.length <= 64 && stepsOfDecimal(increment) === 0 ? parseDecimal(increment) : undefined;
+  if (parsed === "NOT_A_FLOAT") throw new Refusal(notAFloatText);
+  if (parsed === "NOT_FINITE") throw new Refusal("ERR value is NaN or Infinity");
+  return { operation: { type: "addDecimal", ...fieldAt(args, context, 2), increment }, format: formatBulk };
 }
 
 const changed = { flags: ["write", "denyoom", "fast"], keyUse: ["RW update"], since: "2.0.0" } as const;
@@ -165,10 +194,7 @@ export const hashCommands: readonly OperationCommand[] = operationRows("hash", [
     keyUse: ["RW access update"],
     since: "2.6.0",
     summary: "Add a decimal number to a field of a hash",
-    plan: (args, context) => ({
-      operation: { type: "addDecimal", ...fieldAt(args, context, 2), increment: args[3] as Uint8Array },
-      format: formatBulk,
-    }),
+    plan: planAddDecimal,
   },
   {
     ...changed,
@@ -254,6 +280,15 @@ export const hashCommands: readonly OperationCommand[] = operationRows("hash", [
   { ...readAll, name: "hgetall", summary: "Get all fields and values of a hash", plan: planFields("all") },
   { ...readAll, name: "hkeys", summary: "Get all fields of a hash", plan: planFields("names") },
   { ...readAll, name: "hvals", summary: "Get all values of a hash", plan: planFields("values") },
+  {
+    ...readAll,
+    name: "hrandfield",
+    syntax: "key [count [WITHVALUES]]",
+    since: "6.2.0",
+    summary: "Get random fields of a hash",
+    complexity: "O(N) where N is the count",
+    plan: planRandom,
+  },
   {
     name: "hscan",
     syntax: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",

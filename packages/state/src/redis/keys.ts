@@ -1,4 +1,5 @@
 /** Commands on keys with any value: existence, deletion, listing. */
+import { type KeyType, keyTypes } from "@quipu/tables/common/counter-entry";
 import { scanCursorEnd } from "@quipu/tables/storage/slot-lists";
 import {
   type CommandArguments,
@@ -25,7 +26,7 @@ export function planScan(args: CommandArguments, { database }: PlanContext): Pla
   let count = scanCountDefault;
   let pattern: Uint8Array | null = null;
   let format = formatBulk;
-  let of: "hash" | "string" | undefined;
+  let of: KeyType | undefined;
   for (let index = 2; index < args.length; index += 2) {
     const option = keywordAt(args, index);
     const value = requireOptionValue(args, index);
@@ -36,8 +37,8 @@ export function planScan(args: CommandArguments, { database }: PlanContext): Pla
       pattern = args[value] as Uint8Array;
     } else if (option === "TYPE") {
       const type = textAt(args, value).toLowerCase();
-      if (type === "hash" || type === "string") of = type;
-      else format = formatScanOfNothing;
+      of = keyTypes.find((each) => each === type);
+      format = of === undefined ? formatScanOfNothing : formatBulk;
     } else {
       throw syntaxError();
     }
@@ -47,10 +48,10 @@ export function planScan(args: CommandArguments, { database }: PlanContext): Pla
 }
 
 /** Parses a cursor. Redis accepts unsigned 64-bit decimals; one above Quipu's last cursor means the end. */
-export function cursorAt(args: CommandArguments, index: number): number {
+export function cursorAt(args: CommandArguments, index: number, end: number = scanCursorEnd): number {
   const text = textAt(args, index);
   if (!/^\d{1,20}$/.test(text) || BigInt(text) > 0xffff_ffff_ffff_ffffn) throw new Refusal("ERR invalid cursor");
-  return Math.min(Number(text), scanCursorEnd);
+  return Math.min(Number(text), end);
 }
 
 function planDelete(args: CommandArguments, { database }: PlanContext): Plan {

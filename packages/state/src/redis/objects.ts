@@ -1,11 +1,12 @@
 /** Commands about the value of a key: OBJECT, MEMORY USAGE. Tools use them to find large keys. */
+import { keyTypes } from "@quipu/tables/common/counter-entry";
 import { type CommandArguments, int64At, isWord, keyAt, syntaxError } from "./arguments.ts";
 import { formatByContext, type ReplyWriter } from "./reply-format.ts";
 import { type OperationCommand, operationRows, type Plan, type PlanContext } from "./rows.ts";
 
 /** The result of the operation `measure` for a key. */
 interface Measured {
-  readonly kind: "integer" | "string" | "hash";
+  readonly kind: "integer" | (typeof keyTypes)[number];
   readonly fields: number;
   readonly measuredFields: number;
   /** The size of a string, or of the names and values of the measured fields. */
@@ -23,7 +24,7 @@ function measuring(show: (reply: ReplyWriter, measured: Measured, args: CommandA
       const [kind = 0, fields = 0, measuredFields = 0, bytes = 0, longest = 0] = outcome.items.map((item) =>
         item.type === "integer" ? Number(item.value) : 0,
       );
-      const name = (["integer", "string", "hash"] as const)[kind] ?? "string";
+      const name = (["integer", ...keyTypes] as const)[kind] ?? "string";
       show(reply, { kind: name, fields, measuredFields, bytes, longest }, args);
     },
   });
@@ -40,6 +41,7 @@ const listedBytesMax = 64;
 function encodingOf({ kind, fields, bytes, longest }: Measured): string {
   if (kind === "integer") return "int";
   if (kind === "string") return bytes <= embeddedBytesMax ? "embstr" : "raw";
+  if (kind !== "hash") return fields === 0 ? "listpack" : kind === "set" ? "hashtable" : "skiplist";
   return fields <= listedFieldsMax && longest <= listedBytesMax ? "listpack" : "hashtable";
 }
 

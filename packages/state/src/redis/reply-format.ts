@@ -3,6 +3,7 @@
  * created for a command.
  */
 import { type Int64, redisErrorText, stringOfBytes, unreachable } from "@quipu/core";
+import { keyTypes } from "@quipu/tables/common/counter-entry";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 
 /** Receives a reply, in the terms of RESP. For a client it writes bytes, and for a script it builds a Lua value. */
@@ -18,6 +19,7 @@ export interface ReplyWriter {
   null(): void;
   arrayHeader(count: number): void;
   mapHeader(count: number): void;
+  setHeader(count: number): void;
 }
 
 export type ReplyFormat = number;
@@ -30,11 +32,11 @@ export const formatBulk: ReplyFormat = 1;
 export const formatStatus: ReplyFormat = 2;
 /** `ok` becomes 1, `nil` becomes 0: SETNX. */
 export const formatWhetherSet: ReplyFormat = 3;
-/** An integer becomes `none`, `string` or `hash`: TYPE. */
+/** An integer becomes `none` or the name of a type: TYPE. */
 export const formatType: ReplyFormat = 4;
 /** For a SCAN with a TYPE that no key has: the cursor and an empty list. */
 export const formatScanOfNothing: ReplyFormat = 5;
-/** INCREX BYFLOAT: RESP3 doubles, RESP2 bulk strings. */
+/** INCREX BYFLOAT and scores: RESP3 doubles, RESP2 bulk strings. */
 export const formatDoubles: ReplyFormat = 6;
 /** A context writes the reply (MULTI, WATCH, Q.BATCH). */
 export const formatByContext: ReplyFormat = 7;
@@ -71,8 +73,20 @@ export function writeReply<Writer extends ReplyWriter>(
   }
 }
 
+/** Shows names and values in turn: as one list in RESP2, and as a list of pairs in RESP3. */
+export function showPairs(valueFormat: ReplyFormat): (reply: ReplyWriter, outcome: OutcomeValue) => void {
+  return (reply, outcome) => {
+    const items = outcome.type === "array" ? outcome.items : [];
+    reply.arrayHeader(reply.version === 3 ? items.length / 2 : items.length);
+    items.forEach((item, at) => {
+      if (at % 2 === 0 && reply.version === 3) reply.arrayHeader(2);
+      writeReply(reply, item, at % 2 === 0 ? formatBulk : valueFormat);
+    });
+  };
+}
+
 /** The replies of TYPE, indexed by the outcome of its operation. */
-const typeNames: readonly string[] = ["none", "string", "hash"];
+const typeNames: readonly string[] = ["none", ...keyTypes];
 
 function writeInteger(writer: ReplyWriter, value: number | bigint, format: ReplyFormat): void {
   switch (format) {
@@ -91,5 +105,5 @@ function writeInteger(writer: ReplyWriter, value: number | bigint, format: Reply
 
 function writeDouble(writer: ReplyWriter, decimal: Uint8Array): void {
   if (writer.version === 2) return writer.bulk(decimal);
-  writer.double(Number(stringOfBytes(decimal)));
+  writer.double(Number(stringOfBytes(decimal).replace("inf", "Infinity")));
 }

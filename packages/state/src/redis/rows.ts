@@ -43,6 +43,8 @@ export type CommandGroup =
   | "connection"
   | "server"
   | "hash"
+  | "set"
+  | "sorted-set"
   | "string"
   | "generic"
   | "transactions"
@@ -208,6 +210,7 @@ const typesByName: Readonly<Record<string, ArgumentType>> = {
   newkey: "key",
   pattern: "pattern",
   decimal: "double",
+  score: "double",
   "unix-time-seconds": "unix-time",
   "unix-time-milliseconds": "unix-time",
   ...Object.fromEntries(

@@ -8,6 +8,7 @@ import {
   expiryKept,
   type ExpiryUnit,
   isExpiryUnit,
+  indexAt,
   keyAt,
   keysFrom,
   keywordAt,
@@ -189,6 +190,17 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     plan: (args, { database }) => ({
       operation: { type: "append", database, key: keyAt(args, 1), value: valueAt(args, 2) },
       format: formatInteger,
+    }),
+  },
+  {
+    name: "getrange",
+    syntax: "key start end",
+    flags: ["readonly"],
+    since: "2.4.0",
+    summary: "Get a part of the value of a key",
+    plan: (args, { database }) => ({
+      operation: { type: "getRange", database, key: keyAt(args, 1), start: indexAt(args, 2), end: indexAt(args, 3) },
+      format: formatBulk,
     }),
   },
   {

@@ -8,6 +8,7 @@ import { holdCommands } from "./holds.ts";
 import { keyCommands } from "./keys.ts";
 import { lockCommands } from "./locks.ts";
 import type { OperationCommand } from "./rows.ts";
+import { setCommands, sortedSetCommands } from "./sets.ts";
 import { stringCommands } from "./strings.ts";
 
 export const operationCommands: readonly OperationCommand[] = [
@@ -16,6 +17,8 @@ export const operationCommands: readonly OperationCommand[] = [
   ...keyCommands,
   ...expiryCommands,
   ...hashCommands,
+  ...setCommands,
+  ...sortedSetCommands,
   ...holdCommands,
   ...grantCommands,
   ...lockCommands,

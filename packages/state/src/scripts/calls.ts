@@ -128,6 +128,10 @@ class LuaReply implements ReplyWriter {
     else this.#open.push({ items: [], count });
   }
 
+  setHeader(count: number): void {
+    this.arrayHeader(count);
+  }
+
   mapHeader(count: number): void {
     this.arrayHeader(2 * count);
   }

@@ -56,7 +56,10 @@ export class BreachSearch {
       const database = counters.database(id);
       const isOther =
         clientDatabaseOf(database) !== this.#database || isLeftoverDatabase(database) || isRuleDatabase(database);
-      if (isOther || !state.owns(id) || counters.fields.isHash(id) || counters.fields.isLeft(id)) continue;
+      if (isOther || !state.owns(id) || counters.collections.typeOf(id) === "hash") continue;
+      // A set counts once, not with each of its pages. The fields of a deleted hash do not count at all.
+      const owner = counters.fields.ownerOf(id);
+      if (owner >= 0 && counters.collections.typeOf(owner) !== "hash") continue;
       const key = counters.key(id);
       if (!this.#leaves(counters, id, { database, key })) continue;
       this.count++;

@@ -9,5 +9,5 @@ export { bytesOf, commandText, textOf } from "./text.ts";
 export { luaSnippets, printable, showing } from "./lua-snippets.ts";
 export { libraryFunctionNames, scriptOf } from "./scripts.ts";
 export { modelScripts } from "./model-scripts.ts";
-export { heldUnderNames, storedEntries, type StoredEntry, type StoredKey } from "./stored-entries.ts";
+export { heldUnderNames, membersText, storedEntries, type StoredEntry, type StoredKey } from "./stored-entries.ts";
 export { sha1 } from "../scripts/sha1.ts";

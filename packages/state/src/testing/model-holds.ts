@@ -65,7 +65,7 @@ function gone(code: "GONE" | "HOLD_ENDED", id: string, key: string): Expected {
 /** Returns the refusal that INCRBY would get, if any. */
 function refusalOfAdd(state: ModelState, database: number, key: string, delta: bigint): Expected | undefined {
   const value = state.get(database, key)?.value ?? 0n;
-  if (state.get(database, key)?.isHash === true) return error("WRONG_TYPE");
+  if (state.get(database, key)?.type !== undefined) return error("WRONG_TYPE");
   if (typeof value === "string") return error("NOT_AN_INTEGER");
   const refused = state.refusalOfAdd(database, key, value + delta);
   return refused === undefined ? undefined : refusedValue(state, refused, database, key, value + delta);

@@ -10,12 +10,15 @@ import { available, headOf, holdInfo, info, listHolds } from "./model-holds.ts";
 import { listLocks } from "./model-locks.ts";
 import { longestWith } from "./model-rules.ts";
 import { callScript } from "./model-scripts.ts";
+import { readSet } from "./model-sets.ts";
 import { type ModelState, slotOf } from "./model-state.ts";
 import { hasWrongType } from "./model-types.ts";
 import { array, error, type Expected, integer, nil, text, valueReply } from "./replies.ts";
 import { bytesOf, textOf } from "./text.ts";
 
 type Variant<Type extends ReadOperation["type"]> = Extract<ReadOperation, { readonly type: Type }>;
+
+const typeNumbers = { string: 1, hash: 2, set: 3, zset: 4 } as const;
 
 const boundReply = (bound: bigint | undefined): Expected => (bound === undefined ? nil : integer(bound));
 
@@ -28,7 +31,7 @@ function answer(state: ModelState, operation: ReadOperation): Expected {
   const { database } = operation;
   const get = (key: Uint8Array): Expected => {
     const found = state.get(database, textOf(key));
-    return found === undefined || found.isHash === true ? nil : valueReply(found.value);
+    return found === undefined || found.type !== undefined ? nil : valueReply(found.value);
   };
   const exists = (key: Uint8Array): boolean => state.get(database, textOf(key)) !== undefined;
   switch (operation.type) {
@@ -43,8 +46,9 @@ function answer(state: ModelState, operation: ReadOperation): Expected {
     case "exists":
       return integer(operation.keys.filter(exists).length);
     case "typeOf":
-      if (state.get(database, textOf(operation.key))?.isHash === true) return integer(2);
-      return integer(exists(operation.key) ? 1 : 0);
+      return integer(
+        exists(operation.key) ? typeNumbers[state.get(database, textOf(operation.key))?.type ?? "string"] : 0,
+      );
     case "measure":
       return measured(state, operation);
     case "countFields":
@@ -89,8 +93,18 @@ function answer(state: ModelState, operation: ReadOperation): Expected {
       return ruleOf(state, operation);
     case "readScript":
       return callScript(state, operation, true, (each) => answerRead(state, each as ReadOperation));
+    case "countMembers":
+    case "findMember":
+    case "members":
+    case "scanMembers":
+      return readSet(state, operation);
     case "compareImage":
-      throw new Error("the model has no images: tests compare scripts over shards with those on one shard");
+    case "dump":
+    case "getRange":
+    case "randomFields":
+      throw new Error(
+        `the model has no ${operation.type}: the generated test compares it with one shard, or with Redis`,
+      );
     case "knownScripts":
       return array(...operation.hashes.map((hash) => integer(state.scripts.has(hashText(hash)) ? 1 : 0)));
     case "versionOf":
@@ -106,7 +120,8 @@ function measured(state: ModelState, { database, key }: Variant<"measure">): Exp
   if (found === undefined) return nil;
   const lengthOf = (value: typeof found.value): number => (typeof value === "bigint" ? 0 : bytesOf(value).length);
   const numbers = (...values: readonly number[]): Expected => array(...values.map(integer));
-  if (found.isHash !== true) {
+  if (found.members !== undefined) return { type: "anything" };
+  if (found.type === undefined) {
     const bytes = lengthOf(found.value);
     return numbers(typeof found.value === "bigint" ? 0 : 1, 0, 0, bytes, bytes);
   }
@@ -126,7 +141,6 @@ function fieldsOf(
     .fieldsOf(database, textOf(key))
     .map((field) => ({ name: textOf(fieldOf(bytesOf(field.key))), value: field.value }))
     .filter(({ name }) => isWanted(name))
-    .toSorted((left, right) => (left.name < right.name ? -1 : 1))
     .flatMap(({ name, value }) => [
       ...(what === "values" ? [] : [text(name)]),
       ...(what === "names" ? [] : [valueReply(value)]),
@@ -159,8 +173,8 @@ function matches(pattern: Uint8Array, key: string): boolean {
 function scan(state: ModelState, operation: Extract<ReadOperation, { readonly type: "scan" }>): Expected {
   const bySlot = new Map<number, string[]>();
   const isOf = (key: string): boolean => {
-    const isHash = state.get(operation.database, key)?.isHash === true;
-    return operation.of === undefined || operation.of === "rule" || isHash === (operation.of === "hash");
+    const type = state.get(operation.database, key)?.type ?? "string";
+    return operation.of === undefined || operation.of === "rule" || operation.of === type;
   };
   const { database, of } = operation;
   for (const key of of === "rule" ? state.keysWithRules(database) : matching(state, database, null))

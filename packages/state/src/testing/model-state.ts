@@ -20,8 +20,10 @@ export interface Counter {
   readonly version: string;
   /** A number that is unique to each counter ever created, even under the same key. */
   readonly born: number;
-  /** Set for a hash, whose fields are counters in database 32 and above. */
-  readonly isHash?: true;
+  /** Set for a collection. The fields of a hash are counters in database 32 and above. */
+  readonly type?: "hash" | "set" | "zset" | undefined;
+  /** The scores of a sorted set. Those of a set are 0. */
+  readonly members?: ReadonlyMap<string, number> | undefined;
   /** True if its key has got another FROM since it got this expiry. */
   readonly keepsWindow?: boolean;
   /** The properties of its rule that have warned, and will not do so again yet. */
@@ -251,6 +253,9 @@ export class ModelState {
    * Writes a value with the given expiry (undefined for none) and the current position as its version.
    */
   put(database: number, key: string, value: Value, expiresAtMs: number | undefined): void {
+    const old = this.get(database, key);
+    // A collection is removed, but its window stays.
+    if (old?.type !== undefined && this.remove(database, key)) this.counters.set(`${database}/${key}`, old);
     this.change(database, key, { value, expiresAtMs });
   }
 
@@ -294,7 +299,7 @@ export class ModelState {
     const present = this.get(database, key);
     if (this.fieldsOf(database, key).length === 0) return void this.remove(database, key);
     const expiresAtMs = present === undefined ? this.windowEndMs(database, key) : present.expiresAtMs;
-    const own = { keepsWindow: present?.keepsWindow === true, isHash: true } as const;
+    const own = { keepsWindow: present?.keepsWindow === true, type: "hash" } as const;
     const born = present?.born ?? ++this.#born;
     const hash = { database, key, value: "", expiresAtMs, version: this.position, born, ...own };
     this.counters.set(`${database}/${key}`, hash);
@@ -302,7 +307,7 @@ export class ModelState {
   }
 
   remove(database: number, key: string): boolean {
-    for (const field of this.get(database, key)?.isHash === true ? this.fieldsOf(database, key) : []) {
+    for (const field of this.get(database, key)?.type === "hash" ? this.fieldsOf(database, key) : []) {
       this.counters.delete(`${field.database}/${field.key}`);
       this.changed.add(`${field.database}/${field.key}`);
     }

@@ -1,4 +1,4 @@
-/** Models WRONG_TYPE: some commands are for hashes, and the others for counters and strings. */
+/** Models WRONG_TYPE: most commands are for keys of one type. */
 import type { Operation } from "../operations/operations.ts";
 import { openHoldsOn } from "./model-held.ts";
 import type { ModelState } from "./model-state.ts";
@@ -21,7 +21,7 @@ const onAnything: readonly string[] = [
     "renewLock",
     "awaitLock",
   ],
-  ...["deliverWarnings", "deleteKeyRule"],
+  ...["deliverWarnings", "deleteKeyRule", "setMany", "rename", "putEntry"],
   ...["enterWindows", "runScript", "readScript", "publish"],
 ];
 const onHashes: readonly string[] = ["countFields", "fields", "scanFields"];
@@ -37,22 +37,23 @@ const reads: readonly string[] = [
   "versionOf",
 ];
 
-/** True for SET NX without GET, and MSETNX, which an existing key of any type refuses. */
-function onlyLooks(operation: Operation): boolean {
-  if (operation.type === "setMany") return operation.ifNoneExists;
-  return operation.type === "set" && operation.condition === "ifAbsent" && !operation.returnPrevious;
+function typeOf(operation: Operation): string | undefined {
+  const { type } = operation;
+  if (type === "addToScore" || type === "removeRange") return "zset";
+  if (type === "scanMembers") return "set";
+  return "of" in operation ? operation.of : onHashes.includes(type) ? "hash" : undefined;
 }
 
 export function hasWrongType(state: ModelState, operation: Operation): boolean {
   const { database, type } = operation;
   if (database === null) return false;
   const isOfFields = database >= 32;
-  if (!isOfFields && (onAnything.includes(type) || onlyLooks(operation))) return false;
+  if (!isOfFields && (onAnything.includes(type) || (type === "set" && !operation.returnPrevious))) return false;
   return keysOf(operation).some((bytes) => {
     const name = isOfFields ? hashOf(database, textOf(bytes)) : { database, key: textOf(bytes) };
     const found = state.get(name.database, name.key);
     // A hold reserves the name for a counter.
     if (found === undefined) return isOfFields && !reads.includes(type) && openHoldsOn(state, name).length > 0;
-    return (found.isHash === true) !== (isOfFields || onHashes.includes(type));
+    return found.type !== (isOfFields ? "hash" : typeOf(operation));
   });
 }

@@ -2,6 +2,7 @@
 import type { KeyRule } from "@quipu/tables/rules/key-rule";
 import { type ErrorCode, int64Max, int64Min, unreachable } from "@quipu/core";
 import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
+import { fieldName, fieldOf } from "@quipu/tables/common/field-name";
 import type { WriteOperation } from "../operations/operations.ts";
 import {
   add as addDecimals,
@@ -21,10 +22,11 @@ import { boundsOf, isOutside, isUsable, ruled } from "./model-rules.ts";
 import { callScript, loadModelScript } from "./model-scripts.ts";
 import { refusedValue } from "./model-refusals.ts";
 import { type Counter, counterName, fits, type ModelState, valueOf } from "./model-state.ts";
+import { writeSet } from "./model-sets.ts";
 import { throttle } from "./model-throttle.ts";
 import { hasWrongType } from "./model-types.ts";
 import { array, error, type Expected, integer, nil, ok, text, type Value, valueReply } from "./replies.ts";
-import { keysOf, textOf } from "./text.ts";
+import { bytesOf, keysOf, textOf } from "./text.ts";
 
 type Variant<Type extends WriteOperation["type"]> = Extract<WriteOperation, { readonly type: Type }>;
 
@@ -117,6 +119,11 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return rename(state, operation);
     case "putEntry":
       return putEntry(state, operation);
+    case "addMembers":
+    case "addToScore":
+    case "removeMembers":
+    case "removeRange":
+      return writeSet(state, operation);
     case "grant":
       return grant(state, operation);
     case "hold":
@@ -197,7 +204,8 @@ function add(state: ModelState, { database, key, delta }: Variant<"add">): Expec
   const name = textOf(key);
   const old = state.get(database, name);
   const value = old?.value ?? 0n;
-  if (typeof value === "string") return error("NOT_AN_INTEGER");
+  if (typeof value === "string")
+    return error("NOT_AN_INTEGER", database < 32 ? undefined : { type: "collection", problem: "integer" });
   const next = value + BigInt(delta);
   const refused = state.refusalOfAdd(database, name, next);
   if (refused !== undefined) return refusedValue(state, refused, database, name, next);
@@ -405,12 +413,20 @@ function rename(state: ModelState, { database, key, target, ifAbsent }: Variant<
   if (from === to) return ok;
   const held = state.refusalOfRemoval(found) ?? state.refusalOfReplacement(database, to);
   if (held !== undefined) return held;
-  const { value, expiresAtMs } = found;
-  const refused = refusalOfEntry(state, database, to, value);
-  if (refused !== undefined) return refusedValue(state, refused, database, to, value);
+  const { value, expiresAtMs, type, members } = found;
+  const fields = state
+    .fieldsOf(database, from)
+    .map((field) => ({ ...field, key: textOf(fieldName(database, target, fieldOf(bytesOf(field.key))).key) }));
+  for (const each of type === "hash" ? fields : [{ database, key: to, value }]) {
+    const refused = refusalOfEntry(state, each.database, each.key, each.value);
+    if (refused !== undefined)
+      return members ? error("WRONG_TYPE") : refusedValue(state, refused, each.database, each.key, each.value);
+  }
   state.remove(database, from);
+  if ((type ?? state.get(database, to)?.type) !== undefined) state.remove(database, to);
   state.replace(database, to);
-  state.change(database, to, { value, expiresAtMs });
+  for (const field of fields) state.put(field.database, field.key, field.value, undefined);
+  state.change(database, to, { value, expiresAtMs, type, members });
   return ifAbsent ? integer(1) : ok;
 }
 
@@ -428,6 +444,7 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
   }
   const refused = refusalOfEntry(state, database, name, value);
   if (refused !== undefined) return refusedValue(state, refused, database, name, value);
+  if (state.get(database, name)?.type !== undefined) state.remove(database, name);
   state.replace(database, name);
   state.change(database, name, { value, expiresAtMs });
   return ok;

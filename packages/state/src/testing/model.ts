@@ -374,6 +374,10 @@ const readTypes: ReadonlySet<string> = new Set<ReadOperation["type"]>([
   "fields",
   "scanFields",
   "measure",
+  "countMembers",
+  "findMember",
+  "members",
+  "scanMembers",
 ]);
 
 function isRead(operation: Operation): operation is ReadOperation {
@@ -394,6 +398,7 @@ export function isRefusal(command: Operation | TransactionCommand, reply: string
       // With GET, the reply is the previous value.
       return (reply === "nil") !== (command.returnPrevious && command.condition === "ifAbsent");
     case "lock":
+    case "addToScore":
       return reply === "nil";
     case "setMany":
       return command.ifNoneExists && reply === "i:0";

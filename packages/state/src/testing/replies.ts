@@ -12,6 +12,8 @@ export type Expected =
   | Exclude<OutcomeValue, { readonly type: "array" }>
   | { readonly type: "array"; readonly items: readonly Expected[] }
   | { readonly type: "keysInAnyOrder"; readonly keys: readonly string[] }
+  /** The size of a set, which depends on its pages. */
+  | { readonly type: "anything" }
   | { readonly type: "oneOfKeys"; readonly keys: readonly string[] };
 
 export const ok: Expected = { type: "ok" };
@@ -43,6 +45,8 @@ export function agrees(expected: Expected, actual: OutcomeValue): boolean {
         replyText({ type: "array", items: sorted(expected.keys.map(text)) }) ===
           replyText({ type: "array", items: sorted(actual.items) })
       );
+    case "anything":
+      return actual.type !== "error";
     case "oneOfKeys":
       return actual.type === "bytes" && expected.keys.includes(textOf(actual.value));
     case "error":
@@ -60,6 +64,7 @@ export function replyText(reply: Expected): string {
   switch (reply.type) {
     case "ok":
     case "nil":
+    case "anything":
       return reply.type;
     case "integer":
       return `i:${reply.value}`;

@@ -3,7 +3,7 @@
  */
 import { ByteReader } from "@quipu/core";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
-import { hashValue, maximumEnd, minimumEnd, readContent } from "@quipu/tables/common/counter-entry";
+import { maximumEnd, minimumEnd, readContent, type SetType } from "@quipu/tables/common/counter-entry";
 import {
   clientDatabaseOf,
   clientKeyOf,
@@ -13,14 +13,19 @@ import {
   isRuleDatabase,
 } from "@quipu/tables/common/field-name";
 import { storeKeyHeadBytes } from "@quipu/tables/common/store-key";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { SortedSet } from "../collections/sorted-set.ts";
 import type { CounterMachine } from "../machine/machine.ts";
 
-/** A counter, a string, a hash, or a field of a hash, without its version. Texts have one character for each byte. */
+/** A counter, a string, a collection, or a field of a hash, without its version. Texts have one character for each byte. */
 export interface StoredKey {
   readonly database: number;
   readonly key: string;
   readonly field: string | null;
-  /** Null for a hash. */
+  readonly type: string;
+  /** The place of a field in the order of insertion. */
+  readonly ordinal: number;
+  /** Null for a hash. For a set or sorted set, its {@link membersText}. */
   readonly value: string | null;
   /** The expiry time, or -1 if the key does not expire. */
   readonly expiresAtMs: number;
@@ -46,18 +51,44 @@ function latin1(bytes: Uint8Array): string {
   return text;
 }
 
-function contentOf(machine: CounterMachine, storeKey: Uint8Array, storeValue: Uint8Array): StoredKey | undefined {
+/** Returns the JSON of pairs of member and score, in an order that does not depend on the given one. */
+export function membersText(members: readonly (readonly [string, number])[]): string {
+  return JSON.stringify(
+    members.toSorted(([left], [right]) => (left < right ? -1 : 1)).map(([member, score]) => [member, `${score}`]),
+  );
+}
+
+function membersOf(machine: CounterMachine, name: KeyName, type: SetType): string {
+  const members: [string, number][] = [];
+  machine["state"].budget.begin();
+  const set = new SortedSet(machine["state"], name, type);
+  set.each(0, set.size, (member, score) => members.push([latin1(member), type === "set" ? 0 : score]));
+  return membersText(members);
+}
+
+function contentOf(
+  machine: CounterMachine,
+  id: number,
+  storeKey: Uint8Array,
+  storeValue: Uint8Array,
+): StoredKey | undefined {
   const database = storeKey[storeKeyHeadBytes - 1] as number;
   if (database === systemDatabase || isLeftoverDatabase(database)) return undefined;
   const key = storeKey.subarray(storeKeyHeadBytes);
   const reader = new ByteReader();
   reader.reset(storeValue);
-  const { value, expiresAtMs } = readContent(reader);
+  const { value, expiresAtMs, ordinal } = readContent(reader);
+  const { fields, collections } = machine["state"].counters;
+  if (fields.ownerOf(id) >= 0 && collections.typeOf(fields.ownerOf(id)) !== "hash") return undefined;
+  const type = collections.typeOf(id);
+  const text = typeof value === "object" ? latin1(value) : `${value}`;
   return {
+    type,
+    ordinal,
     database: clientDatabaseOf(database),
     key: latin1(clientKeyOf(database, key)),
     field: isFieldDatabase(database) ? latin1(fieldOf(key)) : null,
-    value: value === hashValue ? null : typeof value === "object" ? latin1(value) : `${value}`,
+    value: type === "string" ? text : type === "hash" ? null : membersOf(machine, { database, key }, type),
     expiresAtMs,
     isRule: isRuleDatabase(database),
     held: `${machine.heldOf({ database, key })}`,
@@ -81,7 +112,7 @@ export function storedEntries(machine: CounterMachine): readonly StoredEntry[] {
     } else for (let id = 0; id < entries.idLimit; id++) if (entries.isPresent(id)) ids.push(id);
     for (const id of ids) {
       const [key, value] = [entries.storeKey(id), (table === holds ? holds.image(id) : null) ?? entries.storeValue(id)];
-      const content = table === counters ? contentOf(machine, key, value) : undefined;
+      const content = table === counters ? contentOf(machine, id, key, value) : undefined;
       all.push({ table: String.fromCharCode(prefix), storeKey: latin1(key), storeValue: latin1(value), content });
     }
   }

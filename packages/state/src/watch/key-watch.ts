@@ -7,7 +7,7 @@
 import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import { keySlot, type ShardMerge } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
-import { hashValue } from "@quipu/tables/common/counter-entry";
+import type { KeyType } from "@quipu/tables/common/counter-entry";
 import { featureLevelMax } from "@quipu/tables/common/feature-level";
 import { clientDatabaseOf, clientKeyOf } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
@@ -23,10 +23,10 @@ import { isStep } from "../record/opcodes.ts";
 import type { StateScriptRunner } from "../scripts/script-runner.ts";
 
 /**
- * The value of a watched key, or null if it does not exist. Strings and hashes may be large, so only their type is
+ * The value of a watched key, or null if it does not exist. Strings and collections may be large, so only their type is
  * reported.
  */
-export type WatchedValue = Int64 | "string" | "hash" | null;
+export type WatchedValue = Int64 | KeyType | null;
 
 export interface WatchedChange extends KeyName {
   /** The value after the record. */
@@ -87,7 +87,7 @@ export function watchedValue(counters: CounterStore, id: number): WatchedValue {
   if (id < 0) return null;
   const value = counters.value(id);
   if (typeof value !== "object") return value;
-  return value === hashValue ? "hash" : "string";
+  return counters.collections.typeOf(id);
 }
 
 export class KeyWatch {
@@ -198,7 +198,7 @@ export class KeyWatch {
  * The cause of a change. "end": nothing in the record names the key, so an expiry or a deadline was reached. "unknown":
  * a cross-shard transaction, or an operation on all keys. "setWithEnd": a value and its expiry in one command.
  */
-export type ChangedBy = Operation["type"] | "setWithEnd" | "end" | "unknown";
+export type ChangedBy = Operation["type"] | "setWithEnd" | "removeRanks" | "end" | "unknown";
 
 /**
  * Calls `onChange` with each key that the operation names, and the kind of change. Returns false if it covers a whole
@@ -214,6 +214,7 @@ function eachChange(operation: Operation, onChange: (name: string, changedBy: Ch
 
 function changeOf(operation: Operation): ChangedBy {
   const { type } = operation;
+  if (type === "removeRange" && operation.range.type === "rank") return "removeRanks";
   if (type !== "set" && type !== "getAndExpire") return type;
   const setsEnd = operation.expiry.type === "in" || operation.expiry.type === "at";
   if (type === "set") return setsEnd ? "setWithEnd" : type;

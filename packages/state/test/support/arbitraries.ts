@@ -15,6 +15,7 @@ import { hashReads, hashWrites } from "./hash-operations.ts";
 import { addWithin, throttles } from "./limiter-arbitraries.ts";
 import { condition, lockReads, locks } from "./lock-arbitraries.ts";
 import { scriptReads, scripts } from "./script-arbitraries.ts";
+import { setReads, setWrites } from "./set-operations.ts";
 
 export { anyInt64, bytesOf, epochMs, keyNames, tameInt64, textOf } from "./fields.ts";
 
@@ -97,6 +98,7 @@ function writes(fields: Fields): fc.WeightedArbitrary<Operation>[] {
     ...locks(fields),
     ...scripts(fields),
     { weight: 10, arbitrary: hashWrites(fields) },
+    { weight: 8, arbitrary: setWrites(fields) },
   ];
 }
 
@@ -281,6 +283,7 @@ function reads(fields: Fields): fc.Arbitrary<Operation> {
     }),
     lockReads(fields),
     hashReads(fields),
+    setReads(fields),
     fc.record(
       {
         type: fc.constant("scan" as const),

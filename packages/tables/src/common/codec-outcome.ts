@@ -10,7 +10,7 @@ import {
   type ErrorCode,
   unreachable,
 } from "@quipu/core";
-import { type ErrorDetail, grantProblems, nil, ok, type OutcomeValue } from "./outcome.ts";
+import { type ErrorDetail, collectionProblems, grantProblems, nil, ok, type OutcomeValue } from "./outcome.ts";
 
 /**
  * First byte of a stored outcome. These numbers, and those of errors, never change: new code reads old logs and stores.
@@ -123,6 +123,7 @@ const detailCodec = codec.union<ErrorDetail>("type", {
   oppositeSign: [13, { key: copied, held: codec.int64 }],
   grant: [14, { key: copied, problem: codec.oneOf(grantProblems) }],
   usedGrant: [15, { id: copied, granted: codec.varint }],
+  collection: [16, { problem: codec.oneOf(collectionProblems) }],
   condition: [30, { key: copied }],
 });
 

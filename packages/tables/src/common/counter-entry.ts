@@ -1,12 +1,26 @@
 /** Encodes the content of one counter, for snapshots and checkpoints. */
-import type { ByteReader, ByteWriter, Int64 } from "@quipu/core";
+import { type ByteReader, type ByteWriter, codec, type Int64 } from "@quipu/core";
 import { positionCodec } from "./codec-fields.ts";
 import type { Position } from "./keys.ts";
 
 /**
- * The placeholder value of a hash. It is compared by identity, so no byte string of a client can be mistaken for it.
+ * The placeholder value of a collection. It is compared by identity, so no byte string of a client can be mistaken for it.
  */
-export const hashValue: Uint8Array = new Uint8Array(0);
+export const collectionValue: Uint8Array = new Uint8Array(0);
+
+/** The types of keys, as TYPE names them. A counter is a string. */
+export const keyTypes = ["string", "hash", "set", "zset"] as const;
+export type KeyType = (typeof keyTypes)[number];
+export type SetType = "set" | "zset";
+
+/** A hash, set or sorted set. Its type, and whether it is packed, stay the same until its key is removed. */
+export interface Collection {
+  readonly type: "hash" | SetType;
+  /** The whole content of a small set or sorted set. Empty if the content is in fields, which are separate entries. */
+  readonly packed: Uint8Array;
+}
+
+export const inFields: Uint8Array = new Uint8Array(0);
 
 /** One end of the bounds, and its field in a column of bounds. */
 export type BoundEnd = 0 | 1;
@@ -22,8 +36,11 @@ export interface StoredGrants {
 }
 
 export interface CounterContent {
-  /** The value, or `hashValue` for a hash, whose fields are separate counters. */
+  /** The value, or `collectionValue`. */
   readonly value: Int64 | Uint8Array;
+  readonly collection: Collection | null;
+  /** The place of a field in the order of insertion. 0 for other entries, and for fields that came to a large hash. */
+  readonly ordinal: number;
   readonly versionLsn: number;
   readonly versionIndex: number;
   /** The expiry time, or -1 if the key does not expire. */
@@ -47,22 +64,28 @@ const hasExpiry = 2;
 const keepsWindow = 4;
 const hasGrants = 8;
 const hasHeldMark = 16;
-const isHash = 32;
+/** The type follows, and then the packed content of a collection, or the ordinal of a field. */
+const hasType = 32;
+const typeCodec = codec.oneOf(keyTypes);
 /** The warning marks use the two bits above the other flags. */
 const warnedShift = 6;
 
 export function writeContent(writer: ByteWriter, content: CounterContent): void {
-  const { value, expiresAtMs, heldMark, grants } = content;
-  const bytes = typeof value === "object" && value !== hashValue;
+  const { value, collection, ordinal, expiresAtMs, heldMark, grants } = content;
+  const isTyped = collection !== null || ordinal > 0;
+  const bytes = typeof value === "object" && collection === null;
   writer.u8(
     (bytes ? isBytes : 0) |
-      (value === hashValue ? isHash : 0) |
+      (isTyped ? hasType : 0) |
       (expiresAtMs >= 0 ? hasExpiry : 0) |
       (content.keepsWindow ? keepsWindow : 0) |
       (heldMark === null ? 0 : hasHeldMark) |
       (grants === null ? 0 : hasGrants) |
       (content.warned << warnedShift),
   );
+  if (isTyped) typeCodec.write(writer, collection?.type ?? "string");
+  if (collection !== null) writer.bytesWithLength(collection.packed);
+  else if (isTyped) writer.varint(ordinal);
   if (bytes) writer.bytesWithLength(value);
   else if (typeof value !== "object") writer.int64(value);
   writer.varint(content.versionLsn);
@@ -77,8 +100,13 @@ export function writeContent(writer: ByteWriter, content: CounterContent): void 
 /** Byte strings are copied. Throws DecodeError. */
 export function readContent(reader: ByteReader): CounterContent {
   const flags = reader.u8();
+  const type = (flags & hasType) === 0 ? undefined : typeCodec.read(reader);
+  const collection = type === undefined || type === "string" ? null : { type, packed: reader.bytes().slice() };
+  const ordinal = type === "string" ? reader.varint() : 0;
   return {
-    value: readValue(reader, flags),
+    value: collection === null ? readValue(reader, flags) : collectionValue,
+    collection,
+    ordinal,
     versionLsn: reader.varint(),
     versionIndex: reader.varint(),
     expiresAtMs: (flags & hasExpiry) === 0 ? -1 : reader.varint(),
@@ -90,6 +118,5 @@ export function readContent(reader: ByteReader): CounterContent {
 }
 
 function readValue(reader: ByteReader, flags: number): Int64 | Uint8Array {
-  if ((flags & isHash) !== 0) return hashValue;
   return (flags & isBytes) === 0 ? reader.int64() : reader.bytes().slice();
 }

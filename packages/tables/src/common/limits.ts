@@ -28,6 +28,12 @@ export interface MachineLimits {
    * it.
    */
   readonly hashFieldsReadMax: number;
+  /** Members of one set or sorted set. One more gets VALUE_TOO_LARGE. */
+  readonly membersMax: number;
+  /** Longest member in bytes. A longer one gets VALUE_TOO_LARGE. */
+  readonly memberBytesMax: number;
+  /** The size above which a page of a set or sorted set is split. A set of up to twice this size is one value. */
+  readonly setPageBytes: number;
   /**
    * Steps of one request, with all its scripts and patterns: see budget.ts. A request that needs more gets
    * TOO_MANY_STEPS.
@@ -114,6 +120,9 @@ export const defaultLimits: MachineLimits = {
   outcomeBytesMax: 16 * 1024 * 1024, // An outcome is copied and hashed in one piece, and must fit into an item of a snapshot.
   readBytesMax: 16 * 1024 * 1024, // As outcomeBytesMax: an MGET may name one long value a million times.
   hashFieldsReadMax: 100_000, // About 100 ms, in which the event loop does nothing else.
+  membersMax: 10_000_000, // About a gigabyte, in one slot, which no split can divide.
+  memberBytesMax: 16 * 1024, // Members are ids and tokens. A page has at least two.
+  setPageBytes: 2_000, // A change copies a page on each level, and each page costs about 300 bytes besides its members.
   requestStepsMax: 1_000_000, // At most about 100 ms, in which the node does nothing else.
   idempotencyIdBytesMax: 255, // As long as the Idempotency-Key header that payment services accept.
   idempotencyRefusalRetentionMs: 60_000, // Copies of the request arrive earlier, and customers can soon buy what is in stock again.

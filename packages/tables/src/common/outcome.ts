@@ -43,6 +43,7 @@ export type ErrorDetail =
   | { readonly type: "lock"; readonly name: Uint8Array; readonly token: Int64 }
   /** The hash has more than `max` fields, the most that one command returns. */
   | { readonly type: "largeHash"; readonly key: Uint8Array; readonly max: number }
+  | { readonly type: "collection"; readonly problem: CollectionProblem }
   /** The holds of a transaction have more than `max` parts. */
   | { readonly type: "holdParts"; readonly max: number }
   /** The user has reached the limit of these resources (`resourceBits`). */
@@ -59,6 +60,10 @@ export type ErrorDetail =
 /** The reasons to refuse a grant, or the RENAME of a counter that has one. */
 export const grantProblems = ["ended", "tooLong", "rule", "tooMany", "tooMuch", "rename", "expires"] as const;
 export type GrantProblem = (typeof grantProblems)[number];
+
+/** The reasons to refuse a command on a hash, set or sorted set that have a text of their own. */
+export const collectionProblems = ["integer", "float", "score", "bounded", "full", "longMember", "rename"] as const;
+export type CollectionProblem = (typeof collectionProblems)[number];
 
 /** A self-contained outcome: its byte strings are never views of a buffer that changes. */
 export type OutcomeValue =

@@ -11,8 +11,9 @@ import { keySlot } from "@quipu/routing";
 import { isDatabase } from "../common/codec-fields.ts";
 import {
   type BoundEnd,
+  type Collection,
   type CounterContent,
-  hashValue,
+  collectionValue,
   maximumEnd,
   minimumEnd,
   readContent,
@@ -32,12 +33,13 @@ import { ContentHash, digestedBytesMin, digestOf, type HashSum } from "../common
 import type { Position } from "../common/keys.ts";
 import type { EntryCursor } from "../common/store-entry.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
-import { HashFields, type HashLink } from "../hashes/hash-fields.ts";
+import { Collections } from "../collections/collections.ts";
+import { HashFields, type HashLink } from "../collections/hash-fields.ts";
 import { keepImported } from "../merge/merge-table.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
 import { RuleTable } from "../rules/rule-table.ts";
 import { enterWindow, hasEnded } from "../rules/window-entry.ts";
-import { ByteTable, type EntryChunks, keyWordsOf, shapeField, tableKeyBytesMax } from "../storage/byte-table.ts";
+import { ByteTable, type EntryChunks, tableKeyBytesMax } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { IdMap } from "../storage/columns.ts";
 import { CopiedEntries, endDeparted, type LargeTable } from "../storage/copied-entries.ts";
@@ -56,7 +58,6 @@ import {
   inlineKeyWords,
   isOfHash,
   keepsWindow,
-  keyRuleFlags,
   kindAbsent,
   kindBig,
   kindBytes,
@@ -71,6 +72,7 @@ import { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { FlushedDatabases } from "../storage/flushed-databases.ts";
 import { SlotLists } from "../storage/slot-lists.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
+import { hashCounter } from "./counter-hash.ts";
 import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
 import { CounterGrants } from "./grants.ts";
 import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
@@ -114,6 +116,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly rules: RuleTable;
   readonly keyRules: KeyRules;
   readonly tracker: ChangeTracker;
+  readonly collections: Collections;
   readonly fields: HashFields;
   readonly grants: CounterGrants;
   /** Called before a live key gets a new value or version, or is removed alone. */
@@ -136,6 +139,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.removals = new Removals(writer, sum);
     this.expiry = new ExpiryHeap(this.#table);
     this.tracker = new ChangeTracker(this, sum);
+    this.collections = new Collections(this.#words);
     this.fields = new HashFields(this, this.#table);
     this.grants = new CounterGrants(this, this.#table);
   }
@@ -289,6 +293,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.tracker.beforeChange(id);
     const isDeparted = this.departed?.has(id) === true;
     this.setGrants(id, null);
+    this.setCollection(id, null);
     this.#clearValue(id);
     if ((this.#words.word(id, fieldFlags) & hasHeldMark) !== 0) this.#dropHolds(id);
     // The other entries of its hash are departed too, and are swept separately.
@@ -330,6 +335,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       if (link !== null) this.fields.attach(id, link);
     }
     this.writeAlone(id, content.value, content.versionLsn, content.versionIndex);
+    this.setCollection(id, content.collection);
+    this.fields.setOrdinal(id, content.ordinal);
     if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
     this.setKeepsWindow(id, content.keepsWindow);
     this.setWarned(id, content.warned);
@@ -369,14 +376,14 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       case kindBig:
         return this.#bigs.get(id) as bigint;
       default:
-        return this.#texts.get(id) ?? hashValue;
+        return this.#texts.get(id) ?? collectionValue;
     }
   }
 
-  /** The size of a byte string, or of the grants of an integer. */
+  /** The size of a byte string, of a packed collection, or of the grants of an integer. */
   textBytes(id: number): number {
     if (this.#hasGrants(id)) return this.grants.bytesOf(id);
-    return this.isInteger(id) ? 0 : (this.#texts.get(id) ?? hashValue).length;
+    return this.isInteger(id) ? 0 : (this.#texts.get(id)?.length ?? this.collections.bytesOf(id));
   }
 
   versionLsn(id: number): number {
@@ -443,7 +450,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       this.#bigs.set(id, value);
     } else {
       this.#setKind(id, kindBytes);
-      if (value === hashValue) return this.fields.open(id);
+      if (value === collectionValue) return;
       this.#texts.set(id, value);
       if (isRuleDatabase(this.database(id))) this.keyRules.noteBytes(value);
       // The request that brings a long value pays for its hash, so that a checkpoint does not find hundreds to compute.
@@ -496,6 +503,15 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     const flags = this.#words.word(id, fieldFlags);
     this.#words.setWord(id, fieldFlags, grants === null ? flags & ~hasGrants : flags | hasGrants);
     this.grants.set(id, grants);
+  }
+
+  /** Sets the type and the packed content of an entry whose value is `collectionValue`. */
+  setCollection(id: number, collection: Collection | null): void {
+    if (collection === null && !this.collections.has(id)) return;
+    this.tracker.beforeChange(id);
+    this.#addBytes(this.database(id), (collection?.packed.length ?? 0) - this.collections.bytesOf(id));
+    this.collections.set(id, collection);
+    if (collection?.packed.length === 0) this.fields.open(id);
   }
 
   /** Returns the marks of the warnings that were raised and are still active: see {@link CrossingWatch}. */
@@ -584,7 +600,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#words.setDouble(id, fieldValue, 0);
     if (kind === kindBig) this.#bigs.delete(id);
     if (kind !== kindBytes) return;
-    this.#addBytes(this.database(id), -this.textBytes(id));
+    this.#addBytes(this.database(id), -(this.#texts.get(id)?.length ?? 0));
     this.#texts.delete(id);
   }
 
@@ -621,6 +637,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   content(id: number): CounterContent {
     return {
       value: this.value(id),
+      collection: this.collections.get(id),
+      ordinal: this.fields.ordinalOf(id),
       versionLsn: this.versionLsn(id),
       versionIndex: this.versionIndex(id),
       expiresAtMs: this.expiresAt(id),
@@ -711,6 +729,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   #putLoaded(id: number, content: CounterContent): void {
     this.write(id, content.value, content.versionLsn, content.versionIndex);
+    this.setCollection(id, content.collection);
+    this.fields.setOrdinal(id, content.ordinal);
     if (content.expiresAtMs >= 0) this.setExpiry(id, content.expiresAtMs);
     if (content.keepsWindow) this.setKeepsWindow(id, true);
     if (content.heldMark !== null) this.setHeldMark(id, content.heldMark);
@@ -758,35 +778,4 @@ function endCounter(counters: CounterStore, id: number, context: EndContext): vo
 function checkStoredKey(database: number, slot: number, length: number): void {
   if (!isDatabase(database) && !isLeftoverDatabase(database)) throw new DecodeError(`no database ${database}`);
   if (slot > slotMask || length > tableKeyBytesMax) throw new DecodeError(`key of ${length} bytes in slot ${slot}`);
-}
-
-/** Computes the contribution of a counter, or a hash, to the state hash. */
-function hashCounter(store: CounterStore, table: ByteTable, id: number, hash: ContentHash): void {
-  const chunk = table.entries.chunk(id);
-  const offset = table.entries.offset(id);
-  const flags = (chunk[offset + fieldFlags] as number) & ~(hasReserved | keyRuleFlags);
-  const shape = chunk[offset + shapeField] as number;
-  const keyWords = keyWordsOf(shape);
-  const isInline = keyWords <= inlineKeyWords;
-  hash.start(prefix);
-  hash.word(shape);
-  hash.word(chunk[offset + fieldVersionIndex] as number);
-  hash.word(flags);
-  hash.words(chunk, offset + fieldValue, offset + table.inlineField + (isInline ? keyWords : 0));
-  const isPlain = (flags & (kindMask | hasExpiry | hasHeldMark | hasGrants)) === kindNumber;
-  if (!isPlain || !isInline) hashRest(store, table, id, hash);
-}
-
-/** Adds what is not in the entry itself to the hash. */
-function hashRest(store: CounterStore, table: ByteTable, id: number, hash: ContentHash): void {
-  table.hashOutlyingKey(id, hash);
-  const value = store.value(id);
-  if (typeof value === "bigint") hash.bigint(value);
-  else if (typeof value === "object") hash.constant(value);
-  hash.double(store.expiresAt(id));
-  store.grants.hash(id, hash);
-  const mark = store.heldMark(id);
-  if (mark === null) return;
-  hash.double(mark.lsn);
-  hash.double(mark.index);
 }

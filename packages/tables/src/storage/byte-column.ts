@@ -8,6 +8,7 @@ import { Int32Column } from "./columns.ts";
 import { KeyArena } from "./key-arena.ts";
 
 const words = new Int32Array(shortKeyBytesMax / 4);
+const wordBytes = new Uint8Array(words.buffer);
 
 export class ByteColumn {
   readonly #arena = new KeyArena();
@@ -28,10 +29,8 @@ export class ByteColumn {
       return;
     }
     const count = wordsOf(length);
-    words.fill(0, 0, count);
-    for (let at = 0; at < length; at++) {
-      words[at >>> 2] = (words[at >>> 2] as number) | ((bytes[at] as number) << ((at & 3) * 8));
-    }
+    if (count > 0) words[count - 1] = 0;
+    wordBytes.set(bytes);
     this.#references.ensure(id);
     this.#references.set(id, this.#arena.store(words, count));
   }

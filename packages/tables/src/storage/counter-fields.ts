@@ -5,7 +5,7 @@ import { type EntryChunks, ownerField } from "./byte-table.ts";
 
 // The fields of a counter in its table entry. Those for the content hash are next to each other, in two ranges.
 export const fieldVersionIndex: number = ownerField;
-/** key rule << 24 | warned << 22 | slot << 8 | flags. */
+/** has ordinal << 28 | type << 26 | key rule << 24 | warned << 22 | slot << 8 | flags. */
 export const fieldFlags: number = ownerField + 1;
 /** Slots have 14 bits. */
 export const slotMask = 0x3fff;
@@ -16,6 +16,11 @@ export const warnedMask: number = 3 << warnedShift;
 export const lacksKeyRule: number = 1 << 24;
 export const hasKeyRule: number = 1 << 25;
 export const keyRuleFlags: number = lacksKeyRule | hasKeyRule;
+/** The lowest bit of the index in `keyTypes`. */
+export const typeShift = 26;
+export const typeMask: number = 3 << typeShift;
+/** See {@link CounterContent}. */
+export const hasOrdinal: number = 1 << 28;
 /** The links to the next and previous key of the slot, for {@link SlotLists}. */
 export const fieldNextOfSlot: number = ownerField + 2;
 export const fieldPreviousOfSlot: number = ownerField + 3;

@@ -74,7 +74,7 @@ export class SlotLists {
 
   /**
    * `next` and `previous` are the fields of an entry that contain the ids of its neighbours, plus one. `slots` is the
-   * initial number of lists. More are added as needed, because each hash has a list too (hashes/hash-fields.ts).
+   * initial number of lists. More are added as needed, because each hash has a list too (collections/hash-fields.ts).
    */
   constructor(table: ByteTable, next: number, previous: number, slots: number = slotCount) {
     this.#table = table;

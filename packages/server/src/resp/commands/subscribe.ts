@@ -241,13 +241,23 @@ const ofValues: Readonly<Partial<Record<ChangedBy, string>>> = {
   rename: "rename_to",
 };
 
+const ofKeys = { expire: "expire", persist: "persist", rename: "rename_to" } as const;
+
 const ofHashes: Readonly<Partial<Record<ChangedBy, string>>> = {
   add: "hincrby",
   addDecimal: "hincrbyfloat",
   delete: "hdel",
-  expire: "expire",
-  persist: "persist",
-  rename: "rename_to",
+  ...ofKeys,
+};
+
+const ofSets: Readonly<Partial<Record<ChangedBy, string>>> = { ...ofKeys, removeMembers: "srem" };
+
+const ofSortedSets: Readonly<Partial<Record<ChangedBy, string>>> = {
+  ...ofKeys,
+  addToScore: "zincr",
+  removeMembers: "zrem",
+  removeRange: "zremrangebyscore",
+  removeRanks: "zremrangebyrank",
 };
 
 /** Returns the notification names of a change. Usually there is one; `SET … PX` has two. */
@@ -257,6 +267,8 @@ function notificationWords(event: ChangeEvent): readonly string[] {
 
 function wordOf({ value, changedBy = "unknown" }: ChangeEvent): string {
   if (value === null) return changedBy === "end" ? "expired" : changedBy === "rename" ? "rename_from" : "del";
+  if (value === "set") return ofSets[changedBy] ?? "sadd";
+  if (value === "zset") return ofSortedSets[changedBy] ?? "zadd";
   return value === "hash" ? (ofHashes[changedBy] ?? "hset") : (ofValues[changedBy] ?? "set");
 }
 

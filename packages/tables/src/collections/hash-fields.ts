@@ -1,6 +1,7 @@
 /**
  * Tracks the fields of each hash. Fields are counters (field-name.ts). The hash itself is an entry under its key, which
  * exists as long as it has fields. It has the expiry, and its version changes with each change of a field.
+ * A large set or sorted set is a hash for this module: its fields are its pages.
  *
  * A hash may have millions of fields, so deleting it does not touch them. Their list moves to a *leftover*, an entry
  * that is due at once, and each record removes some of its fields, just as it ends expired keys
@@ -8,7 +9,7 @@
  * key.
  */
 import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
-import { hashValue } from "../common/counter-entry.ts";
+import { type Collection, collectionValue, inFields, type KeyType } from "../common/counter-entry.ts";
 import {
   clientDatabaseOf,
   fieldOf,
@@ -22,11 +23,14 @@ import {
 import { keyText, type Position } from "../common/keys.ts";
 import type { ByteTable } from "../storage/byte-table.ts";
 import { Float64Column, Int32Column } from "../storage/columns.ts";
-import { fieldFlags, fieldNextOfSlot, fieldPreviousOfSlot, isOfHash } from "../storage/counter-fields.ts";
+import { fieldFlags, fieldNextOfSlot, fieldPreviousOfSlot, hasOrdinal, isOfHash } from "../storage/counter-fields.ts";
 import { positionEnd, SlotLists } from "../storage/slot-lists.ts";
 
 /** The methods of the counter table that this module uses. */
 interface Store {
+  readonly tracker: { beforeChange(id: number): void };
+  readonly collections: { typeOf(id: number): KeyType };
+  setCollection(id: number, collection: Collection): void;
   find(database: number, bytes: Uint8Array, start?: number, end?: number): number;
   ensure(database: number, key: Uint8Array): number;
   isPresent(id: number): boolean;
@@ -58,9 +62,12 @@ export interface HashLink {
   readonly birth: Position | null;
 }
 
+/** The size up to which a hash keeps its fields in the order of insertion: Redis' default for `hash-max-listpack-entries`. */
+export const orderedFieldsMax = 512;
+
+const newHash: Collection = { type: "hash", packed: inFields };
+
 export class HashFields {
-  /** Hashes that exist. */
-  size = 0;
   /** Deleted hashes that still have fields. */
   leftovers = 0;
   /** Called when a leftover is created. */
@@ -77,6 +84,10 @@ export class HashFields {
   readonly #owners: number[] = [];
   /** By list: the first version of the hash. Later fields of the same name are newer, earlier ones are older. */
   readonly #births = new Float64Column(2);
+  /** By id of a field that has one. */
+  readonly #ordinals = new Float64Column();
+  /** By list: one more than its highest ordinal, or 0 if that is not known. */
+  readonly #nextOrdinals = new Float64Column();
   /** Lists that were free when they were added here. A rollback may have given them back to their owners since. */
   readonly #free: number[] = [];
   /** By list: true if it is in `#free`. */
@@ -98,7 +109,8 @@ export class HashFields {
 
   // Reading
 
-  isHash(id: number): boolean {
+  /** True if the entry is a hash, or a set or sorted set that is not packed. */
+  hasFields(id: number): boolean {
     const list = this.#listOf.get(id) - 1;
     return list >= 0 && this.#owners[list] === id && !isLeftoverDatabase(this.#store.database(id));
   }
@@ -137,14 +149,36 @@ export class HashFields {
   birth(id: number): Position | null {
     // Check the database first: it is in the entry, so checkpoints read no other memory for the many fields.
     if (this.#store.database(id) >= firstFieldDatabase) return null;
-    return this.isHash(id) ? this.#birthOf(this.listOf(id)) : null;
+    return this.hasFields(id) ? this.#birthOf(this.listOf(id)) : null;
   }
 
   #birthOf(list: number): Position {
     return { lsn: this.#births.get(list) as Lsn, index: this.#births.get(list, 1) };
   }
 
+  /** See {@link CounterContent}. */
+  ordinalOf(id: number): number {
+    return (this.#table.entries.word(id, fieldFlags) & hasOrdinal) === 0 ? 0 : this.#ordinals.get(id);
+  }
+
   // Changes, which come from the store
+
+  setOrdinal(id: number, ordinal: number): void {
+    if (ordinal === this.ordinalOf(id)) return;
+    this.#store.tracker.beforeChange(id);
+    const { entries } = this.#table;
+    entries.setWord(id, fieldFlags, (entries.word(id, fieldFlags) & ~hasOrdinal) | (ordinal > 0 ? hasOrdinal : 0));
+    this.#ordinals.ensure(id);
+    this.#ordinals.set(id, ordinal);
+    if (this.listOf(id) >= 0) this.#nextOrdinals.set(this.listOf(id), 0);
+  }
+
+  #putLast(id: number, list: number): void {
+    let next = this.#nextOrdinals.get(list);
+    if (next === 0) for (const field of this.lists.idsOf(list)) next = Math.max(next, this.ordinalOf(field) + 1);
+    this.setOrdinal(id, next);
+    this.#nextOrdinals.set(list, next + 1);
+  }
 
   /** Sets the birth of a hash or leftover. Does nothing for a field, whose `birth` is null. */
   setBirth(id: number, birth: Position | null): void {
@@ -186,7 +220,8 @@ export class HashFields {
     this.#owners[list] = id;
     this.#assign(id, list);
     if (isLeftoverDatabase(this.#store.database(id))) this.leftovers++;
-    else this.size++;
+    this.#nextOrdinals.ensure(list);
+    this.#nextOrdinals.set(list, 0);
     if (this.#ending.list === list) this.#ending.list = -1;
   }
 
@@ -210,10 +245,13 @@ export class HashFields {
     let hash = store.find(database, key, start, end);
     if (hash < 0) {
       hash = store.ensure(database, key.slice(start, end));
-      store.setValue(hash, hashValue);
+      store.setValue(hash, collectionValue);
+      store.setCollection(hash, newHash);
       store.setVersion(hash, 0, 0);
     }
     this.#link(id, this.listOf(hash));
+    if (this.count(hash) <= orderedFieldsMax && store.collections.typeOf(hash) === "hash")
+      this.#putLast(id, this.listOf(hash));
   }
 
   #link(id: number, list: number): void {
@@ -239,9 +277,9 @@ export class HashFields {
    * otherwise -1.
    */
   beforeRemoval(id: number): number {
-    if (this.isHash(id)) this.#leaveFields(id);
+    if (this.hasFields(id)) this.#leaveFields(id);
     const owner = this.ownerOf(id);
-    return owner >= 0 && this.isHash(owner) ? owner : -1;
+    return owner >= 0 && this.hasFields(owner) ? owner : -1;
   }
 
   /**
@@ -267,7 +305,6 @@ export class HashFields {
     const { database, key } = leftoverName({ database: store.database(id), key: store.key(id) }, this.#birthOf(list));
     const leftover = store.ensure(database, key);
     this.#listOf.set(id, 0);
-    this.size--;
     this.#own(leftover, list);
     store.setVersion(leftover, 0, 0);
     store.setExpiry(leftover, 0);
@@ -290,10 +327,10 @@ export class HashFields {
     this.#listOf.set(id, 0);
     if (this.#owners[list] !== id) {
       this.lists.remove(list, id);
+      if (this.ordinalOf(id) + 1 === this.#nextOrdinals.get(list)) this.#nextOrdinals.set(list, 0);
       if (this.#ending.list === list && this.#ending.removing !== id) this.#ending.list = -1;
     } else {
       if (isLeftoverDatabase(this.#store.database(id))) this.leftovers--;
-      else this.size--;
       this.#owners[list] = -1;
     }
     this.#releaseIfFree(list);
@@ -325,7 +362,7 @@ export class HashFields {
     const emptied = this.#emptied;
     this.#emptied = [];
     for (const id of emptied) {
-      if (this.#store.isPresent(id) && this.isHash(id) && this.count(id) === 0) this.#store.remove(id, lsn, index);
+      if (this.#store.isPresent(id) && this.hasFields(id) && this.count(id) === 0) this.#store.remove(id, lsn, index);
     }
   }
 
@@ -389,7 +426,7 @@ export class HashFields {
     const version = { lsn: store.versionLsn(id) as Lsn, index: store.versionIndex(id) };
     const hash = store.find(database, key);
     const candidates = [...(leftovers.size === 0 ? [] : (leftovers.get(keyText(database, key)) ?? []))];
-    if (hash >= 0 && this.isHash(hash)) candidates.push(hash);
+    if (hash >= 0 && this.hasFields(hash)) candidates.push(hash);
     let best: number | undefined;
     for (const candidate of candidates) {
       const birth = this.#birthOf(this.listOf(candidate));

@@ -1,0 +1,206 @@
+/** RENAME, and its two halves for keys on different shards. */
+import { codec, type Int64 } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { keyFields } from "@quipu/tables/common/codec-fields";
+import type { KeyName } from "@quipu/tables/common/keys";
+import {
+  array,
+  bytes,
+  failure,
+  integer,
+  isZero,
+  nil,
+  ok,
+  one,
+  type OutcomeValue,
+  valueOutcome,
+  zero,
+} from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import { expiresAt } from "@quipu/tables/rules/window-entry";
+import type { State } from "@quipu/tables/state";
+import { refusalOfEntry } from "../access/bounds.ts";
+import { refusalOfRemoval, refusalOfValue } from "../access/hold-refusal.ts";
+import {
+  copyCollection,
+  encodeMoved,
+  movedBytesOf,
+  movedCodec,
+  type MovedCollection,
+  putMoved,
+  refusalOfMoved,
+  tooLargeToMove,
+  valueCodec,
+} from "../access/moved-collection.ts";
+import { findForRead } from "../access/overdue.ts";
+import { storedForm } from "../access/steps.ts";
+import { expiryOfNew } from "../access/windows.ts";
+import { exemptionsOfRename } from "../users/shares.ts";
+import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+
+/** What RENAME moves. */
+interface Moved {
+  /** Not used for a collection. */
+  readonly value: Int64 | Uint8Array;
+  /** The absolute expiry time, or -1 if the entry does not expire. */
+  readonly expiresAtMs: number;
+  readonly collection?: MovedCollection | undefined;
+}
+
+/** Returns undefined if the key is too large. Throws OutOfSteps. */
+function readMoved(state: State, name: KeyName, id: number): Moved | undefined {
+  const expiresAtMs = expiresAt(state, id);
+  if (!state.counters.collections.has(id)) return { value: state.counters.value(id), expiresAtMs };
+  const collection = copyCollection(state, name, id);
+  return collection && { value: 0, expiresAtMs, collection };
+}
+
+/** Returns the error if the entry breaks a rule or a limit under its new key. `hasRoom` is asked for a plain value. */
+function refusalOfTarget(
+  state: State,
+  target: KeyName,
+  { value, collection }: Moved,
+  hasRoom: () => boolean,
+): OutcomeValue | undefined {
+  return state.exempt(exemptionsOfRename(state, target.key), () => {
+    if (collection !== undefined) return refusalOfMoved(state, target, collection);
+    const refusal = refusalOfEntry(state.counters, target, value) ?? (hasRoom() ? null : "OVERLOADED");
+    return refusal === null ? undefined : refusalOfValue(state, target, value, refusal);
+  });
+}
+
+/** Replaces the target. If its rule has windows, it expires with the current one. */
+function writeMoved(state: State, target: KeyName, { value, expiresAtMs, collection }: Moved): void {
+  const { counters, lsn, index } = state;
+  const replaced = counters.find(target.database, target.key);
+  if (replaced >= 0 && (collection !== undefined || counters.collections.has(replaced)))
+    counters.remove(replaced, lsn, index);
+  // Ended holds on the replaced counter must not affect the new one.
+  else if (replaced >= 0) counters.setHeldMark(replaced, null);
+  const id =
+    collection === undefined ? counters.ensure(target.database, target.key) : putMoved(state, target, collection);
+  if (collection === undefined) counters.write(id, value, lsn, index);
+  counters.setExpiry(id, expiryOfNew(state, id, expiresAtMs));
+}
+
+/** Only a collection costs steps. Not Infinity, so that a counter is still renamed in a request that has none left. */
+const stepsMax = 1_000_000;
+
+export interface Rename extends KeyName {
+  readonly type: "rename";
+  readonly target: Uint8Array;
+  readonly ifAbsent: boolean;
+}
+
+/**
+ * RENAME: ok | error NOT_FOUND, HELD. RENAMENX (ifAbsent): integer 1, or 0 if `target` exists. Moves value and
+ * expiry; rules stay with their keys. The value must satisfy the rule of the target.
+ */
+export const rename: WriteKind<Rename> = {
+  opcode: 28,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  stepsMax,
+  keys({ key, target }, take) {
+    take(key);
+    take(target);
+  },
+  encoding: { ...keyFields, target: codec.bytes, ifAbsent: codec.flag },
+  apply(state, { database, key, target, ifAbsent }) {
+    const { counters } = state;
+    const tooLarge = state.refusalOfLength(target);
+    if (tooLarge !== null) return failure(tooLarge);
+    const source = counters.find(database, key);
+    const replaced = counters.find(database, target);
+    // The ids of grants belong to the key, so a payment could be granted again under a new one.
+    const granted = [source, replaced].find((id) => id >= 0 && counters.grants.has(id));
+    if (granted !== undefined)
+      return failure("WRONG_TYPE", { type: "grant", key: counters.key(granted), problem: "rename" });
+    if (source < 0) return failure("NOT_FOUND");
+    if (compareBytes(key, target) === 0) return ifAbsent ? zero : ok;
+    const moved = readMoved(state, { database, key }, source);
+    if (moved === undefined) return tooLargeToMove;
+    if (counters.fields.hasFields(source) && keySlot(key) !== keySlot(target))
+      state.copiedBytes += movedBytesOf(moved.collection as MovedCollection, 0);
+    if (ifAbsent && replaced >= 0) return zero;
+    const freedBytes = key.length + (replaced < 0 ? 0 : target.length + counters.textBytes(replaced));
+    const refusal =
+      refusalOfRemoval(counters, source) ??
+      refusalOfRemoval(counters, counters.lookup(database, target, 0, target.length)) ??
+      refusalOfTarget(state, { database, key: target }, moved, () => state.hasRoomFor(target.length - freedBytes));
+    if (refusal !== undefined) return refusal;
+    counters.remove(source, state.lsn, state.index);
+    writeMoved(state, { database, key: target }, moved);
+    return ifAbsent ? one : ok;
+  },
+  isRefusal: ({ ifAbsent }, outcome) => ifAbsent && isZero(outcome),
+};
+
+export interface Dump extends KeyName {
+  readonly type: "dump";
+}
+
+/** The first half of a RENAME over shards: nil, or array [value, expiry time, encoded collection | nil]. */
+export const dump: ReadKind<Dump> = {
+  opcode: 79,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  stepsMax,
+  returnsValues: () => true,
+  keys: oneKey,
+  encoding: keyFields,
+  evaluate(state, name) {
+    const id = findForRead(state, name.database, name.key);
+    if (id < 0) return nil;
+    const moved = readMoved(state, name, id);
+    if (moved === undefined) return tooLargeToMove;
+    const { value, expiresAtMs, collection } = moved;
+    return array([valueOutcome(value), integer(expiresAtMs), collection ? bytes(encodeMoved(collection)) : nil]);
+  },
+};
+
+export interface PutEntry extends KeyName, Moved {
+  readonly type: "putEntry";
+}
+
+/**
+ * Writes a whole entry, as `dump` has returned it for another key: the second half of a RENAME over shards.
+ * Replaces the expiry too. If the expiry has passed, deletes the key. ok.
+ */
+export const putEntry: WriteKind<PutEntry> = {
+  opcode: 29,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  stepsMax,
+  keys: oneKey,
+  encoding: { ...keyFields, value: valueCodec, expiresAtMs: codec.safeInteger, collection: codec.optional(movedCodec) },
+  apply(state, operation) {
+    const { counters } = state;
+    const { database, key, expiresAtMs, collection } = operation;
+    const text = typeof operation.value === "object" ? operation.value : undefined;
+    const tooLarge = state.refusalOfLength(key, text);
+    if (tooLarge !== null) return failure(tooLarge);
+    const value = text === undefined ? operation.value : storedForm(text);
+    const present = counters.find(database, key);
+    const held = refusalOfRemoval(counters, counters.lookup(database, key, 0, key.length));
+    if (held !== undefined) return held;
+    const isInWindows = counters.rules.find(database, key).window !== null;
+    if (expiresAtMs >= 0 && expiresAtMs <= state.commandTimeMs && !isInWindows) {
+      if (present >= 0) counters.remove(present, state.lsn, state.index);
+      return ok;
+    }
+    const moved = { value, expiresAtMs: Math.max(-1, expiresAtMs), collection };
+    const hasRoom = (): boolean => state.refusalOfStoring(present, database, key.length, value) === null;
+    const refusal = refusalOfTarget(state, operation, moved, hasRoom);
+    if (refusal !== undefined) return refusal;
+    writeMoved(state, operation, moved);
+    return ok;
+  },
+};
+
+export type RenameKind = typeof rename | typeof dump | typeof putEntry;
+
+export const renameKinds: Kinds<RenameKind> = { rename, dump, putEntry };
