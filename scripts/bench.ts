@@ -20,7 +20,7 @@ import { benchmarkBounds, benchmarkOnce } from "./bench/groups/guarantees.ts";
 import { benchmarkHistory } from "./bench/groups/history.ts";
 import { benchmarkHolds } from "./bench/groups/holds.ts";
 import { benchmarkImport } from "./bench/groups/import.ts";
-import { benchmarkScripts } from "./bench/groups/lua-scripts.ts";
+import { benchmarkScripts, benchmarkSortedSets } from "./bench/groups/lua-scripts.ts";
 import { benchmarkLocks } from "./bench/groups/locks.ts";
 import { benchmarkCores } from "./bench/groups/raft.ts";
 import { benchmarkLargeState, benchmarkManyRetries } from "./bench/groups/large-state.ts";
@@ -52,7 +52,8 @@ const groups = {
   get: [besideRedis(benchmarkReads), "GET on a single server, beside Redis"],
   bounded: [besideRedis(benchmarkBounds), "the cost of bounds"],
   once: [besideRedis(benchmarkOnce), "the cost of idempotency keys"],
-  scripts: [besideRedis(benchmarkScripts), "a rate limiter in Lua, beside Redis"],
+  scripts: [besideRedis(benchmarkScripts), "rate limiters in Lua, beside Redis"],
+  "sorted-sets": [besideRedis(benchmarkSortedSets), "memory of small sorted sets, beside Redis"],
   clients: [besideRedis(benchmarkClients), "ioredis and the SDK (a target was missed when last measured)"],
   latency: [besideRedis(benchmarkLatency), "one caller of a single server"],
   cpu: [besideRedis(benchmarkCpu), "processor time of a single server for each increment"],
@@ -117,7 +118,7 @@ type GroupName = keyof typeof groups;
 
 /** The sections of docs/benchmarks.md. The other groups together take hours. */
 const sections: Readonly<Record<string, readonly GroupName[]>> = {
-  "Single server": ["incr", "get", "bounded", "once", "scripts"],
+  "Single server": ["incr", "get", "bounded", "once", "scripts", "sorted-sets"],
   Cluster: ["cluster", "cluster-sdk"],
   PostgreSQL: ["cluster-postgres"],
   Failover: ["cluster-failover"],
