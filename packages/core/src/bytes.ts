@@ -357,6 +357,11 @@ export class ByteReader {
 
 /** Returns a string with one character for each byte. */
 export function stringOfBytes(bytes: Uint8Array): string {
+  if (bytes.length < codesByLength.length) {
+    const codes = codesByLength[bytes.length] as number[];
+    for (let at = 0; at < codes.length; at++) codes[at] = bytes[at] as number;
+    return String.fromCharCode.apply(null, codes);
+  }
   // String.fromCharCode takes only some ten thousand arguments.
   const chunk = 4_096;
   if (bytes.length <= chunk) return String.fromCharCode.apply(null, bytes as unknown as number[]);
@@ -364,3 +369,6 @@ export function stringOfBytes(bytes: Uint8Array): string {
   for (let at = 0; at < bytes.length; at += chunk) text += stringOfBytes(bytes.subarray(at, at + chunk));
   return text;
 }
+
+/** An array for each length of a short text. V8 takes arguments from an array much faster than from bytes. */
+const codesByLength: readonly number[][] = Array.from({ length: 64 }, (_, length) => Array.from({ length }, () => 0));

@@ -18,6 +18,13 @@ const argumentsDepth = 3;
 
 type Variant<Type extends Expression["type"]> = Extract<Expression, { readonly type: Type }>;
 
+/** Returns an array for values of any type. V8 would make `[]` one for integers, and convert it for the first double. */
+function emptyList(): Value[] {
+  const list: Value[] = [undefined, undefined, undefined, undefined];
+  while (list.length > 0) list.pop();
+  return list;
+}
+
 export abstract class ExpressionCompiler {
   protected readonly runtime: Runtime;
   /** The global variables. Scripts cannot change them, but KEYS and ARGV are replaced for each run. */
@@ -175,8 +182,16 @@ export abstract class ExpressionCompiler {
     if (rest === undefined && first !== undefined && third === undefined) {
       return second === undefined ? (frame) => [first(frame)] : (frame) => [first(frame), second(frame)];
     }
+    if (
+      rest === undefined &&
+      first !== undefined &&
+      second !== undefined &&
+      third !== undefined &&
+      singles.length === 3
+    )
+      return (frame) => [first(frame), second(frame), third(frame)];
     return (frame) => {
-      const values: Value[] = [];
+      const values = emptyList();
       for (const single of singles) values.push(single(frame));
       if (rest === undefined) return values;
       for (const value of rest(frame)) values.push(value);
@@ -271,7 +286,7 @@ export abstract class ExpressionCompiler {
     const items = fields.map(({ key, value }) => ({ key: key && this.one(key), value: this.one(value) }));
     const rest = last === undefined ? undefined : this.many(last);
     return (frame) => {
-      const list: Value[] = [];
+      const list = emptyList();
       let named: LuaTable | undefined;
       for (const { key, value } of items) {
         if (key === undefined) list.push(value(frame));

@@ -9,17 +9,21 @@ import type { Value } from "./table.ts";
 
 /** The generator of POSIX' lrand48, with numbers of 31 bits. */
 export class RandomNumbers {
-  #state = 0n;
+  #seed = 0;
+  /** Undefined until the first number, because most scripts ask for none. */
+  #state: bigint | undefined;
 
   constructor() {
     this.seed(0);
   }
 
   seed(value: number): void {
-    this.#state = (BigInt.asUintN(32, BigInt(Math.trunc(value))) << 16n) | 0x330en;
+    this.#seed = value >>> 0;
+    this.#state = undefined;
   }
 
   next(): number {
+    this.#state ??= (BigInt(this.#seed) << 16n) | 0x330en;
     this.#state = BigInt.asUintN(48, this.#state * 0x5deece66dn + 0xbn);
     return Number(this.#state >> 17n);
   }

@@ -2,7 +2,7 @@
 export { type LibraryFunction, libraryOf } from "./arguments.ts";
 export { Interpreter } from "./interpreter.ts";
 export { type LuaLimits, luaLimits } from "./limits.ts";
-export { formatGeneral, numberOfText } from "./number.ts";
+export { formatGeneral, numberOfText, textOfInteger } from "./number.ts";
 export { errorSteps, fractionSteps, Runtime } from "./runtime.ts";
 export { type LuaFunction, LuaTable, type Value } from "./table.ts";
 export { bytesOfString, LuaError, LuaLimitError, textOfC } from "./value.ts";

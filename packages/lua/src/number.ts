@@ -11,8 +11,17 @@ const digitsLengthMax = 10_000;
 const otherPattern =
   /^[ \f\n\r\t\v]*([-+]?)(?:0x(?=\.?[\da-f])([\da-f]*)(?:\.([\da-f]*))?(?:p([-+]?\d+))?|(inf|infinity|nan))[ \f\n\r\t\v]*$/i;
 
+/** An integer with this many digits is exact in a double. */
+const exactDigitsMax = 15;
+
 /** Parses a number. Returns undefined if the text is not one. */
 export function numberOfText(text: string): number | undefined {
+  let integer = text.length > 0 && text.length <= exactDigitsMax ? 0 : NaN;
+  for (let at = 0; at < text.length && integer >= 0; at++) {
+    const digit = text.charCodeAt(at) - 48;
+    integer = digit >= 0 && digit <= 9 ? integer * 10 + digit : NaN;
+  }
+  if (integer >= 0) return integer;
   if (text.length > digitsLengthMax) return undefined;
   const decimal = decimalPattern.exec(text);
   if (decimal !== null) return Number(decimal[1]);
@@ -37,9 +46,19 @@ export function isShortInteger(value: number): boolean {
   return Number.isInteger(value) && value < 1e14 && value > -1e14;
 }
 
+const triples: readonly string[] = Array.from({ length: 1_000 }, (_, value) => `${value}`.padStart(3, "0"));
+
+/** Formats a safe integer. `String` treats a time in milliseconds like a fraction, and takes several times as long. */
+export function textOfInteger(value: number): string {
+  if (value < 0) return `-${textOfInteger(-value)}`;
+  if (value < 1_000) return `${value | 0}`;
+  const thousands = Math.floor(value / 1_000);
+  return textOfInteger(thousands) + (triples[(value - thousands * 1_000) | 0] as string);
+}
+
 /** Formats a number as Lua does, with `%.14g`. */
 export function textOfNumber(value: number): string {
-  if (isShortInteger(value)) return Object.is(value, -0) ? "-0" : String(value);
+  if (isShortInteger(value)) return Object.is(value, -0) ? "-0" : textOfInteger(value);
   return formatGeneral(value, 14, false);
 }
 

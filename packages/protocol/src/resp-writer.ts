@@ -69,7 +69,9 @@ export class RespWriter {
       return buffer.subarray(0, length);
     }
     const bytes = this.#allocate(length);
-    bytes.set(buffer.subarray(0, length));
+    // For a short reply, the view would cost more than the copy.
+    if (length > 64) bytes.set(buffer.subarray(0, length));
+    else for (let at = 0; at < length; at++) bytes[at] = buffer[at] as number;
     return bytes;
   }
 

@@ -72,6 +72,26 @@ type AnyKind = WriteKind<Operation> | ReadKind<Operation>;
 // operations of the type by which it was found, or that it has decoded.
 const kinds = table as unknown as Readonly<Record<Operation["type"], AnyKind>>;
 
+/** The kinds with all properties that any of them has, in one order. V8 reads objects of a single shape much faster. */
+const blank = Object.fromEntries(
+  Object.values(kinds).flatMap((kind) => Object.keys(kind).map((name) => [name, undefined])),
+);
+const kindsByType = new Map(
+  Object.entries(kinds).map(([type, kind]) => [
+    type,
+    Object.fromEntries(Object.entries({ ...blank, ...kind })) as unknown as AnyKind,
+  ]),
+);
+
+/** The type that was asked for last. Each operation is asked about several times in a row. */
+let lastType = "add";
+let lastKind = kindsByType.get(lastType) as AnyKind;
+
+function kindOf({ type }: Operation): AnyKind {
+  if (type !== lastType) lastKind = kindsByType.get((lastType = type)) as AnyKind;
+  return lastKind;
+}
+
 /** The opcode of an operation, and then its fields. */
 export const operationCodec: codec.Union<Operation> = codec.union<Operation>(
   "type",
@@ -84,7 +104,7 @@ export const operationCodec: codec.Union<Operation> = codec.union<Operation>(
 export const operationOpcodes: readonly number[] = Object.values(kinds).map(({ opcode }) => opcode);
 
 export function isRead(operation: Operation): operation is ReadOperation {
-  return kinds[operation.type].mode === "read";
+  return kindOf(operation).mode === "read";
 }
 
 /** An operation on a whole database, without keys. */
@@ -99,7 +119,7 @@ export function isOnDatabase(command: { readonly type: string }): command is Dat
 
 /** Returns the mode in which the operation uses its keys. */
 export function modeOf(operation: Operation): AnyKind["mode"] {
-  return kinds[operation.type].mode;
+  return kindOf(operation).mode;
 }
 
 /**
@@ -107,23 +127,23 @@ export function modeOf(operation: Operation): AnyKind["mode"] {
  * transactions.
  */
 export function canBeUndone(operation: Operation): boolean {
-  const kind = kinds[operation.type];
+  const kind = kindOf(operation);
   return kind.keys !== null && (kind.mode === "read" || kind.isFinal !== true);
 }
 
 /** Returns the most steps that the operation can spend. Infinity means all the steps of a request. */
 export function stepsMaxOf(operation: Operation): number {
-  return kinds[operation.type].stepsMax ?? 0;
+  return kindOf(operation).stepsMax ?? 0;
 }
 
 /** True if the outcome may contain the values of the operation's keys. */
 export function returnsValues(operation: Operation): boolean {
-  return kinds[operation.type].returnsValues?.(operation) === true;
+  return kindOf(operation).returnsValues?.(operation) === true;
 }
 
 /** The feature level that a reader of the operation needs. */
 export function levelOf(operation: Operation): number {
-  return kinds[operation.type].level;
+  return kindOf(operation).level;
 }
 
 /**
@@ -134,7 +154,7 @@ export function eachKey(
   operation: Operation,
   take: (database: Database, key: Uint8Array, mode?: IntentMode) => void,
 ): boolean {
-  const { keys: each, mode: usual } = kinds[operation.type];
+  const { keys: each, mode: usual } = kindOf(operation);
   const { database } = operation;
   if (each === null || database === null) return false;
   let hash: KeyName | undefined;
@@ -157,7 +177,7 @@ export function eachImpliedKey(
   operation: Operation,
   take: (database: Database, key: Uint8Array) => void,
 ): void {
-  const kind = kinds[operation.type];
+  const kind = kindOf(operation);
   const { database } = operation;
   if (kind.mode === "read" || database === null) return;
   kind.impliedKeys?.(state, operation, (key) => take(database, key));
@@ -165,7 +185,7 @@ export function eachImpliedKey(
 
 /** The first byte of the operation in a record. */
 export function opcodeOf(operation: Operation): number {
-  return kinds[operation.type].opcode;
+  return kindOf(operation).opcode;
 }
 
 export function writeOperation(writer: ByteWriter, operation: Operation): void {
@@ -215,7 +235,7 @@ function refusalOfSteps(error: unknown): OutcomeValue {
 function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (state.hasOverdue) removeOverdueOf(state, operation);
   state.index++;
-  const kind = kinds[operation.type];
+  const kind = kindOf(operation);
   // Refuse without throwing OutOfSteps: exceptions are slow, and thousands of such operations may follow.
   if (kind.stepsMax === Infinity && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
@@ -301,7 +321,7 @@ export function evaluateRead(
   bytesMax: number,
   nowMs: number = state.logTimeMs,
 ): OutcomeValue {
-  const kind = kinds[operation.type] as ReadKind<Operation>;
+  const kind = kindOf(operation) as ReadKind<Operation>;
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
   try {
     if (state.hasOverdue) spendOnDueGrants(state, operation);
@@ -316,7 +336,7 @@ export function lookupsOf(
   operation: ReadOperation,
   outcome: OutcomeValue,
 ): { readonly hits: number; readonly keys: number } {
-  const kind = kinds[operation.type] as ReadKind<Operation>;
+  const kind = kindOf(operation) as ReadKind<Operation>;
   if (kind.hits === undefined || outcome.type === "error") return { hits: 0, keys: 0 };
   let count = 0;
   kind.keys?.(operation, () => void count++);
@@ -325,6 +345,6 @@ export function lookupsOf(
 
 /** True if a condition was not met, so that nothing was done. The outcome must not be an error. */
 export function isRefusedOperation(operation: Operation, outcome: OutcomeValue): boolean {
-  const kind = kinds[operation.type];
+  const kind = kindOf(operation);
   return kind.mode !== "read" && kind.isRefusal?.(operation, outcome) === true;
 }

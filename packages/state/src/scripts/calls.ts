@@ -2,15 +2,15 @@
  * Runs the commands that a script calls. They are parsed and answered by the same rows as those of clients (`redis/`).
  * So a change of such a row changes what a logged script computes, and needs a feature level after the first release.
  */
-import { type Int64, type Random, stringOfBytes } from "@quipu/core";
-import { bytesOfString, LuaTable, type Runtime, type Value } from "@quipu/lua";
+import { type Int64, SeededRandom, stringOfBytes } from "@quipu/core";
+import { LuaTable, type Runtime, type Value } from "@quipu/lua";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { scriptErrorText } from "../common/fields-text.ts";
 import type { Operation } from "../operations/operations.ts";
 import { Refusal } from "../redis/arguments.ts";
 import { keyRepetitions } from "../redis/hashes.ts";
 import { memorySubcommands, objectSubcommands } from "../redis/objects.ts";
-import { type ReplyWriter, writeReply } from "../redis/reply-format.ts";
+import { formatInteger, type ReplyWriter, writeReply } from "../redis/reply-format.ts";
 import { hasArity, keyIndexes, type OperationCommand } from "../redis/rows.ts";
 import { operationCommands } from "../redis/table.ts";
 
@@ -32,14 +32,31 @@ const refused: ReadonlySet<string> = new Set(
 /** An error quotes this many bytes of an unknown name, as for clients. */
 const quotedBytesMax = 128;
 
+/** Never used, because the commands name their keys. */
+const random = new SeededRandom(0);
+
+/** No plan reads the name of its command. */
+const noName = new Uint8Array(0);
+
+const lowerCaseNames: ReadonlyMap<string, string> = new Map(
+  [...callable.keys(), "time"].flatMap((name) =>
+    [name, name.toUpperCase()].map((spelling) => [spelling, name] as const),
+  ),
+);
+
+/** For the usual spellings it makes no new string, which each map would have to hash. */
+export function lowerCaseName(word: string): string {
+  return lowerCaseNames.get(word) ?? word.toLowerCase();
+}
+
 export interface CallContext {
   /** Throws a Refusal. */
   apply(operation: Operation): OutcomeValue;
   database(): number;
   /** The time of the script, in µs since 1970. */
   timeUs(): number;
-  /** Random numbers that are the same on every replica. */
-  random(): Random;
+  /** Returns the bytes of a word. Do not change them. */
+  bytesOf(word: string): Uint8Array;
 }
 
 export function wrongCount(): Refusal {
@@ -68,16 +85,14 @@ export function runCall(name: string, words: readonly string[], context: CallCon
     );
   }
   if (!hasArity(command, words.length)) throw wrongCount();
-  const args = words.map(bytesOfString);
+  const args = words.map((word, at) => (at === 0 ? noName : context.bytesOf(word)));
   // A command on a hash copies its key once for each field.
   const keyBytes = keyIndexes(command, args).reduce((sum, index) => sum + (words[index]?.length ?? 0), 0);
   runtime.walkString(keyBytes * (1 + keyRepetitions(name, args)));
-  const { operation, format, show } = command.action.plan(args, {
-    database: context.database(),
-    random: context.random(),
-  });
+  const { operation, format, show } = command.action.plan(args, { database: context.database(), random });
   const outcome = context.apply(operation);
   if (outcome.type === "error") throw new Refusal(scriptErrorText(outcome));
+  if (outcome.type === "integer" && format === formatInteger) return Number(outcome.value);
   const reply = new LuaReply();
   if (show === undefined) writeReply(reply, outcome, format);
   else show(reply, outcome);

@@ -11,11 +11,12 @@ import {
   LuaTable,
   type Runtime,
   textOfC,
+  textOfInteger,
   type Value,
 } from "@quipu/lua";
 import { hashText } from "@quipu/tables/scripts/script-store";
 import { Refusal, wrongArity } from "../redis/arguments.ts";
-import { type CallContext, field, runCall, wrongCount } from "./calls.ts";
+import { type CallContext, field, lowerCaseName, runCall, wrongCount } from "./calls.ts";
 import { sha1 } from "./sha1.ts";
 
 type Values = readonly Value[];
@@ -28,7 +29,7 @@ function wordOf(value: Value, runtime: Runtime): string {
   runtime.spend(wordSteps + (typeof value === "string" ? value.length >> 3 : 0));
   if (typeof value === "string") return value;
   if (typeof value !== "number") throw new Refusal("ERR Lua redis lib command arguments must be strings or integers");
-  if (Number.isSafeInteger(value) && !Object.is(value, -0)) return String(value);
+  if (Number.isSafeInteger(value) && !Object.is(value, -0)) return textOfInteger(value);
   runtime.spend(fractionSteps);
   return formatGeneral(value, 17, false);
 }
@@ -36,7 +37,7 @@ function wordOf(value: Value, runtime: Runtime): string {
 function call(context: CallContext, args: Values, runtime: Runtime): Value {
   if (args.length === 0) throw new Refusal("ERR Please specify at least one argument for this redis lib call");
   const words = args.map((word) => wordOf(word, runtime));
-  const name = (words[0] as string).toLowerCase();
+  const name = lowerCaseName(words[0] as string);
   if (name === "ping" && words.length > 2) throw new Refusal(wrongArity("ping"));
   if ((name === "echo" && words.length !== 2) || (name === "time" && words.length > 1)) throw wrongCount();
   switch (name) {
@@ -46,7 +47,8 @@ function call(context: CallContext, args: Values, runtime: Runtime): Value {
       return words[1];
     case "time": {
       const us = context.timeUs();
-      return new LuaTable([String(Math.floor(us / 1e6)), String(us % 1e6)]);
+      const seconds = Math.floor(us / 1e6);
+      return new LuaTable([textOfInteger(seconds), textOfInteger(us - seconds * 1e6)]);
     }
     default:
       return runCall(name, words, context, runtime);

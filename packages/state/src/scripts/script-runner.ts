@@ -5,8 +5,9 @@
  * A script may use only the keys that it names, because permissions, intents of transactions and the choice of the
  * shard depend on them.
  */
-import { invariant, OutOfSteps, type Random, SeededRandom, splitRefusal, stringOfBytes } from "@quipu/core";
+import { invariant, OutOfSteps, splitRefusal, stringOfBytes } from "@quipu/core";
 import {
+  bytesOfString,
   errorSteps,
   formatGeneral,
   fractionSteps,
@@ -17,6 +18,7 @@ import {
   LuaTable,
   type Runtime,
   textOfC,
+  textOfInteger,
   type Value,
 } from "@quipu/lua";
 import { clientKeyOf } from "@quipu/tables/common/field-name";
@@ -101,11 +103,10 @@ interface Run {
   readonly isReadOnly: boolean;
   /** The time at which a read outside the log runs. Undefined if the script is part of the log. */
   readonly nowMs: number | undefined;
-  /** The seed of its random numbers. */
-  readonly seed: number;
-  /** The random numbers of its commands, and its time in µs, once it has asked for them. */
-  random?: Random;
-  timeUs?: number;
+  /** Its keys as Lua strings. */
+  readonly keyTexts: readonly string[];
+  /** Its time in µs, once it has asked for it. */
+  timeUs: number | undefined;
   /** The last command that was refused for lack of room. */
   overloaded?: OutcomeValue;
 }
@@ -135,7 +136,7 @@ export class StateScriptRunner implements ScriptRunner {
         apply,
         database: () => this.#present.call.database,
         timeUs: () => (this.#present.timeUs ??= this.#nextTimeUs()),
-        random: () => (this.#present.random ??= new SeededRandom(this.#present.seed)),
+        bytesOf: (word: string) => bytesOf(this.#present, word),
       };
       this.#interpreter.addLibrary("redis", redisLibrary(runtime, context));
     }
@@ -262,10 +263,11 @@ export class StateScriptRunner implements ScriptRunner {
     const keys = new NameList();
     for (const key of call.keys) keys.add(call.database, key);
     const seed = state.pinnedMs === undefined ? seedOf(state.lsn, index) : seedOf(state.pinnedMs, outcomeBytesLeft);
-    const run: Run = { call, keys, isReadOnly, nowMs, seed };
+    const keyTexts = call.keys.map(stringOfBytes);
+    const run: Run = { call, keys, isReadOnly, nowMs, keyTexts, timeUs: undefined };
     this.#run = run;
     const { globals } = this.#lua;
-    globals.set("KEYS", new LuaTable(call.keys.map(stringOfBytes)));
+    globals.set("KEYS", new LuaTable(keyTexts.slice()));
     globals.set("ARGV", new LuaTable(call.args.map(stringOfBytes)));
     let outcome: OutcomeValue;
     state.counters.fields.beginScript();
@@ -275,7 +277,7 @@ export class StateScriptRunner implements ScriptRunner {
       requireSmall(state, limited);
       const [value] = this.#lua.run(script, seed);
       if (!isReadOnly) requireSmall(state, limited);
-      outcome = textOutcome(ScriptReply.of(this.#lua.runtime, value, replyBytesMax));
+      outcome = { type: "bytes", value: ScriptReply.of(this.#lua.runtime, value, replyBytesMax) };
       if (nowMs === undefined) state.outcomeBytesLeft = outcomeBytesLeft;
       if (nowMs === undefined && !state.takesOutcome(outcome)) throw new ReplyTooLong();
       state.journal.commit();
@@ -355,6 +357,12 @@ function seedOf(record: number, place: number): number {
   return (Math.imul(record, 0x9e37_79b1) + place) >>> 0;
 }
 
+/** Most commands name one of a few keys, whose bytes exist already. */
+function bytesOf({ call, keyTexts }: Run, word: string): Uint8Array {
+  const at = keyTexts.length <= comparedMax ? keyTexts.indexOf(word) : -1;
+  return at < 0 ? bytesOfString(word) : (call.keys[at] as Uint8Array);
+}
+
 class KeysTooLarge extends Error {}
 
 export const keysTooLarge: OutcomeValue = textOutcome(
@@ -419,7 +427,9 @@ class NameList {
 
   has(database: Database, key: Uint8Array): boolean {
     if (this.#texts !== undefined) return this.#texts.has(keyText(database, key));
-    return this.names.some((name) => name.database === database && compareBytes(name.key, key) === 0);
+    return this.names.some(
+      (name) => name.database === database && (name.key === key || compareBytes(name.key, key) === 0),
+    );
   }
 }
 
@@ -484,10 +494,13 @@ class ScriptReply {
   }
 
   /** Throws ReplyTooLong or OutOfSteps. */
-  static of(runtime: Runtime, value: Value, bytesMax: number): string {
+  static of(runtime: Runtime, value: Value, bytesMax: number): Uint8Array {
     const writer = new ScriptReply(runtime, bytesMax);
     writer.#value(value, 0);
-    return writer.#parts.join("");
+    const bytes = new Uint8Array(bytesMax - writer.#bytesLeft);
+    let end = 0;
+    for (const part of writer.#parts) for (let at = 0; at < part.length; at++) bytes[end++] = part.charCodeAt(at);
+    return bytes;
   }
 
   #push(text: string): void {
@@ -571,6 +584,6 @@ class ScriptReply {
 
 /** Formats a number without its fraction. As in C, a number that does not fit becomes the lowest integer. */
 function integerText(value: number): string {
-  if (Number.isSafeInteger(value)) return value === 0 ? "0" : String(value);
+  if (Number.isSafeInteger(value)) return textOfInteger(value);
   return Math.abs(value) < 2 ** 63 ? BigInt(Math.trunc(value)).toString() : "-9223372036854775808";
 }

@@ -1,6 +1,6 @@
 /** Makes calls of scripts, for tests and benchmarks. */
-import { Budget, SeededRandom } from "@quipu/core";
-import { Interpreter, type LuaTable } from "@quipu/lua";
+import { Budget } from "@quipu/core";
+import { bytesOfString, Interpreter, type LuaTable } from "@quipu/lua";
 import { ok } from "@quipu/tables/common/outcome";
 import type { ScriptCall } from "@quipu/tables/scripts/script-store";
 import { redisLibrary } from "../scripts/redis-library.ts";
@@ -25,7 +25,7 @@ export function libraryFunctionNames(): readonly string[] {
       apply: () => ok,
       database: () => 0,
       timeUs: () => 0,
-      random: () => new SeededRandom(0),
+      bytesOf: bytesOfString,
     }),
   );
   const names = ["ipairs({})", "('abc'):gmatch('.')", "getmetatable(_G).__index"];

@@ -140,7 +140,8 @@ export function clientKeyOf(
   start: number = 0,
   end: number = bytes.length,
 ): Uint8Array {
-  if (database < firstFieldDatabase || isRuleDatabase(database)) return bytes.subarray(start, end);
+  if (database < firstFieldDatabase || isRuleDatabase(database))
+    return end - start === bytes.length ? bytes : bytes.subarray(start, end);
   return bytes.subarray(Math.min(end, hashKeyStart(bytes, start)), hashKeyEnd(bytes, start, end));
 }
 

@@ -2,7 +2,7 @@
  * The scripts that EVALSHA can run, by the SHA-1 hash of their text. They belong to the state of every shard, so a
  * client that has loaded a script can rely on it after a restart, a failover, a split or a restore.
  */
-import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
+import { type ByteReader, type ByteWriter, DecodeError, stringOfBytes } from "@quipu/core";
 import { readUserName, userNameCodec } from "../common/codec-fields.ts";
 import type { HashSum } from "../common/hash.ts";
 import type { Database } from "../common/keys.ts";
@@ -140,8 +140,15 @@ export class ScriptStore implements StateTable {
 
 /** The hash as the key of a map. Much quicker than {@link hashText}. */
 export function scriptName(hash: Uint8Array): string {
-  return Reflect.apply(String.fromCharCode, undefined, hash) as string;
+  const slot = hash[0] ?? 0;
+  const name = recentNames[slot] as string;
+  let at = 0;
+  while (at < name.length && name.charCodeAt(at) === hash[at]) at++;
+  return at === hash.length && at === name.length ? name : (recentNames[slot] = stringOfBytes(hash));
 }
+
+/** By first byte. Each call looks its script up several times, and a map finds a string faster that it has seen before. */
+const recentNames: string[] = Array.from({ length: 256 }, () => "");
 
 /** Formats a hash in hexadecimal digits, as clients send it. */
 export function hashText(hash: Uint8Array): string {

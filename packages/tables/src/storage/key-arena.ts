@@ -125,7 +125,15 @@ export class KeyArena {
     const slab = slabClass.slab(reference);
     const offset = slabClass.offset(reference);
     const shift = at - from;
-    for (let index = from; index < length;) {
+    let index = from;
+    for (; (index & 3) === 0 && index + 4 <= length; index += 4) {
+      const word = slab[offset + (index >>> 2)] as number;
+      target[shift + index] = word;
+      target[shift + index + 1] = word >> 8;
+      target[shift + index + 2] = word >> 16;
+      target[shift + index + 3] = word >> 24;
+    }
+    while (index < length) {
       let word = (slab[offset + (index >>> 2)] as number) >>> ((index & 3) * 8);
       const end = Math.min(length, (index | 3) + 1);
       for (; index < end; index++, word >>>= 8) target[shift + index] = word;

@@ -15,13 +15,23 @@ export function shortPattern(pattern: Uint8Array): Uint8Array {
   return pattern;
 }
 
+/** V8 keeps an array of up to this many bytes on its heap. A longer one, or a view of one, costs a call of `malloc`. */
+const heapBytesMax = 64;
+/** More words share one buffer, which takes less memory. */
+const separateWordsMax = 12;
+
 /**
- * Copies the words of the parser's current command into one buffer, because the command may be queued or have to wait.
+ * Copies the words of the parser's current command, because the command may be queued or have to wait.
  */
 export function copyWords(parser: RespRequestParser): CommandArguments {
   const start = parser.argumentStart(0);
-  const copy = copyOf(parser.bytes, start, parser.argumentEnd(parser.argumentCount - 1));
   const words: Uint8Array[] = [];
+  if (parser.argumentCount <= separateWordsMax) {
+    for (let index = 0; index < parser.argumentCount; index++)
+      words.push(copyOf(parser.bytes, parser.argumentStart(index), parser.argumentEnd(index)));
+    return words;
+  }
+  const copy = copyOf(parser.bytes, start, parser.argumentEnd(parser.argumentCount - 1));
   for (let index = 0; index < parser.argumentCount; index++) {
     words.push(copy.subarray(parser.argumentStart(index) - start, parser.argumentEnd(index) - start));
   }
@@ -37,6 +47,7 @@ export function viewOf(bytes: Uint8Array, start: number, end: number): Uint8Arra
 
 export function copyOf(bytes: Uint8Array, start: number, end: number): Uint8Array {
   const copy = new Uint8Array(end - start);
-  copy.set(viewOf(bytes, start, end));
+  if (copy.length > heapBytesMax) copy.set(viewOf(bytes, start, end));
+  else for (let at = 0; at < copy.length; at++) copy[at] = bytes[start + at] as number;
   return copy;
 }

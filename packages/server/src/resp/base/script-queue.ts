@@ -7,7 +7,7 @@
  * A script is expected to take as many steps as it has taken lately on this node. Short ones never wait. Loops mostly
  * depend on arguments, so a call with much larger arguments than earlier calls counts as long.
  */
-import type { Clock } from "@quipu/core";
+import { type Clock, int64Parse, stringOfBytes } from "@quipu/core";
 import { type Command, type CounterMachine, type Operation, operationsOf, scriptName } from "@quipu/state";
 
 /**
@@ -229,9 +229,10 @@ function isMuchLarger(call: Call, { sizes }: Expectation): boolean {
 /** The number of keys and arguments, then the size of each argument: its length, or its magnitude if it is a number. */
 function sizesOf({ keys, args }: Call): readonly number[] {
   const sizes = [keys.length + args.length];
-  for (const [index, word] of args.entries()) {
+  for (let index = 0; index < args.length; index++) {
+    const word = args[index] as Uint8Array;
     const at = 1 + Math.min(index, argumentsMax);
-    const number = word.length > numberBytesMax ? 0 : Number(Reflect.apply(String.fromCharCode, undefined, word));
+    const number = word.length > numberBytesMax ? 0 : Number(int64Parse(word) ?? stringOfBytes(word));
     sizes[at] = Math.max(sizes[at] ?? 0, word.length, Math.abs(number) || 0);
   }
   return sizes;

@@ -113,8 +113,8 @@ export function bytesOf(args: CommandArguments): number {
   return args.reduce((sum, argument) => sum + argument.length, 0);
 }
 
-/** The memory overhead of one word's view, whatever its length. */
-const wordBytes = 150;
+/** The memory overhead of one word, whatever its length. */
+const wordBytes = 200;
 
 /** Memory that words take while they are stored. */
 export function heldBytesOf(args: CommandArguments): number {

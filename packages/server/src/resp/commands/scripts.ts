@@ -28,9 +28,19 @@ function hashOf(source: Uint8Array): Uint8Array {
   return createHash("sha1").update(source).digest();
 }
 
+/** The value of each byte as a hexadecimal digit, or NaN. */
+const hexDigits = Float32Array.from({ length: 256 }, (_, byte) => Number.parseInt(String.fromCharCode(byte), 16));
+
 function hashAt(args: CommandArguments, index: number): Uint8Array {
-  const text = textAt(args, index);
-  return /^[\da-f]{40}$/i.test(text) ? Buffer.from(text, "hex") : noHash;
+  const word = args[index] as Uint8Array;
+  if (word.length !== 2 * noHash.length) return noHash;
+  const hash = new Uint8Array(noHash.length);
+  for (let at = 0; at < hash.length; at++) {
+    const byte = 16 * (hexDigits[word[2 * at] as number] as number) + (hexDigits[word[2 * at + 1] as number] as number);
+    if (Number.isNaN(byte)) return noHash;
+    hash[at] = byte;
+  }
+  return hash;
 }
 
 function sourceAt(args: CommandArguments, index: number): Uint8Array {
@@ -46,7 +56,8 @@ function planCall(type: "runScript" | "readScript", isByHash: boolean): PlanComm
       throw new Refusal("ERR Number of keys can't be greater than number of args");
     }
     if (keyCount < 0) throw new Refusal("ERR Number of keys can't be negative");
-    const keys = Array.from({ length: keyCount }, (_, index) => keyAt(args, keyCountAt + 1 + index));
+    const keys: Uint8Array[] = [];
+    for (let index = 1; index <= keyCount; index++) keys.push(keyAt(args, keyCountAt + index));
     const given = isByHash ? null : sourceAt(args, 1);
     const hash = given === null ? hashAt(args, 1) : hashOf(given);
     if (given !== null) scripts?.remember(hash, given);
