@@ -84,8 +84,23 @@ export abstract class ExpressionCompiler {
     return this.deeper(depths[expression.type] ?? 1, () => this.#one(expression));
   }
 
+  /** Returns the value of a library or its function, such as `redis.call`. No script can change those. */
+  #fixedValue(expression: Expression): Value {
+    if (expression.type === "global") {
+      const value = this.globals.get(expression.name);
+      const isLibrary = typeof value === "object" && value.isReadOnly && value !== this.globals;
+      return isLibrary || typeof value === "function" ? value : undefined;
+    }
+    if (expression.type !== "index" || expression.object.type !== "global" || expression.key.type !== "constant")
+      return undefined;
+    const library = this.#fixedValue(expression.object);
+    return typeof library === "object" ? library.get(expression.key.value) : undefined;
+  }
+
   #one(expression: Expression): Evaluate {
     const { runtime, globals } = this;
+    const fixed = this.#fixedValue(expression);
+    if (fixed !== undefined) return () => fixed;
     switch (expression.type) {
       case "constant": {
         const { value } = expression;

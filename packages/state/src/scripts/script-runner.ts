@@ -151,6 +151,7 @@ export class StateScriptRunner implements ScriptRunner {
   #nextTimeUs(): number {
     const { scriptClock, commandTimeMs, pinnedMs } = this.#state;
     const { call, nowMs } = this.#present;
+    if (pinnedMs === undefined) scriptClock.forgetPast(commandTimeMs);
     const firstUs = (nowMs ?? commandTimeMs) * 1_000 + (pinnedMs === undefined ? 0 : amendedUs);
     const nextUs = Math.max(firstUs, scriptClock.lastUs(call.keys, commandTimeMs) + 1);
     // Only a clock after the year 2255 gives an unsafe integer.

@@ -9,6 +9,7 @@ import { keySlot, slotCount } from "@quipu/routing";
 export class ScriptClock {
   /** By slot: the last time that a script got, in µs since 1970. Times before log time are no part of the state. */
   readonly #lastUs = new Map<number, number>();
+  #latestUs = 0;
 
   /** Returns the last time on the slots of these keys, or 0 if it is before the millisecond `nowMs`. */
   lastUs(keys: readonly Uint8Array[], nowMs: number): number {
@@ -17,12 +18,18 @@ export class ScriptClock {
     return lastUs >= nowMs * 1_000 ? lastUs : 0;
   }
 
+  /** Drops the times before log time, now and then. A map with all slots would cost each script a cache miss. */
+  forgetPast(logTimeMs: number): void {
+    if (this.#lastUs.size >= 64 && this.#latestUs < logTimeMs * 1_000) this.#lastUs.clear();
+  }
+
   /** Notes that a script on these keys has got this time. 0 stands for none. */
   advance(keys: readonly Uint8Array[], timeUs: number): void {
     if (timeUs > 0) for (const key of keys) this.#advanceSlot(keySlot(key), timeUs);
   }
 
   #advanceSlot(slot: number, timeUs: number): void {
+    this.#latestUs = Math.max(this.#latestUs, timeUs);
     if (timeUs > (this.#lastUs.get(slot) ?? 0)) this.#lastUs.set(slot, timeUs);
   }
 
