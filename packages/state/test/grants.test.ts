@@ -223,3 +223,27 @@ test("after a new billing day, a refusal still names the end of the present wind
   bench.run(add("q", 1));
   expect(bench.machine.run.detail).toMatchObject({ windowEndMs: 7 * dayMs });
 });
+
+/** Gives `c` 200 grants that end at 2,000. */
+function withLongList(bench: ShardBench): ShardBench {
+  for (let number = 0; number < 200; number++) bench.run(grant("c", `g${number}`, 1, 2_000));
+  return bench;
+}
+
+test("a read outside the log pays for grants that are due", () => {
+  const bench = withLongList(new ShardBench({ requestStepsMax: 10_000, expiriesPerRecordMax: 1 }));
+  for (const key of ["a", "b"]) bench.run(grant(key, "earlier", 1, 1_500));
+  bench.tick(1_000);
+  expect(bench.get("c")).toBe("0");
+  expect(bench.read({ type: "getMany", database: 0, keys: Array.from({ length: 100 }, () => bytes("c")) })).toBe(
+    "TOO_MANY_STEPS",
+  );
+});
+
+test("one record ends only a few holds that keep many ended grants", () => {
+  const bench = withLongList(new ShardBench());
+  for (let number = 0; number < 40; number++) bench.run(hold(`h${number}`, 9_000, { c: -5 }));
+  bench.tick(1_000);
+  bench.tick(8_000);
+  expect(bench.machine.heldOf({ database: 0, key: bytes("c") })).not.toBe(0n);
+});
