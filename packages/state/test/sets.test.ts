@@ -1,5 +1,7 @@
 /** Tests large sets and sorted sets, and what all collections share. The generated test compares replies with Redis. */
-import { SeededRandom } from "@quipu/core";
+import { lsn, SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
+import { SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
 import type { Operation, ReadOperation } from "../src/operations/operations.ts";
@@ -181,5 +183,45 @@ test.each([20, 3_000])("HRANDFIELD of %i fields varies, and in the log is the sa
     const fields = first.call("hrandfield", "h", size / 4) as string[];
     expect(new Set(fields).size).toBe(size / 4);
     expect(String(second.call("hrandfield", "h", size / 4))).toBe(String(fields));
+  }
+});
+
+test("a split copies pages and fields ahead while they change, and gives the same halves as without that", () => {
+  const [leaving, staying] = [SlotSet.of([[0, 11_999]]), SlotSet.of([[12_000, 16_383]])];
+  const splitAfterChanges = (seed: number, isPrepared: boolean): { hashes: unknown[]; slices: number } => {
+    const random = new SeededRandom(seed);
+    const sets = new Sets({ setPageBytes: 64, expiriesPerRecordMax: 1 }).fill("z", 0, 300);
+    const key = (): string => `k${random.below(6)}`;
+    const pairs = (): number[] => upTo(2 + 2 * random.below(15)).map(() => random.below(40));
+    for (let step = 0; step < 60; step++) {
+      const commands = [
+        ["zadd", key(), ...pairs()],
+        ["hset", key(), ...pairs()],
+        ["hdel", key(), ...pairs()],
+        ["zrem", key(), ...pairs()],
+        ["rename", key(), key()],
+        ["del", key()],
+        ["incr", step],
+      ];
+      const words = commands[random.below(commands.length)] as Words;
+      if (step % 10 === 9) sets.undone(["del", key()]);
+      sets.call(...words);
+      if (isPrepared) sets.machine.prepareSplit(leaving, 30);
+    }
+    sets.run({ type: "split", child: 1, epoch: 2, base: lsn(1_000), leaving, staying });
+    const { stateSplit } = sets.machine;
+    let slices = 0;
+    while (stateSplit?.next(10) === true) slices++;
+    const halves = [sets, Object.assign(new Sets({}, stateSplit?.child), { lsn: 1_000 })];
+    const replies = halves.flatMap((half) =>
+      upTo(6).map((at) => half.read(planned("hlen", `k${at}`) as ReadOperation)),
+    );
+    for (const half of halves) half.tick(1);
+    return { hashes: [...replies, ...halves.map((half) => half.restarted().machine.stateHash())], slices };
+  };
+  for (let seed = 0; seed < effort(100); seed++) {
+    const [early, late] = [splitAfterChanges(seed, true), splitAfterChanges(seed, false)];
+    expect(early.hashes).toEqual(late.hashes);
+    expect(early.slices).toBeLessThan(late.slices - 20);
   }
 });

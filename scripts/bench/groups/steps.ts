@@ -191,6 +191,23 @@ function timeCommands(times: Times, scale: number): void {
   const hash = new Bench().fill(1_000, (index) => script(fields, `${index}:`));
   measure("HGETALL of 100,000 fields", hash, { type: "fields", ...on("hash"), what: "all" });
   measure("MEMORY USAGE of 100,000 fields", hash, { type: "measure", ...on("hash") });
+  const members = "for i = 1, 100 do redis.call('ZADD', KEYS[1], math.random(1e6), ARGV[1] .. i) end";
+  const sorted = new Bench().fill(1_000, (index) => script(members, `${index}:`));
+  const conditions = { ifAbsent: false, ifPresent: false, ifGreater: false, ifLess: false };
+  measure("ZINCRBY among 100,000 members", sorted, {
+    type: "addToScore",
+    ...on("key"),
+    member: bytesOf("m"),
+    increment: 99,
+    conditions,
+  });
+  measure("ZRANK among 100,000 members", sorted, {
+    type: "findMember",
+    ...on("key"),
+    of: "zset",
+    member: bytesOf("m"),
+    what: "rank",
+  });
   const holds = counters.fill(count, (index) => {
     const amounts = [{ key: bytesOf(`stock:${index % 1_000}`), delta: -1 }];
     return { type: "hold", ...on(`${index}`), lifetimeMs: 1e9, owner: null, upTo: false, amounts, spread: null };

@@ -251,8 +251,7 @@ const missing = about("Missing", [
   {
     text: "`OBJECT IDLETIME` and `CLIENT TRACKING ON` are errors.",
     example: commands("SET a 1", "OBJECT IDLETIME a"),
-    matches: (difference) =>
-      is(difference, "object|idletime") && isError(difference.reply) && difference.expected.type === ":",
+    matches: (difference) => has(difference, "object|idletime") && fails(difference.reply, /^ERR idle times/),
   },
 ]);
 
@@ -386,7 +385,7 @@ const expiry = about("Keys and expiry", [
     example: commands("SCAN -1"),
     matches: (difference) =>
       fails(difference.reply, /^ERR invalid cursor/) &&
-      named(difference, "scan hscan").some((words) => words.slice(1, 3).some((word) => /^[-+ \0]|^$/.test(word))),
+      named(difference, "scan hscan sscan").some((words) => words.slice(1, 3).some((word) => /^[-+ \0]|^$/.test(word))),
   },
   {
     text: "Invalid expiry times are errors even if the key does not exist. So are times above 2^52 ms, and below -2^52.",

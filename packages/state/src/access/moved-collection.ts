@@ -60,7 +60,7 @@ export function copyCollection(state: State, name: KeyName, id: number): MovedCo
   const { counters, budget } = state;
   const bytes = sizeOfKey(state, name, movedBytesMax);
   if (bytes > movedBytesMax) return undefined;
-  budget.spend(bytes >> 3);
+  budget.spend(bytes >> 4);
   const start = fieldStartOf(name.key.length);
   const fields = fieldsOf(state, id)
     .map((each) => ({

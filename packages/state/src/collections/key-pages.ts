@@ -22,7 +22,7 @@ export const orderRoot = 1;
 export const indexRoot = 2;
 
 /** Steps to find a stored page, and to replace or delete it, besides those for its bytes. */
-const findSteps = 6;
+const findSteps = 10;
 const storeSteps = 16;
 
 interface StoredPage {
@@ -143,7 +143,7 @@ export class KeyPages implements Pages {
       if (!isChanged) continue;
       const before = id < 0 ? 0 : nameBytes + counters.textBytes(id);
       const after = bytes === null ? 0 : nameBytes + bytes.length;
-      state.budget.spend(storeSteps + (nameBytes >> 4) + (Math.max(before, after) >> 7));
+      state.budget.spend(storeSteps + (nameBytes >> 4) + (before >> 7) + (after >> 5));
       keys += Number(bytes !== null) - Number(id >= 0);
       grown += after - before;
     }

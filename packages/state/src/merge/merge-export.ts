@@ -67,7 +67,6 @@ export class MergeExport {
     this.#counters = new EarlyCopy({
       table: counters,
       leaves: (id) => this.#isLive(id),
-      standsAlone: () => true,
       copy: (id) => this.#writeCounter(id),
       takeBack: (key) => void this.#changedKeys.push(key),
       missesChanges: state.failpoint === "merge-misses-changes",

@@ -7,8 +7,6 @@ export interface EarlyCopyOptions {
   readonly table: StateTable & LargeTable;
   /** True if a present entry moves to the new shard. */
   readonly leaves: (id: number) => boolean;
-  /** False if other entries depend on the entry. It is then moved together with them, at the split. */
-  readonly standsAlone: (id: number) => boolean;
   /** Gives the new shard a copy of an entry, and returns its size in bytes. */
   readonly copy: (id: number) => number;
   /** Takes an entry back from the new shard, by its key in the store. */
@@ -26,15 +24,13 @@ export const checkCost: number = 1 / 32;
  */
 export class EarlyCopy {
   readonly copied: CopiedEntries;
-  /** Ids whose entries did not stand alone when they were checked. The ids may have been reused since. */
-  readonly late: IdList = new IdList();
   readonly #options: EarlyCopyOptions;
   /** The first id that was never looked at. */
   #next = 0;
   /** Ids below `#next` that have changed, from `#changedNext` on. */
   readonly #changed = new IdList();
   #changedNext = 0;
-  /** 1 if the id is in `late` or `#changed`. */
+  /** 1 if the id is in `#changed`. */
   readonly #isListed = new Uint8Column();
   /** Ids that were listed since the last call of {@link EarlyCopy.next}. */
   #newlyChanged = 0;
@@ -61,14 +57,10 @@ export class EarlyCopy {
       this.copied.delete(id);
     }
     if (id >= this.#next || this.#isListed.get(id) !== 0) return;
-    this.#list(this.#changed, id);
     this.#newlyChanged++;
-  }
-
-  #list(list: IdList, id: number): void {
     this.#isListed.ensure(id);
     this.#isListed.set(id, 1);
-    list.push(id);
+    this.#changed.push(id);
   }
 
   /**
@@ -106,13 +98,9 @@ export class EarlyCopy {
 
   /** Copies one entry if it leaves and has no copy, and returns the cost. */
   copyNow(id: number): number {
-    const { table, leaves, standsAlone, copy } = this.#options;
+    const { table, leaves, copy } = this.#options;
     const { entries } = table;
     if (!entries.isPresent(id) || this.copied.has(id) || !leaves(id)) return checkCost;
-    if (!standsAlone(id)) {
-      this.#list(this.late, id);
-      return checkCost;
-    }
     const bytes = copy(id);
     this.copied.add(id);
     // Each 4 KiB take about as long as a short entry.

@@ -2,7 +2,7 @@
  * Divides the state of a shard that is split (docs/design/sharding.md#splits), in slices, so that a million keys do not
  * block the process.
  *
- * Counters are copied ahead, while the shard still applies records. After the record that splits
+ * Keys and fields are copied ahead, while the shard still applies records. After the record that splits
  * it, the shard applies none until the rest is divided. The new shard gets all copies first, and only then are the
  * entries removed here. So until then, reads see the state from before the split.
  */
@@ -56,7 +56,6 @@ export class SplitPreparation<Child extends NewShard> {
       missesChanges: failpoint === "split-misses-changes",
       table: counters,
       leaves: (id) => range.hasKey(counters.database(id), counters.slot(id)),
-      standsAlone: (id) => counters.fields.listOf(id) < 0,
       takeBack: (key) => childState.counters.drop(childState.counters.find(key[3] as number, key, storeKeyHeadBytes)),
     });
   }
@@ -124,9 +123,9 @@ export class StateSplit<Child extends NewShard> {
       base,
     );
     prepared.put(meta.key, meta.value);
-    const splitters = splittersOf(state, new SplitRange(leaving), prepared.counters.late);
+    const splitters = splittersOf(state, new SplitRange(leaving));
     invariant(
-      state.tables.every((table) => splitters.some((splitter) => splitter.table === table)),
+      state.tables.every((table) => table === counters || splitters.some((splitter) => splitter.table === table)),
       "a table of the state is not divided",
     );
     for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.copy(id, prepared.put));
@@ -145,11 +144,10 @@ export class StateSplit<Child extends NewShard> {
    * Calls `visit` for each entry of a table; `visit` returns true if it has moved anything. Entries that are added
    * during the walk stay.
    */
-  *#walk({ table: { entries }, ids }: TableSplitter, visit: (id: number) => boolean): Generator<void> {
-    const count = ids?.length ?? entries.idLimit;
-    for (let at = 0; at < count; at++) {
+  *#walk({ table: { entries } }: TableSplitter, visit: (id: number) => boolean): Generator<void> {
+    const count = entries.idLimit;
+    for (let id = 0; id < count; id++) {
       if (this.#left <= 0) yield;
-      const id = ids?.at(at) ?? at;
       this.#left -= entries.isPresent(id) && visit(id) ? 1 : checkCost;
     }
   }

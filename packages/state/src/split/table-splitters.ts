@@ -8,7 +8,6 @@ import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "@quipu/tables/common/store-key";
 import { type HoldContent, idOfPart, spreadHold } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
-import { IdList } from "@quipu/tables/storage/columns";
 import type { StateTable } from "@quipu/tables/storage/state-table";
 import { type BranchSlot, writeBranchSlot } from "@quipu/tables/transactions/branch";
 import { cutReply } from "../apply/apply-session.ts";
@@ -35,26 +34,19 @@ export type Put = (key: Uint8Array, value: Uint8Array) => void;
 
 export interface TableSplitter {
   readonly table: StateTable;
-  /** The entries to divide, if the others were copied ahead. If absent, all entries are divided. */
-  readonly ids?: IdList;
   /** Gives the new shard its part of a present entry. Returns false if it gets nothing. */
   copy(id: number, put: Put): boolean;
   /** Removes the part of a present entry that has moved. Returns false if the entry is unchanged. */
   cut(id: number): boolean;
 }
 
-/**
- * Returns the splitters of all tables, in order. Holds come first, because they must be cut while their counters are
- * still there. `lateCounters` are the counters that were not copied ahead.
- */
-export function splittersOf(state: State, range: SplitRange, lateCounters: IdList): readonly TableSplitter[] {
+/** Returns the splitters of all tables but that of the counters, which is copied ahead. */
+export function splittersOf(state: State, range: SplitRange): readonly TableSplitter[] {
   const { counters, locks, writers, waitQueue, failpoint } = state;
-  const isKey = (id: number): boolean => range.hasKey(counters.database(id), counters.slot(id));
   return [
     holdSplitter(state, range),
     branchSplitter(state, range),
     decisionSplitter(state, range),
-    { ...bySlot(counters, isKey, (id) => counters.drop(id)), ids: lateCounters },
     sessionSplitter(state, range),
     bySlot(
       locks,
@@ -128,7 +120,7 @@ function copied(table: StateTable): TableSplitter {
 }
 
 function remaining(table: StateTable): TableSplitter {
-  return { table, ids: new IdList(), copy: () => false, cut: () => false };
+  return { table, copy: () => false, cut: () => false };
 }
 
 /**

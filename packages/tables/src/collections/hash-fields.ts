@@ -18,6 +18,7 @@ import {
   hashKeyStart,
   hashNameOf,
   isLeftoverDatabase,
+  isListedBySlot,
   leftoverName,
 } from "../common/field-name.ts";
 import { keyText, type Position } from "../common/keys.ts";
@@ -401,7 +402,11 @@ export class HashFields {
     this.#loaded = undefined;
     const leftovers = new Map<string, number[]>();
     const fields: number[] = [];
+    // A split takes back the entries that change, and may load others under the same ids.
+    const isUnlinked = (id: number): boolean =>
+      store.isPresent(id) && !isListedBySlot(store.database(id)) && this.listOf(id) < 0;
     for (const id of loaded) {
+      if (!isUnlinked(id)) continue;
       if (!isLeftoverDatabase(store.database(id))) {
         fields.push(id);
         continue;
@@ -413,7 +418,7 @@ export class HashFields {
       const text = keyText(name.database, name.key);
       leftovers.set(text, [...(leftovers.get(text) ?? []), id]);
     }
-    for (const id of fields) this.#link(id, this.#listOfLoaded(id, leftovers));
+    for (const id of fields) if (this.listOf(id) < 0) this.#link(id, this.#listOfLoaded(id, leftovers));
   }
 
   /**
@@ -422,10 +427,14 @@ export class HashFields {
    */
   #listOfLoaded(id: number, leftovers: ReadonlyMap<string, readonly number[]>): number {
     const store = this.#store;
-    const { database, key } = hashNameOf({ database: store.database(id), key: store.key(id) });
+    const database = clientDatabaseOf(store.database(id));
+    const name = store.key(id);
+    const end = hashKeyEnd(name, 0, name.length);
+    const start = Math.min(hashKeyStart(name, 0), end);
     const version = { lsn: store.versionLsn(id) as Lsn, index: store.versionIndex(id) };
-    const hash = store.find(database, key);
-    const candidates = [...(leftovers.size === 0 ? [] : (leftovers.get(keyText(database, key)) ?? []))];
+    const hash = store.find(database, name, start, end);
+    const candidates =
+      leftovers.size === 0 ? [] : [...(leftovers.get(keyText(database, name.slice(start, end))) ?? [])];
     if (hash >= 0 && this.hasFields(hash)) candidates.push(hash);
     let best: number | undefined;
     for (const candidate of candidates) {
