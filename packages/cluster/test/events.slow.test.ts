@@ -4,6 +4,8 @@ import { sample } from "@quipu/processes/testing";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { type EventReader, KeyEvents, parsePositions, submit, type WatchedShards } from "@quipu/shard";
 import { PlacedCluster } from "@quipu/simulator/testing";
+import { channelDatabases } from "@quipu/state";
+import { sha1 } from "@quipu/state/testing";
 import { describe, expect, test } from "vitest";
 import { requestMerge } from "../src/admin/merge-shards.ts";
 import { requestSplit } from "../src/admin/split-shard.ts";
@@ -220,7 +222,21 @@ async function move(cluster: PlacedCluster, shard: number, nodes: readonly numbe
   await cluster.untilMoved(shard, nodes);
 }
 
-test("readers on every node get each single change, while a shard moves, is split, loses nodes, and is merged", async () => {
+/** Publishes from a script on `key`, through node 1. */
+async function publish(cluster: PlacedCluster, key: string, channel: Uint8Array, text: string): Promise<void> {
+  const source = bytesOf("redis.call('PUBLISH', ARGV[1], ARGV[2])");
+  const call = { database: 0, keys: [bytesOf(key)], args: [channel, bytesOf(text)], hash: sha1(source), source };
+  const { shards } = cluster.host(1).up;
+  let isSent: boolean | undefined;
+  submit(shards.handler(shards.map.shardOf(keySlot(bytesOf(key)))), { type: "runScript", ...call }).then(
+    () => (isSent = true),
+    () => (isSent = false),
+  );
+  await cluster.until(() => isSent !== undefined);
+  if (isSent === false) await publish(cluster, key, channel, text);
+}
+
+test("readers on every node get each single change and message, while a shard moves, is split, loses nodes, and is merged", async () => {
   const cluster = new PlacedCluster(5, { shards: 2 });
   await cluster.startAll();
   await move(cluster, 1, [1, 2, 3]);
@@ -228,6 +244,9 @@ test("readers on every node get each single change, while a shard moves, is spli
   const ofPrefix = [1, 2, 4, 4].map((node) => ({ node, keys, client: new Watching(cluster, "key ") }));
   const ofKeys = keys.map((key) => ({ node: 1, keys: [key], client: new Watching(cluster, key, false) }));
   for (const { node, client } of [...ofPrefix, ...ofKeys]) client.open(node);
+  // The channel's own slot is on another shard than the scripts that publish on it.
+  const channel = { database: channelDatabases.plain, key: bytesOf(cluster.keyOf(0)), isPrefix: false };
+  const subscribers = [1, 2, 4].map((node) => eventsOf(cluster, node).open(channel));
   await cluster.run(200);
   let rounds = 0;
   const countUntil = async (isDone: () => boolean): Promise<void> => {
@@ -239,6 +258,7 @@ test("readers on every node get each single change, while a shard moves, is spli
         while (reply.endsWith("/definite")) reply = await cluster.count(1, key);
         expect(reply).toBe(`1:${rounds}`);
       }
+      await publish(cluster, keys[5] as string, channel.key, String(rounds));
     }
   };
   await cluster.place(1, [3, 4, 5]);
@@ -262,6 +282,10 @@ test("readers on every node get each single change, while a shard moves, is spli
     const values = own === keys ? upTo(rounds) : [null, ...upTo(rounds)];
     expect(Object.fromEntries(client.values)).toEqual(Object.fromEntries(own.map((key) => [key, values])));
     expect(client.gaps).toBe(0);
+  }
+  for (const reader of subscribers) {
+    const numbers = reader.takeMessages().map(({ message }) => Number(new TextDecoder().decode(message)));
+    expect([reader.hasGap, numbers]).toEqual([false, upTo(rounds)]);
   }
 });
 

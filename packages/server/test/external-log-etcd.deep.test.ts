@@ -2,6 +2,7 @@
 import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -40,6 +41,16 @@ describe.skipIf(etcdMissing() !== undefined)("external-log nodes of an etcd", ()
     expect(new Set(numbers)).toEqual(new Set([1, 2]));
     const { stdout } = await runCli(["engine", "list", "--endpoint", two.httpUrl]);
     expect(stdout).toContain("* etcd");
+  });
+
+  test("a subscriber gets what is published on the other node from then on", async () => {
+    const subscriber = await RawClient.open(two.respPort);
+    await ask(one, "PUBLISH", "news", "early");
+    subscriber.lines("SUBSCRIBE news");
+    await subscriber.takeThrough(":1\r\n");
+    await ask(one, "PUBLISH", "news", "late");
+    expect(await subscriber.takeThrough("late\r\n")).toBe("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$4\r\nlate\r\n");
+    subscriber.destroy();
   });
 
   test("counts are exact after a node is killed under load and restarted", async () => {

@@ -71,11 +71,15 @@ test("scripts and options send the words of Redis", async () => {
   await client.getex("b", "EX", 50);
   await client.getex("b", "PERSIST");
   await client.set("c", "2", "KEEPTTL");
+  await client.multi().incr("m").expire("m", 100).publish("m", "no change").exec();
+  await client.multi().setnx("m", 1).expire("m", 200).exec();
+  await script("redis.call('hincrby', KEYS[1], 'f', 1) redis.call('expire', KEYS[1], 100)", "n");
   await client.incr("last");
   await until(() => messages.at(-1) === "last incrby");
   expect(messages.slice(0, -1)).toEqual([
     ...["a incrby", "h hincrby", "s set", "a expire", "h del", "s set", "s expire"],
     ...["b set", "b expire", "c set", "c expire", "b expire", "b persist", "c set"],
+    ...["m incrby", "m expire", "m expire", "n hincrby", "n expire"],
   ]);
 });
 

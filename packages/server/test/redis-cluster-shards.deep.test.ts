@@ -142,6 +142,12 @@ test(
     await third.subscribe("__keyevent@0__:incrby");
     await Promise.all(keys.map((key) => first.incr(key)));
     await expect.poll(() => heard.toSorted(), { timeout: timeoutMs }).toEqual(keys.toSorted());
+    // And it gets what scripts publish on any shard, through another node.
+    await third.subscribe("news");
+    heard.length = 0;
+    await Promise.all(keys.map((key) => second.eval("redis.call('PUBLISH', 'news', KEYS[1])", 1, key)));
+    await redisCluster.publish("news", "plain");
+    await expect.poll(() => heard.toSorted(), { timeout: timeoutMs }).toEqual([...keys, "plain"].toSorted());
     for (const client of [first, second, third, redisCluster]) client.disconnect();
   },
 );

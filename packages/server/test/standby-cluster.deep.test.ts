@@ -6,8 +6,10 @@ import path from "node:path";
 import { BackupFiles } from "@quipu/backup";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, startEtcd } from "@quipu/processes";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
@@ -64,6 +66,14 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
       .add(1n)
       .catch((error: unknown) => error);
   await expect.poll(refusal, { timeout: startTimeoutMs }).toMatchObject({ code: "READ_ONLY", outcome: "definite" });
+  // The standby reports changes of keys, but does not deliver the cluster's messages a second time.
+  const subscriber = await RawClient.open(replica.respPort);
+  subscriber.lines("SUBSCRIBE news __keyspace@0__:news");
+  await subscriber.takeThrough(":2\r\n");
+  const port = cluster.nodes[0]?.server.respPort ?? 0;
+  await RawConnection.askOnce(port, "Q.TRANSACTION", "PUBLISH", "news", "hello", "INCR", "news");
+  expect(await subscriber.takeThrough("incrby\r\n")).not.toContain("hello");
+  subscriber.destroy();
 
   await replica.stop("SIGKILL");
   await client.counter("stock").add(-4n);

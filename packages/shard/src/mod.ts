@@ -42,7 +42,7 @@ export {
   parsePositions,
   type ReadEvent,
 } from "./events/event.ts";
-export { catchUp, KeyEvents, type WatchedShards } from "./events/key-events.ts";
+export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
 export { RemoteShard } from "./forwarding/remote-shard.ts";
 export { emptyTotals } from "./forwarding/remote-summary.ts";
 export { ShardLinks } from "./lifecycle/shard-links.ts";

@@ -52,6 +52,7 @@ export type Effect =
   | "read by the next holder"
   | "script called by its hash"
   | "script run over shards"
+  | "message received"
   | "event read"
   | "event read after a merge"
   | "event read from another node"

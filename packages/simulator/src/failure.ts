@@ -52,6 +52,8 @@ export type CheckName =
   | "hash"
   | "script-forgotten"
   | "events"
+  /** A subscriber gets a message twice, out of order or without its commit, or misses one. */
+  | "messages"
   | "scan"
   | "history"
   // Cross-shard transactions.

@@ -462,7 +462,7 @@ const notifications = about("Keyspace notifications", [
     text: "`CONFIG SET notify-keyspace-events` is accepted, and changes nothing: you get what you subscribe to, also with `PSUBSCRIBE *`.",
   },
   {
-    text: "A `MULTI` or a script sends one message for each key, that of its last change: only `expire` after `INCR` and `EXPIRE`. A key that it creates and deletes sends none. `HDEL` of the last field sends only `del`.",
+    text: "A `MULTI` or a script sends one message for each key, that of its last write, even if only an earlier one had an effect. If that is `EXPIRE`, the write before it sends one too, unless it is a `SET` with a condition. A key that it creates and deletes sends none. `HDEL` of the last field sends only `del`.",
   },
 ]);
 

@@ -124,6 +124,8 @@ export type EventFailpoint =
   | "missed-changes-not-told"
   /** A replica that takes over a reader from another one reports only later changes. */
   | "new-source-skips-recent-events"
+  /** A subscription begins where the local replica is, however far that is behind. */
+  | "subscriber-begins-behind"
   /** A reader that was away during a split is not told the earlier changes of the keys that have left. */
   | "child-begins-at-split"
   /** A reader that was away during a merge resumes in the slots of both shards from the higher of their positions. */

@@ -118,6 +118,17 @@ export class KeyEvents implements ReaderHost {
     return reader;
   }
 
+  /**
+   * Resolves when this node has seen all that any shard has committed so far. Call it before opening a reader of messages:
+   * a replica that is behind would report old ones, which the client may have received from another node. Rejects as a
+   * linearizable read does.
+   */
+  async catchUp(handler: RequestHandler): Promise<void> {
+    if (this.failpoint === "subscriber-begins-behind") return;
+    // The cheapest read that goes to every shard.
+    await readNow(handler, { type: "knownScripts", database: 0, hashes: [] });
+  }
+
   /** Ends all readers. */
   close(why: QuipuError): void {
     for (const reader of this.#readers) reader.end(why);
@@ -261,16 +272,6 @@ export class KeyEvents implements ReaderHost {
       isStandby: first.isStandby,
     });
   }
-}
-
-/**
- * Resolves when this node has seen all that any shard has committed so far. Call it before opening a reader of messages:
- * a replica that is behind would report old ones, which the client may have received from another node. Rejects as a
- * linearizable read does.
- */
-export async function catchUp(handler: RequestHandler): Promise<void> {
-  // The cheapest read that goes to every shard.
-  await readNow(handler, { type: "knownScripts", database: 0, hashes: [] });
 }
 
 const legsOfMaps = new WeakMap<ShardMap, ReadonlyMap<number, Leg>>();

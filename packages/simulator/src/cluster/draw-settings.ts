@@ -16,6 +16,7 @@ const standbyLoadSeed = 0x5b001;
 const refusalSeed = 0xc105ed;
 const mergeSeed = 0x3e26e;
 const budgetSeed = 0xb0d6e7;
+const channelSeed = 0xc4a9;
 const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
 const externalLogSeed = 0xe871;
@@ -54,6 +55,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
       later.chance(45, 100) && others.workloads.length > 0 ? ["sdk"] : [],
       hasPipelines ? ["pipelines"] : [],
       new SeededRandom((seed ^ scanSeed) >>> 0).chance(1, 3) && others.workloads.length > 0 ? ["scans"] : [],
+      new SeededRandom((seed ^ channelSeed) >>> 0).chance(1, 3) && others.workloads.length > 0 ? ["channels"] : [],
       new SeededRandom((seed ^ budgetSeed) >>> 0).chance(3, 4) && others.workloads.includes("quotas")
         ? ["budgets"]
         : [],

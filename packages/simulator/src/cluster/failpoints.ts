@@ -565,6 +565,7 @@ const scripts: Readonly<Record<ScriptFailpoint, Trap>> = {
   "stale-image-accepted": ["transaction-torn", { ...crowd, workloads: ["bank", "scripts"] }],
   "image-without-minimum": ["bounds", { ...crowd, workloads: ["bank", "scripts"] }],
   "split-forgets-scripts": ["script-forgotten", { ...called, splits: 3_000 }],
+  "prepare-publishes": ["messages", { ...crowd, workloads: ["channels"] }],
   "throttle-admits-one-more": ["bounds", called],
 };
 
@@ -577,6 +578,7 @@ const events: Readonly<Record<EventFailpoint, Trap>> = {
     "events",
     { ...called, shards: 3, merges: 5_000, kills: 0, coldKeys: 300, goes: 150, thinkUs: 60_000 },
   ],
+  "subscriber-begins-behind": ["messages", { ...called, workloads: ["channels"], goes: 300 }],
   "child-begins-at-split": ["events", { ...called, splits: 3_000, coldKeys: 300, goes: 150, thinkUs: 20_000 }],
 };
 

@@ -135,6 +135,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "read by the next holder": runs("locks"),
   "script called by its hash": runs("scripts"),
   "script run over shards": (swarm) => runs("scripts")(swarm) && runs("bank")(swarm) && hasShards(swarm),
+  "message received": runs("channels"),
   "event read": runs("scripts"),
   "event read after a merge": (swarm) => runs("scripts")(swarm) && hasMerges(swarm),
   "event read from another node": (swarm) => runs("scripts")(swarm) && swarm.placements > 0,

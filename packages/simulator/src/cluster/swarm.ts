@@ -212,6 +212,7 @@ export type WorkloadName =
   | "locks"
   | "scripts"
   | "hashes"
+  | "channels"
   | "quotas"
   | "renames"
   | "repeats"

@@ -12,6 +12,7 @@ import type { ProcessIncarnation } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
 import { BankWorkload } from "../workloads/bank.ts";
 import { budgetRules, BudgetWorkload } from "../workloads/budgets.ts";
+import { ChannelWorkload } from "../workloads/channels.ts";
 import { HashWorkload } from "../workloads/hashes.ts";
 import { LockWorkload } from "../workloads/locks.ts";
 import { PipelineWorkload } from "../workloads/pipelines.ts";
@@ -53,6 +54,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   users: (options) => new UserWorkload(options),
   pipelines: (options, { swarm }) => new PipelineWorkload(options, swarm.workloads.includes("scripts")),
   scans: (options) => new ScanWorkload(options),
+  channels: (options, { hosts }) => new ChannelWorkload(options, hosts),
   sdk: (options, load) => new SdkWorkload(options, load),
 };
 
@@ -107,6 +109,8 @@ export class MixedLoad implements Load {
         this.#open.push(workload);
       });
       if (workload instanceof BankWorkload) this.#startCopies(workload);
+      if (workload instanceof ChannelWorkload)
+        for (const isPrefix of [false, true]) this.#run("subscriber", () => workload.listen(isPrefix));
       if (!(workload instanceof ScriptWorkload)) continue;
       for (let reader = 0; reader < eventReaders; reader++)
         this.#run("events", () => workload.follow(hosts, swarm.merges > 0));

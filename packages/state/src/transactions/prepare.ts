@@ -148,6 +148,7 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
         .reservations.push(deltaOf(operation, place, state.counters.find(operation.database, operation.key) < 0));
     else branch.in(slotOf(operation) ?? step.transaction.primarySlot).outcomes.push({ place, outcome });
   }
+  if (state.failpoint === "prepare-publishes") state.outbox.push(...publications.splice(0));
   for (const publication of publications) {
     const index = publication.place - firstIndex;
     const slot = slotOf(operations[index] as Operation) ?? step.transaction.primarySlot;

@@ -142,7 +142,7 @@ export class KeyWatch {
   /** Records a script's operation on watched keys. The keys that it has changed are already in `#noted`. */
   #noteOfScript(operation: Operation): void {
     eachChange(operation, (name, changedBy) => {
-      if (this.#noted.has(name)) this.#byScripts.set(name, changedBy);
+      if (this.#noted.has(name)) noteCause(this.#byScripts, name, changedBy);
     });
   }
 
@@ -196,9 +196,22 @@ export class KeyWatch {
 
 /**
  * The cause of a change. "end": nothing in the record names the key, so an expiry or a deadline was reached. "unknown":
- * a cross-shard transaction, or an operation on all keys. "setWithEnd": a value and its expiry in one command.
+ * a cross-shard transaction, or an operation on all keys. "setIf": a SET with a condition. "…WithEnd": a change of the
+ * value, and then of its expiry.
  */
-export type ChangedBy = Operation["type"] | "setWithEnd" | "removeRanks" | "end" | "unknown";
+export type ChangedBy = Write | `${Write}WithEnd` | "end" | "unknown";
+
+type Write = Operation["type"] | "setIf" | "removeRanks";
+
+/** The causes that may have left the value as it was. */
+const keepingValue: readonly ChangedBy[] = ["expire", "getAndExpire", "persist", "setIf"];
+
+/** Notes the next cause for a key. An EXPIRE does not hide the one before, because limiters send it with each change. */
+function noteCause(causes: Map<string, ChangedBy>, name: string, next: ChangedBy): void {
+  const before = causes.get(name);
+  if (next !== "expire" || before === undefined || keepingValue.includes(before)) causes.set(name, next);
+  else if (!before.endsWith("WithEnd")) causes.set(name, `${before as Write}WithEnd`);
+}
 
 /**
  * Calls `onChange` with each key that the operation names, and the kind of change. Returns false if it covers a whole
@@ -217,7 +230,7 @@ function changeOf(operation: Operation): ChangedBy {
   if (type === "removeRange" && operation.range.type === "rank") return "removeRanks";
   if (type !== "set" && type !== "getAndExpire") return type;
   const setsEnd = operation.expiry.type === "in" || operation.expiry.type === "at";
-  if (type === "set") return setsEnd ? "setWithEnd" : type;
+  if (type === "set") return setsEnd ? "setWithEnd" : operation.condition === "always" ? type : "setIf";
   return setsEnd ? type : "persist";
 }
 
@@ -244,7 +257,7 @@ export function lastOperations(
         if (isRead(operation)) continue;
         const isOnKeys = eachChange(operation, (name, changedBy) => {
           const change = operation.type === "runScript" ? byScripts.get(name) : changedBy;
-          if (change !== undefined) found.set(name, change);
+          if (change !== undefined) noteCause(found, name, change);
         });
         if (!isOnKeys) others = "unknown";
       }

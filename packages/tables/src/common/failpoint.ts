@@ -113,7 +113,7 @@ export type MergeFailpoint =
   | "merge-forgets-holds"
   | "merge-forgets-tokens";
 
-/** Bugs in scripts and rate limiters. */
+/** Bugs in scripts, messages and rate limiters. */
 export type ScriptFailpoint =
   | "snapshot-without-scripts"
   /** The new shard does not know the scripts of the old one. */
@@ -122,5 +122,7 @@ export type ScriptFailpoint =
   | "stale-image-accepted"
   /** A script over shards does not see the minimum of a counter. */
   | "image-without-minimum"
+  /** A branch publishes its messages when it is prepared, instead of when it commits. */
+  | "prepare-publishes"
   /** A rate limiter admits one request too many. */
   | "throttle-admits-one-more";

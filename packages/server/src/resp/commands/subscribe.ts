@@ -2,7 +2,6 @@
 import { Budget, OutOfSteps, QuipuError, redisErrorText } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import {
-  catchUp,
   type ChangeEvent,
   type ChannelMessage,
   type EventQuery,
@@ -56,7 +55,7 @@ async function subscribe(
   kind: SubscriptionKind,
 ): Promise<(reply: RespWriter) => void> {
   const subscriptions = stateOf(connection);
-  if (!names.every(isNotificationChannel)) await catchUp(connection.server.replica);
+  if (!names.every(isNotificationChannel)) await connection.server.events?.catchUp(connection.server.replica);
   const opened = subscriptions.open(names, kind);
   const readers = [...opened.values()].flatMap((each) => each.readers);
   try {
@@ -260,9 +259,10 @@ const ofSortedSets: Readonly<Partial<Record<ChangedBy, string>>> = {
   removeRanks: "zremrangebyrank",
 };
 
-/** Returns the notification names of a change. Usually there is one; `SET … PX` has two. */
+/** Returns the notification names of a change. Usually there is one; a change with an expiry has two. */
 function notificationWords(event: ChangeEvent): readonly string[] {
-  return event.value !== null && event.changedBy === "setWithEnd" ? ["set", "expire"] : [wordOf(event)];
+  if (event.value === null || event.changedBy?.endsWith("WithEnd") !== true) return [wordOf(event)];
+  return [wordOf({ ...event, changedBy: event.changedBy.replace("WithEnd", "") as ChangedBy }), "expire"];
 }
 
 function wordOf({ value, changedBy = "unknown" }: ChangeEvent): string {
