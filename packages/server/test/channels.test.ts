@@ -115,6 +115,15 @@ test("a subscriber that does not read is disconnected, and the size of messages 
   expect(await publisher.ask("PUBLISH a 1")).toBe(":0\r\n");
 });
 
+test("a burst beyond a subscriber's equal share arrives, if the other queues are empty", async () => {
+  const { client } = await openTestServer();
+  const [subscriber, publisher] = [await client(), await client()];
+  subscriber.lines(`SUBSCRIBE ${Array.from({ length: 500 }, (_, number) => number).join(" ")}`);
+  await subscriber.takeThrough(":500\r\n");
+  await publisher.ask(`EVAL "for i = 1, 2500 do redis.call('publish', '7', i) end" 0`);
+  expect((await subscriber.takeThrough("2500\r\n")).match(/message/g)).toHaveLength(2_500);
+});
+
 test("costly patterns get a message, but do not hold up its publisher", async () => {
   const { client } = await openTestServer();
   const [subscriber, publisher] = [await client(), await client()];

@@ -70,10 +70,21 @@ export function waitingMaxOf(readers: number): number {
   return Math.min(waitingMaxOfOne, Math.floor(waitingMaxOfAll / Math.max(1, readers)));
 }
 
+/**
+ * Messages cannot be merged, so for a burst their queue may exceed its share: up to this size, which is that of the
+ * longest queue of events, and only while all queues of the node together have less than the second.
+ */
+const burstBytesMax = 10_000_000;
+const burstBytesMaxOfAll = 128_000_000;
+/** The size that a queued item counts besides its key and message. */
+const itemBytes = 128;
+
 /** The services that a reader needs from its node. */
 export interface ReaderHost {
   /** Returns the maximum number of events that may wait for one reader. */
   waitingMax(): number;
+  /** Returns the readers that share the room for events. Absent if each has only its equal share. */
+  allReaders?(): Iterable<EventReader>;
   /** Called when a leg of the reader has ended. */
   legEnded(reader: EventReader): void;
   closed(reader: EventReader): void;
@@ -381,7 +392,7 @@ export class EventReader {
     const [newChanges, newWarnings] = [this.#skipsChanges ? [] : fresh(changes), fresh(warnings)];
     this.#advance(leg, position);
     // The changes of a record all have different keys, so the queue could not be shortened.
-    if (newChanges.length > this.waitingMax) return this.lose("changes");
+    if (newChanges.length > this.waitingMax && !isOnChannels(this.query)) return this.lose("changes");
     const events = [...newChanges, ...newWarnings];
     if (events.length === 0) return;
     const keyBytes = this.#keyBytes;
@@ -408,10 +419,22 @@ export class EventReader {
     return Math.max(this.#queue.length, this.#keyBytes / keyBytesPerEvent) / this.waitingMax;
   }
 
+  get #queuedBytes(): number {
+    return this.#queue.length * itemBytes + this.#keyBytes;
+  }
+
+  get #hasRoomForBurst(): boolean {
+    if (this.#queuedBytes > burstBytesMax || this.#host.allReaders === undefined) return false;
+    let bytes = 0;
+    for (const reader of this.#host.allReaders()) bytes += reader.#queuedBytes;
+    return bytes <= burstBytesMaxOfAll;
+  }
+
   /** Called after `count` events were queued. Shortens the queue if necessary, and wakes the reader in its turn. */
   #queued(count: number, keyBytes: number): void {
-    if (this.fullness > 1) {
-      if (isOnChannels(this.query)) return this.lose("changes");
+    if (isOnChannels(this.query)) {
+      if (this.fullness > 1 && !this.#hasRoomForBurst) return this.lose("changes");
+    } else if (this.fullness > 1) {
       this.#replaceQueue(withLastChanges(this.#queue, this.waitingMax / 2));
       // Require half of the queue to be free, so that it is not shortened again for each new event.
       if (this.fullness > 1 / 2) return this.lose("changes");

@@ -162,6 +162,10 @@ export class KeyEvents implements ReaderHost {
     return waitingMaxOf(this.#readers.size);
   }
 
+  allReaders(): Iterable<EventReader> {
+    return this.#readers;
+  }
+
   legEnded(): void {
     if (this.#isCheckDue) return;
     this.#isCheckDue = true;

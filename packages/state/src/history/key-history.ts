@@ -740,6 +740,8 @@ function holdOf(operation: Operation): readonly HoldName[] {
 }
 
 function doesName(operation: Operation, name: KeyName): boolean {
+  // A channel may have the name of a key.
+  if (operation.type === "publish") return false;
   let isNamed = false;
   eachKey(operation, (database, key) => {
     isNamed ||= database === name.database && compareBytes(key, name.key) === 0;
