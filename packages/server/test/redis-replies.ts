@@ -74,6 +74,8 @@ export const redisReplies: Readonly<
     ["INCRBYFLOAT a xyz", "-ERR value is not a valid float\r\n"],
     ["INCRBYFLOAT f inf", "-ERR increment would produce NaN or Infinity\r\n"],
     ["EXPIRE a abc", "-ERR value is not an integer or out of range\r\n"],
+    ["SET lasting 1 EX 9007199254740991", "+OK\r\n"],
+    ["PEXPIRE lasting -10000000000000000", ":1\r\n"],
     ["EXPIRE a 9223372036854775807", "-ERR invalid expire time in 'expire' command\r\n"],
     ["EXPIRE a 1 NX XX", "-ERR NX and XX, GT or LT options at the same time are not compatible\r\n"],
     ["EXPIRE a 1 GT LT", "-ERR GT and LT options at the same time are not compatible\r\n"],

@@ -407,6 +407,7 @@ class Generator {
       const keys = [...new Set([0, 1, 2].map(() => this.#pick(this.#values.keys)))];
       return this.#scriptsAmongOthers(keys, this.#words(this.#named("q.hold"))[1] ?? "");
     }
+    if (dice === 97) return [this.#send([this.#plain(this.#named("rename"))])];
     if (dice < 42) return [this.#nextOfTable()];
     return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
   }

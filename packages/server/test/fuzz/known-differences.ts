@@ -284,6 +284,12 @@ const numbers = about("Numbers", [
     changesState: true,
     matches: (difference) => {
       const [ours, theirs] = [Number(difference.reply.text), Number(difference.expected.text)];
+      // The exact sum has a fraction, so a later addition of the script fails.
+      const hasLongStep = named(difference, "incrbyfloat hincrbyfloat").some((words) =>
+        /\d{19}/.test(words.at(-1) ?? ""),
+      );
+      if (difference.request.type === "script" && hasLongStep && fails(difference.reply, /value is not an integer/))
+        return true;
       const isText = difference.reply.type === "$" && difference.expected.type === "$";
       return (
         is(difference, "incrbyfloat hincrbyfloat") &&
@@ -388,12 +394,12 @@ const expiry = about("Keys and expiry", [
       named(difference, "scan hscan sscan").some((words) => words.slice(1, 3).some((word) => /^[-+ \0]|^$/.test(word))),
   },
   {
-    text: "Invalid expiry times are errors even if the key does not exist. So are times above 2^52 ms, and below -2^52.",
+    text: "Invalid expiry times are errors even if the key does not exist. So are times of about ±2^63 ms. A time above 2^52 ms, which is 142,000 years, is shortened to that.",
     example: commands("GETEX absent EXAT -1"),
     changesState: true,
     matches: (difference) => {
       const { reply, expected } = difference;
-      const isHuge = (word: string): boolean => Math.abs(Number(word)) > 2 ** 52 / 1_000;
+      const isHuge = (word: string): boolean => Math.abs(Number(word)) >= 2 ** 63 / 1_000;
       if (fails(reply, /^ERR (invalid expire time in 'getex'|value is not an integer)/) && has(difference, "getex")) {
         if (expected.type === "_" || fails(expected, /^WRONGTYPE/) || difference.request.type === "script") return true;
       }

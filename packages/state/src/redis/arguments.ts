@@ -116,8 +116,10 @@ export function expiryAt(args: CommandArguments, index: number, unit: ExpiryUnit
 /** Reads the expiry of EXPIRE and similar commands. An expiry in the past deletes the key. */
 export function anyExpiryAt(args: CommandArguments, index: number, unit: ExpiryUnit, command: string): TimedExpiry {
   const scale = unit === "EX" || unit === "EXAT" ? 1000 : 1;
-  const ms = Number(int64At(args, index)) * scale;
-  if (Math.abs(ms) > expiryMsMax) throw invalidExpiry(command);
+  const givenMs = Number(int64At(args, index)) * scale;
+  if (Math.abs(givenMs) >= 2 ** 63) throw invalidExpiry(command);
+  // Programs write the largest safe integer for "never", and Redis accepts it.
+  const ms = Math.max(-expiryMsMax, Math.min(givenMs, expiryMsMax));
   return unit === "EX" || unit === "PX" ? { type: "in", ms } : { type: "at", ms };
 }
 
