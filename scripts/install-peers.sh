@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs, from Debian, what tests and benchmarks compare with or drive: redis, redis-py, etcd, ZooKeeper, PostgreSQL,
 # PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); and Chromium, for the page of a node.
+# With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
 set -euo pipefail
 
@@ -21,6 +22,21 @@ declare -A program_of=(
   [chromium]=/usr/bin/chromium
   [python3-redis]=/usr/lib/python3/dist-packages/redis/__init__.py
 )
+if [ "${1:-}" = --all ]; then
+  program_of+=(
+    [python3-limits]=/usr/lib/python3/dist-packages/limits
+    [python3-django]=/usr/lib/python3/dist-packages/django
+    [python3-django-redis]=/usr/lib/python3/dist-packages/django_redis
+    [ruby]=/usr/bin/ruby
+    [ruby-rack-attack]=/usr/share/doc/ruby-rack-attack
+    [ruby-redis]=/usr/share/doc/ruby-redis
+    [php-cli]=/usr/bin/php
+    [php-redis]=/usr/share/doc/php-redis
+    [php-symfony-cache]=/usr/share/php/Symfony/Component/Cache
+    [php-symfony-lock]=/usr/share/php/Symfony/Component/Lock
+    [php-symfony-rate-limiter]=/usr/share/php/Symfony/Component/RateLimiter
+  )
+fi
 
 missing=()
 for package in "${!program_of[@]}"; do

@@ -12,7 +12,7 @@ export const turnCount = 10;
 /** The files that run at full effort in every turn. */
 export const core: readonly RegExp[] = [
   // The main guarantees, on real processes.
-  /server\/test\/(?:backup|cluster-chaos|cluster-shards|cli|exactly-once|redis-scripts)\.deep/,
+  /server\/test\/(?:backup|cluster-chaos|cluster-shards|cli|exactly-once|libraries|redis-scripts)\.deep/,
   // Fresh seeds of the generated commands and of the simulator, and the failpoints that prove that the simulator finds
   // bugs.
   /server\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:features|cluster-failpoints-\d+)\.deep/,

@@ -1,0 +1,68 @@
+/** One process of an application in JavaScript: see ../libraries.deep.test.ts. */
+import { text } from "node:stream/consumers";
+import Bottleneck from "bottleneck";
+import { Redis } from "ioredis";
+import { Semaphore } from "redis-semaphore";
+import { IORedisRateLimiter } from "rolling-rate-limiter";
+
+type Attempt = () => Promise<boolean>;
+
+const [job = "", ...numbers] = process.argv.slice(2);
+const [port = 0, attempts = 0, limit = 0] = numbers.map(Number);
+const client = new Redis(port, "127.0.0.1");
+const hourMs = 3_600_000;
+
+/** Does some work. Returns true if at most one other did it at the same time. */
+async function isOneOfTwo(): Promise<boolean> {
+  const inside = await client.incr(`${job}:inside`);
+  await client.decr(`${job}:inside`);
+  return inside <= 2;
+}
+
+async function bottleneck(options: Bottleneck.ConstructorOptions): Promise<Bottleneck> {
+  const connection = new Bottleneck.IORedisConnection({ client });
+  const limiter = new Bottleneck({ id: job, connection, ...options });
+  limiter.on("error", (error: Error) => {
+    console.error(error);
+    process.exit(1);
+  });
+  await limiter.ready();
+  return limiter;
+}
+
+async function prepare(): Promise<Attempt> {
+  switch (job) {
+    case "bottleneck": {
+      // Without heartbeats, only a published message wakes a process that waits.
+      const limiter = await bottleneck({ maxConcurrent: 2, heartbeatInterval: hourMs });
+      return () => limiter.schedule(isOneOfTwo);
+    }
+    case "rolling": {
+      const limiter = new IORedisRateLimiter({ client, namespace: job, interval: hourMs, maxInInterval: limit });
+      return async () => !(await limiter.limit("customer"));
+    }
+    case "semaphore:keep":
+      return () =>
+        new Semaphore(client, job, limit, {
+          lockTimeout: hourMs,
+          acquireAttemptsLimit: 1,
+          retryInterval: 1,
+        }).tryAcquire();
+    case "semaphore:release":
+      return async () => {
+        const semaphore = new Semaphore(client, job, 2, { lockTimeout: hourMs, acquireTimeout: hourMs });
+        await semaphore.acquire();
+        return isOneOfTwo().finally(() => semaphore.release());
+      };
+    default:
+      throw new Error(`there is no job ${job}`);
+  }
+}
+
+const attempt = await prepare();
+console.log("ready");
+await text(process.stdin);
+let passed = 0;
+for (let count = 0; count < attempts; count++) if (await attempt()) passed++;
+// The libraries have timers and connections of their own.
+process.stdout.write(`${passed}\n`, () => process.exit());
