@@ -59,6 +59,7 @@ export class RandomLibraryCalls {
     return this.#one([
       `return struct.size(${format})`,
       `return ${packed}`,
+      `return struct.unpack(${format}, ('\\200\\129\\254'):rep(30))`,
       `return struct.unpack(${format}, ${packed})`,
       `return struct.unpack(${format}, (${this.#one(texts)}):rep(9), ${this.#mostly(numbers.slice(0, 9))})`,
     ]);

@@ -120,6 +120,12 @@ describe("INFO", () => {
     expect(await infoField(caller, "errorstats", "errorstat_NOPROTO")).toBe("count=1");
   });
 
+  test("each TIME is another one", async () => {
+    const caller = await connected();
+    const replies = await caller.ask(`MULTI\r\n${"TIME\r\n".repeat(100)}EXEC`);
+    expect(new Set(replies.split("*2\r\n").slice(1)).size).toBe(100);
+  });
+
   test("scripts: their number, and their errors", async () => {
     const caller = await connected();
     for (const source of ["return -1", "error()", "return {err = 'MINE'}"]) await caller.ask(`EVAL "${source}" 0`);

@@ -1,9 +1,12 @@
 /** Scripts whose keys are in several slots give the same replies on one shard and on several. */
 import { createHash } from "node:crypto";
+import type { Clock } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { describe, expect, test } from "vitest";
+import { SlowClock } from "./slow-clock.ts";
 
 /** Of five shards, the keys `a` and `b` are on different ones. In `body`, `call` is `redis.call`. */
 const sourceOf = (body: string): string => `local call = redis.call ${body}`;
@@ -21,10 +24,11 @@ async function say(client: RawClient, ...lines: readonly string[]): Promise<stri
 }
 
 describe.each(["one shard", "several shards"])("%s", (shards) => {
-  async function open(): Promise<() => Promise<RawClient>> {
-    const cluster = shards === "one shard" ? undefined : await shardedReplica();
+  async function open(clock: Clock = new NodeClock()): Promise<() => Promise<RawClient>> {
+    const cluster = shards === "one shard" ? undefined : await shardedReplica(clock);
     afterTest(() => cluster?.close());
-    return (await openTestServer({}, cluster === undefined ? {} : { wrap: () => cluster.router as never })).client;
+    return (await openTestServer({}, cluster === undefined ? { clock } : { wrap: () => cluster.router as never }))
+      .client;
   }
 
   const fill = (fields: number): string =>
@@ -161,7 +165,7 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
   });
 
   test("each script on a key gets a later TIME", async () => {
-    const connect = await open();
+    const connect = await open(new SlowClock());
     const clients = await Promise.all(Array.from({ length: 4 }, connect));
     const body = "local t = call('TIME') t = t[1] * 1e6 + t[2] return t > tonumber(call('GETSET', 'a', t) or 0)";
     const lines = Array.from({ length: 30 }, (_, at) => (at % 6 < 3 ? onBoth(body) : `EVAL "${sourceOf(body)}" 1 a`));

@@ -115,6 +115,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   readonly slots: ClientSlots;
   readonly turns: Turns;
   readonly scriptQueue: ScriptQueue;
+  lastTimeUs = 0;
   isFlushAllowed: boolean;
   readonly idempotencyRetentionMs: number;
   readonly version: string;

@@ -540,7 +540,7 @@ const scripts = about("Scripts", [
     example: lua("local function f(n) if n == 0 then return 0 end return 1 + f(n - 1) end return f(5000)"),
   },
   {
-    text: "The clock of `TIME` has milliseconds. In a script with keys, the microseconds [make the time unique](resp.md#scripts); elsewhere they are a multiple of 1,000.",
+    text: "The clock of `TIME` has milliseconds. The microseconds count the calls within one: for each port of a node, and [in scripts](resp.md#scripts) for each key. So two nodes can give clients the same time.",
   },
   { text: "NaN is always written `-nan`.", example: lua("return tostring(tonumber('nan'))") },
   { text: "`0` and `-0` in one script stay different constants.", example: lua("local a = 0 return tostring(-0)") },

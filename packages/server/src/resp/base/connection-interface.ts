@@ -136,6 +136,8 @@ export interface ServerServices {
   /** Chooses the connection whose commands run next. */
   readonly turns: Turns;
   readonly scriptQueue: ScriptQueue;
+  /** The last reply to TIME, in µs since 1970. */
+  lastTimeUs: number;
   readonly users: Users;
   /** Undefined if the node has no archive. */
   readonly history: Pick<HistoryReader, "read"> | undefined;

@@ -66,8 +66,10 @@ export const serverCommands: readonly CommandEntry[] = commandRows({ group: "ser
       // The time by which keys expire. A client that adds to it for EXPIREAT gets the right result, even if the
       // machine's clock is wrong.
       const nowMs = presentMsOf(server.replica) || Math.floor(server.clock.wallMs()); // presentMsOf returns 0 while the log is still being read.
-      const seconds = Math.floor(nowMs / 1000);
-      writeTree(reply, [String(seconds), String((nowMs - seconds * 1000) * 1000)]);
+      // Clients use the time as a unique member, so the microseconds count the calls of a millisecond.
+      const firstUs = nowMs * 1000;
+      server.lastTimeUs = Math.min(Math.max(firstUs, server.lastTimeUs + 1), firstUs + 999);
+      writeTree(reply, [String(Math.floor(nowMs / 1000)), String(server.lastTimeUs % 1e6)]);
     },
   },
   {
