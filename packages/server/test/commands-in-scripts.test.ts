@@ -10,8 +10,16 @@ const commands = [...commandTable.entries()]
   .flatMap((entry) => (entry.action.type === "container" ? entry.action.subcommands : [entry]))
   .filter(({ name, keys, flags }) => keys !== undefined && !name.startsWith("q.") && !flags.includes("noscript"));
 
-/** Ways to add the number `i` to a key, one for each type. */
-const fillers = ["'INCRBY', 'k', i", "'HSET', 'k', i, i"];
+/** For each type: a command that fills a key, and its words for each item. */
+const fillers = [
+  ["SET", 0],
+  ["HSET", 2],
+  ["SADD", 1],
+  ["ZADD", 2],
+] as const;
+
+/** Runs a command, and fails with its reply, so that the key stays as it was. */
+const undoneCall = "error({err = 'DONE ' .. cjson.encode(redis.call(unpack(ARGV)))})";
 
 function wordsOf({ name, type, token, parts, isOptional }: CommandArgument): readonly string[] {
   if (isOptional) return [];
@@ -22,12 +30,12 @@ function wordsOf({ name, type, token, parts, isOptional }: CommandArgument): rea
 }
 
 /** Returns a function that logs a script on a replica whose hash tables have this seed, and gives its reply. */
-function replica(seed: number): (source: string, args: readonly string[]) => string {
+function replica(seed: number): (source: string, key: string, args: readonly string[]) => string {
   const machine = new CounterMachine({ seed });
   let number = 0;
-  return (source, args) => {
+  return (source, key, args) => {
     const builder = new RecordBuilder();
-    builder.command({ type: "runScript", ...scriptOf(source, ["k"], args) });
+    builder.command({ type: "runScript", ...scriptOf(source, [key], args) });
     machine.beginRecord(lsn(++number), builder.finish({ node: 1, incarnation: 1, number }, 1_000));
     machine.applyNext();
     const { outcome } = machine;
@@ -39,23 +47,31 @@ function replica(seed: number): (source: string, args: readonly string[]) => str
 test("every command works on some type of key, with the same reply on two replicas", () => {
   expect(commands.length).toBeGreaterThan(50);
   const [first, second] = [replica(1), replica(2)];
+  const keys = fillers.flatMap(([name, words]) =>
+    [3, 150].map((count) => {
+      const key = `${name}:${count}`;
+      const items = Array.from({ length: Math.max(1, count * words) }, (_, at) => String(at));
+      for (const run of [first, second])
+        expect(run("return redis.call(unpack(ARGV))", key, [name, key, ...items])).toMatch(/^[+:]/);
+      return key;
+    }),
+  );
   const failing = commands.filter(({ name, syntax = "" }) => {
     const words = [...name.split("|"), ...readSyntax(syntax).flatMap(wordsOf)];
-    const replies = fillers.flatMap((filler) =>
-      [0, 3, 150].map((count) => {
-        const source = `redis.call('DEL', 'k') for i = 1, ${count} do redis.call(${filler}) end return redis.call(unpack(ARGV))`;
-        const reply = first(source, words);
-        expect(second(source, words), name).toBe(reply);
-        return reply;
-      }),
-    );
-    return replies.every((reply) => reply.startsWith("-"));
+    const replies = keys.map((key) => {
+      const args = words.map((word) => (word === "k" ? key : word));
+      const reply = first(undoneCall, key, args);
+      expect(second(undoneCall, key, args), `${name} ${key}`).toBe(reply);
+      return reply;
+    });
+    return !replies.some((reply) => reply.startsWith("-DONE "));
   });
-  expect(failing.map(({ name }) => name)).toEqual([]);
+  // Clients get an error for these too.
+  expect(failing.map(({ name }) => name)).toEqual(["object|idletime", "object|freq"]);
 });
 
 test("the error names an unknown command", () => {
-  expect(replica(1)("return redis.pcall('LPUSH', 'k', 1)", [])).toBe(
+  expect(replica(1)("return redis.pcall('LPUSH', 'k', 1)", "k", [])).toBe(
     "-ERR Unknown Redis command called from script: 'LPUSH'\r\n",
   );
 });

@@ -6,7 +6,6 @@ import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { describe, expect, test } from "vitest";
-import { SlowClock } from "./slow-clock.ts";
 
 /** Of five shards, the keys `a` and `b` are on different ones. In `body`, `call` is `redis.call`. */
 const sourceOf = (body: string): string => `local call = redis.call ${body}`;
@@ -165,7 +164,8 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
   });
 
   test("each script on a key gets a later TIME", async () => {
-    const connect = await open(new SlowClock());
+    // All scripts run in one millisecond.
+    const connect = await open(Object.assign(new NodeClock(), { monotonicMs: () => 0 }));
     const clients = await Promise.all(Array.from({ length: 4 }, connect));
     const body = "local t = call('TIME') t = t[1] * 1e6 + t[2] return t > tonumber(call('GETSET', 'a', t) or 0)";
     const lines = Array.from({ length: 30 }, (_, at) => (at % 6 < 3 ? onBoth(body) : `EVAL "${sourceOf(body)}" 1 a`));
