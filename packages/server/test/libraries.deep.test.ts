@@ -106,7 +106,10 @@ const libraries: readonly Library[] = [
     name: "`bottleneck`",
     language: "JavaScript",
     package: "bottleneck",
-    jobs: [lock("bottleneck", "`schedule` with `maxConcurrent: 2`")],
+    jobs: [
+      lock("bottleneck", "jobs that wait for `incrementReservoir`"),
+      lock("{bottleneck}", "`maxConcurrent: 2`, with a hash tag in its `id`"),
+    ],
   },
   {
     name: "`rolling-rate-limiter`",
@@ -127,7 +130,7 @@ const libraries: readonly Library[] = [
 
 const runsAll = process.env["TEST_ALL"] === "1";
 /** The others run only in `test:all`, because Ruby, PHP and Django take long to install. */
-const everyTime = ["redis-py:lock", "bottleneck", "semaphore:keep"];
+const everyTime = ["redis-py:lock", "rolling", "semaphore:keep"];
 const cases = libraries
   .flatMap((library) => library.jobs.map((job) => ({ library, ...job })))
   .filter(({ job }) => runsAll || everyTime.includes(job));

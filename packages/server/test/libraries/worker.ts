@@ -21,7 +21,7 @@ async function isOneOfTwo(): Promise<boolean> {
 
 async function bottleneck(options: Bottleneck.ConstructorOptions): Promise<Bottleneck> {
   const connection = new Bottleneck.IORedisConnection({ client });
-  const limiter = new Bottleneck({ id: job, connection, ...options });
+  const limiter = new Bottleneck({ id: job, connection, clientTimeout: hourMs, ...options });
   limiter.on("error", (error: Error) => {
     console.error(error);
     process.exit(1);
@@ -33,8 +33,18 @@ async function bottleneck(options: Bottleneck.ConstructorOptions): Promise<Bottl
 async function prepare(): Promise<Attempt> {
   switch (job) {
     case "bottleneck": {
-      // Without heartbeats, only a published message wakes a process that waits.
-      const limiter = await bottleneck({ maxConcurrent: 2, heartbeatInterval: hourMs });
+      const limiter = await bottleneck({ reservoir: 0 });
+      return async () => {
+        // The job waits for a published message. It passes if a permit was added for it before it ran.
+        const passes = limiter.schedule(async () => (await client.decr(`${job}:permits`)) >= 0);
+        await new Promise((resolve) => limiter.once("queued", resolve));
+        await client.incr(`${job}:permits`);
+        const permits = await limiter.incrementReservoir(1);
+        return (await passes) && permits > 0;
+      };
+    }
+    case "{bottleneck}": {
+      const limiter = await bottleneck({ maxConcurrent: 2 });
       return () => limiter.schedule(isOneOfTwo);
     }
     case "rolling": {
