@@ -72,7 +72,7 @@ const libraries: readonly Library[] = [
     ],
   },
   {
-    name: "Django's cache with `django-redis`",
+    name: "`django-redis`, as Django's cache",
     language: "Python",
     package: "python3-django-redis",
     jobs: [limiter("django", "`set_many`, `get_many`, `add` and `incr`")],

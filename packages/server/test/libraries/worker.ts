@@ -48,7 +48,13 @@ async function prepare(): Promise<Attempt> {
       return () => limiter.schedule(isOneOfTwo);
     }
     case "rolling": {
-      const limiter = new IORedisRateLimiter({ client, namespace: job, interval: hourMs, maxInInterval: limit });
+      // Its types describe an older version of ioredis.
+      const limiter = new IORedisRateLimiter({
+        client: client as never,
+        namespace: job,
+        interval: hourMs,
+        maxInInterval: limit,
+      });
       return async () => !(await limiter.limit("customer"));
     }
     case "semaphore:keep":
@@ -62,7 +68,9 @@ async function prepare(): Promise<Attempt> {
       return async () => {
         const semaphore = new Semaphore(client, job, 2, { lockTimeout: hourMs, acquireTimeout: hourMs });
         await semaphore.acquire();
-        return isOneOfTwo().finally(() => semaphore.release());
+        const passes = await isOneOfTwo();
+        await semaphore.release();
+        return passes;
       };
     default:
       throw new Error(`there is no job ${job}`);
