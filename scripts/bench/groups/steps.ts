@@ -154,11 +154,12 @@ function timeScripts(times: Times, tries: number): void {
   }
 }
 
+const on = (name: string): { readonly database: 0; readonly key: Uint8Array } => ({
+  database: 0,
+  key: bytesOf(name),
+});
+
 function timeCommands(times: Times, scale: number): void {
-  const on = (name: string): { readonly database: 0; readonly key: Uint8Array } => ({
-    database: 0,
-    key: bytesOf(name),
-  });
   const measure = (name: string, bench: Bench, operation: Operation): void => {
     times.set(
       name,
