@@ -1,6 +1,7 @@
 /** The queue of an event reader never exceeds its limit, and delivers no event twice. */
 import { lsn, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
+import { channelDatabases } from "@quipu/state";
 import { expect, test } from "vitest";
 import type { ChangeEvent, EventPage } from "../src/events/event.ts";
 import { EventReader, SendingTurns } from "../src/events/event-reader.ts";
@@ -181,4 +182,24 @@ test("the index of readers finds exactly those that want a key, while they come 
     expect(readers.map((reader) => found.includes(reader))).toEqual(readers.map((reader) => reader.wants(name)));
     expect(found.every((reader) => readers.includes(reader as EventReader))).toBe(true);
   }
+});
+
+test("messages use the room for bursts until they are sent, also after they were taken", () => {
+  const shared = { ...host, unsent: { bytes: 0 } };
+  const channel = { database: channelDatabases.plain, key: bytesOf("c"), isPrefix: false };
+  const message = new Uint8Array(60_000);
+  const burst = Array.from(
+    { length: 150 },
+    (_, index) => ({ ...channel, type: "message", shard: 0, position: lsn(1), index, message }) as const,
+  );
+  const readers = Array.from({ length: 20 }, () => new EventReader(shared, channel, SlotPositions.all(0), true));
+  const served = readers.filter((reader) => {
+    reader.follow(whole);
+    reader.changed(0, lsn(1), burst);
+    return reader.takeMessages().length === burst.length;
+  });
+  expect([served.length, readers.filter(({ hasGap }) => hasGap).length]).toEqual([14, 6]);
+  for (const reader of served.slice(1)) reader.takeMessages();
+  served[0]?.close();
+  expect(shared.unsent.bytes).toBe(0);
 });

@@ -83,8 +83,8 @@ const itemBytes = 128;
 export interface ReaderHost {
   /** Returns the maximum number of events that may wait for one reader. */
   waitingMax(): number;
-  /** Returns the readers that share the room for events. Absent if each has only its equal share. */
-  allReaders?(): Iterable<EventReader>;
+  /** The size of the messages that wait for all readers, which these keep up to date. Absent if bursts get no room. */
+  readonly unsent?: { bytes: number };
   /** Called when a leg of the reader has ended. */
   legEnded(reader: EventReader): void;
   closed(reader: EventReader): void;
@@ -105,6 +105,9 @@ export class EventReader {
   #queue: Waiting[] = [];
   /** The size of the keys in the queue. */
   #keyBytes = 0;
+  /** The size of the messages in the queue, and of those that were taken last and may not be sent yet. */
+  #unsentBytes = 0;
+  #sendingBytes = 0;
   readonly #wake = (): void => this.onEvents();
   /** The positions up to which changes are in the queue or were taken. */
   #seen: SlotPositions;
@@ -152,8 +155,12 @@ export class EventReader {
     return events;
   }
 
-  /** Takes all messages that wait, oldest first. If {@link EventReader.hasGap}, some before them may be missing. */
+  /**
+   * Takes all messages that wait, oldest first. If {@link EventReader.hasGap}, some before them may be missing.
+   * They count against the room for bursts until the next call.
+   */
   takeMessages(): readonly ChannelMessage[] {
+    this.#sendingBytes = this.#queuedBytes;
     const messages = this.#queue.filter((item) => item.type === "message");
     this.#replaceQueue([]);
     return messages;
@@ -248,6 +255,7 @@ export class EventReader {
     this.#catchingUp.clear();
     // The position must not pass the events that are dropped here.
     this.#seen = this.#taken;
+    this.#sendingBytes = 0;
     this.#replaceQueue([]);
     this.#host.closed(this);
     this.onEvents();
@@ -392,7 +400,9 @@ export class EventReader {
     const [newChanges, newWarnings] = [this.#skipsChanges ? [] : fresh(changes), fresh(warnings)];
     this.#advance(leg, position);
     // The changes of a record all have different keys, so the queue could not be shortened.
-    if (newChanges.length > this.waitingMax && !isOnChannels(this.query)) return this.lose("changes");
+    // Messages are measured before they are queued, because a thousand readers may have no room for them.
+    if (newChanges.length > this.waitingMax && !(isOnChannels(this.query) && this.#hasRoomForBurst(sizeOf(newChanges))))
+      return this.lose("changes");
     const events = [...newChanges, ...newWarnings];
     if (events.length === 0) return;
     const keyBytes = this.#keyBytes;
@@ -412,6 +422,7 @@ export class EventReader {
   #replaceQueue(queue: Waiting[]): void {
     this.#queue = queue;
     this.#keyBytes = keyBytesOf(queue);
+    this.#countUnsent();
   }
 
   /** The used part of the queue's room, by events or by bytes. Above 1, the queue is too long. */
@@ -423,17 +434,24 @@ export class EventReader {
     return this.#queue.length * itemBytes + this.#keyBytes;
   }
 
-  get #hasRoomForBurst(): boolean {
-    if (this.#queuedBytes > burstBytesMax || this.#host.allReaders === undefined) return false;
-    let bytes = 0;
-    for (const reader of this.#host.allReaders()) bytes += reader.#queuedBytes;
-    return bytes <= burstBytesMaxOfAll;
+  #countUnsent(): void {
+    const { unsent } = this.#host;
+    if (unsent === undefined || !isOnChannels(this.query)) return;
+    unsent.bytes -= this.#unsentBytes;
+    this.#unsentBytes = this.#queuedBytes + this.#sendingBytes;
+    unsent.bytes += this.#unsentBytes;
+  }
+
+  #hasRoomForBurst(moreBytes: number): boolean {
+    const ofAll = this.#host.unsent?.bytes ?? Infinity;
+    return this.#queuedBytes + moreBytes <= burstBytesMax && ofAll + moreBytes <= burstBytesMaxOfAll;
   }
 
   /** Called after `count` events were queued. Shortens the queue if necessary, and wakes the reader in its turn. */
   #queued(count: number, keyBytes: number): void {
     if (isOnChannels(this.query)) {
-      if (this.fullness > 1 && !this.#hasRoomForBurst) return this.lose("changes");
+      this.#countUnsent();
+      if (this.fullness > 1 && !this.#hasRoomForBurst(0)) return this.lose("changes");
     } else if (this.fullness > 1) {
       this.#replaceQueue(withLastChanges(this.#queue, this.waitingMax / 2));
       // Require half of the queue to be free, so that it is not shortened again for each new event.
@@ -456,6 +474,14 @@ export function keyBytesOf(items: readonly Waiting[]): number {
     if (item.type === "message") bytes += item.message.length;
   }
   return bytes;
+}
+
+/** The readers of a channel share the list of a record's messages, so it is measured once. */
+const sizes = new WeakMap<readonly Waiting[], number>();
+
+function sizeOf(items: readonly Waiting[]): number {
+  if (!sizes.has(items)) sizes.set(items, items.length * itemBytes + keyBytesOf(items));
+  return sizes.get(items) as number;
 }
 
 function isSameRecord(item: Waiting, other: Waiting | undefined): boolean {

@@ -55,7 +55,7 @@ export class EventService {
     this.#clock = clock;
     this.#host = {
       waitingMax: () => waitingMaxOf(this.#feeds.size),
-      allReaders: () => Array.from(this.#feeds.values(), ({ reader }) => reader),
+      unsent: { bytes: 0 },
       closed: (reader) => sources.delete(reader),
       legEnded: (reader) => reader.onEvents(),
       turns: { run: (wake) => wake() },

@@ -60,6 +60,7 @@ interface Supply extends Pick<WatchedShards, "cluster"> {
 
 export class KeyEvents implements ReaderHost {
   readonly turns: SendingTurns;
+  readonly unsent = { bytes: 0 };
   readonly #options: KeyEventsOptions;
   readonly #readers = new Set<EventReader>();
   readonly #owned = new OwnerUsage();
@@ -160,10 +161,6 @@ export class KeyEvents implements ReaderHost {
 
   waitingMax(): number {
     return waitingMaxOf(this.#readers.size);
-  }
-
-  allReaders(): Iterable<EventReader> {
-    return this.#readers;
   }
 
   legEnded(): void {

@@ -465,7 +465,7 @@ class Subscriptions {
     const taken: (readonly [Subscription, ChannelMessage])[] = [];
     for (const subscription of this.#all.values()) {
       for (const reader of subscription.readers) {
-        if (!isOnChannels(reader.query) || !reader.hasQueued) continue;
+        if (!isOnChannels(reader.query)) continue;
         for (const message of reader.takeMessages()) taken.push([subscription, message]);
       }
     }
