@@ -70,7 +70,7 @@ test.each([1, 2])(
         expect(sets.call("zincrby", "z", score, member)).toBe(`${scores.get(member)}`);
       } else if (dice < 450) expect(sets.call("zrem", "z", member)).toBe(`${Number(scores.delete(member))}`);
       else if (dice < 462) {
-        const [min, max] = dice === 450 ? [-1e6, 1e6] : [score, score + random.below(60)];
+        const [min, max] = dice < 452 ? [dice === 450 ? -1e6 : -50, 1e6] : [score, score + random.below(60)];
         const gone = inOrder().filter(([name, own]) => own > min && own <= max && scores.delete(name));
         expect(sets.call("zremrangebyscore", "z", `(${min}`, max)).toBe(`${gone.length}`);
       } else if (dice < 470)
@@ -104,15 +104,23 @@ test("a small sorted set is one entry, and a change of a large one stores a few 
 });
 
 test("a burst leaves with fewer steps than it has members, and later commands free the rest of its memory", () => {
-  const sets = new Sets().fill("z", 0, 6_000).restarted({ requestStepsMax: 5_000 });
-  expect(sets.call("zremrangebyscore", "z", "-inf", 5_997)).toBe("5998");
-  expect([sets.call("zscore", "z", "m5"), sets.call("zadd", "z", 1, "m5"), sets.call("zcard", "z")]).toEqual([
-    null,
-    "1",
-    "3",
-  ]);
-  for (let step = 0; step < 1_600; step++) sets.call("zincrby", "z", 1, "m5");
-  expect(storedOf(sets.machine).length).toBeLessThan(8);
+  const sets = new Sets().fill("z", 0, 7_000).restarted({ requestStepsMax: 2_500 });
+  const bytesOf = (): number => storedOf(sets.machine).join("").length;
+  expect(sets.call("zremrangebyscore", "z", "-inf", 2_999)).toBe("3000");
+  const before = bytesOf();
+  expect(sets.call("zscore", "z", "m5")).toBeNull();
+  expect([sets.call("zadd", "z", 1, "m5"), sets.call("zcard", "z")]).toEqual(["1", "4001"]);
+  for (let step = 0; step < 1_000; step++) sets.call("zincrby", "z", 1, "m5");
+  expect(before - bytesOf()).toBeGreaterThan(30_000);
+});
+
+test("a large sorted set that is trimmed to a few members is small again, also without room or many steps", () => {
+  const sets = new Sets().fill("z", 0, 6_000).restarted({ requestStepsMax: 300, storedBytesMax: 1 });
+  sets.call("pexpire", "z", 500);
+  sets.undone(["zremrangebyrank", "z", 0, -2]);
+  expect(sets.call("zremrangebyrank", "z", 1, -2)).toBe("5998");
+  expect([sets.call("zrange", "z", 0, -1), sets.call("pttl", "z")]).toEqual([["m0", "m5999"], "500"]);
+  expect(storedOf(sets.machine)).toHaveLength(1);
 });
 
 test.each([
@@ -200,6 +208,7 @@ test("a split copies pages and fields ahead while they change, and gives the sam
         ["hdel", key(), ...pairs()],
         ["zrem", key(), ...pairs()],
         ["rename", key(), key()],
+        ["zremrangebyrank", key(), 5, -5],
         ["del", key()],
         ["incr", step],
       ];

@@ -43,7 +43,7 @@ export function putField(
 export function renewKey({ counters, lsn, index }: State, id: number, change: "type" | "form"): number {
   const [database, key] = [counters.database(id), counters.key(id)];
   const [expiresAtMs, keepsWindow] = [counters.expiresAt(id), counters.keepsWindow(id)];
-  if (change === "type") counters.remove(id, lsn, index);
+  if (change === "type" || counters.fields.hasFields(id)) counters.remove(id, lsn, index);
   // A packed set that moves into fields is still the same for clients.
   else counters.drop(id);
   const next = counters.ensure(database, key);

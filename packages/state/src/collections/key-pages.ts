@@ -42,6 +42,7 @@ export class KeyPages implements Pages {
   /** The only page, as long as there are no `#pages`. */
   #packed: Uint8Array;
   #pages: Map<number, StoredPage> | undefined;
+  #isCleared = false;
   /** Reused for the name of each page. */
   #pageName: KeyName | undefined;
 
@@ -66,6 +67,13 @@ export class KeyPages implements Pages {
 
   set cursor(value: number) {
     putNumber(this.edit(header), pageNumberBytes, pageNumberBytes, value);
+  }
+
+  /** Begins again with one empty page, for fewer members. The old pages are freed like those of a deleted key. */
+  clear(): void {
+    this.#isCleared = true;
+    this.#pages = undefined;
+    this.#packed = emptyPage;
   }
 
   read(number: number): Uint8Array {
@@ -128,8 +136,13 @@ export class KeyPages implements Pages {
     if (this.#pages !== undefined) return this.#commitPages(type, this.#pages);
     state.budget.spend(storeSteps + (this.#packed.length >> 7));
     const refusal = state.refusalOfLength(key) ?? state.refusalOfStoring(this.id, database, key.length, this.#packed);
-    if (refusal !== null) return failure(refusal);
-    putCollection(state, this.#name, { type, packed: this.#packed }, this.id);
+    if (refusal !== null && !this.#isCleared) return failure(refusal);
+    putCollection(
+      state,
+      this.#name,
+      { type, packed: this.#packed },
+      this.#isCleared ? renewKey(state, this.id, "form") : this.id,
+    );
     return undefined;
   }
 
@@ -147,8 +160,9 @@ export class KeyPages implements Pages {
       keys += Number(bytes !== null) - Number(id >= 0);
       grown += after - before;
     }
-    if (!state.hasRoomForKeys(Math.max(0, keys)) || !state.hasRoomFor(grown)) return failure("OVERLOADED");
-    if (this.id < 0 || !counters.fields.hasFields(this.id))
+    const hasRoom = this.#isCleared || (state.hasRoomForKeys(Math.max(0, keys)) && state.hasRoomFor(grown));
+    if (!hasRoom) return failure("OVERLOADED");
+    if (this.id < 0 || this.#isCleared || !counters.fields.hasFields(this.id))
       putCollection(state, this.#name, { type, packed: inFields }, this.id < 0 ? -1 : renewKey(state, this.id, "form"));
     for (const [number, { id, bytes, isChanged }] of pages) {
       if (!isChanged) continue;

@@ -21,6 +21,10 @@ const noMember = new Uint8Array(0);
 /** The items of the index that are checked for each added member, and for each command, while some are stale. */
 const sweptItems = 2;
 
+/** The largest set that is built anew, with this size for each member besides its bytes: a fifth of a request's steps. */
+const rebuiltPagesMax = 64;
+const rebuiltMemberBytes = 32;
+
 const scoreBits = new Uint8Array(scoreBytes);
 const scoreView = new DataView(scoreBits.buffer);
 
@@ -191,9 +195,30 @@ export class SortedSet {
     const members: Uint8Array[] = [];
     // About as many as a page has.
     const isFew = to - from <= this.#pages.pageBytes >> 5;
+    if (this.#hasIndex && !isFew && this.#rebuildWithout(from, to)) return;
     if (this.#hasIndex && isFew) this.each(from, to, (member) => members.push(member));
     this.#removeFromOrder(from, to);
     for (const member of members) this.#removeStale(member);
+  }
+
+  /** Builds the set anew if little of it remains, which frees the whole index. Returns false if it has not. */
+  #rebuildWithout(from: number, to: number): boolean {
+    const bytesMax = rebuiltPagesMax * this.#pages.pageBytes;
+    const count = this.size - (to - from);
+    let bytes = count * rebuiltMemberBytes;
+    if (bytes > bytesMax || count > this.#stale + to - from) return false;
+    const kept: (readonly [number, Uint8Array])[] = [];
+    const keep = (member: Uint8Array, score: number): void => {
+      kept.push([score, member]);
+      bytes += member.length;
+    };
+    this.each(0, from, keep);
+    this.each(to, this.size, keep);
+    if (bytes > bytesMax) return false;
+    this.#pages.clear();
+    this.size = this.#knownStale = 0;
+    for (const [score, member] of kept) this.add(score, member);
+    return true;
   }
 
   #removeFromOrder(from: number, to: number): void {
