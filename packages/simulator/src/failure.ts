@@ -49,7 +49,7 @@ export type CheckName =
   | "recovery"
   | "linearizability"
   | "lock"
-  | "hash"
+  | "collection"
   | "script-forgotten"
   | "events"
   /** A subscriber gets a message twice, out of order or without its commit, or misses one. */

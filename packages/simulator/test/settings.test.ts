@@ -37,6 +37,8 @@ test("every two features meet in some seed, except that a service loses batches 
     "recovered across a merge / lost batches refused",
     "lost batches refused / event read after a merge",
     "lost batches refused / event read from another node",
+    "lost batches refused / paged set met a merge",
+    "lost batches refused / set found in a restore",
     "lost batches refused / request repeated after a merge",
   ]);
 });

@@ -16,6 +16,7 @@ const standbyLoadSeed = 0x5b001;
 const refusalSeed = 0xc105ed;
 const mergeSeed = 0x3e26e;
 const budgetSeed = 0xb0d6e7;
+const setSeed = 0x5e75;
 const channelSeed = 0xc4a9;
 const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
@@ -59,6 +60,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
       new SeededRandom((seed ^ budgetSeed) >>> 0).chance(3, 4) && others.workloads.includes("quotas")
         ? ["budgets"]
         : [],
+      new SeededRandom((seed ^ setSeed) >>> 0).chance(2, 5) && others.workloads.length > 0 ? ["sets"] : [],
     ),
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,
     keysPerTurn: later.chance(1, 4) ? 2 : 2_048,

@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "budgets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
+/** All workloads except "budgets", "sets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -142,6 +142,15 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "hash changed": (swarm) => swarm.usesHashes || runs("hashes")(swarm),
   "hash changed over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),
   "script on a hash over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),
+  "set changed": runs("sets"),
+  "set changed over shards": (swarm) => runs("sets")(swarm) && hasShards(swarm),
+  "script on a set over shards": (swarm) => runs("sets")(swarm) && hasShards(swarm),
+  "set expired": runs("sets"),
+  "paged set renamed over shards": (swarm) => runs("sets")(swarm) && swarm.shards > 1,
+  "paged set met a split": (swarm) => runs("sets")(swarm) && swarm.splits > 0,
+  "paged set met a merge": (swarm) => runs("sets")(swarm) && hasMerges(swarm),
+  "set found in a restore": (swarm) => runs("sets")(swarm) && swarm.archives,
+  "set found in a standby": (swarm) => runs("sets")(swarm) && swarm.isFollowed,
   "failed script undone": runs("hashes"),
   "refused transaction undone": runs("hashes"),
   "key renamed over shards": (swarm) => runs("renames")(swarm) && hasShards(swarm),

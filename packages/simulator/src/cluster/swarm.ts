@@ -181,7 +181,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly accounts: number;
   readonly registers: number;
   /**
-   * True if one hash has a slot far from the other key of its transactions, so that the two are nearly always on
+   * True if one hash or set has a slot far from the other key of its transactions, so that the two are nearly always on
    * different shards.
    */
   readonly separatesHashes: boolean;
@@ -201,7 +201,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
  */
 export type SwitchEngine = "raft" | "multi-paxos" | "external" | "local";
 
-/** The name of a workload: one for each file of that name in ../workloads. */
+/** The name of a workload: one for each file of that name in ../workloads. Hashes and sets are in collections.ts. */
 export type WorkloadName =
   | "bank"
   | "sale"
@@ -212,6 +212,7 @@ export type WorkloadName =
   | "locks"
   | "scripts"
   | "hashes"
+  | "sets"
   | "channels"
   | "quotas"
   | "renames"

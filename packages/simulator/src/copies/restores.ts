@@ -24,11 +24,13 @@ import { ClusterLink } from "../cluster/cluster-link.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import type { Asker } from "../workloads/asker.ts";
 import type { BankWorkload } from "../workloads/bank.ts";
+import type { MixedWorkload } from "../workloads/workload.ts";
 import { SpareMachine, type SpareNode } from "./spare-machine.ts";
 
 export interface CopyOptions extends LoadOptions {
   readonly asker: Asker;
   readonly isOver: () => boolean;
+  readonly workloads: readonly MixedWorkload[];
 }
 
 /** The longest pause between two copies. */
@@ -224,6 +226,8 @@ export class Restores {
     machine.crash();
     const node = await machine.startNode();
     await checkNode(machine, node, cutMs);
+    for (const each of this.#options.workloads)
+      await each.checkCopy?.((read) => machine.ask(node.handler, read), "restore");
     await machine.checkWrite(node);
     if (swarm.merges > 0 && restored !== undefined) await verifyBackup(restored);
     if (restored?.description.shards.some(({ shard }) => node.machines[shard] === undefined) === true)

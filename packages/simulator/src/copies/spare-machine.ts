@@ -123,17 +123,17 @@ export class SpareMachine {
 
   /** Reads the keys at one moment. That waits until the node has resolved the transactions that were open on them. */
   async read({ handler }: SpareNode, keys: readonly Uint8Array[]): Promise<readonly number[]> {
-    return itemsOf(await this.#ask(handler, { type: "getMany", database: 0, keys })).map(numberOf);
+    return itemsOf(await this.ask(handler, { type: "getMany", database: 0, keys })).map(numberOf);
   }
 
   /** Checks that the node accepts a change, and that it is the `count`th one of this kind. */
   async checkWrite({ handler }: SpareNode, count: number = 1): Promise<void> {
-    const outcome = await this.#ask(handler, { type: "add", ...named("new cluster"), delta: 1 });
+    const outcome = await this.ask(handler, { type: "add", ...named("new cluster"), delta: 1 });
     const text = (): string => `addition ${count} in a new cluster answered ${outcomeText(outcome)}`;
     check(numberOf(outcome) === count, "acknowledged-lost", text);
   }
 
-  async #ask(handler: RequestHandler, command: Command): Promise<OutcomeValue> {
+  async ask(handler: RequestHandler, command: Command): Promise<OutcomeValue> {
     for (;;) {
       const answer = await new Promise<Answer>((resolve) =>
         handler.submit(new CallbackCaller(resolve, undefined), 0, { type: "write", command }),

@@ -154,6 +154,8 @@ export class Standbys {
       if (node === undefined) server.restart();
     }
     bank.checkBalances(await machine.read(node, bank.accounts), least, bank.most, "a promoted standby");
+    const { handler } = node;
+    for (const each of this.#options.workloads) await each.checkCopy?.((read) => machine.ask(handler, read), "standby");
     await machine.checkWrite(node);
     server.restart();
     await machine.checkWrite(await served(server), 2);

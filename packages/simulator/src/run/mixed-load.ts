@@ -12,8 +12,8 @@ import type { ProcessIncarnation } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
 import { BankWorkload } from "../workloads/bank.ts";
 import { budgetRules, BudgetWorkload } from "../workloads/budgets.ts";
+import { CollectionWorkload } from "../workloads/collections.ts";
 import { ChannelWorkload } from "../workloads/channels.ts";
-import { HashWorkload } from "../workloads/hashes.ts";
 import { LockWorkload } from "../workloads/locks.ts";
 import { PipelineWorkload } from "../workloads/pipelines.ts";
 import { QuotaWorkload } from "../workloads/quotas.ts";
@@ -45,7 +45,8 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   tallies: (options) => new TallyWorkload(options),
   locks: (options) => new LockWorkload(options),
   scripts: (options, load) => new ScriptWorkload(options, load),
-  hashes: (options, { swarm }) => new HashWorkload(options, swarm),
+  hashes: (options, { swarm }) => new CollectionWorkload(options, swarm, "hash"),
+  sets: (options, { swarm }) => new CollectionWorkload(options, swarm, "set"),
   quotas: (options, { swarm }) => new QuotaWorkload(options, swarm.workloads.includes("budgets") ? budgetRules : []),
   budgets: (options, { histories }) =>
     new BudgetWorkload(options, () => Math.max(...histories.map(({ logTimeMs }) => logTimeMs))),
@@ -79,7 +80,7 @@ export class MixedLoad implements Load {
     const shared = { asker: this.#asker, effects, nowUs: () => scheduler.nowUs, isOver };
     this.#workloads = swarm.workloads.map((name) => workloadOf[name]({ ...shared, random: split() }, options));
     this.#goesLeft = swarm.goes;
-    this.#restores = new Restores({ ...options, asker: this.#asker, isOver });
+    this.#restores = new Restores({ ...options, asker: this.#asker, workloads: this.#workloads, isOver });
   }
 
   get progress(): number {
@@ -127,7 +128,7 @@ export class MixedLoad implements Load {
 
   #startCopies(bank: BankWorkload): void {
     const { swarm, archive } = this.#options;
-    const options = { ...this.#options, asker: this.#asker, isOver: () => this.#isOver() };
+    const options = { ...this.#options, asker: this.#asker, workloads: this.#workloads, isOver: () => this.#isOver() };
     if (swarm.backsUp) this.#run("backup", () => this.#restores.backUp(bank));
     if (archive !== undefined) this.#run("archive", () => this.#restores.watchArchive(archive, bank));
     if (swarm.isFollowed) this.#run("standby", () => new Standbys(options, bank).run());

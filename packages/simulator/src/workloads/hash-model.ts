@@ -1,44 +1,49 @@
 /** Draws commands and scripts on one hash, each with what it must do and answer according to a plain `Map`. */
 import type { Random } from "@quipu/core";
 import { fieldName, type KeyName, type Operation } from "@quipu/state";
-import { bytesOf } from "../text.ts";
+import { bytesOf, outcomeText } from "../text.ts";
+import { type Action, type CollectionModel, scriptError, scriptReply, wrongType } from "./collection-model.ts";
 import { named, scriptCall } from "./workload.ts";
 
 /** The content of the key. A hash without fields does not exist. */
-export interface HashModel {
+interface HashModel {
+  /** In the order of insertion. */
   readonly fields: Map<string, number>;
   /** True if the key holds a number instead of a hash. */
   isNumber: boolean;
 }
 
-export interface HashAction {
-  /** A description of the action, for messages. */
-  readonly text: string;
-  readonly operation: Operation;
-  /** Changes the model, and returns the reply as `outcomeText` writes it, or a pattern for that text. */
+interface HashAction extends Omit<Action, "apply"> {
   readonly apply: (model: HashModel) => string | RegExp;
-  readonly kind: "command" | "script" | "failing script";
 }
 
 const fieldsCount = 3;
-const wrongType = "e:WRONG_TYPE";
-const scriptError = /^b:"-/;
 /** The reply to an addition may lack additions of transactions that are decided and not finished. */
 const anyInteger = /^i:/;
 
 /** The reply to HGETALL. */
-export function contentOf({ fields, isNumber }: HashModel): string {
-  const sorted = [...fields].sort(([left], [right]) => (left < right ? -1 : 1));
-  return isNumber ? wrongType : `[${sorted.map(([field, value]) => `b:${field},i:${value}`).join()}]`;
+function contentOf({ fields, isNumber }: HashModel): string {
+  return isNumber ? wrongType : `[${[...fields].map(([field, value]) => `b:${field},i:${value}`).join()}]`;
 }
 
-export function readAll(key: string): Extract<Operation, { readonly type: "fields" }> {
+function readAll(key: string): Extract<Operation, { readonly type: "fields" }> {
   return { type: "fields", ...named(key), what: "all" };
 }
 
-export function drawHashAction(random: Random, key: string): HashAction {
-  const kind = random.below(10);
-  return kind < 6 ? drawCommand(random, key) : drawScript(random, key, kind >= 8);
+export function hashModel(key: string): CollectionModel {
+  const model: HashModel = { fields: new Map(), isNumber: false };
+  const drawAction = (random: Random): Action => {
+    const kind = random.below(10);
+    const action = kind < 6 ? drawCommand(random, key) : drawScript(random, key, kind >= 8);
+    return { ...action, apply: () => action.apply(model) };
+  };
+  return {
+    key,
+    readAll: readAll(key),
+    contents: () => [contentOf(model)],
+    textOf: outcomeText,
+    draw: (random, count) => Array.from({ length: count }, () => drawAction(random)),
+  };
 }
 
 function drawCommand(random: Random, key: string): HashAction {
@@ -73,8 +78,7 @@ function drawCommand(random: Random, key: string): HashAction {
   if (choice < 9) {
     const how = { condition: "always", returnPrevious: false, expiry: { type: "clear" } } as const;
     return onKey("SET 1", { type: "set", ...named(key), value: bytesOf("1"), ...how }, (model) => {
-      // Unlike in Redis, SET does not replace a hash.
-      if (model.fields.size > 0) return wrongType;
+      model.fields.clear();
       model.isNumber = true;
       return "ok";
     });
@@ -101,7 +105,7 @@ function drawScript(random: Random, key: string, fails: boolean): HashAction {
       else if (command === "HDEL") fields.delete(field);
       else fields.set(field, value + (command === "HSET" ? 0 : (fields.get(field) ?? 0)));
     }
-    return `b:${JSON.stringify(`:${fields.size}\r\n`)}`;
+    return scriptReply(fields.size);
   };
   return {
     text: `EVAL "${text}"`,

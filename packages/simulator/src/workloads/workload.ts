@@ -19,6 +19,9 @@ export interface WorkloadOptions {
 /** Reads one key from the state of the shard that has it. */
 export type ReadState = (operation: ReadOperation & { readonly key: Uint8Array }) => OutcomeValue;
 
+/** Reads from a node that was started on a copy of the cluster. */
+export type AskCopy = (operation: ReadOperation) => Promise<OutcomeValue>;
+
 /** One workload of a mixed run. It has its own keys, and checks the replies to its requests. */
 export interface MixedWorkload {
   /** Prepares its keys. No step begins before that. */
@@ -34,6 +37,8 @@ export interface MixedWorkload {
    * for each shard.
    */
   checkState?(read: ReadState, machines: readonly CounterMachine[]): void;
+  /** Checks a restored backup or archive, or a promoted standby. It may be from any moment of the run. */
+  checkCopy?(ask: AskCopy, copy: "restore" | "standby"): Promise<void>;
   /** Checks all replies together, at the end of the run. */
   checkHistory?(): void;
 }
