@@ -6,7 +6,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   NOT_AN_INTEGER:
     "Read the value. An argument must be a decimal number from -2^63 to 2^63 - 1, without `+`, spaces or leading zeros.",
   WRONG_TYPE:
-    "Use another key, or the [commands on hashes](resp.md#count-in-hashes). `TYPE key` shows what the key is.",
+    "Use another key, or the commands on [hashes](resp.md#count-in-hashes) or [sets](resp.md#sets-and-sorted-sets). `TYPE key` shows what the key is.",
   NOT_A_FLOAT: "Read the value, or send a decimal number.",
   NOT_FINITE: "Use a smaller step.",
   OVERFLOW: "Use a smaller step, or a second counter.",

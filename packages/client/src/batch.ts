@@ -45,6 +45,8 @@ export class Batch {
   words = 0;
   /** The size for which the dispatcher counts the batch. */
   bytes = 0;
+  /** The sum of {@link Operation.stepShare}. */
+  stepShare = 0;
   settled = false;
   /** The session and numbers of the first attempt. Retries keep all three, so that their bytes are the same. */
   session: Session | undefined = undefined;
@@ -107,8 +109,8 @@ export class Batch {
     return this.#asked[0]?.waitsForKeys === true;
   }
 
-  get takesMore(): boolean {
-    return !this.isAlone && this.#asked.length < operationsPerBatchMax;
+  takes({ stepShare = 0 }: Operation): boolean {
+    return !this.isAlone && this.#asked.length < operationsPerBatchMax && this.stepShare + stepShare <= 1;
   }
 
   get operations(): number {
@@ -170,6 +172,7 @@ export class Batch {
     this.#resolves.push(resolve);
     this.#rejects.push(reject);
     this.words += words;
+    this.stepShare += operation.stepShare ?? 0;
     if (operation === get) this.#readKeys?.push(key);
     else this.#readKeys = undefined;
   }
@@ -352,9 +355,9 @@ export class BatchQueue {
    * Returns the batch to add an operation to, given the operation's size in `words` and `characters`. Calls `begin` if
    * a new batch is needed. `isAlone` is true if the operation needs its own batch.
    */
-  openFor(words: number, characters: number, isAlone: boolean, begin: () => Batch): Batch {
+  openFor(operation: Operation, words: number, characters: number, isAlone: boolean, begin: () => Batch): Batch {
     const open = this.#open.batch;
-    if (!isAlone && open !== undefined && !open.settled && open.takesMore) {
+    if (!isAlone && open !== undefined && !open.settled && open.takes(operation)) {
       const bytes = this.words.length + characters * utf8BytesPerUnitMax;
       if (bytes < batchBodyBytesMax && open.words + words <= batchWordsMax) return open;
     }

@@ -1,7 +1,7 @@
 /** The calls for programs that load a lot of data, such as `quipu import`. They are retried like all others. */
 import { namedResult, QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
-import { type CommandWords, countedKeyAt, countedWords, enqueue, sendAlone } from "./commands.ts";
+import { batchedCommand, type CommandWords, countedKeyAt, countedWords, enqueue, sendAlone } from "./commands.ts";
 import type { Lanes } from "./lanes.ts";
 import { invalidReply, itemsOf, type Operation, operation, plainCommand, type Reply } from "./operations.ts";
 
@@ -58,7 +58,7 @@ export class Bulk {
         };
         try {
           const words = countedWords(command);
-          enqueue(this.#lanes, plainCommand, [words[countedKeyAt] ?? ""], words, false, settle, settle);
+          enqueue(this.#lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, false, settle, settle);
         } catch (error) {
           if (!(error instanceof QuipuError)) throw error;
           settle(error);

@@ -163,10 +163,27 @@ export function countedWords(given: CommandWords): readonly (string | Uint8Array
 
 export const countedKeyAt = 2;
 
+/** The commands that need steps for each member that they name, and those whose steps depend on what the key has. */
+const onMembers = /^(?:[sz](?:add|rem|card)|sismember|z(?:incrby|score|count|(?:rev)?rank))$/i;
+const onCollection = /^(?:z\w*range\w*|smembers|[hs]scan|h(?:getall|keys|vals|randfield)|rename(?:nx)?)$/i;
+/** The arguments of commands on members for which the steps of a request suffice, also in the largest sets. */
+const memberWordsMax = 1024;
+
+/**
+ * Returns the operation for {@link countedWords}. The commands of a batch share the steps of one request, and none may
+ * fail because it was sent with others.
+ */
+export function batchedCommand(words: readonly (string | Uint8Array)[]): Operation {
+  const name = String(words[1]);
+  if (onCollection.test(name)) return { ...plainCommand, stepShare: 1 };
+  if (!onMembers.test(name)) return plainCommand;
+  return { ...plainCommand, stepShare: Math.min(1, (words.length - countedKeyAt) / memberWordsMax) };
+}
+
 /** See {@link Client.run}. */
 export function runCommand(lanes: Lanes, given: CommandWords, options: ChangeOptions): Promise<Reply> {
   const words = countedWords(given);
-  if (!needsOwnRequest(options)) return send(lanes, plainCommand, [words[countedKeyAt] ?? ""], words, false);
+  if (!needsOwnRequest(options)) return send(lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, false);
   const all = [...outerWords(options), ...words.slice(1)];
   // Only the server knows which arguments are keys.
   return sendAlone(lanes, plainCommand, withFence(words.slice(countedKeyAt), options.fence), all);

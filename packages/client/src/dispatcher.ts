@@ -128,7 +128,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     const batch =
       sending === "sharer"
         ? this.#queue.openForSharer(this.#sharingLimit.value, this.#newBatch)
-        : this.#queue.openFor(words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
+        : this.#queue.openFor(operation, words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
     batch.isCommand = isCommand;
     for (const each of earlier) batch.follow(each);
     batch.bytes += bytes;

@@ -16,6 +16,8 @@ export type Reply = ReplyValue;
 export type OperationResult = undefined | boolean | object | CommandReply | readonly ReplyValue[];
 
 export interface Operation {
+  /** The share of the steps of a request that the server may need for it, up to 1. Undefined if it needs hardly any. */
+  readonly stepShare?: number;
   readonly name: string;
   /** The name, encoded as a bulk string. */
   readonly word: Uint8Array;
@@ -116,6 +118,8 @@ export function readResult(
 function readReply(reply: ReplyValue): CommandReply {
   if (Array.isArray(reply)) return withJson(reply.map((item: ReplyValue) => readReply(item)));
   if (reply === null) return null;
+  // A score may be infinite, which JSON writes as null.
+  if (typeof reply === "number" && !Number.isSafeInteger(reply)) return String(reply);
   return isInteger(reply) ? BigInt(reply) : (replyText(reply) ?? JSON.stringify(reply));
 }
 

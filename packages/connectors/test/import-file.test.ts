@@ -61,8 +61,11 @@ async function fill(client: Client): Promise<void> {
   await client.counter("day:anna").setRule({ max: 2n }); // Less than is used.
   await client.counter("largest").set(9_223_372_036_854_775_807n);
   await client.counter("ends").set(-4n, { expiresAtMs: 4_000_000_000_000 });
-  await client.run(["HSET", "cart", "count", "9223372036854775807", "name, and more", "Anna", "zeros", "007"]);
+  await client.run(["HSET", "cart", "zeros", "007", "count", "9223372036854775807", "name, and more", "Anna"]);
   await client.run(["PEXPIREAT", "cart", "4000000000000"]);
+  await client.run(["ZADD", "board", "0.1", "ann", "-inf", "bob", "1e300", "with, comma"]);
+  await client.run(["PEXPIREAT", "board", "4000000000000"]);
+  await client.run(["SADD", "seen", "7", "ann"]);
   for (const key of ['with "quotes"', "with, comma", "two\r\nlines", "\u2028 line separator", "Grüße", ""]) {
     await client.run(["SET", key, `value of ${key}`]);
   }
@@ -86,6 +89,7 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
         await from.client.setRule("stock:credit", { max: 90 });
         await from.client.run(["Q.BOUND", new Uint8Array([255]), "MAX", "1"]);
         await from.client.run(["SET", new Uint8Array([255, 10]), new Uint8Array([0, 254])]);
+        await from.client.run(["SADD", "seen", new Uint8Array([255]), ""]);
         await from.client.run(["HSET", "bytes", new Uint8Array([255, 10]), new Uint8Array([0, 254]), "", "1"]);
       }
       const text = await textOf(from.reader, format);
@@ -94,13 +98,19 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
       // Rules are only in JSON lines.
       if (format === "csv")
         for (const { prefix, properties } of await from.client.rules()) await to.client.setRule(prefix, properties);
-      const count = format === "jsonl" ? 20 : 16;
+      const count = format === "jsonl" ? 27 : 21;
       expect(await load(to, file, format)).toMatchObject({ created: count, problems: [], badLines: [] });
       if (format === "jsonl")
         expect(await to.client.counter("day:idle").rule()).toMatchObject({ max: 5n, from: "2027-01-17" });
       if (format === "jsonl")
         expect((await to.client.counter("stock:credit").info())?.grants).toMatchObject([{ left: 30n }, { left: 50n }]);
       expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));
+      for (const words of [
+        ["HKEYS", "cart"],
+        ["ZRANGE", "board", 0, -1, "WITHSCORES"],
+        ["SMEMBERS", "seen"],
+      ] as const)
+        expect(await to.client.run(words)).toEqual(await from.client.run(words));
       expect(await load(to, file, format)).toMatchObject({ unchanged: count, problems: [], badLines: [] });
       expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));
     },

@@ -1,4 +1,5 @@
 /** `quipu import redis://…`: from a real Redis, while both sides count, and stopped at every point. */
+import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import path from "node:path";
 import { freePort, freePorts, type LocalService, startRedis } from "@quipu/processes";
@@ -15,6 +16,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { comparePage, Comparison } from "../src/import-export/compare.ts";
 import type { Target } from "../src/import-export/create-entry.ts";
 import type { EntryName } from "../src/import-export/entry.ts";
+import { exportAll } from "../src/import-export/export.ts";
 import { ImportDirectory } from "../src/import-export/import-directory.ts";
 import type { ImportOptions } from "../src/import-export/import-options.ts";
 import { importRedis } from "../src/import-export/import-redis.ts";
@@ -133,11 +135,11 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
       out.bulk(new Uint8Array([255, 0, 13]));
       out.bulk(new Uint8Array([10, 200]));
     });
-    await redis.run("SADD", "set", "1");
+    await redis.run("XADD", "stream", "*", "a", "1");
     await redis.run("RPUSH", "list", "1");
     const report = await move.run();
     expect(report).toMatchObject({ read: 8, created: 8, problemCount: 0 });
-    expect(report.skipped).toEqual({ set: 1, list: 1, "string that is too long": 1 });
+    expect(report.skipped).toEqual({ stream: 1, list: 1, "string that is too long": 1 });
     expect(await move.values("largest", "smallest", "ends")).toEqual([
       "9223372036854775807",
       "-9223372036854775808",
@@ -222,6 +224,67 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     const overwriting = await move.run({ overwrites: true }, `${move.state}-new`);
     expect(overwriting).toMatchObject({ replaced: 1, unchanged: 1, problemCount: 1 });
     expect(await quipu.run(["TTL", "cart"])).toBeGreaterThan(3500);
+  });
+
+  test("a small hash keeps its order, also with counters that a later run adds; a huge one may shrink", async () => {
+    const move = await Move.open();
+    const { redis, quipu } = move;
+    const fields = (length: number): string[] => Array.from({ length }, (_, at) => [`f${length - at}`, "1"]).flat();
+    await redis.run("HSET", "first", ...fields(120));
+    await redis.run("HSET", "huge", ...fields(10_000));
+    await move.run();
+    await redis.run("HSET", "later", "used", "3", "name", "Anna", "limit", "9");
+    await redis.run("HDEL", "huge", "f1");
+    await redis.run("HINCRBY", "huge", "f2", "4");
+    expect(await move.run({ counters: ["later *", "huge f2"] })).toMatchObject({ added: 3, created: 1, problems: [] });
+    for (const key of ["first", "later"])
+      expect(await quipu.run(["HKEYS", key])).toEqual(await redis.run("HKEYS", key));
+    expect(await move.compare()).toMatchObject({ differences: [] });
+  });
+
+  test("sets and sorted sets arrive, follow their changes, and go back", async () => {
+    const move = await Move.open();
+    const { redis, quipu } = move;
+    const later = Date.now() + 3_600_000;
+    const many = Array.from({ length: 300 }, (_, at) => [`${at / 7}`, `m${at}`]).flat();
+    await redis.run("ZADD", "board", "inf", "top", "5", "ann", "5", "both", ...many);
+    await redis.run("SADD", "seen", "", "x".repeat(20_000), ...many);
+    await redis.run("ZADD", "window", "1", "old");
+    await redis.run("PEXPIREAT", "window", `${later}`);
+    expect(await move.run()).toMatchObject({ created: 905, problems: [], skipped: { "member that is too long": 1 } });
+    expect(await move.compare()).toMatchObject({ same: 905, differences: [] });
+
+    await redis.run("ZADD", "board", "-inf", "top", "8", "ann", "6", "both", "0.1", "m1");
+    await quipu.run(["ZADD", "board", 7, "both"]);
+    await redis.run("ZADD", "window", "2", "new");
+    await redis.run("ZREM", "window", "old");
+    await redis.run("PEXPIREAT", "window", `${later + 1}`);
+    expect(await move.run()).toMatchObject({ created: 1, replaced: 3, added: 0, problems: [{ key: "board both" }] });
+    expect((await move.compare()).differences).toEqual([{ key: "board both", source: "6", quipu: "7" }]);
+
+    await redis.run("FLUSHALL");
+    const parts: Uint8Array[] = [];
+    await exportAll({
+      reader: await move.reader(),
+      format: "redis",
+      prefix: "",
+      write: async (part) => void parts.push(part),
+    });
+    execFileSync("redis-cli", ["-p", `${server?.ports[0]}`, "--pipe"], { input: Buffer.concat(parts) });
+    expect(await move.compare()).toMatchObject({ same: 906, differences: [] });
+  });
+
+  test("a sorted set that is too large for one reply is read in parts, and named if it changes meanwhile", async () => {
+    const move = await Move.open();
+    const members = Array.from({ length: 1_100 }, (_, at) => `${at}`.padEnd(16_000));
+    await move.quipu.bulk.runAll(members.map((member, at) => ["ZADD", "z", Math.floor(at / 400), member]));
+    const reader = await move.reader();
+    const found: number[] = [];
+    for await (const page of reader.pages("")) found.push(...page.map(({ field = null }) => Number(replyText(field))));
+    expect(found.sort((left, right) => left - right)).toEqual(members.map(Number));
+    expect(reader.changedSets).toEqual([]);
+    for await (const _ of reader.pages("")) await move.quipu.run(["ZINCRBY", "z", -1, "other"]);
+    expect(reader.changedSets).toEqual(["z"]);
   });
 
   test("what Redis counts later is added to what Quipu has counted meanwhile", async () => {

@@ -75,19 +75,17 @@ describe("recount", () => {
     expect((await compare({ prefix: "stock:" })).drifts).toEqual([{ key: "stock:1", truth: 0n, quipu: 5n }]);
   });
 
-  test("says that a key is a hash, and leaves it alone", async () => {
+  test.each([
+    ["hash", "HSET"],
+    ["set", "SADD"],
+    ["zset", "ZADD"],
+  ])("says that a key is a %s, and leaves it alone", async (type, command) => {
     const { client, rows, compare } = await openShop();
-    rows.set("hash", 4n);
-    await client.run(["HSET", "hash", "field", "1"]);
-    const drift = {
-      key: "hash",
-      truth: 4n,
-      quipu: null,
-      isHash: true,
-      problem: "it is a hash in Quipu, not a counter",
-    };
+    rows.set("key", 4n);
+    await client.run([command, "key", "1", "1"]);
+    const drift = { key: "key", truth: 4n, quipu: null, type, problem: `it is a ${type} in Quipu, not a counter` };
     expect(await compare({ target: client })).toMatchObject({ repaired: 0, drifts: [drift] });
-    expect(await client.run(["HGET", "hash", "field"])).toEqual(Uint8Array.of(49));
+    expect(await client.run(["TYPE", "key"])).toBe(type);
   });
 
   test("with a prefix, counters that the truth does not have should be 0", async () => {

@@ -98,7 +98,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   WRONG_TYPE: definite(
     409,
     "WRONGTYPE",
-    "The key is a hash, and the command is not for hashes, or the other way round.",
+    "The command is not for the type of the key: string, hash, set or sorted set.",
   ),
   NOT_A_FLOAT: definite(409, "ERR", "The stored value or the argument is not a decimal number."),
   NOT_FINITE: definite(409, "ERR", "The result would be infinite; nothing changed."),

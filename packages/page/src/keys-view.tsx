@@ -176,7 +176,7 @@ function Balances({
             <tr key={key}>
               <th scope="row">
                 {value === null ? <Name text={key} /> : <CounterName database={database} name={key} />}
-                {value === null && <span class="note"> hash or text</span>}
+                {value === null && <span class="note"> hash, set or text</span>}
               </th>
               <Amount name="value" text={value} />
               <Amount name="held" text={held === "0" ? null : held} />

@@ -5,7 +5,7 @@
 
 export interface KeyBalance {
   readonly key: string;
-  /** Null for a hash or a byte string. */
+  /** Null for a hash, a set, a sorted set or a byte string. */
   readonly value: string | null;
   /** As in Q.AVAILABLE. Null if the key has no bounds. */
   readonly left: string | null;

@@ -212,7 +212,10 @@ test("the history of a field has what was done to it, and to its hash", async ()
   expect(steps(found)).toEqual(["add null -> 5", "add 5 -> 3", "delete 3 -> null", "add null -> 1"]);
   const [line] = historyTable(historyDocument({ text: "cart:7", field: "count", database: 0 }, found)).split("\n");
   expect(line).toMatch(/^cart:7 count is 1 /);
-  expect(await readHistory(place, { database: 0, key: cart, ...times })).toMatchObject({ isHash: true, changes: [] });
+  expect(await readHistory(place, { database: 0, key: cart, ...times })).toMatchObject({
+    isCollection: true,
+    changes: [],
+  });
 });
 
 test("a place without a backup and without the first record says what is missing", async () => {

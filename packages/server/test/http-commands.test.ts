@@ -67,6 +67,8 @@ test("the list of counters leaves out hashes", async () => {
   const { application, send } = await testApplication(replica);
   const operations = [
     ["HSET", "h", "f", "1"],
+    ["ZADD", "z", "1.5", "m"],
+    ["SADD", "s", "1"],
     ["INCR", "a"],
   ].map((words) => ({ type: "command", words }));
   await send("POST", "/v1/transactions", { operations });

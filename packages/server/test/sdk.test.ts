@@ -35,6 +35,24 @@ async function open(shards = "one shard"): Promise<Client> {
 }
 
 describe.each(["one shard", "five shards"])("%s", (shards) => {
+  test("scores arrive exactly, and commands on sets do not use up the steps of those that are sent with them", async () => {
+    const client = await open(shards);
+    const upTo = (length: number): number[] => Array.from({ length }, (_, at) => at);
+    const membersOf = (part: number): string[] => upTo(500).map((at) => `m${part}.${at}`);
+    const added = await Promise.all(upTo(20).map((part) => client.run(["SADD", "s", ...membersOf(part)])));
+    expect(new Set(added)).toEqual(new Set([500]));
+    const scans = await client.bulk.runAll(upTo(30).map(() => ["SSCAN", "s", 0, "COUNT", 10_000, "MATCH", "x"]));
+    expect(scans.filter((reply) => !Array.isArray(reply))).toEqual([]);
+    await client.run(["ZADD", "z", "1.5", "a", 2, "b", "inf", "c"]);
+    await expect(client.setRule("s", { min: 0 })).rejects.toThrow("1 counter breaks the rule: s (set)");
+    expect(await client.run(["ZSCORE", "z", "a"])).toBe(1.5);
+    expect(await client.transaction((t) => ["a", "b", "c"].map((member) => t.run("ZSCORE", "z", member)))).toEqual([
+      "1.5",
+      2n,
+      "Infinity",
+    ]);
+  });
+
   test("any command on a key, also with bytes, once for each idempotency key", async () => {
     const client = await open(shards);
     const [key, value] = [new Uint8Array([255, 0, 13, 10]), new Uint8Array([10, 254])];

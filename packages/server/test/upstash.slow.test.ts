@@ -47,6 +47,9 @@ test("@upstash/redis: commands, pipelines, transactions and scripts", async () =
   await redis.hset("page", { views: 1, title: { en: "Home" } });
   expect(await redis.hincrby("page", "views", 2)).toBe(3);
   expect(await redis.hgetall("page")).toEqual({ views: 3, title: { en: "Home" } });
+  await redis.zadd("board", { score: 1.5, member: "ann" }, { score: 1, member: "bob" });
+  expect(await redis.zrange("board", 0, -1, { withScores: true })).toEqual(["bob", 1, "ann", 1.5]);
+  expect([await redis.sadd("seen", "ann"), await redis.smembers("seen")]).toEqual([1, ["ann"]]);
   expect(await redis.pipeline().incr("visits").get("text").exec()).toEqual([101, "OK"]);
   expect(await redis.multi().decrby("visits", 1).type("visits").exec()).toEqual([100, "string"]);
   expect(await redis.eval("return {KEYS[1], ARGV[1], 7}", ["a"], ["b"])).toEqual(["a", "b", 7]);

@@ -112,8 +112,8 @@ export interface FoundHistory {
   readonly changes: readonly KeyChange[];
   /** The number of earlier changes in the period that were left out because of the limit. */
   readonly omitted: number;
-  /** True if the key was a hash at the end. Its changes are then in the histories of its fields. */
-  readonly isHash: boolean;
+  /** True if the key was a hash, set or sorted set at the end. Of those, only the fields of a hash have histories. */
+  readonly isCollection: boolean;
 }
 
 /** Finds the changes of a key. Resolves to undefined if there is neither a backup nor the beginning of a log. */
@@ -170,7 +170,7 @@ class KeySearch {
       held,
       changes,
       omitted: this.#count - changes.length,
-      isHash: this.#history.isHash,
+      isCollection: this.#history.isCollection,
     };
   }
 

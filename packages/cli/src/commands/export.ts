@@ -1,4 +1,4 @@
-/** `quipu export`: writes counters, strings, hashes and rules to standard output or a file. */
+/** `quipu export`: writes counters, strings, hashes, sets, sorted sets and rules to standard output or a file. */
 import { once } from "node:events";
 import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
 import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "@quipu/connectors/import-export/export";
@@ -24,7 +24,7 @@ interface ExportCommandOptions {
 
 export function exportCommand(): Command {
   return new Command("export")
-    .description("write counters, strings, hashes and rules to a file")
+    .description("write counters, strings, hashes, sets, sorted sets and rules to a file")
     .argument("[FILE]", "file to write; - for standard output", "-")
     .option("--prefix <TEXT>", "only keys that begin with this, and rules for such prefixes", "")
     .addOption(
@@ -74,7 +74,7 @@ async function runExport(file: string, options: ExportCommandOptions): Promise<v
     });
     await output.end();
     bar.finish(result.entries);
-    describe(result);
+    describe(result, reader.changedSets);
   } finally {
     output?.discard();
     reader.close();
@@ -90,11 +90,14 @@ async function databasesWithKeys(address: string, prefix: string): Promise<reado
   return used;
 }
 
-function describe({ omitted }: ExportResult): void {
-  if (omitted === 0) return;
-  const text = `${formatCount(omitted)} entries were omitted: they have grants, bytes that are not text, or a field without a name`;
-  process.stderr.write(`${text}. Use --format jsonl for them.\n`);
-  throw new AlreadyReported();
+function describe({ omitted }: ExportResult, changedSets: readonly string[]): void {
+  for (const key of changedSets) {
+    const why = `The sorted set ${key} changed while it was read in parts, so members may be missing or repeated`;
+    process.stderr.write(`${why}. Export it again while nobody changes it, or from a restored backup.\n`);
+  }
+  const text = `${formatCount(omitted)} entries were omitted: they have grants, bytes that are not text, or a field or member without a name`;
+  if (omitted > 0) process.stderr.write(`${text}. Use --format jsonl for them.\n`);
+  if (omitted + changedSets.length > 0) throw new AlreadyReported();
 }
 
 interface Output {

@@ -1,4 +1,4 @@
-/** `quipu import SOURCE`: counters, strings and hashes from a running Redis, or from a file. */
+/** `quipu import SOURCE`: counters, strings, hashes, sets and sorted sets from a running Redis, or from a file. */
 import { fileFormats } from "@quipu/connectors/import-export/import-file";
 import { Command, Option } from "commander";
 import { databaseOption } from "./databases.ts";
@@ -7,7 +7,7 @@ import type { ImportCommandOptions } from "./run-import.ts";
 
 export function importCommand(): Command {
   return new Command("import")
-    .description("copy counters, strings and hashes from a running Redis, or from a file")
+    .description("copy counters, strings, hashes, sets and sorted sets from a running Redis, or from a file")
     .argument("<SOURCE>", "redis://:password@host:6379/0, or a CSV or JSON lines file; - for standard input")
     .option("--match <PATTERN>", "of Redis: only keys that match, as in SCAN MATCH")
     .option(

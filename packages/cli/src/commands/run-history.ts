@@ -47,7 +47,7 @@ async function read(text: string, from: string, options: HistoryOptions): Promis
   const field = options.field === undefined ? undefined : bytesOf(options.field);
   const query = { ...archivedName({ database, key, field }), sinceMs, untilMs, limit, stepMs };
   const found = await readHistory(place, query);
-  if (found.isHash && found.changes.length === 0) throw wrongName({ database, key });
+  if (found.isCollection && found.changes.length === 0) throw wrongName({ database, key });
   return historyDocument({ text: key.toString(), field: field?.toString(), database }, found);
 }
 

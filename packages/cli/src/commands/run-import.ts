@@ -308,7 +308,9 @@ function describeSkipped(counts: Report["skipped"]): readonly string[] {
   // The names of Redis types are single words, unlike the other reasons for skipping a key.
   const types = skipped.filter(([what]) => !what.includes(" ")).map(([type, count]) => `${formatCount(count)} ${type}`);
   const lines =
-    types.length > 0 ? [`skipped, because Quipu has only counters, strings and hashes: ${types.join(", ")}`] : [];
+    types.length > 0
+      ? [`skipped, because Quipu has only counters, strings, hashes, sets and sorted sets: ${types.join(", ")}`]
+      : [];
   for (const [what, count] of skipped) if (what.includes(" ")) lines.push(`skipped: ${formatCount(count)} × ${what}`);
   return lines;
 }

@@ -89,10 +89,10 @@ function describe({ compared, changing, repaired, drifts }: RecountResult, isRep
   ];
   const lines = [`counters: ${counts.join(", ")}`];
   if (drifts.length === 0) return lines.join("\n");
-  const rows = drifts.slice(0, rowsShown).map(({ key, truth, quipu, isHash, problem }) => {
+  const rows = drifts.slice(0, rowsShown).map(({ key, truth, quipu, type, problem }) => {
     const difference = (quipu ?? 0n) - truth;
     const shown = `${difference > 0n ? "+" : ""}${formatCount(difference)}`;
-    const found = isHash === true ? "(hash)" : quipu === null ? "(missing)" : formatCount(quipu);
+    const found = type !== undefined ? `(${type})` : quipu === null ? "(missing)" : formatCount(quipu);
     return [key, formatCount(truth), found, shown, problem ?? ""];
   });
   const right = { align: "right" } as const;

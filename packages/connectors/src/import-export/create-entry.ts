@@ -1,9 +1,9 @@
-/** Creates counters, strings and fields of hashes in Quipu, unless they exist, and replaces fields. */
+/** Creates counters, strings, fields and members in Quipu, unless they exist, and replaces fields and scores. */
 import { randomUUID } from "node:crypto";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { QuipuError } from "@quipu/core";
 import type { Bulk, Client, CommandWords } from "quipudb-client";
-import { type Entry, integerOf, isEqual } from "./entry.ts";
+import { type Entry, integerOf, isEqual, noValue, scoreValue } from "./entry.ts";
 import type { BoundedEntry, GrantRecord } from "./quipu-reader.ts";
 import { different, problem, refused, type Result } from "./report.ts";
 
@@ -153,12 +153,24 @@ if setsExpiry then
 end
 return present`;
 
-const none = new Uint8Array(0);
+/** The same for a member. A new one extends the expiry of its set, which would otherwise end it early. */
+const memberScript = `
+local key, member, score, expiry, mode, from = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local present
+if score == '' then present = redis.call('SISMEMBER', key, member) == 1 and ''
+else present = redis.call('ZSCORE', key, member) end
+if present and mode == 'create' or mode == 'replace' and tonumber(present or '') ~= tonumber(from) then return present end
+local setsExpiry = present or mode == 'overwrite' or redis.call('EXISTS', key) == 0
+if score == '' then redis.call('SADD', key, member) else redis.call('ZADD', key, score, member) end
+if setsExpiry then
+  if expiry == '' then redis.call('PERSIST', key) else redis.call('PEXPIREAT', key, expiry) end
+elseif expiry ~= '' then redis.call('PEXPIREAT', key, expiry, 'GT') end
+return present`;
 
-/** Creates a field. If `overwrites`, it replaces a different value in Quipu. */
+/** Creates a field or a member. If `overwrites`, it replaces a different value in Quipu. */
 export async function createField(target: Target, entry: FieldEntry, overwrites: boolean): Promise<Result> {
   try {
-    const present = await write(target, entry, overwrites ? "overwrite" : "create", none);
+    const present = await write(target, entry, overwrites ? "overwrite" : "create", noValue);
     if (present === null) return "created";
     if (isEqual(present, entry.value)) return "unchanged";
     return overwrites ? "replaced" : different(entry, present);
@@ -177,14 +189,26 @@ export async function replaceField(target: Target, entry: FieldEntry, from: Uint
 
 async function write(
   target: Target,
-  { key, field, value, expiresAtMs }: FieldEntry,
+  { key, field, memberOf, value, expiresAtMs }: FieldEntry,
   mode: "create" | "overwrite" | "replace",
   from: Uint8Array,
 ): Promise<Uint8Array | null> {
   const expiry = expiresAtMs === null ? "" : String(expiresAtMs);
   // Under the rule ONLYUP, only an addition may create a counter.
   const command = integerOf(value) === undefined ? "HSET" : "HINCRBY";
-  const words = ["EVAL", script, "1", key, field, value, expiry, mode, from, command];
+  const words = [
+    "EVAL",
+    memberOf === undefined ? script : memberScript,
+    "1",
+    key,
+    field,
+    value,
+    expiry,
+    mode,
+    from,
+    command,
+  ];
   const reply = await target.bulk.runIdempotent(words);
-  return reply instanceof Uint8Array ? reply : null;
+  if (!(reply instanceof Uint8Array)) return null;
+  return memberOf === "zset" ? (scoreValue(decodeUtf8(reply)) ?? reply) : reply;
 }

@@ -30,17 +30,17 @@ const leftAloneFlag = 1;
  * the key.
  */
 const fieldFlag = 2;
+/** The two bits above the flags have the index of `memberOf`. */
+const typeShift = 2;
+const setTypes = [undefined, "set", "zset"] as const;
 const keyLengthBytes = 2;
 
 function nameBytes({ key, field }: EntryName): number {
   return field === undefined ? key.length : keyLengthBytes + key.length + field.length;
 }
 
-/**
- * Returns the part of a name, by FNV-1a. Unlike the hash slot, it spreads keys with the same hash tag, and the fields
- * of a hash.
- */
-function partOf({ key, field }: EntryName): number {
+/** Returns the part of a name, by FNV-1a. Unlike the hash slot, it spreads keys with the same hash tag. */
+function partOf(key: Uint8Array, field: Uint8Array | undefined): number {
   let hash = 0x811c9dc5;
   for (let index = 0; index < key.length; index++) hash = Math.imul(hash ^ (key[index] as number), 0x01000193);
   for (const byte of field ?? []) hash = Math.imul(hash ^ byte, 0x01000193);
@@ -98,8 +98,9 @@ export class EntryWriter {
     this.#directory = directory;
   }
 
-  add(entry: Entry): void {
-    const part = partOf(entry);
+  /** Unless `isSpread`, the entry comes into the same part as the others of its key, which keeps their order. */
+  add(entry: Entry, isSpread: boolean): void {
+    const part = partOf(entry.key, isSpread ? entry.field : undefined);
     let file = this.#parts.get(part);
     if (file === undefined) {
       file = new PartFile(partFile(this.#directory, part));
@@ -141,6 +142,7 @@ export async function readPart(directory: string, part: number): Promise<Map<str
     entries.set(nameText(name), {
       key: name.key,
       field: name.field,
+      memberOf: name.memberOf,
       value: bytes.subarray(valueAt, end),
       expiresAtMs: Number.isNaN(expiresAtMs) ? null : expiresAtMs,
       isLeftAlone: (flags & leftAloneFlag) !== 0,
@@ -153,7 +155,11 @@ export async function readPart(directory: string, part: number): Promise<Map<str
 function readName(name: Buffer, flags: number): EntryName {
   if ((flags & fieldFlag) === 0) return { key: name };
   const fieldAt = keyLengthBytes + name.readUInt16LE(0);
-  return { key: name.subarray(keyLengthBytes, fieldAt), field: name.subarray(fieldAt) };
+  return {
+    key: name.subarray(keyLengthBytes, fieldAt),
+    field: name.subarray(fieldAt),
+    memberOf: setTypes[flags >> typeShift],
+  };
 }
 
 /** Replaces the file of a part atomically, even if the machine loses power meanwhile. */
@@ -184,7 +190,9 @@ function writeEntry(buffer: Buffer, at: number, entry: Entry, isLeftAlone: boole
   buffer.writeUInt32LE(valueAt - at - headerBytes, at);
   buffer.writeUInt32LE(value.length, at + 4);
   buffer.writeDoubleLE(expiresAtMs ?? Number.NaN, at + 8);
-  buffer[at + 16] = (isLeftAlone ? leftAloneFlag : 0) | (field === undefined ? 0 : fieldFlag);
+  buffer[at + 16] =
+    (isLeftAlone ? leftAloneFlag : 0) |
+    (field === undefined ? 0 : fieldFlag | (setTypes.indexOf(entry.memberOf) << typeShift));
   if (field === undefined) buffer.set(key, at + headerBytes);
   else {
     buffer.writeUInt16LE(key.length, at + headerBytes);

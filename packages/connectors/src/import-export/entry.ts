@@ -1,26 +1,44 @@
-/** An entry that is copied from one store to another: a counter, a string, or a field of a hash. */
+/** An entry that is copied from one store to another: a counter, a string, a field of a hash, or a member of a set. */
 import { int64Parse } from "@quipu/core";
+
+export type SetType = "set" | "zset";
 
 export interface EntryName {
   readonly key: Uint8Array;
-  /** The field of a hash. Undefined if the key is not a hash. */
+  /** The field of a hash, or the member of a set or sorted set. Undefined for a counter or a string. */
   readonly field?: Uint8Array | undefined;
+  /** The type of the key, if `field` is a member. */
+  readonly memberOf?: SetType | undefined;
 }
 
 export interface Entry extends EntryName {
+  /** For a member of a sorted set its {@link scoreValue}, and for that of a set nothing. */
   readonly value: Uint8Array;
   /** The Unix time in milliseconds at which the key expires. Null if it does not expire. */
   readonly expiresAtMs: number | null;
+  /** True for a field of a hash that is too large to be in memory as a whole. */
+  readonly isOfHugeHash?: boolean;
+}
+
+export const noValue: Uint8Array = new Uint8Array(0);
+
+/** Returns the shortest text of a score, so that equal scores have equal bytes. Undefined if the text is no score. */
+export function scoreValue(text: string): Uint8Array | undefined {
+  if (/^[+-]?inf(?:inity)?$/i.test(text)) return Buffer.from(text.startsWith("-") ? "-inf" : "inf");
+  const score = /^[\d.e+-]+$/i.test(text) ? Number(text) : Number.NaN;
+  return Number.isFinite(score) ? Buffer.from(String(score)) : undefined;
 }
 
 /** Separates key and field in a name. No byte maps to this character. */
 const fieldMark = "\u0100";
 
 /** Encodes a name with one character for each byte, so that it can be the key of a map. */
-export function nameText({ key, field }: EntryName): string {
-  return field === undefined ? latin1(key) : `${latin1(key)}${fieldMark}${latin1(field)}`;
+export function nameText({ key, field, memberOf }: EntryName): string {
+  if (field === undefined) return latin1(key);
+  return `${latin1(key)}${fieldMark}${latin1(field)}${memberOf === undefined ? "" : fieldMark + memberOf}`;
 }
 
+/** Decodes the name of a counter or a field. */
 export function nameFrom(text: string): EntryName {
   const end = text.indexOf(fieldMark);
   if (end < 0) return { key: Buffer.from(text, "latin1") };

@@ -1,5 +1,5 @@
 /**
- * Writes counters, strings, hashes and rules page by page: as CSV or JSON lines, which `quipu import` reads, or as
+ * Writes counters, strings, hashes, sets and rules page by page: as CSV or JSON lines, which `quipu import` reads, or as
  * commands for Redis, which `redis-cli --pipe` reads.
  */
 import { appendCommand, encodeUtf8, RespWriter } from "@quipu/protocol";
@@ -62,9 +62,10 @@ export async function exportAll(options: ExportOptions): Promise<ExportResult> {
 
 function redisCommands(page: readonly BoundedEntry[]): Uint8Array {
   const out = new RespWriter(2, (bytes) => Buffer.allocUnsafe(bytes));
-  for (const { key, field, value, expiresAtMs } of page) {
+  for (const { key, field, memberOf, value, expiresAtMs } of page) {
     if (field !== undefined) {
-      appendCommand(out, ["HSET", key, field, value]);
+      if (memberOf === undefined) appendCommand(out, ["HSET", key, field, value]);
+      else appendCommand(out, memberOf === "set" ? ["SADD", key, field] : ["ZADD", key, value, field]);
       if (expiresAtMs !== null) appendCommand(out, ["PEXPIREAT", key, String(expiresAtMs)]);
       continue;
     }

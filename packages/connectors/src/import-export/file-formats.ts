@@ -4,10 +4,11 @@ import { createReadStream } from "node:fs";
 import { int64Parse, QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8, utf8Length } from "@quipu/protocol";
 import { z } from "zod";
-import { keyBytesMax, stringBytesMax } from "./limits.ts";
+import { noValue, scoreValue } from "./entry.ts";
+import { keyBytesMax, memberBytesMax, stringBytesMax } from "./limits.ts";
 import type { BoundedEntry, KeyRuleRecord } from "./quipu-reader.ts";
 
-// The content of one line of a file: a counter, a string, a field of a hash, or a rule. Both formats have the same
+// The content of one line of a file: a counter, a string, a field, a member, or a rule. Both formats have the same
 // fields, and `quipu export` writes them as `quipu import` reads them.
 
 export interface RuleRecord {
@@ -18,7 +19,7 @@ export interface RuleRecord {
 
 export type FileRecord = BoundedEntry | RuleRecord | KeyRuleRecord;
 
-const fieldNames = ["key", "value", "expiresAtMs", "min", "max", "field"] as const;
+const fieldNames = ["key", "value", "expiresAtMs", "min", "max", "field", "member", "score"] as const;
 type FieldName = (typeof fieldNames)[number];
 
 /** Thrown if a line cannot be used; the message says why. */
@@ -27,7 +28,9 @@ export class LineProblem extends Error {}
 type Fields = Readonly<Partial<Record<FieldName, string | undefined>>>;
 
 /** Converts the fields of a line to an entry. An empty expiry or bound counts as missing. */
-function entryFrom({ key, field, value, expiresAtMs, min, max }: Fields): BoundedEntry {
+function entryFrom(fields: Fields): BoundedEntry {
+  const { key, field, value, expiresAtMs, min, max } = fields;
+  if (fields.member !== undefined) return memberFrom(fields.member, fields);
   if (key === undefined) throw new LineProblem("there is no key");
   if (value === undefined) throw new LineProblem("there is no value");
   if (field !== undefined && (min ?? "") + (max ?? "") !== "") {
@@ -40,6 +43,19 @@ function entryFrom({ key, field, value, expiresAtMs, min, max }: Fields): Bounde
     expiresAtMs: expiresAtMs === undefined || expiresAtMs === "" ? null : timeFrom(expiresAtMs),
     min: boundFrom("min", min),
     max: boundFrom("max", max),
+  };
+}
+
+/** A member with a score belongs to a sorted set, and one without to a set. */
+function memberFrom(member: string, { key, expiresAtMs, score = "", field, value, min, max }: Fields): BoundedEntry {
+  if ([field, value, min, max].join("") !== "") throw new LineProblem("a member has no field, value or bounds");
+  const stored = score === "" ? noValue : scoreValue(score);
+  if (stored === undefined) throw new LineProblem(`the score is not a number: ${score}`);
+  return {
+    ...entryFrom({ key, expiresAtMs, value: "" }),
+    field: bytesOf(member, memberBytesMax, "member"),
+    memberOf: score === "" ? "set" : "zset",
+    value: stored,
   };
 }
 
@@ -152,7 +168,8 @@ export class CsvReader {
     }
     const columns = this.#columns;
     const fields: Fields = Object.fromEntries(cells.map((cell, index) => [columns[index] ?? "", cell]));
-    return entryFrom(fields.field === "" ? { ...fields, field: undefined } : fields);
+    if (fields.score && !fields.member && !fields.value) throw new LineProblem("there is a score, but no member");
+    return entryFrom({ ...fields, field: fields.field || undefined, member: fields.member || undefined });
   }
 
   /** Checks that no quote is open. Call it after the last line. */
@@ -164,9 +181,9 @@ export class CsvReader {
 /** The maximum length of a row, the same as that of a line. */
 const rowCharactersMax: number = 8 * 1024 * 1024;
 
-/** Checks that the header has `key` and `value`, without which no line can be used. */
+/** Checks that the header has `key`, and `value` or `member`, without which no line can be used. */
 function columnsFrom(cells: readonly string[]): readonly string[] {
-  if (!cells.includes("key") || !cells.includes("value")) {
+  if (!cells.includes("key") || !(cells.includes("value") || cells.includes("member"))) {
     const text = "the first line of a CSV file must name the columns, for example: key,value";
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
@@ -200,21 +217,21 @@ export const csvHeader: string = `${fieldNames.join(",")}\n`;
 
 /**
  * Formats an entry as a row. Returns undefined if CSV cannot represent it: it has grants or bytes that are not text, or its field
- * has an empty name.
+ * or member has an empty name.
  */
 export function writeCsvRow(entry: BoundedEntry): string | undefined {
   if (!isText(entry.key) || !isText(entry.value) || entry.grants !== undefined) return undefined;
-  const { field, expiresAtMs, min, max } = entry;
+  const { field, memberOf, expiresAtMs, min, max } = entry;
   if (field !== undefined && (field.length === 0 || !isText(field))) return undefined;
-  const fields: Record<FieldName, string> = {
+  const fields: Fields = {
     key: decodeUtf8(entry.key),
-    value: decodeUtf8(entry.value),
+    [memberOf === undefined ? "value" : "score"]: decodeUtf8(entry.value),
     expiresAtMs: expiresAtMs === null ? "" : String(expiresAtMs),
     min: min ?? "",
     max: max ?? "",
-    field: field === undefined ? "" : decodeUtf8(field),
+    [memberOf === undefined ? "field" : "member"]: field === undefined ? "" : decodeUtf8(field),
   };
-  return `${fieldNames.map((name) => quoted(fields[name])).join(",")}\n`;
+  return `${fieldNames.map((name) => quoted(fields[name] ?? "")).join(",")}\n`;
 }
 
 function quoted(text: string): string {
@@ -239,9 +256,12 @@ const entrySchema = z.object({
   key: z.string().optional(),
   field: z.string().optional(),
   value: text.optional(),
-  // These replace `key`, `field` and `value` for bytes that are not text.
+  member: z.string().optional(),
+  score: z.union([z.string(), z.number().transform(String)]).optional(),
+  // These replace `key`, `field`, `member` and `value` for bytes that are not text.
   keyBase64: bytes.optional(),
   fieldBase64: bytes.optional(),
+  memberBase64: bytes.optional(),
   valueBase64: bytes.optional(),
   expiresAtMs: text.nullish(),
   min: text.nullish(),
@@ -267,6 +287,7 @@ export function readJsonLine(line: string): FileRecord {
   const {
     keyBase64,
     fieldBase64,
+    memberBase64,
     valueBase64,
     expiresAtMs,
     min,
@@ -274,9 +295,13 @@ export function readJsonLine(line: string): FileRecord {
     grants = [],
     ...rest
   } = checked(entrySchema, document);
+  if ((rest.member ?? memberBase64) !== undefined && (fieldBase64 ?? valueBase64) !== undefined)
+    throw new LineProblem("a member has no field or value");
   const entry = entryFrom({
     key: keyBase64 === undefined ? rest.key : "",
     field: fieldBase64 === undefined ? rest.field : "",
+    member: memberBase64 === undefined ? rest.member : "",
+    score: rest.score,
     value: valueBase64 === undefined ? rest.value : "",
     expiresAtMs: expiresAtMs ?? undefined,
     min: min ?? undefined,
@@ -292,6 +317,7 @@ export function readJsonLine(line: string): FileRecord {
     ...(granted.length === 0 ? {} : { grants: granted.sort((one, other) => one.endsAtMs - other.endsAtMs) }),
     ...(keyBase64 === undefined ? {} : { key: Buffer.from(keyBase64, "base64") }),
     ...(fieldBase64 === undefined ? {} : { field: Buffer.from(fieldBase64, "base64") }),
+    ...(memberBase64 === undefined ? {} : { field: Buffer.from(memberBase64, "base64") }),
     ...(valueBase64 === undefined ? {} : { value: Buffer.from(valueBase64, "base64") }),
   };
 }
@@ -304,23 +330,27 @@ function checked<Schema extends z.ZodType>(schema: Schema, document: unknown): z
   throw new LineProblem(`${place === "" ? "" : `${place}: `}${issue?.message ?? "not an entry"}`);
 }
 
-export function writeJsonLine({ key, field, value, expiresAtMs, min, max, grants }: BoundedEntry): string {
+export function writeJsonLine({ key, field, memberOf, value, expiresAtMs, min, max, grants }: BoundedEntry): string {
   return `${JSON.stringify({
-    ...(isText(key) ? { key: decodeUtf8(key) } : { keyBase64: base64(key) }),
-    ...(field === undefined ? {} : isText(field) ? { field: decodeUtf8(field) } : { fieldBase64: base64(field) }),
-    ...(isText(value) ? { value: decodeUtf8(value) } : { valueBase64: base64(value) }),
+    ...property("key", key),
+    ...(field === undefined ? {} : property(memberOf === undefined ? "field" : "member", field)),
+    ...(memberOf === "set" ? {} : property(memberOf === undefined ? "value" : "score", value)),
     ...(expiresAtMs === null ? {} : { expiresAtMs: String(expiresAtMs) }),
     ...(min === null ? {} : { min }),
     ...(max === null ? {} : { max }),
     grants: grants?.map(({ id, ...rest }) => ({
-      ...(isText(id) ? { id: decodeUtf8(id) } : { idBase64: base64(id) }),
+      ...property("id", id),
       ...rest,
     })),
   })}\n`;
 }
 
 export function writeKeyRuleLine({ key, properties }: KeyRuleRecord): string {
-  return `${JSON.stringify({ ...(isText(key) ? { key: decodeUtf8(key) } : { keyBase64: base64(key) }), properties })}\n`;
+  return `${JSON.stringify({ ...property("key", key), properties })}\n`;
+}
+
+function property(name: string, value: Uint8Array): Readonly<Record<string, string>> {
+  return isText(value) ? { [name]: decodeUtf8(value) } : { [`${name}Base64`]: base64(value) };
 }
 
 function base64(value: Uint8Array): string {

@@ -25,6 +25,8 @@ export interface Progress extends ImportNames {
   readonly readAtMs: number | null;
   /** The number of skipped keys, by reason. */
   readonly skipped: Readonly<Record<string, number>>;
+  /** The hashes that are too large for one part. The fields of any other are in the same part, in their order. */
+  readonly spreadHashes: readonly string[];
   /** True once every key has been copied. */
   readonly isCopied: boolean;
   /**
@@ -210,6 +212,7 @@ async function readProgress(directory: string, names: ImportNames): Promise<Prog
     ...names,
     readAtMs: null,
     skipped: {},
+    spreadHashes: [],
     isCopied: false,
     hasRival: false,
     marksBefore: [],

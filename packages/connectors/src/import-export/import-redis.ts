@@ -1,5 +1,5 @@
 /**
- * Copies counters, strings and hashes from a running Redis. Later runs add the increase of the named counters, so that
+ * Copies counters, strings, hashes and sets from a running Redis. Later runs add the increase of the named counters, so that
  * an application can move to Quipu instance by instance: everything that an old instance counts in Redis arrives in
  * Quipu exactly once.
  *
@@ -7,6 +7,7 @@
  */
 import { QuipuError } from "@quipu/core";
 import { partCount } from "./entry-file.ts";
+import { type Entry, nameText } from "./entry.ts";
 import type { ImportOptions } from "./import-options.ts";
 import { makeChanges } from "./make-changes.ts";
 import { Report } from "./report.ts";
@@ -81,10 +82,17 @@ async function checkTarget({ directory, target }: ImportOptions): Promise<void> 
 async function readAll(options: ImportOptions, marksBefore: readonly ServerMark[], report: Report): Promise<void> {
   const { directory, source, counters, nowMs, onRead, isStopped } = options;
   const writer = await directory.newReading();
+  // Only the first reading chooses them, because an entry must be in the same part in every run.
+  const spreadHashes = new Set(directory.progress.spreadHashes);
+  const isFirst = directory.progress.marksAfter.length === 0;
+  const isSpread = ({ key, field, memberOf, isOfHugeHash }: Entry): boolean => {
+    if (isFirst && isOfHugeHash === true) spreadHashes.add(nameText({ key }));
+    return field === undefined || memberOf !== undefined || spreadHashes.has(nameText({ key }));
+  };
   try {
     let keys = 0;
     for await (const { entries, isLast } of source.pages()) {
-      for (const entry of entries) writer.add(entry);
+      for (const entry of entries) writer.add(entry, isSpread(entry));
       keys += entries.length;
       onRead?.(keys);
       report.isStopped = isStopped?.() === true && !isLast;
@@ -102,5 +110,13 @@ async function readAll(options: ImportOptions, marksBefore: readonly ServerMark[
   if (loss !== undefined)
     await directory.addConflicts([`${loss}, so Quipu may lack what Redis has counted since the run before`]);
   const mayHaveLost = loss !== undefined;
-  await directory.save({ readAtMs: await nowMs(), marksBefore, marksAfter, counters, mayHaveLost, skipped });
+  await directory.save({
+    readAtMs: await nowMs(),
+    marksBefore,
+    marksAfter,
+    counters,
+    mayHaveLost,
+    skipped,
+    spreadHashes: [...spreadHashes],
+  });
 }

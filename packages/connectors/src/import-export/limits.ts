@@ -2,9 +2,10 @@
 import { defaultLimits } from "@quipu/state";
 import type { Entry } from "./entry.ts";
 
-/** The longest key and the longest value that a Quipu server stores. */
+/** The longest key, value and member that a Quipu server stores. */
 export const keyBytesMax: number = defaultLimits.keyBytesMax;
 export const stringBytesMax: number = defaultLimits.valueBytesMax;
+export const memberBytesMax: number = defaultLimits.memberBytesMax;
 
 /**
  * The limit on changes in progress, where each kibibyte of an entry counts as another change. Enough to fill the SDK's

@@ -97,6 +97,7 @@ class ChangeRun {
     const additions: Addition[] = [];
     const creations = new Map<string, OtherChange>();
     let creationBytes = 0;
+    let placed = 0;
     let hasOthers = this.#noteLost(content, plan);
     for (const [name, entry] of content.read) {
       this.#report.read += 1;
@@ -110,6 +111,10 @@ class ChangeRun {
       } else if (change.step.type === "add") additions.push(additionOf(name, change, change.step.delta));
       else {
         hasOthers = true;
+        if (change.step.type === "create" && isField(entry)) {
+          await this.#keepPlaces(content, additions.slice(placed), entry, window);
+          placed = additions.length;
+        }
         if (!window.hasRoom) await window.room();
         const bytes = entry.key.length + entry.value.length;
         if (change.step.type !== "create" || bytes > creationBytesMax || entry.field !== undefined) {
@@ -143,6 +148,22 @@ class ChangeRun {
       this.#count(problem(entry, why, "taken"));
     }
     return lost.length > 0;
+  }
+
+  /** Additions are made last. So the counters that precede a new field in its hash are created with 0, to keep the order. */
+  async #keepPlaces({ read }: PartContent, additions: readonly Addition[], next: Entry, window: Window): Promise<void> {
+    for (const addition of additions) {
+      const entry = read.get(addition.key);
+      if (entry === undefined || !isField(entry) || !isEqual(entry.key, next.key)) continue;
+      if (!window.hasRoom) await window.room();
+      const weight = weightOf(entry);
+      window.enter(weight);
+      // The addition reports a refusal.
+      createField(this.#options.target, { ...entry, value: encodeUtf8("0") }, false).then(
+        () => window.leave(weight),
+        (error: unknown) => window.fail(error),
+      );
+    }
   }
 
   #change(content: PartContent, name: string, change: OtherChange, window: Window): void {
@@ -203,7 +224,7 @@ class ChangeRun {
    */
   #judge({ taken }: PartContent, name: string, { entry }: Change, result: Result): Result {
     const { isCopied, counters } = this.#options.directory.progress;
-    const isInteger = integerOf(entry.value) !== undefined;
+    const isInteger = entry.memberOf === undefined && integerOf(entry.value) !== undefined;
     const isFound = result === "unchanged" && isInteger && !this.#isResumed;
     const isOther = result === "replaced" || (typeof result !== "string" && result.next === "left alone");
     this.#hasRival ||= !isCopied && (isFound || (isInteger && isOther));
@@ -357,7 +378,8 @@ function counterTest(patterns: readonly string[]): (name: EntryName) => boolean 
     if (space < 0) return { key: encodeUtf8(pattern), field: undefined };
     return { key: encodeUtf8(pattern.slice(0, space)), field: encodeUtf8(pattern.slice(space + 1)) };
   });
-  return ({ key, field }) =>
+  return ({ key, field, memberOf }) =>
+    memberOf === undefined &&
     globs.some(
       (glob) =>
         globMatches(glob.key, key) &&

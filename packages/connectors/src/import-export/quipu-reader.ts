@@ -1,13 +1,22 @@
-/** Reads counters, strings and fields of hashes from Quipu, many at a time. */
+/** Reads counters, strings, fields and members from Quipu, many at a time. */
 import { namedResult, QuipuError } from "@quipu/core";
 import { appendCommand, encodeUtf8, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { itemsOf, Pipeline, refusal } from "quipudb-client/pipeline";
-import { type Entry, type EntryName, integerOf } from "./entry.ts";
-import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
+import { type Entry, type EntryName, integerOf, isEqual, shownText } from "./entry.ts";
+import {
+  addEntries,
+  type Collection,
+  type CollectionSource,
+  isCollectionType,
+  readEntries,
+  readCollections,
+} from "./collections.ts";
 
 const keysPerPage = 1000;
 /** The maximum number of keys scanned for one page, reached if few keys have the prefix. */
 const searchedKeysMax = 10_000;
+/** The most members of a sorted set that are read at one moment. Other clients wait some milliseconds for that. */
+const membersPerPageMax = 20_000;
 
 /**
  * An entry with the bounds of its key's own rule. "NONE" means no bound, although the
@@ -34,14 +43,23 @@ export interface KeyRuleRecord {
 }
 
 export class QuipuReader {
+  /** The sorted sets that changed between two of their pages, so that members may be missing or repeated. */
+  readonly changedSets: string[] = [];
   readonly #link: Pipeline;
-  readonly #hashes: HashSource;
+  readonly #collections: CollectionSource;
 
   private constructor(link: Pipeline) {
     this.#link = link;
     // Nothing is skipped, because a value read from Quipu is never too long for Quipu.
     const skip = (): void => undefined;
-    this.#hashes = { link, expiryCommand: "PEXPIRETIME", nowMs: async () => 0, expiryToleranceMs: 0, skip };
+    this.#collections = {
+      link,
+      expiryCommand: "PEXPIRETIME",
+      nowMs: async () => 0,
+      expiryToleranceMs: 0,
+      skip,
+      readLargeSortedSet: (key) => this.#readLargeSortedSet(key),
+    };
   }
 
   /** Connects to `address`: see {@link Pipeline.open}. */
@@ -75,16 +93,46 @@ export class QuipuReader {
 
   /**
    * Reads all entries whose key begins with `prefix`. The values of a page are from one moment, except for those of
-   * different hashes. An entry that exists the whole time appears exactly once.
+   * different collections. An entry that exists the whole time appears exactly once, except in {@link changedSets}.
    */
   async *pages(prefix: string): AsyncGenerator<readonly BoundedEntry[], void, undefined> {
     for await (const keys of this.#scan(["SCAN"], prefix)) {
-      const { entries, hashes } = await this.#describe(keys);
+      const { entries, others } = await this.#describe(keys);
       yield entries;
-      for await (const fields of readHashes(this.#hashes, hashes)) {
+      const collections = (await this.collectionsOf(others)).filter((each) => each !== undefined);
+      for await (const fields of readCollections(this.#collections, collections)) {
         yield fields.map((entry) => ({ ...entry, min: null, max: null }));
       }
     }
+  }
+
+  /** Reads by ascending score. Each page begins at the last score, behind the members that were read with it. */
+  async *#readLargeSortedSet(key: Uint8Array): AsyncGenerator<readonly Entry[], void, undefined> {
+    const ask = (...commands: readonly (readonly (string | Uint8Array)[])[]): Promise<readonly ReplyValue[]> =>
+      this.#link.ask(commands.length, (out) => commands.forEach((words) => appendCommand(out, words)));
+    let [score, skipped, count, pages] = [encodeUtf8("-inf"), 0, membersPerPageMax, 0];
+    const [watching] = await ask(["WATCH", key]);
+    for (let isLast = false; !isLast;) {
+      const range = ["ZRANGEBYSCORE", key, score, "inf", "WITHSCORES", "LIMIT", `${skipped}`, `${count}`];
+      const [page = null, expiry = null] = await ask(range, ["PEXPIRETIME", key]);
+      if (expiry instanceof ReplyError) throw refusal("Quipu", "a read", expiry);
+      if (page instanceof ReplyError && page.code !== "WRONGTYPE") {
+        // Long members or scores may be too much for one reply.
+        count >>= 1;
+        if (count === 0) throw refusal("Quipu", "a read", page);
+        continue;
+      }
+      const entries: Entry[] = [];
+      const expiresAtMs = expiry === -1 ? null : Number(expiry);
+      if (expiry !== -2) addEntries(this.#collections, entries, { key, type: "zset", expiresAtMs }, itemsOf(page));
+      for (const { value } of entries) [score, skipped] = [value, isEqual(value, score) ? skipped + 1 : 1];
+      isLast = entries.length < count;
+      pages++;
+      yield entries;
+    }
+    const [, unchanged] = await (pages > 1 ? ask(["MULTI"], ["EXEC"]) : ask(["UNWATCH"]));
+    if (pages > 1 && (watching instanceof ReplyError || !Array.isArray(unchanged)))
+      this.changedSets.push(shownText(key));
   }
 
   /** Reads the rules of the single keys that begin with `prefix`, whether they exist or not. */
@@ -118,16 +166,20 @@ export class QuipuReader {
    * moment.
    */
   read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
-    return readEntries(this.#hashes, names, (keys) => this.#readKeys(keys));
+    return readEntries(this.#collections, names, (keys) => this.#readKeys(keys));
   }
 
-  /** Returns, for each key, true if it is a hash. */
-  async areHashes(keys: readonly Uint8Array[]): Promise<readonly boolean[]> {
+  /** Returns, for each key, the collection that it is, if any. */
+  async collectionsOf(keys: readonly Uint8Array[]): Promise<readonly (Collection | undefined)[]> {
     if (keys.length === 0) return [];
     const replies = await this.#link.ask(keys.length, (out) => {
       for (const key of keys) appendCommand(out, ["TYPE", key]);
     });
-    return replies.map((reply) => replyText(reply) === "hash");
+    return replies.map((reply, index) => {
+      if (reply instanceof ReplyError) throw refusal("Quipu", "a read", reply);
+      const type = replyText(reply);
+      return isCollectionType(type) ? { key: keys[index] as Uint8Array, type } : undefined;
+    });
   }
 
   async #readKeys(keys: readonly Uint8Array[]): Promise<readonly (Entry | undefined)[]> {
@@ -139,12 +191,12 @@ export class QuipuReader {
     this.#link.close();
   }
 
-  /** Returns the counters and strings among the keys as entries, and the keys of the hashes. */
+  /** Returns the counters and strings among the keys as entries, and the keys of other types. */
   async #describe(
     keys: readonly Uint8Array[],
-  ): Promise<{ readonly entries: readonly BoundedEntry[]; readonly hashes: readonly Uint8Array[] }> {
+  ): Promise<{ readonly entries: readonly BoundedEntry[]; readonly others: readonly Uint8Array[] }> {
     const replies = await this.#ask(keys, [["PEXPIRETIME"], ["Q.RULE", "SHOW"]]);
-    const hashes: Uint8Array[] = [];
+    const others: Uint8Array[] = [];
     const entries = keys.flatMap((key, index) => {
       const entry = entryOf(key, replies, index);
       const lines = itemsOf(replies[1 + keys.length + index] ?? null).map(itemsOf);
@@ -153,10 +205,10 @@ export class QuipuReader {
         const line = lines.find(([name = null, , prefix]) => replyText(name) === property && prefix === null);
         return replyText(line?.[1] ?? null) ?? null;
       };
-      if (entry === undefined && replies[1 + index] !== -2) hashes.push(key);
+      if (entry === undefined && replies[1 + index] !== -2) others.push(key);
       return entry === undefined ? [] : [{ ...entry, min: own("MIN"), max: own("MAX") }];
     });
-    return { entries: await this.#withGrants(entries), hashes };
+    return { entries: await this.#withGrants(entries), others };
   }
 
   /** Adds the grants to the counters that have some, with the value of the same moment. */

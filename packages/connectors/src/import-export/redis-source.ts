@@ -1,5 +1,5 @@
 /**
- * Reads counters, strings and hashes from a running Redis, page by page, without stopping or changing it. `SCAN`
+ * Reads counters, strings, hashes and sets from a running Redis, page by page, without stopping or changing it. `SCAN`
  * returns every key that exists the whole time, some of them twice. A Redis Cluster is read as a whole, so it does not
  * matter on which primary a key is.
  */
@@ -8,7 +8,13 @@ import { appendCommand, ReplyError, replyText, type ReplyValue, type RespWriter 
 import { keySlot } from "@quipu/routing";
 import { type Address, parseAddress, Pipeline, refusal } from "quipudb-client/pipeline";
 import type { Entry, EntryName } from "./entry.ts";
-import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
+import {
+  type Collection,
+  type CollectionSource,
+  isCollectionType,
+  readEntries,
+  readCollections,
+} from "./collections.ts";
 import { keyBytesMax, stringBytesMax } from "./limits.ts";
 
 /** The `COUNT` of one SCAN. Redis serves no other client while it reads a page, which takes about a millisecond. */
@@ -28,8 +34,8 @@ export interface Page {
 /** The result of one SCAN. */
 interface Found {
   readonly entries: readonly Entry[];
-  /** Keys of hashes, whose fields are not read yet. */
-  readonly hashes: readonly Uint8Array[];
+  /** Their fields and members are not read yet. */
+  readonly collections: readonly Collection[];
   /** The cursor of the next page; "0" at the end. */
   readonly next: string;
 }
@@ -43,7 +49,7 @@ export class RedisSource {
   readonly name: string;
   /** Entries with an expiry may differ from earlier readings by this much. */
   readonly expiryToleranceMs: number;
-  /** The number of skipped keys, by reason: `list`, `set` and others. */
+  /** The number of skipped keys, by reason: `list`, `stream` and others. */
   readonly skipped: Map<string, number>;
   readonly #servers: readonly RedisServer[];
   /** The primaries, in the order of `#servers`. Undefined if the source is not a Redis Cluster. */
@@ -155,7 +161,7 @@ class RedisServer {
   readonly #link: Pipeline;
   readonly #match: readonly string[];
   readonly #hasExpiryTime: boolean;
-  readonly #hashes: HashSource;
+  readonly #collections: CollectionSource;
 
   private constructor(
     link: Pipeline,
@@ -173,7 +179,7 @@ class RedisServer {
     // PEXPIRETIME came with Redis 7. Before, only the remaining time is known, which is a little less each time.
     this.#hasExpiryTime = Number.parseInt(infoField(info, "redis_version")) >= 7;
     this.expiryToleranceMs = this.#hasExpiryTime ? 0 : 1000;
-    this.#hashes = {
+    this.#collections = {
       link,
       expiryCommand: this.#hasExpiryTime ? "PEXPIRETIME" : "PTTL",
       nowMs: () => this.nowMs(),
@@ -229,7 +235,8 @@ class RedisServer {
         // The await above reports the error, if the caller continues.
         reading.catch(() => undefined);
       }
-      for await (const entries of readHashes(this.#hashes, page.hashes)) yield { entries, isLast: false };
+      for await (const entries of readCollections(this.#collections, page.collections))
+        yield { entries, isLast: false };
       yield { entries: page.entries, isLast: page.next === "0" };
       if (page.next === "0") return;
     }
@@ -237,7 +244,7 @@ class RedisServer {
 
   /** Reads the current entries; undefined for those that do not exist or have another type. */
   read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
-    return readEntries(this.#hashes, names, (keys) => this.#readKeys(keys));
+    return readEntries(this.#collections, names, (keys) => this.#readKeys(keys));
   }
 
   async #readKeys(keys: readonly Uint8Array[]): Promise<readonly (Entry | undefined)[]> {
@@ -273,8 +280,8 @@ class RedisServer {
     const keys = (list as readonly Uint8Array[]).filter((key) => key.length <= keyBytesMax);
     if (keys.length < list.length) this.#skip("key that is too long", list.length - keys.length);
     const entries = await this.#readKeys(keys);
-    const hashes = await this.#hashesOf(keys.filter((_, index) => entries[index] === undefined));
-    return { entries: entries.filter((entry) => entry !== undefined), hashes, next: replyText(next) ?? "0" };
+    const collections = await this.#collectionsOf(keys.filter((_, index) => entries[index] === undefined));
+    return { entries: entries.filter((entry) => entry !== undefined), collections, next: replyText(next) ?? "0" };
   }
 
   /** Reads the values that were truncated again in full, one after the other. */
@@ -290,18 +297,18 @@ class RedisServer {
     return entries;
   }
 
-  /** Returns the keys that are hashes, and counts the others as skipped. */
-  async #hashesOf(keys: readonly Uint8Array[]): Promise<readonly Uint8Array[]> {
-    const hashes: Uint8Array[] = [];
+  /** Returns the keys that are collections, and counts the others as skipped. */
+  async #collectionsOf(keys: readonly Uint8Array[]): Promise<readonly Collection[]> {
+    const collections: Collection[] = [];
     const ask = (out: RespWriter): void => keys.forEach((key) => appendCommand(out, ["TYPE", key]));
     for (const [index, reply] of (await this.#link.ask(keys.length, ask)).entries()) {
       const type = replyText(reply);
       // The type "none" means that the key was deleted or has expired meanwhile.
-      if (type === "hash") hashes.push(keys[index] as Uint8Array);
+      if (isCollectionType(type)) collections.push({ key: keys[index] as Uint8Array, type });
       else if (type === "string") this.#skip("string that is too long", 1);
       else if (type !== undefined && type !== "none") this.#skip(type, 1);
     }
-    return hashes;
+    return collections;
   }
 
   #skip(what: string, count: number): void {

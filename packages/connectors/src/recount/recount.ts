@@ -9,6 +9,7 @@ import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
+import type { Collection } from "../import-export/collections.ts";
 import { integerOf, shownText } from "../import-export/entry.ts";
 import type { QuipuReader } from "../import-export/quipu-reader.ts";
 import { refused } from "../import-export/report.ts";
@@ -18,10 +19,10 @@ export interface Drift {
   readonly key: string;
   /** The value that the counter should have. */
   readonly truth: bigint;
-  /** The value in Quipu. Null if the key is missing, which counts as 0, or is a hash. */
+  /** The value in Quipu. Null if the key is missing, which counts as 0, or has another type. */
   readonly quipu: bigint | null;
-  /** True if the key is a hash and not a counter. */
-  isHash?: true;
+  /** The type of the key, if it is not a counter. */
+  type?: Collection["type"];
   /** The reason why the counter cannot be repaired. Undefined if it was repaired, or if no repair was requested. */
   problem?: string;
 }
@@ -38,7 +39,7 @@ export interface RecountResult {
 
 export interface RecountOptions {
   readonly truth: Truth;
-  readonly reader: Pick<QuipuReader, "read" | "pages" | "areHashes">;
+  readonly reader: Pick<QuipuReader, "read" | "pages" | "collectionsOf">;
   /**
    * Counters with this prefix that the truth does not name should be 0. If undefined, only the named counters are
    * compared.
@@ -76,7 +77,7 @@ export async function recount(options: RecountOptions): Promise<RecountResult> {
   const again = rows((pending) => earlier.has(pending.id) && lasting.push(pending));
   await keepUnchanged(options, again, differing, result);
   notePending(differing, lasting);
-  await noteHashes(options.reader, result.drifts);
+  await noteCollections(options.reader, result.drifts);
   if (options.target !== undefined) await repair(options.target, options.id, result);
   return result;
 }
@@ -115,7 +116,9 @@ async function findDiffering(
     );
   }
   for await (const page of reader.pages(prefix)) {
-    const missing = page.filter(({ key, value }) => integerOf(value) !== undefined && !named.has(textOf(key)));
+    const missing = page.filter(
+      ({ key, field, value }) => field === undefined && integerOf(value) !== undefined && !named.has(textOf(key)),
+    );
     await compare(missing.map(({ key }) => ({ key: textOf(key), value: 0n })));
   }
   return differing;
@@ -183,14 +186,15 @@ async function keepUnchanged(
   }
 }
 
-/** Marks the drifts whose key is a hash, which has no value to compare or repair. */
-async function noteHashes(reader: Pick<QuipuReader, "areHashes">, drifts: readonly Drift[]): Promise<void> {
+/** Marks the drifts whose key is a hash, set or sorted set, which has no value to compare or repair. */
+async function noteCollections(reader: Pick<QuipuReader, "collectionsOf">, drifts: readonly Drift[]): Promise<void> {
   for await (const page of pagesOf(drifts.filter(({ quipu }) => quipu === null))) {
-    const areHashes = await reader.areHashes(page.map(({ key }) => encodeUtf8(key)));
+    const collections = await reader.collectionsOf(page.map(({ key }) => encodeUtf8(key)));
     for (const [index, drift] of page.entries()) {
-      if (areHashes[index] !== true) continue;
-      drift.isHash = true;
-      drift.problem = "it is a hash in Quipu, not a counter";
+      const type = collections[index]?.type;
+      if (type === undefined) continue;
+      drift.type = type;
+      drift.problem = `it is a ${type} in Quipu, not a counter`;
     }
   }
 }

@@ -38,7 +38,7 @@ export function truthOfFile(options: ReadOptions): Truth {
         if ("properties" in record) continue;
         const key = decodeUtf8(record.key);
         if (record.field !== undefined)
-          throw unusable(options.file, `${key} is a hash, and only counters are compared`);
+          throw unusable(options.file, `${key} is a ${record.memberOf ?? "hash"}, and only counters are compared`);
         const value = integerOf(record.value);
         if (value === undefined) throw unusable(options.file, `the value of ${key} is not a 64-bit integer`);
         yield { key, value };

@@ -171,12 +171,12 @@ export function archivedName({ database, key, field }: AskedName): KeyName {
   throw new QuipuError("KEY_TOO_LARGE", `the key and the field are together longer than ${longest} bytes`);
 }
 
-/** Returns the error for a hash without a field, or for a field of a key that is not a hash. */
+/** Returns the error for a collection without a field, or for a field of a key that is not a hash. */
 export function wrongName({ key, field }: AskedName): QuipuError {
   const shown = Buffer.from(key).toString();
   const text =
     field === undefined
-      ? `${shown} is a hash, and each of its fields has a history: name one (quipu history --field NAME, Q.WHY key FIELD name, ?field=name)`
-      : `${shown} is no hash, so it has no fields: ask for the history of the key alone`;
+      ? `${shown} is a hash, set or sorted set. Sets have no history, but each field of a hash has: name one (quipu history --field NAME, Q.WHY key FIELD name, ?field=name)`
+      : `${shown} is no hash, so it has no fields: for a counter or a string, ask for the history of the key alone`;
   return new QuipuError("WRONG_TYPE", text);
 }

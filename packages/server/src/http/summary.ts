@@ -49,7 +49,7 @@ const totals = z
 const balance = z
   .object({
     key: z.string(),
-    value: int64Text.nullable().describe("null: a hash or a byte string"),
+    value: int64Text.nullable().describe("null: a hash, a set, a sorted set or a byte string"),
     left: int64Text.nullable().describe("null: it has no bounds"),
     held: int64Text,
     limit: int64Text.nullable().describe("The maximum of a quota"),

@@ -72,7 +72,14 @@ const usage = codec.struct<Usage>(
 export const searchResultCodec: Codec<SearchResult> = codec.struct<SearchResult>({
   count: varint,
   examples: codec.list(
-    codec.struct<Breach>({ key: copiedBytes, value, held, expires: codec.flag, hasGrants: codec.flag }),
+    codec.struct<Breach>({
+      key: copiedBytes,
+      type: codec.oneOf(["string", "hash", "set", "zset"]),
+      value,
+      held,
+      expires: codec.flag,
+      hasGrants: codec.flag,
+    }),
     examplesMax,
   ),
   usage: codec.list(usage, itemsMax),

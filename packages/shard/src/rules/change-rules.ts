@@ -112,8 +112,8 @@ async function refuseOutside(port: RulesPort, database: number, present: RuleLis
   const count = searches.reduce((sum, search) => sum + search.count, 0);
   if (count === 0) return;
   const examples = firstBreaches(searches.flatMap((search) => search.examples));
-  const names = examples.map(({ key, value, held: [down, up], expires, hasGrants }) => {
-    const about = [typeof value === "object" ? "text" : String(value)];
+  const names = examples.map(({ key, type, value, held: [down, up], expires, hasGrants }) => {
+    const about = [type !== "string" ? type : typeof value === "object" ? "text" : String(value)];
     if (down !== 0) about.push(`${down} held`);
     if (up !== 0) about.push(`+${up} held`);
     if (expires) about.push("expires");

@@ -108,8 +108,8 @@ export class KeyHistory {
     return this.#value;
   }
 
-  /** True if the key is a hash. A hash has no changes of its own, only those of its fields. */
-  get isHash(): boolean {
+  /** True if the key is a hash, set or sorted set. Only the changes of the fields of a hash can be followed. */
+  get isCollection(): boolean {
     return this.#find() === collectionValue;
   }
 

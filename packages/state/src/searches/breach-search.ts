@@ -5,7 +5,7 @@
  * must not visit all keys.
  */
 import type { Int64 } from "@quipu/core";
-import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { type KeyType, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { clientDatabaseOf, isLeftoverDatabase, isRuleDatabase, shownKey } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { compareBytes } from "@quipu/tables/common/store-key";
@@ -16,6 +16,7 @@ import type { State } from "@quipu/tables/state";
 
 export interface Breach {
   readonly key: Uint8Array;
+  readonly type: KeyType;
   readonly value: Int64 | Uint8Array;
   /** The sums that open holds will subtract (negative) and add when they are settled. */
   readonly held: readonly [down: Int64, up: Int64];
@@ -68,7 +69,14 @@ export class BreachSearch {
       if (last !== undefined && compareBytes(last.key, shown) < 0) continue;
       const held = [counters.held.sum(id, minimumEnd), counters.held.sum(id, maximumEnd)] as const;
       const [expires, hasGrants] = [counters.expiresAt(id) >= 0, counters.grants.has(id)];
-      const breach = { key: shown, value: counters.value(id), held, expires, hasGrants };
+      const breach = {
+        key: shown,
+        type: counters.collections.typeOf(id),
+        value: counters.value(id),
+        held,
+        expires,
+        hasGrants,
+      };
       this.examples = firstBreaches([...this.examples, breach]);
     }
     return this.#id < counters.idLimit;
