@@ -120,9 +120,9 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     await page.set("shares", -1);
     expect(await page.size()).toBe(3);
     expect([...(await page.getAll())]).toEqual([
+      ["views", 5n],
       ["likes", 2n],
       ["shares", -1n],
-      ["views", 5n],
     ]);
     expect(await page.delete("likes")).toBe(true);
     expect(await page.delete("likes")).toBe(false);

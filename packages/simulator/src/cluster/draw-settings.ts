@@ -22,6 +22,9 @@ const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
 const externalLogSeed = 0xe871;
 
+/** A transaction over shards may have several copies of a set in one record. */
+const roomForSets = { frameBytesMax: 1024 * 1024, segmentBytes: 3 * 1024 * 1024, linkBytesMax: 1024 * 1024 };
+
 /**
  * Draws the settings of a run. `given` overrides what is drawn. `split` returns a new source of randomness. The number
  * of calls to it depends only on the resulting settings, so a seed whose settings are all fixed gives the same run
@@ -60,7 +63,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
       new SeededRandom((seed ^ budgetSeed) >>> 0).chance(3, 4) && others.workloads.includes("quotas")
         ? ["budgets"]
         : [],
-      new SeededRandom((seed ^ setSeed) >>> 0).chance(2, 5) && others.workloads.length > 0 ? ["sets"] : [],
+      new SeededRandom((seed ^ setSeed) >>> 0).chance(1, 3) && others.workloads.length > 0 ? ["sets"] : [],
     ),
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,
     keysPerTurn: later.chance(1, 4) ? 2 : 2_048,
@@ -77,6 +80,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     ...(features.losesBatches ? losingSwarm : {}),
     // A restore replays the log with the limits of a real server, so the node must have had the same.
     ...((fixed.archives ?? archives) ? { refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs } : {}),
+    ...((fixed.workloads ?? features.workloads).includes("sets") ? roomForSets : {}),
     ...features,
     ...fixed,
   };
