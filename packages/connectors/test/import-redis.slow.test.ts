@@ -231,7 +231,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     const { redis, quipu } = move;
     const fields = (length: number): string[] => Array.from({ length }, (_, at) => [`f${length - at}`, "1"]).flat();
     await redis.run("HSET", "first", ...fields(120));
-    await redis.run("HSET", "huge", ...fields(10_000));
+    await redis.run("HSET", "huge", ...fields(1_000));
     await move.run();
     await redis.run("HSET", "later", "used", "3", "name", "Anna", "limit", "9");
     await redis.run("HDEL", "huge", "f1");
@@ -276,12 +276,13 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
 
   test("a sorted set that is too large for one reply is read in parts, and named if it changes meanwhile", async () => {
     const move = await Move.open();
-    const members = Array.from({ length: 1_100 }, (_, at) => `${at}`.padEnd(16_000));
-    await move.quipu.bulk.runAll(members.map((member, at) => ["ZADD", "z", Math.floor(at / 400), member]));
+const members = Array.from({ length: 20_100 }, (_, at) => at);
+const words = members.flatMap((member) => [Math.floor(member / 300), member]);
+while (words.length > 0) await move.quipu.run(["ZADD", "z", ...words.splice(0, 2_000)]);
     const reader = await move.reader();
     const found: number[] = [];
     for await (const page of reader.pages("")) found.push(...page.map(({ field = null }) => Number(replyText(field))));
-    expect(found.sort((left, right) => left - right)).toEqual(members.map(Number));
+    expect(found.sort((left, right) => left - right)).toEqual(members);
     expect(reader.changedSets).toEqual([]);
     for await (const _ of reader.pages("")) await move.quipu.run(["ZINCRBY", "z", -1, "other"]);
     expect(reader.changedSets).toEqual(["z"]);
@@ -334,10 +335,10 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
       const move = await Move.open();
       const keys = ["a", "b", "c", "d"];
       const add = (key: string, delta: string): Promise<unknown> =>
-        what === "keys" ? move.redis.run("INCRBY", key, delta) : move.redis.run("HINCRBY", "hash", key, delta);
+        what === "keys" ? move.redis.run("INCRBY", key, delta) : move.redis.run("HINCRBY", key, "field", delta);
       const values = async (): Promise<readonly string[]> => {
         if (what === "keys") return (await move.quipu.getMany(keys)).map(String);
-        const found = await move.quipu.run(["HMGET", "hash", ...keys]);
+        const found = await Promise.all(keys.map((key) => move.quipu.run(["HGET", key, "field"])));
         return (found as Uint8Array[]).map((value) => Buffer.from(value).toString());
       };
       for (const key of keys) await add(key, "10");

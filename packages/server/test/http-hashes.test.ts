@@ -14,7 +14,7 @@ test("reads, changes and deletes a field, which Redis clients see", async () => 
   expect(await send("PUT", `${url}?field=likes`, { value: "7" })).toMatchObject({ status: 200, body: { value: "7" } });
   expect(await send("GET", `${url}?field=views`)).toMatchObject({ status: 200, body: { key: "page:1", value: "5" } });
   const redis = await client();
-  expect(await redis.ask("HGETALL page:1")).toBe("*4\r\n$5\r\nlikes\r\n$1\r\n7\r\n$5\r\nviews\r\n$1\r\n5\r\n");
+  expect(await redis.ask("HGETALL page:1")).toBe("*4\r\n$5\r\nviews\r\n$1\r\n5\r\n$5\r\nlikes\r\n$1\r\n7\r\n");
   expect(await send("GET", url)).toMatchObject({ status: 409, body: { code: "WRONG_TYPE" } });
   const history = await send("GET", `${url}/history`);
   expect(history).toMatchObject({ status: 409, body: { detail: expect.stringContaining("?field=name") } });

@@ -53,12 +53,12 @@ test("long replies that wait for a write are limited, and arrive in order after 
   const caller = await client();
   appends.hold();
   const asked = 20;
-  caller.lines("INCR a", ...Array.from({ length: asked }, () => "COMMAND DOCS"), "ECHO end");
+  caller.lines("INCR a", ...Array.from({ length: asked }, () => "COMMAND DOCS"), "ECHO the-end");
   await until(() => appends.waiting > 0);
   for (let turn = 0; turn < 50; turn++) await new Promise((resolve) => setImmediate(resolve));
   expect(server.statistics.commands).toBeLessThan(10);
   appends.release();
-  const replies = await caller.takeThrough("$3\r\nend\r\n");
+  const replies = await caller.takeThrough("the-end\r\n");
   expect(replies.startsWith(":1\r\n*")).toBe(true);
   expect(replies.split("Describe all commands for clients")).toHaveLength(asked + 1);
 });

@@ -22,10 +22,11 @@ test("a transaction takes any command on keys, on whatever shards they are", asy
   expect(await client.ask("MGET a b c")).toBe("*3\r\n$1\r\n1\r\n$-1\r\n$1\r\n3\r\n");
 });
 
-test("a hash is refused by RENAME, as on one shard", async () => {
+test("a hash is moved by RENAME, as on one shard", async () => {
   const { client } = await openShardedServer();
   await client.ask("HSET a f 1");
-  expect(await client.ask("RENAME a b")).toMatch(/^-WRONGTYPE/);
+  expect(await client.ask("RENAME a b")).toBe("+OK\r\n");
+expect(await client.ask("HGET b f")).toBe("$1\r\n1\r\n");
 });
 
 test("a transaction can choose its commit protocol, also if it has to wait for others", async () => {

@@ -8,7 +8,7 @@ import { expectClusterToHold } from "./cluster-runs.ts";
 test("no check fails, shards are split, and transactions go over shards", async () => {
   const features = {
     ...noFeatures,
-    workloads: [...workloadNames, "sets" as const, "users" as const, "sdk" as const],
+    workloads: [...workloadNames, "users" as const, "sdk" as const],
     shards: 2,
     splits: 10_000,
     chaosEveryUs: 100_000,

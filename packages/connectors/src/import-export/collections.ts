@@ -11,7 +11,7 @@ const fieldsPerPage = 100;
 /** The maximum number of consecutive attempts to read one page. */
 const attemptsMax = 100;
 /** See {@link Entry.isOfHugeHash}. */
-const hugeFieldsMin = 10_000;
+const hugeFieldsMin = 1_000;
 
 const scanCommands = { hash: "HSCAN", set: "SSCAN", zset: "ZSCAN" } as const;
 const getCommands = { hash: "HGET", set: "SISMEMBER", zset: "ZSCORE" } as const;

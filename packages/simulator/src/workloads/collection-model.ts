@@ -19,6 +19,8 @@ export interface CollectionModel {
   contents(): readonly string[];
   /** Writes a reply as the model does. */
   textOf(reply: OutcomeValue): string;
+  /** Draws the first transaction, if there is a special one. */
+  drawFirst?(random: Random): readonly Action[];
   /** Draws a transaction with at least `count` actions. */
   draw(random: Random, count: number): readonly Action[];
 }

@@ -88,13 +88,21 @@ export class SetModel implements CollectionModel {
     return withoutPadding(`[${reply.items.map(outcomeText).sort().join()}]`);
   }
 
+  /** Many runs commit only a few transactions, so the first leaves a set in pages under each key. One of them may expire. */
+drawFirst(random: Random): readonly Action[] {
+const burst = (): Action => this.#drawScript(random, this.key, this.#second, "burst", false);
+const expiry = random.chance(1, 2) ? [this.#expire("PEXPIRE", this.key, 1)] : [];
+return [burst(), this.#rename(this.key, this.#second), burst(), ...expiry];
+}
+
   /** A short expiry is only set last, and the next transaction first finds out whether it has come. */
   draw(random: Random, count: number): readonly Action[] {
     const actions = Array.from({ length: count }, () => {
       const [key, other] = random.chance(2, 3) ? [this.key, this.#second] : [this.#second, this.key];
       const choice = random.below(10);
       if (choice < 3) return this.#drawOnKey(random, key, other);
-      return choice < 6 ? this.#drawOnMembers(random, key) : this.#drawScript(random, key, other);
+      if (choice < 6) return this.#drawOnMembers(random, key);
+return this.#drawScript(random, key, other, choice < 7 ? "burst" : choice < 9 ? "limit" : "move", random.chance(1, 5));
     });
     if (random.chance(1, 5)) actions.push(this.#expire("PEXPIRE", this.key, 1 + random.below(soonMsMax)));
     return [command(["PEXPIREAT", this.key, lateMs, "GT"], (reply) => this.#begin(reply)), ...actions];
@@ -142,7 +150,6 @@ export class SetModel implements CollectionModel {
   }
 
   #drawOnKey(random: Random, key: string, other: string): Action {
-    const { asker, effects } = this.#options;
     const choice = random.below(16);
     if (choice < 3) return this.#read(key);
     if (choice < 5) return this.#expire("PEXPIREAT", key, lateMs);
@@ -159,6 +166,11 @@ export class SetModel implements CollectionModel {
         return "ok";
       });
     }
+return this.#rename(key, other);
+}
+
+#rename(key: string, other: string): Action {
+const { asker, effects } = this.#options;
     const isOverShards = asker.shardOf(bytesOf(key)) !== asker.shardOf(bytesOf(other));
     return command(["RENAME", key, other], () => {
       const content = this.#at(key);
@@ -195,10 +207,10 @@ export class SetModel implements CollectionModel {
     });
   }
 
-  /** Draws a burst, a sliding window (on a set, a semaphore), or the move of a member. Some fail at their end. */
-  #drawScript(random: Random, key: string, other: string): Action {
+  /** Draws a burst, a sliding window (on a set, a semaphore), or the move of a member. It may fail at its end. */
+  #drawScript(random: Random, key: string, other: string, job: "burst" | "limit" | "move", fails: boolean): Action {
     const [letter, scores] = this.#isSorted ? ["Z", scoresCount] : ["S", 1];
-    const [member, score, fails] = [drawMember(random), random.below(scores), random.chance(1, 5)];
+    const [member, score] = [drawMember(random), random.below(scores)];
     const size = `redis.call('${letter}CARD',KEYS[1])`;
     const add = (withScore: string, added: string): string =>
       `redis.call('${letter}ADD',KEYS[1],${this.#isSorted ? `${withScore},` : ""}${added})`;
@@ -215,14 +227,13 @@ export class SetModel implements CollectionModel {
         },
       };
     };
-    const choice = random.below(4);
-    if (choice < 2) {
+if (job === "burst") {
       const each = add(`(n+ARGV[1])%${scores}`, "'s'..n..string.rep('_',32)");
       return script(`for n=0,${burstMembers - 1} do ${each} end`, [key], () => {
         for (let at = 0; at < burstMembers; at++) this.#at(key).members.set(burstMember(at), (at + score) % scores);
       });
     }
-    if (choice < 3) {
+    if (job === "limit") {
       const slide = this.#isSorted ? "redis.call('ZREMRANGEBYSCORE',KEYS[1],'-inf',ARGV[1]-10)" : "";
       return script(`${slide} if ${size}<${burstMembers} then ${add("ARGV[1]", "ARGV[2]")} end`, [key], () => {
         removeUpTo(this.#at(key), score - 10);
