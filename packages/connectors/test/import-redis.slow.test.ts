@@ -276,15 +276,15 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
 
   test("a sorted set that is too large for one reply is read in parts, and named if it changes meanwhile", async () => {
     const move = await Move.open();
-const members = Array.from({ length: 20_100 }, (_, at) => at);
-const words = members.flatMap((member) => [Math.floor(member / 300), member]);
-while (words.length > 0) await move.quipu.run(["ZADD", "z", ...words.splice(0, 2_000)]);
+    const members = Array.from({ length: 20_100 }, (_, at) => at);
+    const words = members.flatMap((member) => [Math.floor(member / 300), member]);
+    while (words.length > 0) await move.quipu.run(["ZADD", "z", ...words.splice(0, 2_000)]);
     const reader = await move.reader();
     const found: number[] = [];
     for await (const page of reader.pages("")) found.push(...page.map(({ field = null }) => Number(replyText(field))));
     expect(found.sort((left, right) => left - right)).toEqual(members);
     expect(reader.changedSets).toEqual([]);
-    for await (const _ of reader.pages("")) await move.quipu.run(["ZINCRBY", "z", -1, "other"]);
+    for await (const page of reader.pages("")) await move.quipu.run(["ZINCRBY", "z", -page.length, "other"]);
     expect(reader.changedSets).toEqual(["z"]);
   });
 

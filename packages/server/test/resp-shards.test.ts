@@ -26,7 +26,7 @@ test("a hash is moved by RENAME, as on one shard", async () => {
   const { client } = await openShardedServer();
   await client.ask("HSET a f 1");
   expect(await client.ask("RENAME a b")).toBe("+OK\r\n");
-expect(await client.ask("HGET b f")).toBe("$1\r\n1\r\n");
+  expect(await client.ask("HGET b f")).toBe("$1\r\n1\r\n");
 });
 
 test("a transaction can choose its commit protocol, also if it has to wait for others", async () => {

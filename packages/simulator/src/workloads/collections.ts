@@ -143,12 +143,12 @@ export class CollectionWorkload implements MixedWorkload {
       const name = this.#newName();
       await this.#commit(name, transaction("all", [replace(collection.register, name)]), collection, []);
     }
-for (const collection of this.#collections) {
-const actions = collection.model.drawFirst?.(this.#options.random);
-if (actions === undefined) continue;
-const name = this.#newName();
-await this.#commit(name, collection.transactionOf(name, actions), collection, actions);
-}
+    for (const collection of this.#collections) {
+      const actions = collection.model.drawFirst?.(this.#options.random);
+      if (actions === undefined) continue;
+      const name = this.#newName();
+      await this.#commit(name, collection.transactionOf(name, actions), collection, actions);
+    }
   }
 
   #newName(): string {

@@ -89,11 +89,11 @@ export class SetModel implements CollectionModel {
   }
 
   /** Many runs commit only a few transactions, so the first leaves a set in pages under each key. One of them may expire. */
-drawFirst(random: Random): readonly Action[] {
-const burst = (): Action => this.#drawScript(random, this.key, this.#second, "burst", false);
-const expiry = random.chance(1, 2) ? [this.#expire("PEXPIRE", this.key, 1)] : [];
-return [burst(), this.#rename(this.key, this.#second), burst(), ...expiry];
-}
+  drawFirst(random: Random): readonly Action[] {
+    const burst = (): Action => this.#drawScript(random, this.key, this.#second, "burst", false);
+    const expiry = random.chance(1, 2) ? [this.#expire("PEXPIRE", this.key, 1)] : [];
+    return [burst(), this.#rename(this.key, this.#second), burst(), ...expiry];
+  }
 
   /** A short expiry is only set last, and the next transaction first finds out whether it has come. */
   draw(random: Random, count: number): readonly Action[] {
@@ -102,7 +102,13 @@ return [burst(), this.#rename(this.key, this.#second), burst(), ...expiry];
       const choice = random.below(10);
       if (choice < 3) return this.#drawOnKey(random, key, other);
       if (choice < 6) return this.#drawOnMembers(random, key);
-return this.#drawScript(random, key, other, choice < 7 ? "burst" : choice < 9 ? "limit" : "move", random.chance(1, 5));
+      return this.#drawScript(
+        random,
+        key,
+        other,
+        choice < 7 ? "burst" : choice < 9 ? "limit" : "move",
+        random.chance(1, 5),
+      );
     });
     if (random.chance(1, 5)) actions.push(this.#expire("PEXPIRE", this.key, 1 + random.below(soonMsMax)));
     return [command(["PEXPIREAT", this.key, lateMs, "GT"], (reply) => this.#begin(reply)), ...actions];
@@ -166,11 +172,11 @@ return this.#drawScript(random, key, other, choice < 7 ? "burst" : choice < 9 ? 
         return "ok";
       });
     }
-return this.#rename(key, other);
-}
+    return this.#rename(key, other);
+  }
 
-#rename(key: string, other: string): Action {
-const { asker, effects } = this.#options;
+  #rename(key: string, other: string): Action {
+    const { asker, effects } = this.#options;
     const isOverShards = asker.shardOf(bytesOf(key)) !== asker.shardOf(bytesOf(other));
     return command(["RENAME", key, other], () => {
       const content = this.#at(key);
@@ -227,7 +233,7 @@ const { asker, effects } = this.#options;
         },
       };
     };
-if (job === "burst") {
+    if (job === "burst") {
       const each = add(`(n+ARGV[1])%${scores}`, "'s'..n..string.rep('_',32)");
       return script(`for n=0,${burstMembers - 1} do ${each} end`, [key], () => {
         for (let at = 0; at < burstMembers; at++) this.#at(key).members.set(burstMember(at), (at + score) % scores);
