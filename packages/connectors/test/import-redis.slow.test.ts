@@ -1,5 +1,4 @@
 /** `quipu import redis://…`: from a real Redis, while both sides count, and stopped at every point. */
-import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import path from "node:path";
 import { freePort, freePorts, type LocalService, startRedis } from "@quipu/processes";
@@ -270,7 +269,8 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
       prefix: "",
       write: async (part) => void parts.push(part),
     });
-    execFileSync("redis-cli", ["-p", `${server?.ports[0]}`, "--pipe"], { input: Buffer.concat(parts) });
+    // One command for each member, and two for the expiry.
+    await redis.ask(906 + 2, (out) => out.raw(Buffer.concat(parts)));
     expect(await move.compare()).toMatchObject({ same: 906, differences: [] });
   });
 
