@@ -1,10 +1,11 @@
 /** PUBLISH and SUBSCRIBE on channels of the application. */
+import { KeyEvents } from "@quipu/shard";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { Redis } from "ioredis";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { adminSecret, openSecured } from "./secured-server.ts";
 
 function subscriberOf(port: number, password: string): { readonly redis: Redis; readonly heard: string[] } {
@@ -131,4 +132,15 @@ test("costly patterns get a message, but do not hold up its publisher", async ()
   await subscriber.takeThrough(":1\r\n");
   expect(await publisher.ask(`PUBLISH ${"a".repeat(4_000)}b hello`)).toBe(":0\r\n");
   expect(await subscriber.takeThrough("hello\r\n")).toContain("pmessage");
+});
+
+test("subscriptions in one pipeline share their read of all shards, and a later one has its own", async () => {
+  const catchUp = vi.spyOn(KeyEvents.prototype, "catchUp");
+  afterTest(() => catchUp.mockRestore());
+  const subscriber = await (await openTestServer()).client();
+  subscriber.lines("SUBSCRIBE a", "SUBSCRIBE b", "SUBSCRIBE c");
+  await subscriber.takeThrough(":3\r\n");
+  subscriber.lines("SUBSCRIBE d");
+  await subscriber.takeThrough(":4\r\n");
+  expect(catchUp).toHaveBeenCalledTimes(2);
 });

@@ -203,3 +203,13 @@ test("messages use the room for bursts until they are sent, also after they were
   served[0]?.close();
   expect(shared.unsent.bytes).toBe(0);
 });
+
+test("a sender with little work overtakes those with much, and the oldest of those still gets its turn", () => {
+  const clock = new ManualClock();
+  const turns = new SendingTurns(clock);
+  const sent: string[] = [];
+  for (let count = 0; count < 100; count++) turns.runLater(() => sent.push(`large ${count}`), 10_000 - count);
+  turns.run(() => sent.push("small"), 1);
+  clock.advance(1);
+  expect(sent).toEqual(["small", "large 99", "large 0"]);
+});

@@ -115,7 +115,7 @@ test("a burst leaves with fewer steps than it has members, and later commands fr
 });
 
 test("a large sorted set that is trimmed to a few members is small again, also without room or many steps", () => {
-  const sets = new Sets().fill("z", 0, 6_000).restarted({ requestStepsMax: 300, storedBytesMax: 1 });
+  const sets = new Sets().fill("z", 0, 6_000).restarted({ requestStepsMax: 500, storedBytesMax: 1 });
   sets.call("pexpire", "z", 500);
   sets.undone(["zremrangebyrank", "z", 0, -2]);
   expect(sets.call("zremrangebyrank", "z", 1, -2)).toBe("5998");

@@ -550,17 +550,20 @@ export class SendingTurns {
     this.#waiting.set(send, events + (this.#waiting.get(send) ?? 0));
   }
 
+  /** Runs the senders with the least work, so that a burst for others does not delay them, and always the oldest. */
   #nextTurn(): void {
     const waiting = [...this.#waiting];
     this.#waiting.clear();
     this.#events = 0;
-    const due: (() => void)[] = [];
-    for (const [send, events] of waiting) {
-      if (this.#events >= eventsPerTurn) this.runLater(send, events);
-      else {
-        this.#events += events;
-        due.push(send);
-      }
+    const due = new Set<() => void>();
+    for (const [send, events] of waiting.toSorted(([, left], [, right]) => left - right)) {
+      if (this.#events >= eventsPerTurn) break;
+      this.#events += events;
+      due.add(send);
+    }
+    for (const [at, [send, events]] of waiting.entries()) {
+      if (at === 0) due.add(send);
+      else if (!due.has(send)) this.runLater(send, events);
     }
     for (const send of due) send();
   }

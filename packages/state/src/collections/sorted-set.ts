@@ -203,7 +203,8 @@ export class SortedSet {
 
   /** Builds the set anew if little of it remains, which frees the whole index. Returns false if it has not. */
   #rebuildWithout(from: number, to: number): boolean {
-    const bytesMax = rebuiltPagesMax * this.#pages.pageBytes;
+    // A byte takes up to two steps. Half of them must remain for the rest of the request.
+    const bytesMax = Math.min(rebuiltPagesMax * this.#pages.pageBytes, this.#state.budget.left >> 2);
     const count = this.size - (to - from);
     let bytes = count * rebuiltMemberBytes;
     if (bytes > bytesMax || count > this.#stale + to - from) return false;

@@ -55,7 +55,7 @@ async function subscribe(
   kind: SubscriptionKind,
 ): Promise<(reply: RespWriter) => void> {
   const subscriptions = stateOf(connection);
-  if (!names.every(isNotificationChannel)) await connection.server.events?.catchUp(connection.server.replica);
+  if (!names.every(isNotificationChannel)) await subscriptions.catchUp();
   const opened = subscriptions.open(names, kind);
   const readers = [...opened.values()].flatMap((each) => each.readers);
   try {
@@ -318,6 +318,8 @@ class Subscriptions {
   /** The present round over all readers. It is kept when a turn ends before it. */
   #round: Iterator<void, void> | undefined;
   #isScheduled = false;
+  /** The monotonic time at which the last successful {@link Subscriptions.catchUp} began. */
+  #caughtUpMs = -Infinity;
 
   constructor(connection: RespConnection, events: KeyEvents) {
     this.#connection = connection;
@@ -340,6 +342,15 @@ class Subscriptions {
 
   names(kind: SubscriptionKind): readonly Uint8Array[] {
     return [...this.#all.values()].filter((each) => each.kind === kind).map(({ name }) => name);
+  }
+
+  /** See {@link KeyEvents.catchUp}. One read serves all commands that had arrived before it began. */
+  async catchUp(): Promise<void> {
+    const { server, client } = this.#connection;
+    if (client.lastActiveAtMs < this.#caughtUpMs) return;
+    const beganMs = server.clock.monotonicMs();
+    await this.#events.catchUp(server.replica);
+    this.#caughtUpMs = beganMs;
   }
 
   /** Opens the readers of the names that are new, and returns their subscriptions by id. Throws QuipuError. */
@@ -415,8 +426,8 @@ class Subscriptions {
       return connection.destroy();
     }
     if (this.count === 0) return;
-    // A message must not appear among the replies to pending reads.
-    if (connection.pendingReads > 0 || connection.buffers.unsent > unsentBytesMax) {
+    // The notification of a change must not overtake a read that may still return the old value.
+    if ((connection.pendingReads > 0 && this.#watchesKeys) || connection.buffers.unsent > unsentBytesMax) {
       return this.#schedule((send) => clock.setTimer(pauseMs, send));
     }
     const untilMs = clock.monotonicMs() + sendingMsMax;
@@ -427,6 +438,10 @@ class Subscriptions {
     connection.flush();
     if (isDone) this.#round = undefined;
     else this.#schedule((send) => this.#events.turns.runLater(send));
+  }
+
+  get #watchesKeys(): boolean {
+    return [...this.#all.values()].some(({ readers }) => readers.some(({ query }) => !isOnChannels(query)));
   }
 
   get #hasLostMessages(): boolean {
