@@ -144,3 +144,26 @@ test("subscriptions in one pipeline share their read of all shards, and a later 
   await subscriber.takeThrough(":4\r\n");
   expect(catchUp).toHaveBeenCalledTimes(2);
 });
+
+test("CLIENT REPLY OFF does not silence messages", async () => {
+  const { client } = await openTestServer();
+  const subscriber = await client();
+  subscriber.lines("HELLO 3", "SUBSCRIBE a", "CLIENT REPLY OFF", "PUBLISH a own");
+  expect(await subscriber.takeThrough("own\r\n")).toContain("message");
+});
+
+test("a message comes after the reads that were pending, and before later ones", async () => {
+  const { client, tails, setTailKnown } = await openTestServer();
+  const [subscriber, publisher] = [await client(), await client()];
+  subscriber.lines("HELLO 3", "SUBSCRIBE a", "MSET x early y late");
+  await subscriber.takeThrough("+OK\r\n");
+  setTailKnown(false);
+  tails.hold();
+  subscriber.lines("GET x");
+  await until(() => tails.waiting > 0);
+  await publisher.ask("PUBLISH a news");
+  subscriber.lines("GET y");
+  await publisher.ask("PING");
+  tails.release();
+  expect((await subscriber.takeThrough("late\r\n")).match(/early|news|late/g)).toEqual(["early", "news", "late"]);
+});

@@ -100,6 +100,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
    */
   #isBlocked = false;
   #isResumeScheduled = false;
+  #afterReads: (() => void) | undefined;
   /** True if the connection must not continue before {@link Connection.takeTurn}. */
   #waitsForTurn = false;
   /**
@@ -229,6 +230,17 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       this.pendingOrdered += 1;
       this.#replica.submit(this, 0, { type: "localReply" });
     }
+  }
+
+  push(write: (reply: RespWriter) => void): void {
+    const silence = this.#silence;
+    this.#silence = 0;
+    this.replyLocally(write);
+    this.#silence = silence;
+  }
+
+  afterReads(run: () => void): void {
+    this.#afterReads = run;
   }
 
   submit({ operation, format, show }: Plan): boolean {
@@ -398,6 +410,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   flush(): void {
     while ((this.#turns[0]?.settled ?? Infinity) <= this.#settled) this.#turns.shift()?.turn.end();
+    if (this.#afterReads !== undefined && this.pendingReads === 0) {
+      void Promise.resolve().then(this.#afterReads);
+      this.#afterReads = undefined;
+    }
     // The end of the connection's own turn sends the replies.
     if (this.#isRunning) return;
     this.server.turns.countPending(this);
@@ -521,7 +537,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     const pendingMax = Math.min(turns.pendingMax, limits.pendingCommandsMax);
     while (!this.#isClosing && !this.#socket.destroyed) {
       if (replies.writer.length > limits.outputPauseBytes) replies.send();
-      if (replies.isFull || replies.isWaitingFull || this.#isQueued) return false;
+      if (replies.isFull || replies.isWaitingFull || this.#isQueued || this.#afterReads !== undefined) return false;
       if (this.pendingOrdered + this.pendingReads >= pendingMax) return false;
       if (turns.taken - takenBefore >= commandsMax || turns.isOver) {
         this.#waitsForTurn = true;

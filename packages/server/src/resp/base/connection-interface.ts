@@ -82,6 +82,10 @@ export interface RespConnection {
   countFor(row: CommandRow): void;
   /** Replies from the connection itself, after all pending replies. Only allowed while no read is pending. */
   replyLocally(write: (reply: RespWriter) => void): void;
+  /** Like `replyLocally`, for a message. CLIENT REPLY does not silence it. */
+  push(write: (reply: RespWriter) => void): void;
+  /** Calls `run` when the pending reads have their replies. No command starts meanwhile. For one caller at a time. */
+  afterReads(run: () => void): void;
   /** Submits a plan. Returns false if that is not possible yet; try the command again after the next reply. */
   submit(plan: Plan<RespWriter>): boolean;
   /** Submits a command to the log. Only allowed while no read is pending. */

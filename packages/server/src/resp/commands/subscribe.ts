@@ -426,8 +426,9 @@ class Subscriptions {
       return connection.destroy();
     }
     if (this.count === 0) return;
-    // The notification of a change must not overtake a read that may still return the old value.
-    if ((connection.pendingReads > 0 && this.#watchesKeys) || connection.buffers.unsent > unsentBytesMax) {
+    // A message must not overtake a read that may still return an older value: clients clear caches by messages.
+    if (connection.pendingReads > 0) return this.#schedule((send) => connection.afterReads(send));
+    if (connection.buffers.unsent > unsentBytesMax) {
       return this.#schedule((send) => clock.setTimer(pauseMs, send));
     }
     const untilMs = clock.monotonicMs() + sendingMsMax;
@@ -438,10 +439,6 @@ class Subscriptions {
     connection.flush();
     if (isDone) this.#round = undefined;
     else this.#schedule((send) => this.#events.turns.runLater(send));
-  }
-
-  get #watchesKeys(): boolean {
-    return [...this.#all.values()].some(({ readers }) => readers.some(({ query }) => !isOnChannels(query)));
   }
 
   get #hasLostMessages(): boolean {
@@ -508,7 +505,7 @@ class Subscriptions {
     const { id, kind, name } = subscription;
     if (this.#all.get(id) !== subscription) return;
     if (kind === "pattern" ? !globMatches(name, channel) : Buffer.compare(name, channel) !== 0) return;
-    this.#connection.replyLocally((reply) => {
+    this.#connection.push((reply) => {
       const words = kind === "pattern" ? [name, channel, message] : [channel, message];
       reply.pushHeader(1 + words.length);
       reply.bulkText(`${letters[kind]}message`);
