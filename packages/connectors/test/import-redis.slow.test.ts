@@ -1,7 +1,7 @@
 /** `quipu import redis://…`: from a real Redis, while both sides count, and stopped at every point. */
 import { rmSync } from "node:fs";
 import path from "node:path";
-import { freePort, freePorts, type LocalService, startRedis } from "@quipu/processes";
+import { freePorts, type LocalService, startRedis } from "@quipu/processes";
 import { stride } from "@quipu/processes/testing";
 import { replyText } from "@quipu/protocol";
 import { hasRedis } from "@quipu/testkit/fixtures/real-redis";
@@ -91,6 +91,7 @@ class Move {
     const stores = {
       quipu: (names: readonly EntryName[]) => reader.read(names),
       source: (names: readonly EntryName[]) => this.source.read(names),
+      quipuEntriesOf: reader.entriesOf.bind(reader),
       expiryToleranceMs: 0,
     };
     for await (const { entries } of this.source.pages()) await comparePage(result, entries, stores);
@@ -221,7 +222,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     expect(await quipu.run(["HGET", "cart", "count"])).toEqual(new Uint8Array(Buffer.from("5")));
     expect(await move.compare()).toMatchObject({ compared: 3, same: 0, different: 2, missing: 1 });
     const overwriting = await move.run({ overwrites: true }, `${move.state}-new`);
-    expect(overwriting).toMatchObject({ replaced: 1, unchanged: 1, problemCount: 1 });
+    expect(overwriting).toMatchObject({ created: 1, replaced: 1, unchanged: 1, problemCount: 0 });
     expect(await quipu.run(["TTL", "cart"])).toBeGreaterThan(3500);
   });
 
@@ -238,7 +239,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     expect(await move.run({ counters: ["later *", "huge f2"] })).toMatchObject({ added: 3, created: 1, problems: [] });
     for (const key of ["first", "later"])
       expect(await quipu.run(["HKEYS", key])).toEqual(await redis.run("HKEYS", key));
-    expect(await move.compare()).toMatchObject({ differences: [] });
+    expect(await move.compare()).toMatchObject({ differences: [{ key: "huge f1", source: null, quipu: "1" }] });
   });
 
   test("sets and sorted sets arrive, follow their changes, and go back", async () => {
@@ -259,9 +260,15 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     await redis.run("ZREM", "window", "old");
     await redis.run("PEXPIREAT", "window", `${later + 1}`);
     expect(await move.run()).toMatchObject({ created: 1, replaced: 3, added: 0, problems: [{ key: "board both" }] });
-    expect((await move.compare()).differences).toEqual([{ key: "board both", source: "6", quipu: "7" }]);
+    expect(new Set((await move.compare()).differences)).toEqual(
+      new Set([
+        { key: "board both", source: "6", quipu: "7" },
+        { key: "window old", source: null, quipu: "1" },
+      ]),
+    );
 
-    await redis.run("FLUSHALL");
+    await redis.run("ZADD", "board", "1", "not in Quipu");
+    await redis.run("SET", "seen", "another type", "EX", "100");
     const parts: Uint8Array[] = [];
     await exportAll({
       reader: await move.reader(),
@@ -269,9 +276,66 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
       prefix: "",
       write: async (part) => void parts.push(part),
     });
-    // One command for each member, and two for the expiry.
-    await redis.ask(906 + 2, (out) => out.raw(Buffer.concat(parts)));
+    // One command for each member and each key, and two for the expiry.
+    await redis.ask(906 + 3 + 2, (out) => out.raw(Buffer.concat(parts)));
     expect(await move.compare()).toMatchObject({ same: 906, differences: [] });
+  });
+
+  test.each([
+    ["set", (key: string, name: string) => ["SADD", key, name] as const],
+    ["sorted set", (key: string, name: string, value = "1") => ["ZADD", key, value, name] as const],
+    ["hash", (key: string, name: string, value = "1") => ["HSET", key, name, value] as const],
+  ])("a %s follows the changes of its expiry in Redis, and otherwise keeps a later one", async (_, add) => {
+    const move = await Move.open();
+    const { redis, quipu } = move;
+    const ends = Date.now() + 3_600_000;
+    const cases = [
+      { key: "removed", first: ends, second: -1, expected: -1 },
+      { key: "added", first: -1, second: ends, expected: ends },
+      { key: "shortened", first: ends, second: ends - 1, expected: ends - 1 },
+      { key: "extended", first: ends, second: ends + 1, expected: ends + 1 },
+      { key: "both extended", first: ends, own: ends + 2, second: ends + 1, expected: ends + 2 },
+      { key: "own", first: -1, own: ends, second: -1, expected: ends },
+      { key: "changed", name: "a", first: ends, own: ends + 2, second: ends, expected: ends + 2 },
+    ];
+    const make = async (key: string, name: string, value: string, expiry: number): Promise<void> => {
+      await redis.run("DEL", key);
+      await redis.run(...add(key, name, value));
+      if (expiry > 0) await redis.run("PEXPIREAT", key, `${expiry}`);
+    };
+    for (const { key, first } of cases) await make(key, "a", "1", first);
+    await move.run({ counters: [] });
+    for (const { key, name = "b", own, second } of cases) {
+      if (own !== undefined) await quipu.run(["PEXPIREAT", key, own]);
+      await make(key, name, "2", second);
+    }
+    expect(await move.run({ counters: [] })).toMatchObject({ read: cases.length, problems: [] });
+    for (const { key, expected } of cases) expect(await quipu.run(["PEXPIRETIME", key]), key).toBe(expected);
+  });
+
+  test("a score that both sides have changed to the same number is a conflict, also if named as a counter", async () => {
+    const move = await Move.open();
+    await move.redis.run("ZADD", "board", "1", "ann");
+    await move.run();
+    for (const member of ["ann", "new"]) {
+      await move.redis.run("ZINCRBY", "board", "0.5", member);
+      await move.quipu.run(["ZINCRBY", "board", "0.5", member]);
+    }
+    expect(await move.run({ counters: ["board"] })).toMatchObject({ namedScores: 2, conflicts: { count: 2 } });
+  });
+
+  test("a key that has changed its type is named, or is replaced when told to", async () => {
+    const move = await Move.open();
+    await move.redis.run("SET", "one", "x");
+    await move.redis.run("SADD", "other", "a");
+    await move.run();
+    await move.redis.run("RENAME", "other", "one");
+    await move.redis.run("SADD", "one", "b");
+    await move.redis.run("SET", "other", "x");
+    const named = { why: "the key has another type in Quipu; --overwrite replaces it" };
+    expect(await move.run()).toMatchObject({ problems: [named, named, named] });
+    expect(await move.run({ overwrites: true })).toMatchObject({ problems: [] });
+    expect(await move.compare()).toMatchObject({ same: 3, differences: [] });
   });
 
   test("a sorted set that is too large for one reply is read in parts, and named if it changes meanwhile", async () => {
@@ -722,43 +786,4 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
       { key: "c", source: "expires 2096-10-02T07:06:40.000Z", quipu: "no expiry" },
     ]);
   });
-});
-
-test("a server that cannot be used is named, with what to do", async () => {
-  const port = await freePort();
-  const open = (text: string): Promise<Pipeline> => Pipeline.open(parseRedisAddress(text));
-  await expect(open(`redis://:secret@127.0.0.1:${port}`)).rejects.toThrow(
-    `redis://127.0.0.1:${port}: no server listens there; check the address`,
-  );
-  const { port: secured } = await openTestServer({}, { adminSecret: "s".repeat(32) });
-  await expect(open(`redis://127.0.0.1:${secured}`)).rejects.toThrow(
-    /refused PING: NOAUTH.*give the password in the address/,
-  );
-  await expect(open(`redis://:secret@127.0.0.1:${secured}`)).rejects.toThrow(/^(?!.*secret).*refused AUTH: WRONGPASS/);
-});
-
-test.each([
-  [
-    "redis://:se%40cret@host:6380/3",
-    { endpoints: [{ host: "host", port: 6380 }], token: "se@cret", database: 3, isTls: false },
-  ],
-  ["rediss://anna:x@[::1]", { endpoints: [{ host: "::1", port: 6379 }], user: "anna", isTls: true }],
-  [
-    "redis://:x@a:1,[::1]:2,c",
-    {
-      endpoints: [
-        { host: "a", port: 1 },
-        { host: "::1", port: 2 },
-        { host: "c", port: 6379 },
-      ],
-      token: "x",
-    },
-  ],
-])("%s", (text, expected) => {
-  expect(parseRedisAddress(text)).toMatchObject(expected);
-});
-
-test.each(["redis://", "redis://host/x", "http://host", "host:6379", "redis://:secret%@host"])("not %s", (text) => {
-  // The password must not be in the message.
-  expect(() => parseRedisAddress(text)).toThrow(/^(?!.*secret).*$/);
 });

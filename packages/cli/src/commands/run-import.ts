@@ -150,6 +150,7 @@ async function compareRedis(source: RedisSource, options: ImportCommandOptions):
     const stores: ComparedStores = {
       quipu: (keys) => reader.read(keys),
       source: (keys) => source.read(keys),
+      quipuEntriesOf: (collections) => reader.entriesOf(collections),
       expiryToleranceMs: source.expiryToleranceMs,
     };
     for await (const { entries } of source.pages()) {
@@ -287,6 +288,10 @@ function describeReport(report: Report, source: string, seconds: number): string
       .map(([what, count]) => `${what}: ${formatCount(count)}`)
       .join(", "),
   ];
+  if (report.namedScores > 0)
+    lines.push(
+      `--counters has no effect on ${countOf(report.namedScores, "member")} of sorted sets: scores are never added up`,
+    );
   lines.push(...describeSkipped(report.skipped));
   lines.push(...describeBadLines(report.badLines, report.badLineCount));
   if (report.problemCount > 0) {
@@ -316,18 +321,21 @@ function describeSkipped(counts: Report["skipped"]): readonly string[] {
 }
 
 function describeComparison(result: Comparison, { badLines, badLineCount, skipped }: Report): string {
-  const { compared, same, changing, missing, different, differences } = result;
+  const { compared, same, changing, missing, extra, different, differences } = result;
   const counts = [
     `${formatCount(same)} the same in Quipu`,
     ...(missing > 0 ? [`${formatCount(missing)} missing there`] : []),
+    ...(extra > 0 ? [`${formatCount(extra)} only there`] : []),
     ...(different > 0 ? [`${formatCount(different)} different`] : []),
     ...(changing > 0 ? [`${formatCount(changing)} changed meanwhile`] : []),
   ];
   const lines = [`${countOf(compared, "key")} compared: ${counts.join(", ")}`];
   if (differences.length > 0) {
-    const rows = differences.slice(0, linesShown).map(({ key, source, quipu }) => [key, source, quipu ?? "(missing)"]);
+    const rows = differences
+      .slice(0, linesShown)
+      .map(({ key, source, quipu }) => [key, source ?? "(missing)", quipu ?? "(missing)"]);
     lines.push("", formatTable([{ title: "key" }, { title: "source" }, { title: "Quipu" }], rows));
-    lines.push(...others(missing + different - rows.length));
+    lines.push(...others(missing + extra + different - rows.length));
   }
   return [...lines, ...describeSkipped(skipped), ...describeBadLines(badLines, badLineCount)].join("\n");
 }

@@ -58,12 +58,14 @@ export async function* readCollections(
     let places: readonly Place[] = keys
       .slice(at, at + keysPerQuestion)
       .map(({ key, type }) => ({ key, type, isOfHugeHash: false, cursor: "0", attempt: 1 }));
+    const unread = new Set(places.map(({ key }) => key));
+    const marked = (entry: Entry): Entry => (unread.delete(entry.key) ? { ...entry, isFirstOfKey: true } : entry);
     while (places.length > 0) {
       const entries: Entry[] = [];
       const large: Uint8Array[] = [];
       places = await readPages(source, places, entries, large);
-      if (entries.length > 0) yield entries;
-      for (const key of large) yield* source.readLargeSortedSet?.(key) ?? [];
+      if (entries.length > 0) yield entries.map(marked);
+      for (const key of large) for await (const page of source.readLargeSortedSet?.(key) ?? []) yield page.map(marked);
     }
   }
 }

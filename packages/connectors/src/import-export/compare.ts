@@ -1,11 +1,13 @@
 /** Compares a source with Quipu, without changing either. */
+import type { Collection } from "./collections.ts";
 import { isSameTime } from "./make-changes.ts";
-import { type Entry, type EntryName, isEqual, shownName, shownText } from "./entry.ts";
+import { type Entry, type EntryName, isEqual, shownName, shownValue } from "./entry.ts";
 import { namedMax } from "./limits.ts";
 
 export interface Difference {
   readonly key: string;
-  readonly source: string;
+  /** The value or expiry in the source. Null if only Quipu has this field or member. */
+  readonly source: string | null;
   /** The value or expiry in Quipu. Null if Quipu has no such key. */
   readonly quipu: string | null;
 }
@@ -15,6 +17,8 @@ export class Comparison {
   same = 0;
   /** The number of entries that are missing in Quipu. */
   missing = 0;
+  /** The number of fields and members that only Quipu has, in keys that the source has too. */
+  extra = 0;
   /** The number of entries that have another value or expiry in Quipu. */
   different = 0;
   /** The number of entries that changed in the source meanwhile, and so cannot be compared. */
@@ -36,6 +40,8 @@ export interface ComparedStores {
   readonly quipu: Read;
   /** Reads differing entries from the source again. Undefined if the source is a file, which does not change. */
   readonly source?: Read;
+  /** Reads whole collections from Quipu, to find the entries that `source` lacks. */
+  readonly quipuEntriesOf?: (collections: readonly Collection[]) => AsyncIterable<readonly Entry[]>;
   readonly expiryToleranceMs: number;
 }
 
@@ -47,6 +53,7 @@ export async function comparePage(result: Comparison, page: readonly Entry[], st
       right !== undefined &&
       isEqual(left.value, right.value) &&
       isSameTime(left.expiresAtMs, right.expiresAtMs, expiryToleranceMs));
+  await findExtra(result, page, stores);
   const present = await quipu(page);
   const differing = page.filter((entry, index) => !isSame(entry, present[index]));
   result.compared += page.length;
@@ -62,6 +69,22 @@ export async function comparePage(result: Comparison, page: readonly Entry[], st
   }
 }
 
+/** Looks for fields and members that only Quipu has, in the collections that begin on this page. */
+async function findExtra(result: Comparison, page: readonly Entry[], stores: ComparedStores): Promise<void> {
+  const { source, quipuEntriesOf } = stores;
+  if (source === undefined || quipuEntriesOf === undefined) return;
+  const firsts = page.filter(({ isFirstOfKey }) => isFirstOfKey === true);
+  for await (const entries of quipuEntriesOf(firsts.map(({ key, memberOf }) => ({ key, type: memberOf ?? "hash" })))) {
+    const found = await source(entries);
+    for (const entry of entries.filter((_, index) => found[index] === undefined)) {
+      result.compared += 1;
+      result.extra += 1;
+      if (result.differences.length < namedMax)
+        result.differences.push({ key: shownName(entry), source: null, quipu: shownValue(entry) });
+    }
+  }
+}
+
 function note(result: Comparison, entry: Entry, there: Entry | undefined): void {
   if (there === undefined) result.missing += 1;
   else result.different += 1;
@@ -69,8 +92,8 @@ function note(result: Comparison, entry: Entry, there: Entry | undefined): void 
   const isExpiry = there !== undefined && isEqual(entry.value, there.value);
   result.differences.push({
     key: shownName(entry),
-    source: isExpiry ? expiryText(entry) : shownText(entry.value),
-    quipu: there === undefined ? null : isExpiry ? expiryText(there) : shownText(there.value),
+    source: isExpiry ? expiryText(entry) : shownValue(entry),
+    quipu: there === undefined ? null : isExpiry ? expiryText(there) : shownValue(there),
   });
 }
 

@@ -5,7 +5,7 @@ import { QuipuError } from "@quipu/core";
 import type { Bulk, Client, CommandWords } from "quipudb-client";
 import { type Entry, integerOf, isEqual, noValue, scoreValue } from "./entry.ts";
 import type { BoundedEntry, GrantRecord } from "./quipu-reader.ts";
-import { different, problem, refused, type Result } from "./report.ts";
+import { different, isWrongType, problem, type Problem, refused, type Result } from "./report.ts";
 
 /** The part of the SDK through which an import writes. */
 export interface Target extends Pick<Client, "run"> {
@@ -31,8 +31,12 @@ export function create(target: Target, entry: Entry, overwrites: boolean): Promi
       if (overwrites) return overwrite(target, entry, isSame);
       return isSame ? "unchanged" : different(entry, present);
     },
-    (error: unknown) =>
-      error instanceof QuipuError && error.code === "ONLY_UP" ? createByAdding(target, entry) : refused(entry, error),
+    (error: unknown) => {
+      if (overwrites && isWrongType(error)) return overwrite(target, entry, false);
+      return error instanceof QuipuError && error.code === "ONLY_UP"
+        ? createByAdding(target, entry)
+        : refused(entry, error);
+    },
   );
 }
 
@@ -144,30 +148,51 @@ export function isField(entry: Entry): entry is FieldEntry {
  */
 const script = `
 local key, field, value, expiry, mode, from = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local found = mode == 'overwrite' and redis.call('TYPE', key).ok or 'none'
+if found ~= 'none' and found ~= 'hash' then redis.call('DEL', key) end
 local present = redis.call('HGET', key, field)
 if present and mode == 'create' or mode == 'replace' and present ~= from then return present end
-local setsExpiry = present or mode == 'overwrite' or redis.call('EXISTS', key) == 0
+local setsExpiry = mode == 'overwrite' or redis.call('EXISTS', key) == 0
 redis.call(present and 'HSET' or ARGV[6], key, field, value)
 if setsExpiry then
   if expiry == '' then redis.call('PERSIST', key) else redis.call('PEXPIREAT', key, expiry) end
-end
+elseif present and expiry ~= '' then redis.call('PEXPIREAT', key, expiry, 'GT') end
 return present`;
 
 /** The same for a member. A new one extends the expiry of its set, which would otherwise end it early. */
 const memberScript = `
 local key, member, score, expiry, mode, from = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local found = mode == 'overwrite' and redis.call('TYPE', key).ok or 'none'
+if found ~= 'none' and found ~= (score == '' and 'set' or 'zset') then redis.call('DEL', key) end
 local present
 if score == '' then present = redis.call('SISMEMBER', key, member) == 1 and ''
 else present = redis.call('ZSCORE', key, member) end
 if present and mode == 'create' or mode == 'replace' and tonumber(present or '') ~= tonumber(from) then return present end
-local setsExpiry = present or mode == 'overwrite' or redis.call('EXISTS', key) == 0
+local setsExpiry = mode == 'overwrite' or redis.call('EXISTS', key) == 0
 if score == '' then redis.call('SADD', key, member) else redis.call('ZADD', key, score, member) end
 if setsExpiry then
   if expiry == '' then redis.call('PERSIST', key) else redis.call('PEXPIREAT', key, expiry) end
 elseif expiry ~= '' then redis.call('PEXPIREAT', key, expiry, 'GT') end
 return present`;
 
-/** Creates a field or a member. If `overwrites`, it replaces a different value in Quipu. */
+const expiryScript = `
+if redis.call('TYPE', KEYS[1]).ok == ARGV[1] then redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3)) end`;
+
+/** Sets or removes the expiry of a key, if it has the type of `header`. Resolves to a problem if that is refused. */
+export async function expireCollection(
+  target: Target,
+  header: Entry,
+  keepsLater: boolean,
+): Promise<Problem | undefined> {
+  const [command, key, ...time] = expiryWords(header);
+  const words = ["EVAL", expiryScript, "1", key, header.value, command, ...time, ...(keepsLater ? ["GT"] : [])];
+  return await target.bulk.runIdempotent(words).then(
+    () => undefined,
+    (error: unknown) => refused(header, error),
+  );
+}
+
+/** Creates a field or a member. If `overwrites`, it replaces a different value in Quipu, or a key of another type. */
 export async function createField(target: Target, entry: FieldEntry, overwrites: boolean): Promise<Result> {
   try {
     const present = await write(target, entry, overwrites ? "overwrite" : "create", noValue);

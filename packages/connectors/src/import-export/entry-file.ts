@@ -30,8 +30,9 @@ const leftAloneFlag = 1;
  * the key.
  */
 const fieldFlag = 2;
+const isHeaderFlag = 4;
 /** The two bits above the flags have the index of `memberOf`. */
-const typeShift = 2;
+const typeShift = 3;
 const setTypes = [undefined, "set", "zset"] as const;
 const keyLengthBytes = 2;
 
@@ -143,6 +144,7 @@ export async function readPart(directory: string, part: number): Promise<Map<str
       key: name.key,
       field: name.field,
       memberOf: name.memberOf,
+      isHeader: name.isHeader,
       value: bytes.subarray(valueAt, end),
       expiresAtMs: Number.isNaN(expiresAtMs) ? null : expiresAtMs,
       isLeftAlone: (flags & leftAloneFlag) !== 0,
@@ -153,7 +155,7 @@ export async function readPart(directory: string, part: number): Promise<Map<str
 }
 
 function readName(name: Buffer, flags: number): EntryName {
-  if ((flags & fieldFlag) === 0) return { key: name };
+  if ((flags & fieldFlag) === 0) return { key: name, isHeader: (flags & isHeaderFlag) !== 0 };
   const fieldAt = keyLengthBytes + name.readUInt16LE(0);
   return {
     key: name.subarray(keyLengthBytes, fieldAt),
@@ -192,6 +194,7 @@ function writeEntry(buffer: Buffer, at: number, entry: Entry, isLeftAlone: boole
   buffer.writeDoubleLE(expiresAtMs ?? Number.NaN, at + 8);
   buffer[at + 16] =
     (isLeftAlone ? leftAloneFlag : 0) |
+    (entry.isHeader === true ? isHeaderFlag : 0) |
     (field === undefined ? 0 : fieldFlag | (setTypes.indexOf(entry.memberOf) << typeShift));
   if (field === undefined) buffer.set(key, at + headerBytes);
   else {

@@ -9,6 +9,11 @@ export interface EntryName {
   readonly field?: Uint8Array | undefined;
   /** The type of the key, if `field` is a member. */
   readonly memberOf?: SetType | undefined;
+  /**
+   * True for the entry in which an import remembers the expiry of a hash, set or sorted set, whose fields or members may
+   * all be new in the next run. Its value is the type of the key.
+   */
+  readonly isHeader?: boolean | undefined;
 }
 
 export interface Entry extends EntryName {
@@ -18,6 +23,8 @@ export interface Entry extends EntryName {
   readonly expiresAtMs: number | null;
   /** True for a field of a hash that is too large to be in memory as a whole. */
   readonly isOfHugeHash?: boolean;
+  /** True for the first field or member that was read of its key. */
+  readonly isFirstOfKey?: boolean;
 }
 
 export const noValue: Uint8Array = new Uint8Array(0);
@@ -33,7 +40,8 @@ export function scoreValue(text: string): Uint8Array | undefined {
 const fieldMark = "\u0100";
 
 /** Encodes a name with one character for each byte, so that it can be the key of a map. */
-export function nameText({ key, field, memberOf }: EntryName): string {
+export function nameText({ key, field, memberOf, isHeader }: EntryName): string {
+  if (isHeader === true) return latin1(key) + fieldMark + fieldMark;
   if (field === undefined) return latin1(key);
   return `${latin1(key)}${fieldMark}${latin1(field)}${memberOf === undefined ? "" : fieldMark + memberOf}`;
 }
@@ -68,6 +76,11 @@ export function shownText(bytes: Uint8Array): string {
 /** Formats a name with a space between key and field, as in the messages of the server. */
 export function shownName({ key, field }: EntryName): string {
   return field === undefined ? shownText(key) : `${shownText(key)} ${shownText(field)}`;
+}
+
+/** Formats the value of an entry. The member of a set has none. */
+export function shownValue({ memberOf, value }: Entry): string {
+  return memberOf === "set" ? "a member" : shownText(value);
 }
 
 const shownCharactersMax = 60;

@@ -62,7 +62,9 @@ export async function exportAll(options: ExportOptions): Promise<ExportResult> {
 
 function redisCommands(page: readonly BoundedEntry[]): Uint8Array {
   const out = new RespWriter(2, (bytes) => Buffer.allocUnsafe(bytes));
-  for (const { key, field, memberOf, value, expiresAtMs } of page) {
+  for (const { key, field, memberOf, value, expiresAtMs, isFirstOfKey } of page) {
+    // Redis may have fields or members that were removed in Quipu, another expiry, or another type.
+    if (isFirstOfKey === true) appendCommand(out, ["DEL", key]);
     if (field !== undefined) {
       if (memberOf === undefined) appendCommand(out, ["HSET", key, field, value]);
       else appendCommand(out, memberOf === "set" ? ["SADD", key, field] : ["ZADD", key, value, field]);

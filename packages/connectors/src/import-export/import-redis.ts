@@ -79,6 +79,10 @@ async function checkTarget({ directory, target }: ImportOptions): Promise<void> 
   );
 }
 
+function headerOf({ key, memberOf, expiresAtMs }: Entry): Entry {
+  return { key, isHeader: true, value: Buffer.from(memberOf ?? "hash"), expiresAtMs };
+}
+
 async function readAll(options: ImportOptions, marksBefore: readonly ServerMark[], report: Report): Promise<void> {
   const { directory, source, counters, nowMs, onRead, isStopped } = options;
   const writer = await directory.newReading();
@@ -92,7 +96,10 @@ async function readAll(options: ImportOptions, marksBefore: readonly ServerMark[
   try {
     let keys = 0;
     for await (const { entries, isLast } of source.pages()) {
-      for (const entry of entries) writer.add(entry, isSpread(entry));
+      for (const entry of entries) {
+        writer.add(entry, isSpread(entry));
+        if (entry.isFirstOfKey === true) writer.add(headerOf(entry), false);
+      }
       keys += entries.length;
       onRead?.(keys);
       report.isStopped = isStopped?.() === true && !isLast;

@@ -12,6 +12,7 @@ import {
   create,
   createField,
   creationOf,
+  expireCollection,
   expiryWords,
   isField,
   overwrite,
@@ -100,8 +101,16 @@ class ChangeRun {
     let placed = 0;
     let hasOthers = this.#noteLost(content, plan);
     for (const [name, entry] of content.read) {
-      this.#report.read += 1;
       const change = changeFor(entry, content.taken.get(name), plan);
+      if (entry.isHeader === true) {
+        if (change === undefined) continue;
+        hasOthers = true;
+        if (!window.hasRoom) await window.room();
+        this.#changeHeader(content, name, entry, plan, window);
+        continue;
+      }
+      this.#report.read += 1;
+      if (entry.memberOf === "zset" && isNamedScore(entry, plan)) this.#report.namedScores += 1;
       if (change === undefined) this.#report.count("unchanged");
       // Leave the entry out, because the server would refuse the whole batch for its expiry.
       else if ((entry.expiresAtMs ?? 0) > expiryMsMax) this.#note(content, name, endsTooLate(entry));
@@ -166,6 +175,25 @@ class ChangeRun {
     }
   }
 
+  /** Passes on a change that Redis has made to the expiry of a collection. A new one gets it with its first entry. */
+  #changeHeader({ taken }: PartContent, name: string, header: Taken, plan: Plan, window: Window): void {
+    const before = taken.get(name);
+    if (before === undefined || isSameTime(header.expiresAtMs, before.expiresAtMs, plan.expiryToleranceMs)) {
+      taken.set(name, header);
+      return;
+    }
+    const weight = weightOf(header);
+    window.enter(weight);
+    expireCollection(this.#options.target, header, isExtended(header, before)).then(
+      (refusal) => {
+        if (refusal === undefined) taken.set(name, header);
+        else this.#count(refusal);
+        window.leave(weight);
+      },
+      (error: unknown) => window.fail(error),
+    );
+  }
+
   #change(content: PartContent, name: string, change: OtherChange, window: Window): void {
     const { target, overwrites } = this.#options;
     const weight = weightOf(change.entry, change.step.type === "replace" ? change.step.from : undefined);
@@ -225,11 +253,12 @@ class ChangeRun {
   #judge({ taken }: PartContent, name: string, { entry }: Change, result: Result): Result {
     const { isCopied, counters } = this.#options.directory.progress;
     const isInteger = entry.memberOf === undefined && integerOf(entry.value) !== undefined;
-    const isFound = result === "unchanged" && isInteger && !this.#isResumed;
-    const isOther = result === "replaced" || (typeof result !== "string" && result.next === "left alone");
-    this.#hasRival ||= !isCopied && (isFound || (isInteger && isOther));
-    if (!isCopied || result === "replaced") return result;
     const before = taken.get(name);
+    const isNewScore = entry.memberOf === "zset" && (before === undefined || !isEqual(before.value, entry.value));
+    const isFound = result === "unchanged" && (isInteger || isNewScore) && !this.#isResumed;
+    const isOther = result === "replaced" || (typeof result !== "string" && result.next === "left alone");
+    this.#hasRival ||= !isCopied && isInteger && (isFound || isOther);
+    if (!isCopied || result === "replaced") return result;
     // The user may have resolved a conflict by giving Quipu the value of Redis. But if Redis has only just reached
     // Quipu's value, they are equal by chance.
     if (before?.isLeftAlone === true && (!isFound || isEqual(before.value, entry.value))) return result;
@@ -387,6 +416,11 @@ function counterTest(patterns: readonly string[]): (name: EntryName) => boolean 
     );
 }
 
+/** True if a pattern names a member of a sorted set, or its key. */
+function isNamedScore({ key, field }: EntryName, { isCounter }: Plan): boolean {
+  return isCounter({ key }) || isCounter({ key, field });
+}
+
 // Computes the change that an import must make in Quipu so that it matches Redis (docs/design/interfaces.md#import).
 
 interface Change {
@@ -451,7 +485,7 @@ export function changeFor(entry: Entry, taken: Taken | undefined, plan: Plan): C
   // not be enough.
   if (hasEnded(taken, nowMs)) return { entry, setsExpiry, keepsLaterExpiry: true, step: { type: "create" } };
   const keepsExpiry = isSameTime(expiresAtMs, taken.expiresAtMs, expiryToleranceMs);
-  const keepsLaterExpiry = keepsExpiry || (expiresAtMs ?? 0) > (taken.expiresAtMs ?? Infinity);
+  const keepsLaterExpiry = keepsExpiry || isExtended(entry, taken);
   if (isEqual(value, taken.value))
     return keepsExpiry ? undefined : { entry, setsExpiry: true, keepsLaterExpiry, step: { type: "none" } };
   // Set the expiry even if it is unchanged: the counter may have just expired in Quipu, and the change would recreate
@@ -492,6 +526,10 @@ function decimalOf(value: Uint8Array): number {
 export function isLost(taken: Taken, { isCounter, mayHaveLost, nowMs }: Plan): boolean {
   if (taken.isLeftAlone || hasEnded(taken, nowMs) || Number.isNaN(decimalOf(taken.value))) return false;
   return mayHaveLost || isCounter(taken);
+}
+
+function isExtended(entry: Entry, before: Entry): boolean {
+  return (entry.expiresAtMs ?? 0) > (before.expiresAtMs ?? Infinity);
 }
 
 export function hasEnded({ expiresAtMs }: Pick<Entry, "expiresAtMs">, nowMs: number): boolean {

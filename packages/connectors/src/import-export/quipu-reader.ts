@@ -100,10 +100,15 @@ export class QuipuReader {
       const { entries, others } = await this.#describe(keys);
       yield entries;
       const collections = (await this.collectionsOf(others)).filter((each) => each !== undefined);
-      for await (const fields of readCollections(this.#collections, collections)) {
+      for await (const fields of this.entriesOf(collections)) {
         yield fields.map((entry) => ({ ...entry, min: null, max: null }));
       }
     }
+  }
+
+  /** Reads all fields and members of some collections. A key that has another type has none. */
+  entriesOf(collections: readonly Collection[]): AsyncIterable<readonly Entry[]> {
+    return readCollections(this.#collections, collections);
   }
 
   /** Reads by ascending score. Each page begins at the last score, behind the members that were read with it. */

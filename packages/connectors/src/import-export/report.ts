@@ -1,7 +1,7 @@
 /** The report of an import: its counts and its problems. */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import type { Reply } from "quipudb-client";
-import { type Entry, shownName, shownText } from "./entry.ts";
+import { type Entry, shownName, shownText, shownValue } from "./entry.ts";
 import { namedMax } from "./limits.ts";
 
 export interface BadLine {
@@ -16,6 +16,8 @@ export class Report {
   added = 0;
   replaced = 0;
   unchanged = 0;
+  /** The number of members of sorted sets that were named as counters, which has no effect. */
+  namedScores = 0;
   /** The number of all problems. `problems` lists only the first ones. */
   problemCount = 0;
   readonly problems: Problem[] = [];
@@ -81,7 +83,15 @@ export function problem(entry: Entry, why: string, next: Problem["next"]): Probl
 export function refused(entry: Entry, error: unknown): Problem {
   const isRefusal = error instanceof QuipuError && error.outcome === "definite" && counterErrors.has(error.code);
   if (!isRefusal) throw error;
-  return problem(entry, `${shownText(entry.value)} in the source: ${error.message}`, "again");
+  if (isWrongType(error)) return problem(entry, "the key has another type in Quipu; --overwrite replaces it", "again");
+  // The place in a script of the import means nothing to the user.
+  const why = error.message.replace(/ script: [\da-f]{40}, on @user_script:\d+\./, "");
+  return problem(entry, `${shownValue(entry)} in the source: ${why}`, "again");
+}
+
+/** The SDK has the same code for this error as for a string that is no integer. */
+export function isWrongType(error: unknown): boolean {
+  return error instanceof QuipuError && error.message.startsWith("WRONGTYPE");
 }
 
 export function different(entry: Entry, present: Reply): Problem {
