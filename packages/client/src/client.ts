@@ -184,6 +184,7 @@ export class Client {
    * Runs any command of the Redis protocol whose first argument is the key, exactly once like every call: `run(["SET",
    * "name", "Anna", "EX", 60])`. Words may be text, numbers or bytes. Resolves to the reply as the server sends it: a
    * string value as its bytes. A command with several keys needs the same hash tag in all, or an `idempotencyKey`.
+   * A script (`EVAL`) always needs an `idempotencyKey`.
    */
   async run(words: CommandWords, options: ChangeOptions = {}): Promise<Reply> {
     return await runCommand(this.#lanes, words, options);

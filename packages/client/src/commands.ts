@@ -180,10 +180,22 @@ export function batchedCommand(words: readonly (string | Uint8Array)[]): Operati
   return { ...plainCommand, stepShare: Math.min(1, (words.length - countedKeyAt) / memberWordsMax) };
 }
 
+/** Throws INVALID_ARGUMENT for a command that runs a script, which cannot be part of a batch or a transaction. */
+export function refuseScript(name: string): void {
+  if (!/^eval(?:sha)?(?:_ro)?$/i.test(name)) return;
+  throw new QuipuError(
+    "INVALID_ARGUMENT",
+    `a script needs a call of its own with an idempotency key: client.run(["${name}", …], { idempotencyKey: crypto.randomUUID() })`,
+  );
+}
+
 /** See {@link Client.run}. */
 export function runCommand(lanes: Lanes, given: CommandWords, options: ChangeOptions): Promise<Reply> {
   const words = countedWords(given);
-  if (!needsOwnRequest(options)) return send(lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, false);
+  if (!needsOwnRequest(options)) {
+    refuseScript(given[0]);
+    return send(lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, false);
+  }
   const all = [...outerWords(options), ...words.slice(1)];
   // Only the server knows which arguments are keys.
   return sendAlone(lanes, plainCommand, withFence(words.slice(countedKeyAt), options.fence), all);

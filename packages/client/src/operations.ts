@@ -7,8 +7,8 @@ import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/proto
 import { replyQuipuError } from "./reply-errors.ts";
 import { AddWithinResult, Bounds, CompareAndSetResult, GrantResult, ThrottleResult, withJson } from "./results.ts";
 
-/** The reply to any command: integers as bigint, other values as text. */
-export type CommandReply = bigint | string | null | readonly CommandReply[];
+/** The reply to any command: integers as bigint, scores of sorted sets as number, other values as text. */
+export type CommandReply = bigint | number | string | null | readonly CommandReply[];
 
 /** A reply as the server sends it: integers as number or bigint, string values as bytes, `OK` and the like as text. */
 export type Reply = ReplyValue;
@@ -86,8 +86,15 @@ export const throttle: Operation = operation("CL.THROTTLE", (reply) => {
   return new ThrottleResult(namedResult("throttle", numbers) as ResultFields<"throttle", bigint>);
 });
 
-/** Any command, with its reply converted to a {@link CommandReply}. */
-export const command: Operation = operation("command", readReply);
+/** Any command without scores, with its reply converted to a {@link CommandReply}. */
+const command: Operation = operation("command", (reply) => readReply(reply, false));
+const scoreCommand: Operation = operation("command", (reply) => readReply(reply, true));
+
+/** Returns the operation for a command with these words after its key. A parsed reply does not tell a whole score from an integer. */
+export function commandFor(name: string, words: readonly string[]): Operation {
+  if (!/^zadd$/i.test(name)) return /^z(?:score|incrby|(?:rev)?range\w*)$/i.test(name) ? scoreCommand : command;
+  return /^incr$/i.test(words.find((word) => !/^(?:nx|xx|gt|lt|ch)$/i.test(word)) ?? "") ? scoreCommand : command;
+}
 
 /** Any command, with its reply unchanged. */
 export const plainCommand: Operation = operation("command", (reply) => reply as OperationResult);
@@ -115,11 +122,10 @@ export function readResult(
   return result === invalidReply ? new QuipuError("INDOUBT", `the server sent an invalid reply to ${name}`) : result;
 }
 
-function readReply(reply: ReplyValue): CommandReply {
-  if (Array.isArray(reply)) return withJson(reply.map((item: ReplyValue) => readReply(item)));
+function readReply(reply: ReplyValue, hasScores: boolean): CommandReply {
+  if (Array.isArray(reply)) return withJson(reply.map((item: ReplyValue) => readReply(item, hasScores)));
   if (reply === null) return null;
-  // A score may be infinite, which JSON writes as null.
-  if (typeof reply === "number" && !Number.isSafeInteger(reply)) return String(reply);
+  if (hasScores && typeof reply === "number") return reply;
   return isInteger(reply) ? BigInt(reply) : (replyText(reply) ?? JSON.stringify(reply));
 }
 

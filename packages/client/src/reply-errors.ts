@@ -35,7 +35,7 @@ const codeOfWord: ReadonlyMap<string, ErrorCode> = new Map([
 const codeOfErrText: readonly (readonly [RegExp, ErrorCode])[] = [
   [/not an integer/, "NOT_AN_INTEGER"],
   [/not a (?:valid )?float/, "NOT_A_FLOAT"],
-  [/NaN or Infinity/, "NOT_FINITE"],
+  [/NaN or Infinity|score is not a number/, "NOT_FINITE"],
   [/overflow/, "OVERFLOW"],
   [/no such key|has no (archive|backup)/, "NOT_FOUND"],
   [/the key is longer/i, "KEY_TOO_LARGE"],

@@ -6,7 +6,8 @@ import type { ResultFields } from "@quipu/core";
 
 /** Converts a bigint to a decimal string, also inside arrays and objects. */
 function forJson(value: unknown): unknown {
-  if (typeof value === "bigint") return value.toString();
+  // A score may be infinite, which JSON writes as null.
+  if (typeof value === "bigint" || value === Infinity || value === -Infinity) return value.toString();
   if (Array.isArray(value)) return value.map(forJson);
   if (typeof value !== "object" || value === null || value instanceof Result) return value;
   return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, forJson(each)]));

@@ -10,11 +10,11 @@ import { Buffer } from "node:buffer";
 import { type Int64, QuipuError } from "@quipu/core";
 import { type ReplyValue, RespWriter } from "@quipu/protocol";
 import { checkKey, checkRecord, notInt64, toInt64, wordText } from "./arguments.ts";
-import { type ChangeOptions, digitsOf, type GrantOptions, grantWords, optionWords } from "./commands.ts";
+import { type ChangeOptions, digitsOf, type GrantOptions, grantWords, optionWords, refuseScript } from "./commands.ts";
 import { type Amounts, amountWords, holdCommand, type HoldOptions, releaseCommand, settleCommand } from "./hold.ts";
 import {
   add,
-  command,
+  commandFor,
   type CommandReply,
   deleteCounter,
   get,
@@ -153,8 +153,9 @@ export class TransactionBuilder {
    * "EX", 60)`. Resolves to its reply.
    */
   run(name: string, key: string, ...rest: readonly (string | bigint | number)[]): Step<CommandReply> {
+    refuseScript(wordText(name));
     const words = rest.map(wordText);
-    const step = this.#command<CommandReply>(command, [wordText(name), key, ...words]);
+    const step = this.#command<CommandReply>(commandFor(name, words), [wordText(name), key, ...words]);
     // Only the server knows which arguments are keys.
     for (const word of words) this.#keys.push(word);
     return step;

@@ -46,11 +46,25 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     await client.run(["ZADD", "z", "1.5", "a", 2, "b", "inf", "c"]);
     await expect(client.setRule("s", { min: 0 })).rejects.toThrow("1 counter breaks the rule: s (set)");
     expect(await client.run(["ZSCORE", "z", "a"])).toBe(1.5);
-    expect(await client.transaction((t) => ["a", "b", "c"].map((member) => t.run("ZSCORE", "z", member)))).toEqual([
-      "1.5",
-      2n,
-      "Infinity",
+    const replies = await client.transaction((t) => [
+      t.run("ZSCORE", "z", "c"),
+      t.run("ZRANGE", "z", 1, 1, "WITHSCORES"),
+      t.run("ZADD", "z", "XX", "INCR", 1.5, "a"),
+      t.run("ZADD", "z", 1, "incr"),
     ]);
+    expect(replies).toEqual([Infinity, [["b", 2]], 3, 1n]);
+    expect(JSON.stringify(replies)).toBe('["Infinity",[["b",2]],3,"1"]');
+    await expect(client.run(["ZINCRBY", "z", "-inf", "c"])).rejects.toMatchObject({ code: "NOT_FINITE" });
+  });
+
+  test("a script needs an idempotency key, and the refusal says so", async () => {
+    const client = await open(shards);
+    for (const name of ["EVAL", "EVAL_RO"]) {
+      const words = [name, "return 7", 1, "a"] as const;
+      await expect(client.run(words)).rejects.toThrow("idempotencyKey");
+      await expect(client.transaction((t) => [t.run(...words)])).rejects.toThrow("idempotencyKey");
+      expect(await client.run(words, { idempotencyKey: name })).toBe(7);
+    }
   });
 
   test("any command on a key, also with bytes, once for each idempotency key", async () => {
