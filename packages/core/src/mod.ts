@@ -68,6 +68,7 @@ export {
   parseRefusalFields,
   type RefusalFields,
   refusedNameBytesMax,
+  escapedName,
   refusedNameText,
   splitRefusal,
 } from "./refusal-fields.ts";

@@ -35,11 +35,12 @@ const byteTexts = Array.from({ length: 256 }, (_, byte) => {
 
 /** Returns the first fields of a refusal, which name a key and perhaps a field. */
 export function refusedNameText(key: Uint8Array, field?: Uint8Array): string {
-  const text = field === undefined ? `key=${encoded(key)}` : `key=${encoded(key)}&field=${encoded(field)}`;
+  const text = field === undefined ? `key=${escapedName(key)}` : `key=${escapedName(key)}&field=${escapedName(field)}`;
   return Math.max(key.length, field?.length ?? 0) > refusedNameBytesMax ? `${text}&isTruncated=true` : text;
 }
 
-function encoded(name: Uint8Array): string {
+/** Percent-encodes the first {@link refusedNameBytesMax} bytes of a name, for an error message. */
+export function escapedName(name: Uint8Array): string {
   let text = "";
   for (let at = 0; at < name.length && at < refusedNameBytesMax; at++) text += byteTexts[name[at] as number] as string;
   return text;

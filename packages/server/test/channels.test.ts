@@ -85,7 +85,7 @@ test("a user publishes and listens only under its prefixes", async () => {
   await subscriberOf(server.respPort, adminSecret).redis.subscribe("other");
   expect([await shop("PUBSUB", "CHANNELS"), await shop("PUBSUB", "NUMSUB", "other")]).toEqual([[], ["other", 0]]);
   expect(await shop("PUBLISH", "r:1", "m")).toMatch(/^-NOPERM.* may not publish on r:1/);
-  expect(await shop("EVAL", script, "1", "s:1", "r:1", "m")).toMatch(/^-NOPERM/);
+  expect(await shop("EVAL", script, "1", "s:1", "r:1", "m")).toMatch(/^-NOPERM.* may not publish on r:1/);
   expect(await shop("EVAL", script, "2", "s:{a}", "s:{b}", "r:1", "m")).toMatch(/^-NOPERM/);
   expect(await shop("EVAL_RO", "return redis.call('publish', 'r:1', 'm')", "0")).toMatch(/read-only scripts/);
   expect(await admin("EVAL", script, "1", "a", "__keyspace@0__:s:1", "del")).toMatch(/only the server/);

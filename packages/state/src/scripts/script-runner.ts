@@ -5,7 +5,7 @@
  * A script may use only the keys that it names, because permissions, intents of transactions and the choice of the
  * shard depend on them.
  */
-import { invariant, OutOfSteps, splitRefusal, stringOfBytes } from "@quipu/core";
+import { escapedName, invariant, OutOfSteps, splitRefusal, stringOfBytes } from "@quipu/core";
 import {
   bytesOfString,
   errorSteps,
@@ -348,7 +348,7 @@ function admitMessage(state: State, { writable }: ScriptCall, { key, message }: 
   // With a step for each byte, the messages of a request fit into one command of a transaction over shards.
   state.budget.spend(bytes + (writable?.length ?? 0) * (1 + (key.length >> 5)));
   if (writable?.some((prefix) => beginsWith(key, prefix)) === false) {
-    throw new Refusal("NOPERM the user of this script may not publish on this channel");
+    throw new Refusal(`NOPERM the user of this script may not publish on ${escapedName(key)}`);
   }
   state.copiedBytes += bytes;
 }
