@@ -204,7 +204,10 @@ const cluster: Families = [
 ];
 
 const counters: Families = ofShards({
-  quipu_keys: ["Live counters.", (s) => s.keys],
+  quipu_keys: [
+    "Stored entries: keys and, unlike in DBSIZE, the fields, members and index pages of hashes and sets.",
+    (s) => s.keys,
+  ],
   quipu_keys_with_expiry: ["Live counters that expire.", (s) => s.keysWithExpiry],
   quipu_keys_expired_total: ["Counters removed by expiry.", (s) => s.expiredKeys],
   quipu_sessions: ["Live sessions of SDK clients.", (s) => s.sessions],
