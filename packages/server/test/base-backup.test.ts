@@ -150,3 +150,25 @@ test("a server with another key says that earlier backups need the old one", asy
   const { warnings } = await lookAt(blobs, { place: placeOf(blobs, Buffer.concat([key, key])) });
   expect(warnings[0]).toContain("keep the old key");
 });
+
+test("a node that looks before the others have stored their first round soon looks again", async () => {
+  const place = placeOf(await placeWith("early", "7", [[20, 40]]));
+  const nowMs = vi.spyOn(place.clock, "monotonicMs").mockReturnValue(0);
+  onTestFinished(() => nowMs.mockRestore());
+  const unused = (): never => expect.unreachable();
+  const source: BackupSource = { cluster: unused, openState: unused, readLog: unused };
+  const log = { info: unused, warn: unused, error: unused };
+  const isMaker = vi.fn<() => boolean>(() => false);
+  const base = new BaseBackup({ place, cluster: "7", source, isMaker, log });
+  nowMs.mockReturnValue(5_000);
+  base.check();
+  await until(() => isMaker.mock.calls.length > 0);
+  await placeWith("early", "7", [
+    [8, 20],
+    [20, 40],
+  ]);
+  nowMs.mockReturnValue(10_000);
+  base.check();
+  await until(() => base.missingMs === 0);
+  expect(isMaker).toHaveBeenCalledOnce();
+});

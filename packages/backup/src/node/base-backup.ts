@@ -143,8 +143,9 @@ export class BaseBackup {
       }
       if (found !== "sound" || gaps > 0) {
         if (gaps === 0 && !this.#isMine(found)) {
-          // Wait before the next check, since a search for gaps lists the whole archive.
-          if (found === "gap") this.#notBeforeMs = this.#nowMs + retryMs;
+          // Wait before the next check, since a search for gaps lists the whole archive. The first waits are short: after
+          // a start, the gap may only be that another node has not stored its first round.
+          if (found === "gap") this.#notBeforeMs = this.#nowMs + Math.min(retryMs, this.missingMs);
           return;
         }
         await this.#make();
