@@ -9,7 +9,7 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { bestSuccessor } from "../controllers/leader-spread.ts";
 import { type AdminContext, runningMembers } from "./admin-context.ts";
-import { whyLogsLag, whyStillNeeded, whyStillVoting } from "./membership-checks.ts";
+import { hasVote, whyLogsLag, whyStillNeeded, whyStillVoting } from "./membership-checks.ts";
 import { refuse } from "./refusal.ts";
 import { moveAway, placedOn, requireTargets, whyStillPlaced } from "./shard-moves.ts";
 
@@ -53,7 +53,12 @@ export async function decommission(admin: AdminContext, node: number, untilMs: n
     await endDrain(admin, node);
     throw error;
   }
-  await removeEverywhere(admin, node, untilMs);
+  // A node that rejoins before the logs have dropped it keeps its votes there, so it has to be removed again.
+  await admin.waitFor(untilMs, "INDOUBT", `${admin.nameOf(node)} is being removed; do not stop it yet`, async () => {
+    await removeEverywhere(admin, node, untilMs);
+    const isNeeded = hasVote(admin, node) && admin.failpoint !== "leaves-while-a-log-needs-it";
+    return isNeeded ? `${admin.nameOf(node)} has rejoined, and still votes` : undefined;
+  });
   // Change the registry only now: nodes do not connect to an unlisted node, and the logs may have needed this one.
   await admin.topology.changeRegistry((all) => ({ ...all, nodes: all.nodes.filter((each) => each.node !== node) }));
   // The node may have rejoined while it was still listed.
