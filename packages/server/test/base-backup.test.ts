@@ -15,7 +15,7 @@ import type { BlobStore } from "@quipu/log";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import type { Log } from "@quipu/platform/process/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { until } from "@quipu/testkit/fixtures/until";
+import { turns, until } from "@quipu/testkit/fixtures/until";
 import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
@@ -171,4 +171,23 @@ test("a node that looks before the others have stored their first round soon loo
   base.check();
   await until(() => base.missingMs === 0);
   expect(isMaker).toHaveBeenCalledOnce();
+});
+
+test("a backup that fails is soon tried again, and then less often", async () => {
+  const place = placeOf(new DirectoryStore(path.join(root, "failing")));
+  const nowMs = vi.spyOn(place.clock, "monotonicMs").mockReturnValue(0);
+  onTestFinished(() => nowMs.mockRestore());
+  const searches = vi.spyOn(place.blobs, "list");
+  const { base, warnings } = await lookAt(place.blobs, { place });
+  await until(() => warnings.length > 0);
+  const triedAt: number[] = [];
+  for (let seconds = 5; seconds <= 200; seconds += 5) {
+    nowMs.mockReturnValue(seconds * 1_000);
+    searches.mockClear();
+    await turns(1);
+    base.check();
+    if (searches.mock.calls.length > 0) triedAt.push(seconds);
+    await until(() => warnings.length > triedAt.length);
+  }
+  expect(triedAt).toEqual([5, 10, 20, 40, 80, 140, 200]);
 });

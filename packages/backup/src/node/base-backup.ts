@@ -11,7 +11,7 @@ import { BackupFiles, type BackupWriter } from "../files/backup-files.ts";
 import type { BackupSink, BackupSource, Chunks } from "../format/backup.ts";
 import { createBackup } from "../source/create.ts";
 
-/** The delay before a retry. It is long because a backup reads the whole state. */
+/** The longest delay before a retry. It is long because a backup reads the whole state. */
 const retryMsDefault = 60_000;
 /** A node that knows of a gap waits this long for the responsible node, and then makes the backup itself. */
 const makerMsMax = 10 * 60_000;
@@ -42,7 +42,7 @@ export interface BaseBackupOptions {
   /** True if this node is responsible for making the base backup. One node is enough. */
   readonly isMaker: () => boolean;
   readonly log: BackupLog;
-  /** The delay before a retry. Only simulations shorten it. */
+  /** The longest delay before a retry. Only simulations shorten it. */
   readonly retryMs?: number | undefined;
   /** Gets the failures to make a backup. */
   readonly monitor?: ControllerMonitor | undefined;
@@ -133,19 +133,17 @@ export class BaseBackup {
 
   async #findOrMake(): Promise<void> {
     const gaps = this.#gaps;
-    const { retryMs = retryMsDefault } = this.#options;
     this.#health?.begin();
     try {
       const found = await this.#find();
       if (found === "hidden") {
-        this.#notBeforeMs = this.#nowMs + retryMs;
+        this.#backOff();
         return;
       }
       if (found !== "sound" || gaps > 0) {
         if (gaps === 0 && !this.#isMine(found)) {
-          // Wait before the next check, since a search for gaps lists the whole archive. The first waits are short: after
-          // a start, the gap may only be that another node has not stored its first round.
-          if (found === "gap") this.#notBeforeMs = this.#nowMs + Math.min(retryMs, this.missingMs);
+          // A search for gaps lists the whole archive.
+          if (found === "gap") this.#backOff();
           return;
         }
         await this.#make();
@@ -154,15 +152,25 @@ export class BaseBackup {
       this.#gaps -= gaps;
       if (this.#gaps === 0) this.#neededSinceMs = undefined;
     } catch (error) {
-      this.#notBeforeMs = this.#nowMs + retryMs;
+      const retryMs = this.#backOff();
       if (this.#isClosed) return;
       const text =
-        "a restore needs a backup of this cluster, and it could not be made; this is tried again in a minute";
+        "a restore needs a backup of this cluster, and it could not be made; this is tried again within a minute";
       this.#options.log.warn({ error: errorText(error) }, text);
       this.#health?.failed(error instanceof Error ? error.message : String(error), retryMs);
     } finally {
       this.#health?.end();
     }
+  }
+
+  /**
+   * Postpones the next check by the time for which a backup has been missing, and returns that delay. The first delays
+   * are short, because most causes pass: a shard was split, or another node has not stored its first round.
+   */
+  #backOff(): number {
+    const delayMs = Math.min(this.#options.retryMs ?? retryMsDefault, this.missingMs);
+    this.#notBeforeMs = this.#nowMs + delayMs;
+    return delayMs;
   }
 
   /** True if this node, and not another one, should make the backup. */
