@@ -1,5 +1,6 @@
 /** Replicas on some nodes of a cluster, which move while clients write. */
 import { decodePeerFrame } from "@quipu/protocol";
+import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { isMoving } from "../src/topology/placement.ts";
@@ -25,6 +26,28 @@ describe.each(["raft", "multi-paxos"])("on %s", (initialEngine) => {
     await cluster.startAll();
     expect(cluster.remains(1)).toEqual([1, 4]);
     expect(await cluster.count(4, key)).toBe("1:6");
+  });
+
+  test("clients that read and write all the time hear no error from any node", async () => {
+    const cluster = new PlacedCluster(3, { initialEngine });
+    await cluster.startAll();
+    const caller = new RecordingCaller();
+    const key = new TextEncoder().encode(cluster.keyOf(1));
+    const requests = [
+      { type: "read", operation: { type: "databaseSize", database: 1 } },
+      { type: "add", database: 0, bytes: key, start: 0, end: key.length, delta: 0 },
+    ] as const;
+    let sent = 0;
+    for (const node of [2, 1, 3, 1, 2]) {
+      await cluster.place(1, [node]);
+      for (; cluster.remains(1).join() !== String(node); await cluster.run(2)) {
+        for (const { up } of cluster.hosts)
+          for (const request of requests) up.shards.handler(1).submit(caller, 1, request);
+        sent += cluster.hosts.length * requests.length;
+      }
+    }
+    await cluster.until(() => caller.replies.length === sent);
+    expect(new Set(caller.replies)).toEqual(new Set(["1:0"]));
   });
 
   test("clients that write all the time hear no error from nodes that stay", async () => {

@@ -84,6 +84,9 @@ export class ReplicaController {
     const placement = topology.placementOf(shard);
     const chain = chainOf(shard);
     const isWanted = this.#isWanted(placement);
+    const stays = staysOn(placement, this.#node);
+    const replica = shards.find(shard);
+    if (replica !== undefined) replica.isLeaving = !stays && placement.isCopied;
     if (!chain.hasReplica && (isWanted || !chain.takesPart)) {
       if (isWanted) await this.#addReplica(shard, chain);
       else await this.#clearAfterCrash(shard, chain);
@@ -91,7 +94,7 @@ export class ReplicaController {
     }
     if (!isWanted) {
       // The move may have ended while this node was down. Its start must not wait for a replica that gets no more records.
-      if (shards.find(shard) !== undefined) shards.serveElsewhere(shard);
+      if (replica !== undefined) shards.serveElsewhere(shard);
       if (!this.#isRemoved(chain, placement) || !shards.requestLeave(shard)) return false;
       return await this.#removeUnlessNeeded(shard, chain, placement);
     }
@@ -105,7 +108,6 @@ export class ReplicaController {
       await this.#checkpointSegments(shard, chain);
       chain.report();
     }
-    const stays = staysOn(placement, this.#node);
     if (stays || !placement.isCopied) {
       if (shards.find(shard)?.isServing === true) shards.serveHere(shard);
       else if (!stays && this.#isLeftOut(shard)) shards.serveElsewhere(shard);

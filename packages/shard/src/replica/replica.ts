@@ -305,6 +305,10 @@ export class Replica implements ReplicaHandler {
     return this.#batcher.drain();
   }
 
+  get isStopped(): boolean {
+    return this.#stoppedBecause !== undefined;
+  }
+
   /** See {@link Batcher.flush}. */
   flush(): Promise<void> {
     return this.#batcher.flush();
