@@ -21,6 +21,12 @@ interface Progress {
   failuresAnswered: number;
 }
 
+/**
+ * Replies are sent after this many commands, or at the end of their record. A write to a socket between any two commands
+ * would evict the state machine from the processor's caches, which costs scripts a tenth of their speed.
+ */
+const unflushedItemsMax = 64;
+
 export class Applier {
   readonly #machine: AppliedCommands;
   /** The remembered outcomes of forwarded records. Undefined in a remote shard. */
@@ -36,6 +42,9 @@ export class Applier {
   /** True if the replies of the present record are timed. */
   #isTimed = false;
   #replyMs = 0;
+  /** The callers that have got replies since the item `#flushedItem` of the present record. */
+  readonly #unflushed: Caller[] = [];
+  #flushedItem = 0;
 
   constructor(
     machine: AppliedCommands,
@@ -60,6 +69,7 @@ export class Applier {
     this.#isTimed = this.#times?.committed(batch, itemCount) === true;
     this.answering = batch;
     this.#replyMs = 0;
+    this.#flushedItem = 0;
     this.#applyAndAnswer(batch, position);
     this.answering = undefined;
     if (!this.#isTimed) return;
@@ -67,12 +77,18 @@ export class Applier {
     this.#times?.answered(this.#nowMs() - batch.committedMs - this.#replyMs, this.#replyMs, itemCount);
   }
 
-  /** Ends a series of replies to one caller. */
-  #flush(caller: Caller): void {
-    if (!this.#isTimed) return caller.flush();
-    const startMs = this.#nowMs();
-    caller.flush();
-    this.#replyMs += this.#nowMs() - startMs;
+  /** Ends a series of replies to one caller, before the record's item `item`. */
+  #endSeries(caller: Caller, item: number): void {
+    this.#unflushed.push(caller);
+    if (item - this.#flushedItem < unflushedItemsMax) return;
+    this.#flushedItem = item;
+    this.#flush();
+  }
+
+  #flush(): void {
+    const startMs = this.#isTimed ? this.#nowMs() : 0;
+    for (const caller of this.#unflushed.splice(0)) caller.flush();
+    if (this.#isTimed) this.#replyMs += this.#nowMs() - startMs;
   }
 
   #applyAndAnswer(batch: Batch, position: Lsn): void {
@@ -89,6 +105,8 @@ export class Applier {
     } catch (error) {
       if (error instanceof ApplyFailure) this.#failRest(batch, progress.item - 1, error);
       throw error;
+    } finally {
+      this.#flush();
     }
     invariant(machine.remainingCommands === 0, `${machine.remainingCommands} commands have no caller`);
     this.endRecord();
@@ -136,7 +154,7 @@ export class Applier {
       const tag = batch.tag(item);
       const place = batch.place(item++);
       if (last !== caller) {
-        if (last !== undefined) this.#flush(last);
+        if (last !== undefined) this.#endSeries(last, item);
         last = caller;
       }
       if (place >= 0) {
@@ -164,7 +182,7 @@ export class Applier {
         caller.fail(tag, batch.failures[failuresAnswered++] as QuipuError);
       }
     }
-    if (last !== undefined) this.#flush(last);
+    if (last !== undefined) this.#endSeries(last, item);
     Object.assign(progress, { item, applied, readsAnswered, failuresAnswered });
   }
 
@@ -176,7 +194,7 @@ export class Applier {
       const item = progress.item++;
       const caller = batch.caller(item);
       const tag = batch.tag(item);
-      if (last !== undefined && last !== caller) this.#flush(last);
+      if (last !== undefined && last !== caller) this.#endSeries(last, item);
       last = caller;
       this.owed.releaseReads(caller);
       const place = batch.place(item);
@@ -198,7 +216,7 @@ export class Applier {
         this.read(caller, tag, batch.reads[progress.readsAnswered++] as ReadRequest);
       } else this.fail(caller, tag, batch.failures[progress.failuresAnswered++] as QuipuError);
     }
-    if (last !== undefined) this.#flush(last);
+    if (last !== undefined) this.#endSeries(last, progress.item);
   }
 
   #wait(batch: Batch, lsn: Lsn, place: number, caller: Caller, tag: number): void {
