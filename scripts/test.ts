@@ -139,8 +139,13 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
   const quick = ["--project=quick", "--project=isolated"];
   if (args.length > 0) return [[{ args }]];
   if (depth === "--all") {
-    const projects = [...quick, "--project=slow", "--project=processes"];
-    return [[{ args }], [{ args: projects, effort: "0.1", searchPath: searchPathFor(longTermNode) }]];
+    const [processes, short] = [["--project=processes"], [...quick, "--project=slow"]];
+    const onLongTerm = { effort: "0.1", searchPath: searchPathFor(longTermNode) };
+    return [
+      [{ args: short }],
+      [{ args: processes }, { args: ["--project=simulations"], isInBackground: true }],
+      [{ args: [...short, ...processes], ...onLongTerm }],
+    ];
   }
   if (depth === "--quick") return [[{ args: quick }]];
   const files = filesOfTurn(deepFiles(root), chooseTurn());

@@ -11,8 +11,8 @@ import {
   type EffectSummary,
 } from "../src/mod.ts";
 
-/** The factor by which `npm run test:all` runs more fresh seeds. */
-const allFactor = env["TEST_ALL"] === "1" ? 40 : 1;
+/** The factor by which `npm run test:all` runs more fresh seeds. `TEST_SEED_FACTOR` replaces it. */
+const allFactor = Number(env["TEST_SEED_FACTOR"]) || (env["TEST_ALL"] === "1" ? 40 : 1);
 
 export async function expectClusterToHold(
   seed: number,
