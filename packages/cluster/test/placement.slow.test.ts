@@ -116,3 +116,15 @@ test("a node soon stops forwarding to a replica that answers, but is cut off fro
   expect(await cluster.count(5, key)).toBe("1:2");
   expect(cluster.clock.monotonicMs() - cutMs).toBeLessThan(4_000);
 });
+
+test("leaving replicas that wait for the archive serve on if the staying one dies", async () => {
+  const cluster = new PlacedCluster(3);
+  await cluster.startAll();
+  for (const { up } of cluster.hosts) up.openShards?.archiveWith({ mayDrop: () => true, requestLeave: () => false });
+  await cluster.place(1, [3]);
+  await cluster.until(() => cluster.placement(1).isCopied);
+  await cluster.run(1_000);
+  cluster.crash(3);
+  await cluster.run(3_000);
+  expect(await cluster.count(1, cluster.keyOf(1))).toBe("1:1");
+});

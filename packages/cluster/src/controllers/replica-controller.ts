@@ -84,9 +84,8 @@ export class ReplicaController {
     const placement = topology.placementOf(shard);
     const chain = chainOf(shard);
     const isWanted = this.#isWanted(placement);
-    const stays = staysOn(placement, this.#node);
     const replica = shards.find(shard);
-    if (replica !== undefined) replica.isLeaving = !stays && placement.isCopied;
+    if (replica !== undefined) replica.isDrained = !isWanted || placement.drained.includes(this.#node);
     if (!chain.hasReplica && (isWanted || !chain.takesPart)) {
       if (isWanted) await this.#addReplica(shard, chain);
       else await this.#clearAfterCrash(shard, chain);
@@ -108,6 +107,7 @@ export class ReplicaController {
       await this.#checkpointSegments(shard, chain);
       chain.report();
     }
+    const stays = staysOn(placement, this.#node);
     if (stays || !placement.isCopied) {
       if (shards.find(shard)?.isServing === true) shards.serveHere(shard);
       else if (!stays && this.#isLeftOut(shard)) shards.serveElsewhere(shard);

@@ -187,7 +187,12 @@ export class ClusterNode {
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
     this.#controllers.push(new ChainController({ ...this.#context, chainOf: clusterLog?.opening.chainOf }));
     const votersClocks = clusterLog && this.#exchangeClocks(clusterLog);
-    const remoteShards = new RemoteShards({ backend, node: this.#options, shards: () => this.#shards });
+    const remoteShards = new RemoteShards({
+      backend,
+      node: this.#options,
+      shards: () => this.#shards,
+      isDrained: (shard, member) => this.topology?.placementOf(shard).drained.includes(nodeOf(member)) === true,
+    });
     this.#remoteShards = remoteShards;
     const extras = shardExtras(this.#options);
     const shards = new NodeShards({

@@ -2,6 +2,7 @@
  * A node's request handlers for the shards of which it has no replica. Each is created when it is first needed, and
  * kept until the map forgets its shard.
  */
+import type { MemberId } from "@quipu/consensus";
 import { firstEpoch, type ShardMap } from "@quipu/routing";
 import {
   drainInTime,
@@ -31,6 +32,8 @@ export interface RemoteShardsOptions {
   };
   /** Returns this node's shards, or undefined while the node starts. */
   readonly shards: () => ShardsOfNode | undefined;
+  /** True if the member's replica is about to be removed, and takes no forwarded requests. */
+  readonly isDrained: (shard: number, member: MemberId) => boolean;
 }
 
 export class RemoteShards {
@@ -44,7 +47,7 @@ export class RemoteShards {
   of(shard: number): RemoteShard {
     const known = this.#remoteShards.get(shard);
     if (known !== undefined) return known;
-    const { backend, node, shards } = this.#options;
+    const { backend, node, shards, isDrained } = this.#options;
     const { clock, random, settings, writeTimes, gate } = node;
     const link = backend.linkOf(shard);
     const remoteShard = new RemoteShard({
@@ -58,7 +61,7 @@ export class RemoteShards {
       limits: settings?.remoteShard,
       identity: () => backend.nextIdentity(),
       replicas: () => {
-        const others = link.peers();
+        const others = link.peers().filter((member) => !isDrained(shard, member));
         // The only replica may have moved to this node while a record's outcome was unknown. The remote shard must
         // resolve that record first, so it forwards to this node.
         return others.length === 0 && shards()?.find(shard)?.isServing === true ? [link.member] : others;

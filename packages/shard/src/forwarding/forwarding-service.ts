@@ -215,7 +215,7 @@ export class ForwardingService implements RememberedListener {
     this.#reads += operations.length;
     const caller = new GatheredOutcomes(operations.length, (outcomes) => {
       this.#reads -= operations.length;
-      // The replica has stopped or is leaving, so the reads may have failed. Another one can answer.
+      // The replica has stopped or is drained, so the reads may have failed. Another one can answer.
       if (this.#remembered() === undefined) return this.#refuse(asker, notServing(), true);
       this.#answer(asker, { type: "reads", outcomes: this.#withinRoom(outcomes) });
     });

@@ -105,8 +105,8 @@ export class Shard {
   /** Ends the incarnation of a serving replica. */
   #endIncarnation: (() => void) | undefined;
   #running: Promise<void> | undefined;
-  /** True while a move is about to remove the replica. It then sends forwarding nodes to the other replicas. */
-  isLeaving = false;
+  /** True once a move may take the replica out of its log's group. It then sends forwarding nodes to the other replicas. */
+  isDrained = false;
 
   constructor(options: ShardOptions) {
     this.#options = options;
@@ -120,7 +120,7 @@ export class Shard {
     );
     this.handler = this.#handler;
     this.#service = new ForwardingService(options, this.#handler, () =>
-      this.isServing && !this.isLeaving && this.#replica?.isStopped === false ? this.#replica.remembered : undefined,
+      this.isServing && !this.isDrained && this.#replica?.isStopped === false ? this.#replica.remembered : undefined,
     );
     const common = { shard, link, clock, settings: this.#settings };
     this.#receiver = new SnapshotReceiver(options.store);
