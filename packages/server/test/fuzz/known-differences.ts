@@ -252,7 +252,10 @@ const errors = about("Errors", [
 
 const missing = about("Missing", [
   { text: "Quipu has no lists and streams.", example: commands("LPUSH l a") },
-  { text: "Quipu has no `SETRANGE` and commands on bits.", example: commands("SETRANGE a 0 1") },
+  {
+    text: "Quipu has only [these commands](commands.md): no `SETRANGE`, `COPY`, `MOVE`, `DUMP`, `SORT` or `FUNCTION`, and none for bits, HyperLogLog or geodata.",
+    example: commands("SETRANGE a 0 1"),
+  },
   {
     text: "`OBJECT IDLETIME` and `CLIENT TRACKING ON` are errors.",
     example: commands("SET a 1", "OBJECT IDLETIME a"),
@@ -362,7 +365,7 @@ const withPlainScores = ({ type, text, items }: Reply): Reply => ({
 
 const sets = about("Sets and sorted sets", [
   {
-    text: "Quipu has only [the commands](commands.md#sorted-set) that limiters, locks and leaderboards use: none that pop, block or combine sets, and no `ZSCAN`.",
+    text: "Quipu has only [the commands](commands.md#sorted-set) that limiters, locks and leaderboards use: none that pop, block, move or combine, and no `ZSCAN`, `ZMSCORE`, `ZRANDMEMBER`, `ZRANGEBYLEX`, `ZLEXCOUNT`, `ZREMRANGEBYLEX`, `SMISMEMBER` or `SRANDMEMBER`.",
     example: commands("ZPOPMIN z"),
   },
   {
