@@ -214,19 +214,32 @@ export class RetainedTable {
   }
 
   finishLoad(): void {
+    // Entries may be loaded before the time and the slots, on which their counts depend.
+    this.#sealed = this.#sealed.map(({ memtable }) => this.#countAll(memtable));
+    this.#open = this.#countAll(this.#open.memtable);
     this.dropped = this.meta.added;
     for (const { memtable } of [...this.#sealed, this.#open]) this.dropped -= memtable.size;
     for (const { entries } of this.#files) this.dropped -= entries;
   }
 
   #append(): void {
-    const { memtable, counts } = this.#open;
+    const { memtable } = this.#open;
     const entry = memtable.add(this.#keyHash, this.#key.writer, this.#value);
-    if (this.#isOwn(entry)) counts.add(entry, this.nowMs);
-    if (this.#shard.isImporting(entry.slot)) (this.#open.imported ??= new RetainedCounts()).add(entry, this.nowMs);
+    this.#count(this.#open, entry);
     for (const listener of this.#listeners) listener(entry);
     this.#nextEndMs = Math.min(this.#nextEndMs, endOf(entry));
     if (memtable.byteLength >= memtableBytesMax) this.#seal();
+  }
+
+  #count(counted: Counted, entry: EntryCursor): void {
+    if (this.#isOwn(entry)) counted.counts.add(entry, this.nowMs);
+    if (this.#shard.isImporting(entry.slot)) (counted.imported ??= new RetainedCounts()).add(entry, this.nowMs);
+  }
+
+  #countAll(memtable: Memtable): Counted {
+    const counted = { memtable, counts: new RetainedCounts() };
+    eachEntry(memtable.bytes, (entry) => this.#count(counted, entry));
+    return counted;
   }
 
   #isOwn({ slot }: EntryCursor): boolean {
@@ -315,13 +328,7 @@ export class RetainedTable {
     child.dropped = this.dropped;
     for (const half of [child, this]) {
       half.setFiles(this.#files);
-      half.#sealed = memtables.map((memtable) => {
-        const counts = new RetainedCounts();
-        eachEntry(memtable.bytes, (entry) => {
-          if (half.#isOwn(entry)) counts.add(entry, half.nowMs);
-        });
-        return { memtable, counts };
-      });
+      half.#sealed = memtables.map((memtable) => half.#countAll(memtable));
     }
   }
 }
