@@ -257,6 +257,14 @@ test.each([
     ],
   },
   {
+    name: "a user at its limits renames keys in a script over shards",
+    steps: [
+      send("HINCRBY {t}z f -1"),
+      { type: "split", key: "{t}z" } as const,
+      asFullShop(sendRequests(plain("EVAL", "return redis.call('RENAME', KEYS[1], KEYS[2])", "2", "{t}z", "az"))),
+    ],
+  },
+  {
     name: "a MULTI of commands on whole databases",
     steps: [
       send("MSET a 1 b 1"),

@@ -365,6 +365,27 @@ describe("a user that has exhausted a resource", () => {
     expect([codes[0], codes.at(-2), codes.at(-1)]).toEqual(["done", "OVERLOADED", "done"]);
   });
 
+  test("cannot fill a shard by renaming its keys in scripts over shards", () => {
+    const feed = feedWith({ keysMax: 80 });
+    const arrivalByScript = (): string | undefined => {
+      const check = { ...at("new"), script: null, expected: null, outcome: { type: "ok" } } as const;
+      const found = feed.machine.read({ type: "compareImage", ...check });
+      const image = found.type === "array" ? found.items[1] : undefined;
+      const expected = image?.type === "bytes" ? image.value : null;
+      const changes = { entries: [], room: { keys: 1, bytes: 0 }, publications: [], timeUs: 0 };
+      return feed
+        .applyBuilt(recordOf(feed, "keys", [{ type: "swapImage", ...check, expected, ...changes }]))
+        .map(codeOf)[0];
+    };
+    feed.apply(
+      Array.from({ length: 69 }, (_, n) => add(`k${n}`)),
+      epochMs,
+    );
+    expect(arrivalByScript()).toBe("done");
+    feed.apply([add("k69")], epochMs);
+    expect(arrivalByScript()).toBe("OVERLOADED");
+  });
+
   test("gets none either by a command that has waited for a transaction, also across a restart", () => {
     const feed = new Feed();
     const transaction = { primarySlot: 1, node: 1, incarnation: 1, number: 1 };

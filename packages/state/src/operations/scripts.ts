@@ -21,6 +21,7 @@ import type { State } from "@quipu/tables/state";
 import { changeCodec, type EntryChange, type ReservedRoom, roomCodec } from "@quipu/tables/transactions/branch";
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { encodeImage, entrySteps, imageOf, writeBack } from "../access/key-image.ts";
+import { exemptionsOfRename } from "../users/shares.ts";
 import { allKeys, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface RunScript extends ScriptCall {
@@ -174,7 +175,9 @@ export const swapImage: WriteKind<SwapImage> = {
     const isRemoved = swap.entries.some(({ database, wasRemoved }) => wasRemoved && database === swap.database);
     const held = isRemoved ? refusalOfRemoval(state.counters, state.counters.find(swap.database, swap.key)) : undefined;
     if (held !== undefined) return held;
-    if (!state.shardHasRoom(swap.room.keys, swap.room.bytes)) return failure("OVERLOADED");
+    // For a user at its limits, the sandbox lets a key grow only by RENAME, and does not know if this shard is nearly full.
+    const hasRoom = (): boolean => state.hasRoomForKeys(swap.room.keys) && state.hasRoomFor(swap.room.bytes);
+    if (!state.exempt(exemptionsOfRename(state, swap.key), hasRoom)) return failure("OVERLOADED");
     state.budget.spend(swap.entries.length * entrySteps);
     writeBack(state, swap.entries);
     for (const each of swap.publications) state.outbox.push({ ...each, place: state.index });

@@ -45,7 +45,8 @@ export class ScriptSandbox {
   /** `seed` protects the hash tables against keys that collide. */
   constructor(seed: number, limits: MachineLimits = defaultLimits) {
     // Only the shards know how much room they have.
-    this.#state = new State({ ...limits, keysMax: Infinity, storedBytesMax: Infinity }, seed, undefined);
+    const room = Number.MAX_SAFE_INTEGER;
+    this.#state = new State({ ...limits, keysMax: room, storedBytesMax: room }, seed, undefined);
     this.#state.scripts.runner = new StateScriptRunner(this.#state);
   }
 
