@@ -26,6 +26,17 @@ async function until<Result>(what: string, look: () => Promise<Result | undefine
   }
 }
 
+/** Waits until the server reports such a problem with another node, and returns it. */
+function problemOf(server: ChildServer, pattern: RegExp): Promise<string> {
+  return until(`a problem like ${pattern}`, async () => {
+    const status = await fetch(`${server.httpUrl}/v1/cluster`).then(
+      (response) => response.json() as Promise<{ cluster?: { nodes: { problem: string | null }[] } }>,
+      () => undefined,
+    );
+    return status?.cluster?.nodes.map((node) => node.problem ?? "").find((each) => pattern.test(each));
+  });
+}
+
 describe("unknown processes at the peer port", () => {
   const directory = temporaryDirectory();
   let cluster: LocalCluster;
@@ -70,16 +81,7 @@ describe("unknown processes at the peer port", () => {
     strangers.push(stranger);
     // The process never becomes ready.
     stranger.restart().catch(() => undefined);
-    const problem = await until("a refusal", async () => {
-      const status = await fetch(`${stranger.httpUrl}/v1/cluster`).then(
-        (response) => response.json() as Promise<{ cluster?: { nodes: { problem: string | null }[] } }>,
-        () => undefined,
-      );
-      return (
-        status?.cluster?.nodes.map((node) => node.problem).find((each) => each?.startsWith("refused") === true) ??
-        undefined
-      );
-    });
+    const problem = await problemOf(stranger, /^refused/);
     expect(await stranger.stop("SIGTERM")).toMatchObject({ code: 0 });
     return problem;
   }
@@ -98,21 +100,21 @@ describe("unknown processes at the peer port", () => {
         "another process runs as n2",
       );
       await three.server.stop("SIGTERM");
-      const alone = await ChildServer.start({
-        dataDirectory: path.join(directory, "alone"),
+      // A node only dials the nodes of its own cluster, so this one must be where the others look for n3.
+      const foreign = await ChildServer.start({
+        dataDirectory: path.join(directory, "foreign"),
         extraArguments: [
           "--name",
           "n3",
           "--cluster-peers",
-          `n3=127.0.0.1:${await freePort()}`,
+          `n3=127.0.0.1:${three.peerPort}`,
           "--cluster-secret-file",
           cluster.secretFile,
         ],
       });
-      await alone.stop("SIGTERM");
-      expect(await strange("n3", path.join(directory, "alone"), cluster.secretFile)).toMatch(
-        /is of cluster [0-9a-f]{12}/,
-      );
+      strangers.push(foreign);
+      await problemOf(one.server, /^refused.* is of cluster [0-9a-f]{12}/);
+      await foreign.stop("SIGTERM");
       await three.server.restart();
       const connection = await RawConnection.open(three.server.respPort);
       expect(await connection.ask("INCR", "unharmed")).toBe(1);
@@ -120,13 +122,7 @@ describe("unknown processes at the peer port", () => {
       const { stderr } = await one.server.stop("SIGTERM");
       const refusals = stderr.split("\n").filter((line) => line.includes("refused a node"));
       expect(refusals.filter((line) => line.includes("127.0.0.1")).length).toBe(refusals.length);
-      for (const reason of [
-        "unknown kind",
-        "limit",
-        "wrong cluster secret",
-        "another process runs as n2",
-        "is of cluster",
-      ]) {
+      for (const reason of ["unknown kind", "limit", "wrong cluster secret", "another process runs as n2"]) {
         expect(
           refusals.some((line) => line.includes(reason)),
           `${reason} in:\n${refusals.join("\n")}`,

@@ -146,6 +146,14 @@ async function shuffle({ logs, clock }: MemoryShards, random: SeededRandom): Pro
     if (log.pending.length > 0 && random.chance(1, 2)) log.settle("kept-and-acknowledged");
 }
 
+/** Runs the single machine to its last reply. A replica pauses on a timer in a long backlog. */
+async function answerAll({ clock }: MemoryShards, each: readonly { expected: RecordingCaller }[]): Promise<void> {
+  for (let turn = 0; turn < 100 && each.some(({ expected }) => expected.replies.length < stepsOfCaller); turn++) {
+    await clock.settle();
+    clock.advance(1);
+  }
+}
+
 test.each(Array.from({ length: seeds }, (_, seed) => seed))("seed %i", async (seed) => {
   const random = new SeededRandom(seed);
   const shards = await memoryShards(shardCount);
@@ -167,7 +175,7 @@ test.each(Array.from({ length: seeds }, (_, seed) => seed))("seed %i", async (se
     if (random.chance(1, 4)) await shuffle(shards, random);
   }
   while (each.some(({ actual }) => actual.replies.length < stepsOfCaller)) await shuffle(shards, random);
-  await one.clock.settle();
+  await answerAll(one, each);
   for (const { actual, expected } of each) {
     expect(actual.replies.map(withoutPositions)).toEqual(expected.replies.map(withoutPositions));
     expect(actual.flushes).toBeGreaterThan(0);
@@ -219,7 +227,7 @@ test.each(Array.from({ length: 2 * seeds }, (_, seed) => seed))("splits, seed %i
     await shuffle(shards, random);
     shards.clock.advance(1);
   }
-  await one.clock.settle();
+  await answerAll(one, each);
   for (const { actual, expected } of each) {
     expect(actual.replies.map(comparable)).toEqual(expected.replies.map(comparable));
   }

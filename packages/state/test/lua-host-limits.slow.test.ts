@@ -76,8 +76,8 @@ test("the deepest scripts need less than half of the stack, in a process without
     write: false,
   }).outputFiles;
   // The usual stack has 984 KiB.
-  const flags = ["--jitless", "--no-expose-wasm", "--stack-size=490"];
-  const output = execFileSync(process.execPath, flags, { input: program?.text, encoding: "utf8" });
+  const flags = ["--jitless", "--stack-size=490"];
+  const output = execFileSync(process.execPath, flags, { input: program?.text, encoding: "utf8", stdio: "pipe" });
   const replies = JSON.parse(output) as readonly string[];
   expect(replies.length).toBeGreaterThan(100);
   expect(replies.filter((reply) => !/stack overflow|too many syntax levels|lua stack limit/.test(reply))).toEqual([]);
