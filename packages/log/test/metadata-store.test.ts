@@ -118,3 +118,15 @@ describe("metadata store: file, on a disk that fails", () => {
     }
   });
 });
+
+test("a closed file store finishes its changes, and does not write over those of the next one", async () => {
+  const disk = makeDisk();
+  const old = await fileMetadataStore(disk, ".");
+  const begun = old.compareAndSet("identity", 0, bytes("old"));
+  await old.close?.();
+  expect(await begun).toBe(true);
+  await (await fileMetadataStore(disk, ".")).compareAndSet("identity", 1, bytes("new"));
+  await expect(old.compareAndSet("peers", 0, bytes("late"))).rejects.toMatchObject({ code: "SHUTTING_DOWN" });
+  await expect(old.remove?.(() => true)).rejects.toMatchObject({ code: "SHUTTING_DOWN" });
+  expect(await (await fileMetadataStore(disk, ".")).get("identity")).toEqual({ version: 2, value: bytes("new") });
+});

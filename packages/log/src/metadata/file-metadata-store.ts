@@ -31,6 +31,7 @@ class FileMetadataStore implements MetadataStore {
   /** Changes run one at a time, because each replaces the whole file. */
   #queue: Promise<unknown> = Promise.resolve();
   #failed: QuipuError | undefined;
+  #isClosed = false;
 
   constructor(
     disk: Disk,
@@ -52,7 +53,7 @@ class FileMetadataStore implements MetadataStore {
   }
 
   compareAndSet(key: string, expectedVersion: number, value: Uint8Array): Promise<boolean> {
-    return this.#next(async () => {
+    return this.#change(async () => {
       if ((this.#registers.get(key)?.version ?? 0) !== expectedVersion) return false;
       const registers = new Map(this.#registers);
       registers.set(key, { version: expectedVersion + 1, value: value.slice() });
@@ -63,7 +64,7 @@ class FileMetadataStore implements MetadataStore {
   }
 
   remove(matches: (key: string) => boolean): Promise<void> {
-    return this.#next(async () => {
+    return this.#change(async () => {
       const registers = new Map([...this.#registers].filter(([key]) => !matches(key)));
       if (registers.size < this.#registers.size) await this.#replace(encode(registers));
       this.#registers = registers;
@@ -71,7 +72,14 @@ class FileMetadataStore implements MetadataStore {
   }
 
   async close(): Promise<void> {
+    this.#isClosed = true;
     await this.#queue.catch(() => undefined);
+  }
+
+  /** A node that rejoins opens the file again. A late change through the old store would bring its old identity back. */
+  #change<Result>(action: () => Promise<Result>): Promise<Result> {
+    if (this.#isClosed) return Promise.reject(new QuipuError("SHUTTING_DOWN", `${this.#path} is closed`));
+    return this.#next(action);
   }
 
   #next<Result>(action: () => Promise<Result>): Promise<Result> {
