@@ -89,6 +89,11 @@ export const nameOf = (words: Words): string => entryOf(words)?.name ?? "";
 
 export const isFlagged = (words: Words, flag: CommandFlag): boolean => entryOf(words)?.flags.includes(flag) === true;
 
+/** True for commands such as LATENCY and CLIENT ID, which a node answers without the log. */
+export function isAboutNode(request: Request): boolean {
+  return request.type === "plain" && entryOf(request.words)?.action.type === "local";
+}
+
 export function keyPlaces(words: Words): readonly number[] {
   const entry = entryOf(words);
   return entry === undefined ? [] : keyIndexes(entry, words.map(bytesOf)).filter((at) => at < words.length);

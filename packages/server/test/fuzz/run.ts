@@ -18,6 +18,7 @@ import { areEqual, isError, type Reply, shown } from "./reply.ts";
 import {
   abridged,
   headOf,
+  isAboutNode,
   isFlagged,
   linesOf,
   plain,
@@ -233,7 +234,9 @@ class CheckedNode {
     if (reply.type === "_" && lines.some((words) => words.includes("Q.LOCK") && words.includes("WAIT"))) return false;
     if (this.node.machines.length > 1 && isTooLongToRepeat(reply, first.reply)) return true;
     const results = (each: Reply): Reply => (head === "q.batch" ? (each.items[2] ?? each) : each);
-    if (!areEqual(results(first.reply), results(reply))) {
+    const differing = differences(request, reply, first.reply);
+    const isAnsweredAnew = differing.length > 0 && differing.every((each) => isAboutNode(each.request));
+    if (!isAnsweredAnew && !areEqual(results(first.reply), results(reply))) {
       const details = [`first: ${shown(first.reply)}`, `then:  ${shown(reply)}`];
       throw new Failure(
         "repeated",
