@@ -99,6 +99,14 @@ function differInChoiceOfKeys(difference: Difference): boolean {
   return ours !== undefined && theirs !== undefined && sorted(ours) === sorted(theirs);
 }
 
+function hasValidScanOptions(words: Words): boolean {
+  return words.slice(3).every((word, at, options) => {
+    const value = options[at + 1];
+    if (at % 2 === 1) return true;
+    return value !== undefined && (/^match$/i.test(word) || (/^count$/i.test(word) && /^[1-9]\d{0,17}$/.test(value)));
+  });
+}
+
 function differInRandomFields(difference: Difference): boolean {
   const { reply, expected } = difference;
   return (
@@ -316,7 +324,7 @@ const numbers = about("Numbers", [
       if (steps.some((step) => /^(0x|inf)/.test(step))) return fails(reply, /not a valid float|NaN or Infinity/);
       // The stored value is such a number.
       return (
-        steps.length > 0 && fails(reply, /not a valid float/) && !fails(expected, /^WRONGTYPE|not a (valid )?float/)
+        steps.length > 0 && fails(reply, /not a (valid )?float/) && !fails(expected, /^WRONGTYPE|not a (valid )?float/)
       );
     },
   },
@@ -338,7 +346,10 @@ const hashes = about("Hashes", [
     matches: (difference) =>
       has(difference, "hscan sscan") &&
       fails(difference.reply, /^ERR (syntax|value is not an integer)/) &&
-      (fails(difference.expected, /^WRONGTYPE/) || shown(difference.expected) === '["0", []]'),
+      (fails(difference.expected, /^WRONGTYPE/) ||
+        shown(difference.expected) === '["0", []]' ||
+        // In Redis the script goes on, and may end in any way.
+        (difference.request.type === "script" && !named(difference, "hscan sscan").every(hasValidScanOptions))),
   },
   {
     text: "`HSCAN` has the option `NOVALUES` of Redis 7.4.",
