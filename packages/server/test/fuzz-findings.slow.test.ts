@@ -364,3 +364,21 @@ test("amounts in the slot of their hold's id do not count as parts", async () =>
   await lastReply([["MULTI"], ["INCR", "b"], ...ids.map((id) => ["Q.SETTLE", id, ...amounts]), ["EXEC"]]);
   expect(await lastReply([["INCR", "{a}0"]])).toBe("10");
 });
+
+test.each([1, 4])(
+  "a hash that is too large for RENAME fails only that command of a MULTI (%i shards)",
+  async (shards) => {
+    const lastReply = await startShards(shards);
+    await lastReply([["HSET", "a", "f", "v".repeat(2 ** 20)]]);
+    const transaction = [
+      ["MULTI"],
+      ["RENAME", "a", "b"],
+      ["RENAMENX", "a", "e"],
+      ["INCR", "c"],
+      ["Q.ONCE", "1", "EXEC"],
+    ];
+    for (let sent = 0; sent < 2; sent++)
+      expect(await lastReply(transaction)).toMatch(/^\[-ERR RENAME moves.*, -ERR RENAME moves.*, 1\]$/);
+    expect(await lastReply([["KEYS", "[abe]"]])).toBe('["a"]');
+  },
+);

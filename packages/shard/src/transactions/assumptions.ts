@@ -96,7 +96,10 @@ function reviseShares(
   const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
   const isOverBudget = isPartly && isBudgetError(plan, refusal.code) && own[plan.probes]?.type !== "error";
   // The command itself may have succeeded although its probe found no room, so its reply cannot be that error.
-  const unprobed = probed.find((each) => each.type === "error" && budgetCodes.includes(each.code));
+  // But a collection that is too large for RENAME is the command's own error.
+  const unprobed = probed.find(
+    (each) => each.type === "error" && budgetCodes.includes(each.code) && each.detail?.type !== "collection",
+  );
   const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];
   const revised = { probed: isAsAssumed ? assumption.probed : probed, withheld };
   const error = unprobed ?? (isAll || isShardFull || isOverBudget ? refusal : undefined);
