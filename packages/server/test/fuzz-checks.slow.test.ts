@@ -7,8 +7,8 @@ import type { CounterFailpoint } from "@quipu/state";
 import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { differencesPage, differencesPageUrl } from "./fuzz/differences-page.ts";
-import type { Check } from "./fuzz/failure.ts";
-import { generate } from "./fuzz/generator.ts";
+import type { Check, Failure } from "./fuzz/failure.ts";
+import { comparedCommands, generate } from "./fuzz/generator.ts";
 import { type KnownDifference, knownDifferences } from "./fuzz/known-differences.ts";
 import { type RedisPeer, startRedisPeer } from "./fuzz/redis-peer.ts";
 import { plain, type Request, type Scenario, sha1Of, type Step } from "./fuzz/request.ts";
@@ -73,5 +73,20 @@ describe.skipIf(!hasRedis())("known differences (skipped where redis-server 7.0 
     const known = [{ ...row, matches, changesState: row.changesState ?? row.matches === undefined }];
     expect((await runScenario(scenario, { redis, known, hasEnding: false }))?.failure).toBeUndefined();
     expect(isShown).toBe(true);
+  });
+
+  const failureBesideRedis = async (...steps: readonly Step[]): Promise<Failure | undefined> =>
+    (await runScenario({ shards: 1, isForRedis: true, steps }, { redis, hasEnding: false }))?.failure;
+
+  test("if one of them ends a script only in Redis, the keys may differ afterwards", async () => {
+    const parts = [plain("HSCAN", "h", "0", "NOVALUES"), plain("INCR", "a")];
+    const script = sending({ type: "script", name: "EVAL", call: "call", parts, ending: "return r" });
+    expect(await failureBesideRedis(send("HSET h f 1"), script, send("GET a"))).toBeUndefined();
+  });
+
+  // The generator seldom gives a command too many arguments.
+  test.each(comparedCommands)("$name has no other difference with 0 to 8 arguments", async ({ name }) => {
+    const steps = Array.from({ length: 9 }, (_, count) => send(name.replace("|", " ") + " 1000000".repeat(count)));
+    expect(await failureBesideRedis(...steps)).toBeUndefined();
   });
 });

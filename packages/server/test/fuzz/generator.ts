@@ -63,6 +63,11 @@ function isComparable({ name, group, since }: CommandEntry): boolean {
   return isInRedis && (isAboutData || ["ping", "echo", "select", "dbsize", "flushdb", "flushall"].includes(name));
 }
 
+/** The commands whose replies are compared with those of Redis. */
+export const comparedCommands: readonly CommandEntry[] = allCommands.filter(
+  (entry) => isComparable(entry) && !changesConnection(entry),
+);
+
 const luaFunctions = [
   ..."assert error getmetatable ipairs next pairs pcall rawequal rawget rawset select setmetatable".split(" "),
   ..."tonumber tostring type unpack xpcall".split(" "),
@@ -106,7 +111,7 @@ class Generator {
     this.#random = random;
     this.#isForRedis = isForRedis;
     this.#values = new Values(random, isForRedis);
-    this.#all = allCommands.filter((entry) => !isForRedis || (isComparable(entry) && !changesConnection(entry)));
+    this.#all = isForRedis ? comparedCommands : allCommands;
     this.#onKeys = this.#all.filter(
       (entry) => entry.action.type === "state" && (entry.keys !== undefined || entry.group === "pubsub"),
     );

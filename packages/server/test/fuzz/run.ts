@@ -475,6 +475,8 @@ class Run {
         if (row === undefined) throw unknownDifference(other, difference);
         this.#options.coverage?.countKnown(row);
         if (row.changesState === true) return false;
+        // The difference has ended the script in Redis, while it went on here.
+        if (other === "redis" && isFailedScript({ ...difference, reply: difference.expected })) return false;
       }
       if (failed !== undefined) return false;
     }

@@ -55,6 +55,11 @@ export function unknownSubcommandText(container: string, subcommand: Uint8Array)
   return `ERR unknown subcommand '${shown}'. Try ${container.toUpperCase()} HELP.`;
 }
 
+/** Returns Redis' error for a known subcommand with more optional arguments than it takes. */
+export function subcommandSyntaxText(container: string, subcommand: Uint8Array): string {
+  return `ERR unknown subcommand or wrong number of arguments for '${printable(subcommand)}'. Try ${container.toUpperCase()} HELP.`;
+}
+
 const decoder = new TextDecoder();
 
 function printable(bytes: Uint8Array): string {

@@ -10,7 +10,7 @@ import {
   type KeyEvents,
 } from "@quipu/shard";
 import { channelDatabases, globMatches } from "@quipu/state";
-import { type CommandArguments, isNotificationChannel, Refusal, wrongArity } from "@quipu/state/redis";
+import { type CommandArguments, isNotificationChannel, Refusal } from "@quipu/state/redis";
 import { databaseCount } from "../../common/limits.ts";
 import { keyText, literalStart } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
@@ -18,6 +18,7 @@ import { shortPattern } from "../base/command-arguments.ts";
 import { commandRows, container } from "../base/command-rows.ts";
 import type { CommandAction, CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
+import { subcommandSyntaxText } from "../base/refusal.ts";
 import { writeTree } from "../base/reply-tree.ts";
 import type { SubscribedName, SubscriptionKind } from "../base/subscribers.ts";
 import { bytesOf } from "../base/transaction-state.ts";
@@ -161,7 +162,7 @@ function visibleNames({ server, client }: RespConnection, kind: SubscriptionKind
 const listChannels =
   (kind: SubscriptionKind) =>
   (connection: RespConnection, args: CommandArguments, reply: RespWriter): void => {
-    if (args.length > 3) throw new Refusal(wrongArity("pubsub"));
+    if (args.length > 3) throw new Refusal(subcommandSyntaxText("pubsub", args[1] as Uint8Array));
     const [pattern, budget] = [args[2], new Budget(listingStepsMax)];
     const matches = (name: Uint8Array): boolean => pattern === undefined || globMatches(pattern, name, budget);
     try {
