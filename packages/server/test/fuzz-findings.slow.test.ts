@@ -285,6 +285,14 @@ test.each([
       send("Q.ONCE 1 DBSIZE", "Q.ONCE 2 SCRIPT LOAD return", "MULTI", "FLUSHDB", "Q.ONCE 3 EXEC"),
     ],
   },
+  ...[[], ["Q.ONCE", "1"]].flatMap((words) =>
+    ["return r", "return redis.error_reply('RETURNED no')"].map((ending) => {
+      const parts = [plain("GET", "a"), plain("GET", "b"), plain("PUBLISH", "news", "1")];
+      const inner: Request = { type: "script", name: "EVAL", call: "call", parts, ending };
+      const step = sendRequests(words.length === 0 ? inner : { type: "wrapper", words, inner });
+      return { name: `a script that changes no key publishes: ${[...words, ending].join(" ")}`, steps: [step, step] };
+    }),
+  ),
 ])("$name", async ({ steps }) => {
   const failed = await runScenario({ shards: 4, isForRedis: false, steps }, { hasEnding: false });
   expect(failed?.failure).toBeUndefined();
@@ -382,3 +390,17 @@ test.each([1, 4])(
     expect(await lastReply([["KEYS", "[abe]"]])).toBe('["a"]');
   },
 );
+
+test.each([1, 4])("scripts that change no key get different times (%i shards)", async (shards) => {
+  const lastReply = await startShards(shards);
+  const call = [["EVAL", "return redis.call('TIME')", "2", "a", "b"]];
+  expect(await lastReply(call)).not.toBe(await lastReply(call));
+});
+
+test.each([1, 4])("a script can catch the error for a member that is too long (%i shards)", async (shards) => {
+  const lastReply = await startShards(shards);
+  const source = "return {redis.pcall('SADD', KEYS[1], 'short', ARGV[1]), redis.call('SCARD', KEYS[1])}";
+  expect(await lastReply([["EVAL", source, "2", "a", "b", "m".repeat(20_000)]])).toMatch(
+    /^\[-ERR a member has at most.*, 0\]$/,
+  );
+});

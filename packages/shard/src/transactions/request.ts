@@ -25,7 +25,7 @@ import { type Assumption, Copier, flatten, type FlatTransaction, nothingAssumed 
 import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes, storedReply } from "./reply-plan.ts";
-import type { ScriptPass, SharedScripts } from "./script-shares.ts";
+import { hasEffects, type ScriptPass, type SharedScripts } from "./script-shares.ts";
 import type { Steps } from "./steps.ts";
 import { threePhase, twoPhase } from "./commit-protocols.ts";
 import type { Tidying } from "./tidying.ts";
@@ -248,7 +248,7 @@ export class Request {
     // Under an idempotency key, only a refusal may be stored without a commit.
     const needsNoCommit = (reply: OutcomeValue): boolean =>
       once === null || isRefusedOperation(this.#command as Operation, reply);
-    if (run?.keys.every(({ entries }) => entries.length === 0) === true && needsNoCommit(run.stored))
+    if (run !== undefined && !hasEffects(this.#command as Operation, run) && needsNoCommit(run.stored))
       return { type: "unchanged", reply: run.reply };
     // If the time runs out after several amendments, no shard is to blame.
     this.#hadConflict ||= this.#amendmentsLeft < 2 * assumptions.length;

@@ -8,6 +8,7 @@ import {
   eachKey,
   type ImagedKey,
   isRead,
+  isRefusedOperation,
   keyText,
   type MachineLimits,
   noChanges,
@@ -71,6 +72,12 @@ export function shareScript(call: ScriptOperation, run: AssumedRun | undefined):
         };
   });
   return { operations, reply: { type: "script", reply: run?.reply } };
+}
+
+/** True if the shards have to commit the run: it has changed a key, published a message, or may have used up a `TIME`. */
+export function hasEffects(call: Operation, { keys, publications, timeUs, reply }: ScriptRun): boolean {
+  if (publications.length > 0 || keys.some(({ entries }) => entries.length > 0)) return true;
+  return timeUs > 0 && call.type === "runScript" && reply.type !== "error" && !isRefusedOperation(call, reply);
 }
 
 function bytesIn(outcome: OutcomeValue | undefined): Uint8Array | undefined {
