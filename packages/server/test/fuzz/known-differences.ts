@@ -328,6 +328,14 @@ const numbers = about("Numbers", [
       );
     },
   },
+  {
+    text: "If `HINCRBYFLOAT` gets a key of another type and an invalid increment of more than 64 bytes, the error is about the key.",
+    example: commands("SET a 1", `HINCRBYFLOAT a f ${"x".repeat(65)}`),
+    matches: (difference) =>
+      fails(difference.reply, /^WRONGTYPE/) &&
+      fails(difference.expected, /not a valid float/) &&
+      named(difference, "hincrbyfloat").some((words) => (words[3] ?? "").length > 64),
+  },
 ]);
 
 const hashes = about("Hashes", [
