@@ -33,7 +33,9 @@ class World {
   readonly givenUp: QuipuError[] = [];
   /** The log start that the log reports. Undefined if its next segment is not open yet. */
   logStart: Uint8Array | undefined = Uint8Array.of(1);
+  isHeld = false;
   readonly checkpointer = new Checkpointer({
+    isHeld: () => this.isHeld,
     store: this.store,
     shard: 0,
     log: this.log,
@@ -115,6 +117,18 @@ test("the last checkpoint does not wait for trims", async () => {
   expect(await world.stored()).toBe(machine.stateHash());
   expect(log.trims).toEqual([]);
   await checkpointer.retire();
+});
+
+test("the last checkpoint does not wait for the child of a split that comes after its start", async () => {
+  const world = new World();
+  world.write("a");
+  const onError = vi.fn<(error: unknown) => void>();
+  world.checkpointer.lastCheckpoint().catch(onError);
+  world.isHeld = true;
+  await world.interval();
+  expect(onError).toHaveBeenCalledWith(expect.objectContaining({ code: "SHUTTING_DOWN" }));
+  expect(await world.store.has(0)).toBe(false);
+  await world.checkpointer.retire();
 });
 
 test("a trim that fails on a full disk is repeated even without new writes", async () => {

@@ -95,8 +95,7 @@ export class NodeMap {
     for (const handler of [...this.#held.values(), ...this.#paused.values()]) handler.close(stopping());
     this.#held.clear();
     this.#paused.clear();
-    for (const shard of this.#map.shards) this.#states.closed(shard);
-    for (const { child } of this.#map.splits) this.#states.closed(child);
+    this.#states.stop();
     this.#wakeMapWaiters();
   }
 

@@ -81,6 +81,11 @@ export class SplitChildren {
     }
   }
 
+  /** Ends all waits, because the node stops. Children that are not stored still block the last checkpoint of their parent. */
+  stop(): void {
+    for (const child of [...this.#waiting.keys()]) this.#resolveWaiter(child, () => undefined);
+  }
+
   /** Forgets a replica that is gone or about to go, and ends all waits that depend on it. */
   closed(shard: number): void {
     this.#epochs.delete(shard);

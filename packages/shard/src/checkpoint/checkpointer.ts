@@ -129,6 +129,8 @@ export class Checkpointer {
   #cancelTimer: (() => void) | undefined;
   #stopped = false;
   #isRetired = false;
+  /** True once the last checkpoint was asked for. */
+  #isLast = false;
   readonly #abandoned = new AbortController();
   readonly #compactor: Compactor;
   /** The files that a split child shares with its parent, until it has a manifest. */
@@ -218,6 +220,7 @@ export class Checkpointer {
    * nodes.
    */
   async lastCheckpoint(isAlone = false): Promise<void> {
+    this.#isLast = true;
     if (!isAlone) this.#endTrims();
     if (!this.#isHeld()) await this.checkpoint();
   }
@@ -353,6 +356,8 @@ export class Checkpointer {
     const [pause, growingPause] = [this.#pauses(1, 1), this.#pauses(sliceGrowthMax, pressedMin)];
     await this.#hashChanges(pause);
     while (this.#isHeld()) {
+      // The split child is stopping too, and may never be stored.
+      this.#isRetired ||= this.#isLast;
       if (this.#isRetired) throw retired();
       await sleep(clock, heldPauseMs);
       // A split leaves entries to sweep.
