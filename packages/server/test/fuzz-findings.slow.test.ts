@@ -298,8 +298,7 @@ test.each([
   expect(failed?.failure).toBeUndefined();
 });
 
-/** Starts a node. Returns a function that sends lines to it, and resolves to the last reply. */
-async function startShards(shards: number): Promise<(lines: readonly string[][]) => Promise<string>> {
+async function startNode(shards: number): Promise<MemoryNode> {
   const node = new MemoryNode({
     shards,
     nowMs: startMs,
@@ -308,6 +307,12 @@ async function startShards(shards: number): Promise<(lines: readonly string[][])
     failpoint: undefined,
   });
   await node.start();
+  return node;
+}
+
+/** Starts a node. Returns a function that sends lines to it, and resolves to the last reply. */
+async function startShards(shards: number): Promise<(lines: readonly string[][]) => Promise<string>> {
+  const node = await startNode(shards);
   return async (lines) => (await node.send("admin", lines))?.map(shown).at(-1) ?? "no reply";
 }
 
@@ -403,4 +408,22 @@ test.each([1, 4])("a script can catch the error for a member that is too long (%
   expect(await lastReply([["EVAL", source, "2", "a", "b", "m".repeat(20_000)]])).toMatch(
     /^\[-ERR a member has at most.*, 0\]$/,
   );
+});
+
+describe.each([1, 4])("a script that replies with an error, repeated after two minutes (%i shards)", (shards) => {
+  test.each([
+    ["redis.call('INCR', KEYS[1]) return redis.error_reply(text)", "first"],
+    ["redis.call('PUBLISH', 'news', 1) return redis.error_reply(text)", "first"],
+    ["redis.call('DEL', KEYS[1]) return redis.error_reply(text)", "first"],
+    ["redis.call('SET', KEYS[2], 1, 'NX') return redis.error_reply(text)", "second"],
+    ["redis.pcall('INCR', KEYS[2]) return redis.error_reply(text)", "second"],
+    ["redis.call('INCR', KEYS[1]) error(text)", "second"],
+    ["return redis.error_reply(text)", "second"],
+  ])("%s gets the reply of the %s run", async (body, run) => {
+    const node = await startNode(shards);
+    const once = ["Q.ONCE", "1", "EVAL", `local text = redis.call('GET', KEYS[2]) ${body}`, "2", "a", "b"];
+    await node.send("admin", [["SET", "b", "first"], once, ["SET", "b", "second"]]);
+    for (const ms of [1_000, 120_000]) await node.sleepUntil(node.nowMs + ms);
+    expect((await node.send("admin", [once]))?.map(shown)[0]).toContain(run);
+  });
 });

@@ -247,7 +247,7 @@ export class Request {
     const run = this.#command.type === "transaction" ? undefined : assumptions[0]?.run;
     // Under an idempotency key, only a refusal may be stored without a commit.
     const needsNoCommit = (reply: OutcomeValue): boolean =>
-      once === null || isRefusedOperation(this.#command as Operation, reply);
+      once === null || (run?.hasWritten === false && isRefusedOperation(this.#command as Operation, reply));
     if (run !== undefined && !hasEffects(this.#command as Operation, run) && needsNoCommit(run.stored))
       return { type: "unchanged", reply: run.reply };
     // If the time runs out after several amendments, no shard is to blame.

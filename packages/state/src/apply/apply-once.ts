@@ -127,7 +127,10 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   const outcome = command.type === "transaction" ? applyTransaction(state, command) : applyOperation(state, command);
   if (isExempt && outcome.type === "error") return refusalOfLimit(state, reader.source);
   const description = takesDescription(outcome) ? describe(state, firstKeyOf(command)) : undefined;
-  storeOutcome(state, reader.source, slot, outcome, isRefusal(command, outcome), description);
+  // With another outcome the script may not have begun, and the runner would speak of an earlier one.
+  const hasWritten =
+    command.type === "runScript" && outcome.type === "bytes" && state.scripts.runner?.hasWritten === true;
+  storeOutcome(state, reader.source, slot, outcome, !hasWritten && isRefusal(command, outcome), description);
   return description === undefined ? outcome : array([outcome, description, zero]);
 }
 

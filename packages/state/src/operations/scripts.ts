@@ -48,7 +48,7 @@ export const runScript: WriteKind<RunScript> = {
   growsOnly: () => true,
   encoding: callFields,
   apply: (state, operation) => runnerOf(state).run(operation),
-  /** The script replied with an error, or failed and changed nothing. */
+  /** The script has failed or returned an error. Check {@link ScriptRunner.hasWritten} too: the second undoes nothing. */
   isRefusal: (_, outcome) => outcome.type === "bytes" && outcome.value[0] === minus,
 };
 

@@ -25,6 +25,8 @@ export interface ImagedKey extends KeyName {
 export interface ScriptRun {
   readonly reply: OutcomeValue;
   readonly steps: number;
+  /** See `ScriptRunner.hasWritten`. */
+  readonly hasWritten: boolean;
   readonly publications: readonly Publication[];
   /** See `SwapImage.timeUs`. */
   readonly timeUs: number;
@@ -126,6 +128,7 @@ export class ScriptSandbox {
     return {
       reply,
       publications,
+      hasWritten: call.type === "runScript" && reply.type === "bytes" && state.scripts.runner?.hasWritten === true,
       steps: state.budget.spent - spent,
       timeUs: state.scriptClock.lastUs(call.keys, state.logTimeMs),
       keys: found.map(({ database, key, image, after, entries, room }) => ({
@@ -176,6 +179,7 @@ function unchanged(keys: readonly ImagedKey[], reply: OutcomeValue): ScriptRun {
   return {
     reply,
     steps: 0,
+    hasWritten: false,
     timeUs: 0,
     publications: [],
     keys: keys.map((each) => ({ ...each, ...noChanges, after: each.image })),

@@ -35,7 +35,14 @@ import {
 import type { State } from "@quipu/tables/state";
 import { imagesBytesMax, sizeOfKey } from "../access/key-image.ts";
 import type { Publish } from "../operations/channels.ts";
-import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
+import {
+  applyOperation,
+  eachKey,
+  evaluateRead,
+  isRead,
+  isRefusedOperation,
+  type Operation,
+} from "../operations/operations.ts";
 import { spansSlots } from "../operations/scripts.ts";
 import { Refusal } from "../redis/arguments.ts";
 import { redisLibrary } from "./redis-library.ts";
@@ -112,6 +119,7 @@ interface Run {
 }
 
 export class StateScriptRunner implements ScriptRunner {
+  hasWritten = false;
   /** Called after each operation of a script that can change something, for the watchers of keys. */
   onWrite: ((operation: Operation) => void) | undefined;
   readonly #state: State;
@@ -237,6 +245,7 @@ export class StateScriptRunner implements ScriptRunner {
   }
 
   run(call: ScriptCall): OutcomeValue {
+    this.hasWritten = false;
     const { scripts } = this.#state;
     const source = call.source ?? scripts.get(call.hash);
     if (source === undefined) return noScript;
@@ -284,6 +293,7 @@ export class StateScriptRunner implements ScriptRunner {
       state.journal.commit();
     } catch (error) {
       state.journal.rollBack();
+      this.hasWritten = false;
       outcome = this.#failed(error, run);
     } finally {
       state.counters.fields.endScript();
@@ -336,6 +346,7 @@ export class StateScriptRunner implements ScriptRunner {
       outcome = applyOperation(state, operation);
       if (outcome.type === "error" && outcome.code === "OVERLOADED") run.overloaded = outcome;
       if (!isReading) this.onWrite?.(operation);
+      this.hasWritten ||= !isReading && outcome.type !== "error" && !isRefusedOperation(operation, outcome);
     }
     runtime.spend(stepsOfOutcome(operation, outcome));
     return outcome;
