@@ -46,6 +46,7 @@ export type Effect =
   | "plain read beside transactions"
   | "pipelined addition"
   | "scripts pipelined over shards"
+  | "reads pipelined over shards"
   | "tally raised"
   | "fenced write"
   | "fenced write refused"

@@ -195,11 +195,6 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "A read with keys on several shards runs beside the reads next to it in a pipeline. Each sees all that was acknowledged before it was sent, but in `MGET a b`, `GET a` the second may return the older value. Wait for the first reply, or use `MULTI`.",
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
     text: "When a hold expires, counters in other slots than its id get their amounts back up to a second later.",
   },
   {

@@ -1,10 +1,9 @@
 /**
- * Forwards the reads of a remote shard that do not go through the log. Linearizable reads are sent in groups, and reads
- * after a position one by one. A read may be repeated at another forwarding service. The linearizable reads of a caller
- * are answered in the order in which they came.
+ * Forwards the reads of a remote shard that do not go through the log. A request may be delayed, or repeated at another
+ * forwarding service, so each caller has reads in only one request at a time. That keeps them in order.
  *
- * A read that has to wait for a prepared transaction would delay its whole group. So the service refuses it, and it is
- * sent again with only the later reads of its own caller.
+ * The linearizable reads of many callers share a request. One that has to wait for a prepared transaction would delay
+ * them all, so the service refuses it. Its caller then gets a request of its own, as it does for reads after a position.
  */
 import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
 import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/state";
@@ -13,8 +12,15 @@ import type { TakenBack } from "../replica/taken-back.ts";
 import type { Caller } from "../requests/caller.ts";
 import type { ServiceLink } from "./service-link.ts";
 
-interface WaitingRead {
-  readonly caller: Caller;
+/** The terms that all reads of a request have in common. */
+interface Terms {
+  /** The position that the reads must see. Undefined if they are linearizable. */
+  readonly after: Lsn | undefined;
+  /** The epoch under which the reads were routed to this shard. */
+  readonly epoch: number;
+}
+
+interface WaitingRead extends Terms {
   readonly tag: number;
   /** A copy of the operation, because the caller reuses its buffer. */
   readonly operation: ReadOperation;
@@ -22,22 +28,24 @@ interface WaitingRead {
   readonly bytes: number;
 }
 
-interface Group {
-  readonly after: Lsn | undefined;
-  /** True if the service may let the reads wait for prepared transactions. */
-  readonly waits: boolean;
-  /** The epoch under which the reads were sent. */
-  readonly epoch: number;
-  readonly reads: readonly WaitingRead[];
-  readonly untilMs: number;
-  /**
-   * The outcomes, once known. "returned" if the shard was split in the meantime, so that the reads must be routed
-   * again.
-   */
-  outcomes: readonly (OutcomeValue | QuipuError)[] | "returned" | undefined;
-  position: Lsn;
+/** The unanswered reads of one caller, the oldest first. */
+interface CallerQueue {
+  readonly caller: Caller;
+  readonly reads: WaitingRead[];
 }
 
+/** The reads of one request. */
+interface Group extends Terms {
+  /** The group has the first `count` reads of each of these queues. */
+  readonly parts: readonly { readonly queue: CallerQueue; readonly count: number }[];
+  readonly operations: readonly ReadOperation[];
+}
+
+/** "returned" if the shard was split in the meantime, so that the reads must be routed again. */
+type Answer = { readonly outcomes: readonly (OutcomeValue | QuipuError)[]; readonly position: Lsn } | "returned";
+
+/** The size of the reads in one request, far below that of a message. A longer read travels alone. */
+const groupBytesMax = 1024 * 1024;
 /** The reply timeout for reads that may wait. Longer than a service waits for a position or a transaction. */
 const waitingReplyMsMax = 6_000;
 /** Pause before a read is repeated. */
@@ -47,6 +55,8 @@ export interface RemoteReadsOptions {
   readonly link: ServiceLink;
   readonly clock: Clock;
   readonly epoch: () => number;
+  /** Returns the position up to which clients of this node have seen the state. */
+  readonly seen: () => number;
   readonly onSentBack: (epoch: number, takenBack: readonly TakenBack[]) => void;
   readonly limits: RemoteShardLimits;
   readonly deadlineMs: number;
@@ -59,11 +69,10 @@ export class RemoteReads {
   readonly #options: RemoteReadsOptions;
   readonly #writer = new ByteWriter(256);
   readonly #reader = new ByteReader();
-  #waiting: WaitingRead[] = [];
-  /** Linearizable reads that were sent, in order. */
-  readonly #sent: Group[] = [];
-  /** By caller whose reads wait for a transaction at the service: its reads that are still to be sent, in order. */
-  readonly #behind = new Map<Caller, WaitingRead[]>();
+  readonly #queues = new Map<Caller, CallerQueue>();
+  /** The queues that wait for a shared request. */
+  readonly #ready = new Set<CallerQueue>();
+  #sharedInFlight = 0;
   #isSendScheduled = false;
   #count = 0;
   #answered = 0;
@@ -87,24 +96,19 @@ export class RemoteReads {
       return;
     }
     this.#count += 1;
-    const read = { caller, tag, operation: this.#copy(operation), bytes: this.#writer.length };
-    if (after !== undefined) {
-      void this.#ask(this.#groupOf([read], after)).then((group) => this.#answer(group));
-      return;
-    }
-    this.#waiting.push(read);
-    if (this.#isSendScheduled) return;
-    this.#isSendScheduled = true;
-    this.#options.clock.endOfTurn(() => {
-      this.#isSendScheduled = false;
-      this.#send();
-    });
+    const epoch = this.#options.epoch();
+    const read = { tag, after, epoch, operation: this.#copy(operation), bytes: this.#writer.length };
+    const known = this.#queues.get(caller);
+    if (known !== undefined) return void known.reads.push(read);
+    const queue = { caller, reads: [read] };
+    this.#queues.set(caller, queue);
+    this.#continue(queue, false);
   }
 
   close(error: QuipuError): void {
     this.#closedBecause = error;
-    const reads = this.#waiting.splice(0);
-    this.#answer({ ...this.#groupOf(reads, undefined), outcomes: reads.map(() => error) });
+    for (const queue of this.#ready) this.#continue(queue, false);
+    this.#ready.clear();
   }
 
   #copy(operation: ReadOperation): ReadOperation {
@@ -114,121 +118,126 @@ export class RemoteReads {
     return readCommand(this.#reader) as ReadOperation;
   }
 
-  #groupOf(reads: readonly WaitingRead[], after: Lsn | undefined, waits: boolean = false): Group {
-    const { clock, deadlineMs, epoch } = this.#options;
+  /** Sends the next reads of a queue that has none in flight. `isReserved` is true if the first must be able to wait. */
+  #continue(queue: CallerQueue, isReserved: boolean): void {
+    const closedBecause = this.#closedBecause;
+    if (closedBecause !== undefined)
+      this.#deliver(
+        queue,
+        queue.reads.map(() => closedBecause),
+      );
+    const [first] = queue.reads;
+    if (first === undefined) return void this.#queues.delete(queue.caller);
+    if (isReserved || first.after !== undefined) return void this.#send(this.#takeGroup(new Set([queue])), true);
+    this.#ready.add(queue);
+    if (this.#isSendScheduled) return;
+    this.#isSendScheduled = true;
+    this.#options.clock.endOfTurn(() => {
+      this.#isSendScheduled = false;
+      this.#sendReady();
+    });
+  }
+
+  #sendReady(): void {
+    while (this.#ready.size > 0 && this.#sharedInFlight < this.#options.limits.readRequestsMax) {
+      this.#sharedInFlight += 1;
+      void this.#send(this.#takeGroup(this.#ready), false).then(() => {
+        this.#sharedInFlight -= 1;
+        this.#sendReady();
+      });
+    }
+  }
+
+  /** Groups as many reads as fit into one request, but at least one. Removes the queues that it has taken from. */
+  #takeGroup(queues: Set<CallerQueue>): Group {
+    const [firstQueue] = queues;
+    const { after, epoch } = firstQueue?.reads[0] as WaitingRead;
+    const parts: Group["parts"][number][] = [];
+    const operations: ReadOperation[] = [];
+    let bytes = 0;
+    for (const queue of queues) {
+      const before = operations.length;
+      for (const read of queue.reads) {
+        const isFull =
+          operations.length === this.#options.limits.readsOfRequestMax || bytes + read.bytes > groupBytesMax;
+        if (read.after !== after || read.epoch !== epoch || (isFull && operations.length > 0)) break;
+        operations.push(read.operation);
+        bytes += read.bytes;
+      }
+      if (operations.length === before) break;
+      parts.push({ queue, count: operations.length - before });
+      queues.delete(queue);
+    }
     return {
-      after,
-      waits,
-      reads,
-      epoch: epoch(),
-      untilMs: clock.monotonicMs() + deadlineMs,
-      outcomes: undefined,
-      position: lsn(0),
+      after: after === undefined ? after : lsn(Math.max(after, this.#options.seen())),
+      epoch,
+      parts,
+      operations,
     };
   }
 
-  #send(): void {
-    const { readsOfRequestMax, readRequestsMax } = this.#options.limits;
-    while (this.#waiting.length > 0 && this.#sent.length < readRequestsMax) {
-      const group = this.#groupOf(takeGroup(this.#waiting, readsOfRequestMax), undefined);
-      this.#sent.push(group);
-      void this.#ask(group).then(() => this.#answerInOrder());
+  /** Sends a group, and answers its callers. `waits` is true if the service may let the reads wait. */
+  async #send(group: Group, waits: boolean): Promise<void> {
+    const answer = await this.#ask(group, waits);
+    if (answer === "returned") return this.#sendBack(group);
+    this.#options.onPosition(answer.position);
+    let at = 0;
+    for (const { queue, count } of group.parts) {
+      const outcomes = answer.outcomes.slice(at, (at += count));
+      const reserved = waits
+        ? -1
+        : outcomes.findIndex((each) => each instanceof QuipuError && each.code === "CONFLICT");
+      this.#deliver(queue, reserved < 0 ? outcomes : outcomes.slice(0, reserved));
+      this.#continue(queue, reserved >= 0);
     }
   }
 
-  /** Sets the outcomes, after as many attempts as the deadline allows. Never rejects. */
-  async #ask(group: Group): Promise<Group> {
-    const { link, clock, late } = this.#options;
-    const operations = group.reads.map(({ operation }) => operation);
-    const replyMsMax = group.after === undefined && !group.waits ? undefined : waitingReplyMsMax;
-    while (group.outcomes === undefined) {
+  /** Returns the answer, after as many attempts as the deadline allows. Never rejects. */
+  async #ask({ after, epoch, operations }: Group, waits: boolean): Promise<Answer> {
+    const { link, clock, late, deadlineMs } = this.#options;
+    const untilMs = clock.monotonicMs() + deadlineMs;
+    const replyMsMax = waits ? waitingReplyMsMax : undefined;
+    for (;;) {
       try {
-        const { after, epoch, waits } = group;
         const { answer, report } = await link.ask({ type: "reads", after, epoch, waits, operations }, replyMsMax);
-        if (answer.type === "split") group.outcomes = "returned";
+        if (answer.type === "split") return "returned";
         if (answer.type !== "reads" || answer.outcomes.length !== operations.length) continue;
-        group.position = report.position;
-        group.outcomes = answer.outcomes;
+        return { outcomes: answer.outcomes, position: report.position };
       } catch (error) {
-        const isOver = clock.monotonicMs() >= group.untilMs || this.#closedBecause !== undefined;
+        const isOver = clock.monotonicMs() >= untilMs || this.#closedBecause !== undefined;
         // The error is always definite, because a read changes nothing.
         const definite = error instanceof QuipuError && error.outcome === "definite" ? error : undefined;
         const why = this.#closedBecause ?? definite ?? late("no node with a replica has answered the read");
-        if (isOver || definite !== undefined) group.outcomes = operations.map(() => why);
-        else await sleep(clock, repeatMs);
+        if (isOver || definite !== undefined) return { outcomes: operations.map(() => why), position: lsn(0) };
+        await sleep(clock, repeatMs);
       }
     }
-    return group;
   }
 
-  #answerInOrder(): void {
-    while (this.#sent[0]?.outcomes !== undefined) this.#answer(this.#withoutReserved(this.#sent.shift() as Group));
-    this.#send();
-  }
-
-  /** Returns the group without the reads that have to be sent again. */
-  #withoutReserved(group: Group): Group {
-    const { reads, outcomes } = group;
-    if (typeof outcomes !== "object" || (this.#behind.size === 0 && !outcomes.some(isReserved))) return group;
-    const newcomers: Caller[] = [];
-    const isAnswered = reads.map((read, at) => {
-      if (isReserved(outcomes[at]) && !this.#behind.has(read.caller)) {
-        this.#behind.set(read.caller, []);
-        newcomers.push(read.caller);
-      }
-      return this.#behind.get(read.caller)?.push(read) === undefined;
-    });
-    for (const caller of newcomers) void this.#askAlone(caller, group.epoch);
-    const answered = (_: unknown, at: number): boolean => isAnswered[at] === true;
-    return { ...group, reads: reads.filter(answered), outcomes: outcomes.filter(answered) };
-  }
-
-  /**
-   * Sends the delayed reads of one caller, and lets them wait. `epoch` is the one under which the first of them were
-   * routed to this shard.
-   */
-  async #askAlone(caller: Caller, epoch: number): Promise<void> {
-    const reads = this.#behind.get(caller) ?? [];
-    while (reads.length > 0) {
-      const group = this.#groupOf(takeGroup(reads, this.#options.limits.readsOfRequestMax), undefined, true);
-      this.#answer(await this.#ask({ ...group, epoch }));
-    }
-    this.#behind.delete(caller);
-  }
-
-  #answer({ reads, outcomes = [], position, after, epoch }: Group): void {
-    this.#count -= reads.length;
-    if (outcomes === "returned") {
-      const request =
-        after === undefined ? ({ type: "read" } as const) : { type: "readAfter" as const, position: after };
-      const takenBack = reads.map(({ caller, tag, operation }) => ({
+  /** Returns all reads of the group's callers to the router, including those that were not sent yet. */
+  #sendBack({ parts, epoch }: Group): void {
+    const takenBack = parts.flatMap(({ queue: { caller, reads } }) =>
+      reads.map(({ tag, operation, after }): TakenBack => ({
         caller,
         tag,
-        request: { ...request, operation },
-      }));
-      return this.#options.onSentBack(epoch, takenBack);
-    }
-    this.#options.onPosition(position);
-    this.#answered += reads.length;
-    for (const [at, { caller, tag }] of reads.entries()) {
+        request: after === undefined ? { type: "read", operation } : { type: "readAfter", position: after, operation },
+      })),
+    );
+    for (const { queue } of parts) this.#queues.delete(queue.caller);
+    this.#count -= takenBack.length;
+    this.#options.onSentBack(epoch, takenBack);
+  }
+
+  /** Answers the first reads of a queue, one for each outcome. */
+  #deliver({ caller, reads }: CallerQueue, outcomes: readonly (OutcomeValue | QuipuError)[]): void {
+    if (outcomes.length === 0) return;
+    this.#count -= outcomes.length;
+    this.#answered += outcomes.length;
+    for (const [at, { tag }] of reads.splice(0, outcomes.length).entries()) {
       const outcome = outcomes[at] as OutcomeValue | QuipuError;
       if (outcome instanceof QuipuError) caller.fail(tag, outcome);
       else caller.deliver(tag, outcome);
-      if (reads[at + 1]?.caller !== caller) caller.flush();
     }
+    caller.flush();
   }
-}
-
-/** The size of the reads in one request, far below that of a message. A longer read travels alone. */
-const groupBytesMax = 1024 * 1024;
-
-/** Removes and returns the first reads, as many as fit into one request, but at least one. */
-function takeGroup(reads: WaitingRead[], countMax: number): readonly WaitingRead[] {
-  let bytes = 0;
-  const beyond = reads.findIndex((read, at) => at === countMax || ((bytes += read.bytes) > groupBytesMax && at > 0));
-  return reads.splice(0, beyond < 0 ? reads.length : beyond);
-}
-
-function isReserved(outcome: OutcomeValue | QuipuError | undefined): boolean {
-  return outcome instanceof QuipuError && outcome.code === "CONFLICT";
 }

@@ -180,7 +180,7 @@ export class RemoteShard implements ShardHandler {
     const onPosition = (position: Lsn): void => this.#delivers(position);
     const { epoch, onSentBack } = options;
     const ofReads = { epoch, onSentBack, limits: remoteShardLimits, deadlineMs, late, onPosition };
-    this.#reads = new RemoteReads({ link: this.#link, clock, ...ofReads });
+    this.#reads = new RemoteReads({ link: this.#link, clock, seen: () => this.seen, ...ofReads });
     this.#waiting = new WaitingCommands({
       link: this.#link,
       clock,
@@ -203,8 +203,7 @@ export class RemoteShard implements ShardHandler {
 
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     if (request.type === "read") this.#reads.add(caller, tag, request.operation, undefined);
-    else if (request.type === "readAfter")
-      this.#reads.add(caller, tag, request.operation, lsn(Math.max(request.position, this.seen)));
+    else if (request.type === "readAfter") this.#reads.add(caller, tag, request.operation, request.position);
     else {
       if (!this.#hasAskedIdentity) void this.#begin();
       this.#batcher.submit(caller, tag, request);

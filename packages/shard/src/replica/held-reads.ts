@@ -4,7 +4,7 @@
  * transactions that were prepared when it arrived, and delays no other caller.
  */
 import { type Clock, QuipuError } from "@quipu/core";
-import type { CounterMachine, ReadOperation } from "@quipu/state";
+import { clientDatabaseOf, type CounterMachine, eachKey, type ReadOperation } from "@quipu/state";
 import type { Caller } from "../requests/caller.ts";
 
 /**
@@ -96,6 +96,17 @@ export class HeldReads {
       nextMs === Infinity ? undefined : this.#clock.setTimer(Math.max(1, nextMs - nowMs), () => this.#refuseLate());
     this.#onLate();
   }
+}
+
+/** Returns the keys on which a read keeps its order with the caller's other requests. A field counts as its hash. */
+export function keysOfRead(operation: ReadOperation): {
+  readonly database: number;
+  readonly keys: readonly Uint8Array[];
+} {
+  const database = clientDatabaseOf(operation.database ?? 0);
+  const keys: Uint8Array[] = [];
+  eachKey(operation, (of, key) => void (of === database && keys.push(key)));
+  return { database, keys };
 }
 
 export function reservedError(): QuipuError {

@@ -5,20 +5,22 @@
  *
  * A read behind a waiting command is evaluated when that command and all others in the wait queues of the read's keys
  * are done, because its caller has to see them. A read of several keys waits for the last of those commands. Any read
- * may also wait for prepared transactions (`held-reads.ts`).
+ * may also wait for prepared transactions (`held-reads.ts`). While it waits, so do its caller's later reads of the same
+ * keys, which would otherwise return older values.
  */
 import { type Int64, InternalError, invariant, QuipuError } from "@quipu/core";
 import {
   commandOf,
   type CommandPlace,
   commandPlaceText,
+  keyText,
   type OutcomeValue,
   type ReadOperation,
   type Resumed,
 } from "@quipu/state";
 import { type Caller, type ReadRequest, type RunResult, runResult, valueAt } from "../requests/caller.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";
-import { type HeldReads, reservedError } from "./held-reads.ts";
+import { type HeldReads, keysOfRead, reservedError } from "./held-reads.ts";
 import type { TakenBack } from "./taken-back.ts";
 
 /** The reply to one request of a caller. */
@@ -31,6 +33,8 @@ export type Reply =
   | { readonly type: "none" };
 
 interface Owed {
+  /** Rises in the order of arrival. */
+  readonly number: number;
   readonly caller: Caller;
   readonly tag: number;
   /** True for a command that is in the log, which gets INDOUBT if it is given up. Other requests change nothing. */
@@ -43,8 +47,12 @@ interface Owed {
 interface WaitingRead {
   readonly owed: Owed;
   readonly request: ReadRequest;
-  /** The number of commands that the read waits behind, plus 1 while it waits for prepared transactions. */
+  /** The number of commands and reads that it waits behind, plus 1 while it waits for prepared transactions. */
   ahead: number;
+  /** Its keys, as text. */
+  readonly keys: readonly string[];
+  /** The reads that wait directly behind it. */
+  readonly followers: WaitingRead[];
 }
 
 export class OwedReplies {
@@ -59,9 +67,12 @@ export class OwedReplies {
   readonly #heldReads: HeldReads | undefined;
   /** Reads that wait for prepared transactions, the oldest first. */
   readonly #held = new Set<WaitingRead>();
+  /** The last waiting read of each key, for the callers in `#queues`. */
+  readonly #lastReads = new Map<Caller, Map<string, WaitingRead>>();
   #size = 0;
-  /** Commands that a split has returned, in their order, each with the reads behind it. */
-  #takenBack: TakenBack[] = [];
+  #lastNumber = 0;
+  /** Commands that a split has returned, and the reads behind them. */
+  readonly #takenBack: (TakenBack & Pick<Owed, "number">)[] = [];
 
   constructor(machine: AppliedCommands, nowMs: () => number, heldReads: HeldReads | undefined) {
     this.#heldReads = heldReads;
@@ -104,7 +115,10 @@ export class OwedReplies {
     if (!isReserved && !isBehind) return false;
     const owed = this.#owe(caller, tag, { isWrite: false, isInOrder: true });
     const places = isBehind && type === "readInOrder" ? this.#machine.waitingBefore(operation) : [];
-    const read = { owed, request, ahead: places.length + 1 };
+    const { database, keys } = keysOfRead(operation);
+    const texts = keys.map((key) => keyText(database, key));
+    const read = { owed, request, ahead: places.length + 1, keys: texts, followers: [] };
+    this.#followEarlierReads(read);
     for (const place of places) append(this.#reads, commandPlaceText(place), read);
     const end = (error?: QuipuError): void => {
       this.#held.delete(read);
@@ -121,6 +135,17 @@ export class OwedReplies {
     return true;
   }
 
+  #followEarlierReads(read: WaitingRead): void {
+    const lastReads = this.#lastReads.get(read.owed.caller) ?? new Map<string, WaitingRead>();
+    this.#lastReads.set(read.owed.caller, lastReads);
+    for (const earlier of new Set(read.keys.map((key) => lastReads.get(key)))) {
+      if (earlier === undefined) continue;
+      earlier.followers.push(read);
+      read.ahead += 1;
+    }
+    for (const key of read.keys) lastReads.set(key, read);
+  }
+
   /** Evaluates the reads whose transactions have finished: those of one caller, or of all. */
   releaseReads(caller?: Caller): void {
     if (this.#held.size === 0) return;
@@ -129,29 +154,45 @@ export class OwedReplies {
   }
 
   /** Notes that one of the things that the read waits for has ended. Evaluates the read after the last one. */
-  #advance(read: WaitingRead): void {
-    read.ahead -= 1;
-    // If it was given up meanwhile, it has a reply already.
-    if (read.ahead === 0) read.owed.reply ??= replyOfRead(this.#machine, read.request.operation);
+  #advance(first: WaitingRead): void {
+    const lastReads = this.#lastReads.get(first.owed.caller);
+    // A loop, because a whole pipeline may follow.
+    const reads = [first];
+    for (const read of reads) {
+      if (--read.ahead > 0) continue;
+      // If it was given up meanwhile, it has a reply already.
+      read.owed.reply ??= replyOfRead(this.#machine, read.request.operation);
+      for (const key of read.keys) if (lastReads?.get(key) === read) lastReads.delete(key);
+      for (const follower of read.followers) reads.push(follower);
+    }
   }
 
   #owe(caller: Caller, tag: number, what: { readonly isWrite: boolean; readonly isInOrder: boolean }): Owed {
-    const owed: Owed = { caller, tag, ...what, sinceMs: this.#nowMs(), reply: undefined };
+    const owed: Owed = { number: ++this.#lastNumber, caller, tag, ...what, sinceMs: this.#nowMs(), reply: undefined };
     this.#size += 1;
     if (what.isInOrder) append(this.#queues, caller, owed);
     return owed;
   }
 
-  /**
-   * Removes and returns the requests that a split has sent back. Reads that waited for no command come first, because
-   * any commands on their keys are later ones.
-   */
+  /** Removes and returns the requests that a split has sent back, in their order. */
   takeBack(): readonly TakenBack[] {
-    const reads = [...this.#held].filter(({ owed }) => owed.reply === undefined);
+    const reads = [...this.#held];
     this.#forgetHeld();
-    for (const { owed } of reads) owed.reply = { type: "none" };
-    for (const { owed } of reads) this.#deliver(owed);
-    return [...reads.map(({ owed, request }) => ({ ...owed, request })), ...this.#takenBack.splice(0)];
+    this.#sendBack([], reads);
+    return this.#takenBack.splice(0).sort((left, right) => left.number - right.number);
+  }
+
+  /** Keeps commands and reads for {@link OwedReplies.takeBack}, together with the reads that follow them. */
+  #sendBack(commands: readonly { owed: Owed; request: TakenBack["request"] }[], first: readonly WaitingRead[]): void {
+    const reads = new Set(first);
+    for (const read of reads) for (const follower of read.followers.splice(0)) reads.add(follower);
+    for (const { owed, keys } of reads) for (const key of keys) this.#lastReads.get(owed.caller)?.delete(key);
+    const gone = [...commands, ...[...reads].filter(({ owed }) => owed.reply === undefined)];
+    for (const { owed, request } of gone) {
+      this.#takenBack.push({ ...owed, request });
+      owed.reply = { type: "none" };
+    }
+    for (const { owed } of gone) this.#deliver(owed);
   }
 
   #forgetHeld(): void {
@@ -163,13 +204,12 @@ export class OwedReplies {
     const command = commandOf(bytes);
     const callers = this.#commands.get(text) ?? [];
     this.#commands.delete(text);
-    const reads = (this.#reads.get(text) ?? []).filter(({ owed }) => owed.reply === undefined);
+    const reads = this.#reads.get(text) ?? [];
     this.#reads.delete(text);
-    for (const owed of callers) this.#takenBack.push({ ...owed, request: { type: "write", command } });
-    for (const { owed, request } of reads) this.#takenBack.push({ ...owed, request });
-    const gone = [...callers, ...reads.map(({ owed }) => owed)];
-    for (const owed of gone) owed.reply = { type: "none" };
-    for (const owed of gone) this.#deliver(owed);
+    this.#sendBack(
+      callers.map((owed) => ({ owed, request: { type: "write", command } })),
+      reads,
+    );
   }
 
   /** Called right after a waiting command was executed, and before any command behind it. */
@@ -220,7 +260,10 @@ export class OwedReplies {
     const ready = queue?.findIndex(({ reply }) => reply === undefined) ?? 0;
     if (queue === undefined || ready === 0) return;
     const due = queue.splice(0, ready < 0 ? queue.length : ready);
-    if (queue.length === 0) this.#queues.delete(caller);
+    if (queue.length === 0) {
+      this.#queues.delete(caller);
+      this.#lastReads.delete(caller);
+    }
     this.#size -= due.length;
     for (const { tag, reply } of due) sendReply(caller, tag, reply);
     caller.flush();

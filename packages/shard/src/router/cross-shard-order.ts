@@ -16,20 +16,6 @@ export const slotMany = -1;
 /** Used instead of a slot for a command whose order does not matter, such as a local reply. */
 export const slotNone = -2;
 
-/**
- * Returns the mark that is used instead of `slot` for a read without an order. The mark is at most `slotNone`, and
- * still encodes the slot.
- */
-export function unordered(slot: number): number {
-  return slot < 0 ? slotNone : slotNone - 1 - slot;
-}
-
-/** Returns the slot that a mark stands for, or undefined if it stands for none or several. */
-export function placedSlot(mark: number): number | undefined {
-  if (mark >= 0) return mark;
-  return mark < slotNone ? slotNone - 1 - mark : undefined;
-}
-
 /** The kind of a command. `commuting` is a cross-shard command that may overtake others of the same kind. */
 type Kind = "single" | "crossShard" | "commuting";
 

@@ -7,14 +7,8 @@
  */
 import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
 import type { ShardMap, SlotSet } from "@quipu/routing";
-import {
-  clientDatabaseOf,
-  eachKey,
-  type OnceCommand,
-  type Operation,
-  type OutcomeValue,
-  type ReadOperation,
-} from "@quipu/state";
+import { type OnceCommand, type OutcomeValue, type ReadOperation } from "@quipu/state";
+import { keysOfRead } from "../replica/held-reads.ts";
 import type { TakenBack } from "../replica/taken-back.ts";
 import type { Caller, HandlerRequest, ShardHandler } from "../requests/caller.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
@@ -71,10 +65,15 @@ export class ReplyQueue implements Caller {
   #waiting: { readonly place: number; readonly send: () => void }[] = [];
   /** The commands that are sent alone, by place. The value is undefined once the command has been sent. */
   readonly #alone = new Map<number, (() => void) | undefined>();
+  /** The map by which the last read was sent. Every change of a route creates a new map. */
+  #readMap: ShardMap;
+  /** The requests before this place may have been sent by an earlier map. */
+  #reroutedFrom = 0;
 
   constructor(caller: Caller, owner: ReplyQueueOwner) {
     this.#caller = caller;
     this.#owner = owner;
+    this.#readMap = owner.map;
   }
 
   get user(): string | undefined {
@@ -137,6 +136,19 @@ export class ReplyQueue implements Caller {
   admits(slot: number): boolean {
     if (this.#crossShard === undefined || slot <= slotNone) return true;
     return this.#alone.size === 0 && this.#crossShard.admits(slot);
+  }
+
+  /**
+   * True if the read at `place` could overtake an earlier one that took another route. A split or a move waits for the
+   * writes in flight, but not for the reads.
+   */
+  mayOvertake(place: number): boolean {
+    const { map } = this.#owner;
+    if (map !== this.#readMap) {
+      this.#readMap = map;
+      this.#reroutedFrom = ((place + 1) & placeMask) === this.#next ? place : this.#next;
+    }
+    return place !== this.#head && this.#isBefore(this.#reroutedFrom - 1, this.#next);
   }
 
   /** Sends the request at `place` to the only shard that it needs. */
@@ -423,12 +435,15 @@ class OpenReads {
   readonly #byPlace = new Map<number, OpenRead>();
   /** The reads without a barrier, by slot, oldest first. */
   readonly #bySlot = new Map<number, Set<OpenRead>>();
+  /** The same reads, of all slots together. */
+  readonly #withoutBarrier = new Set<OpenRead>();
 
   /** Tracks a read. `slot` is the slot of all its keys, or `slotMany`. */
   add(place: number, user: string | undefined, handler: ShardHandler, slot: number, operation: ReadOperation): void {
     this.end(place);
     const read = new OpenRead(user, handler, slot, operation);
     this.#byPlace.set(place, read);
+    this.#withoutBarrier.add(read);
     this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? new Set()).add(read));
   }
 
@@ -437,6 +452,7 @@ class OpenReads {
     const read = this.#byPlace.get(place);
     if (read === undefined) return undefined;
     this.#byPlace.delete(place);
+    this.#withoutBarrier.delete(read);
     const others = this.#bySlot.get(read.slot);
     if (others?.delete(read) === true && others.size === 0) this.#bySlot.delete(read.slot);
     return read.failure;
@@ -445,19 +461,13 @@ class OpenReads {
   /** Call this before a write on `slot` goes to its shard. */
   beforeWrite(slot: number): void {
     if (this.#bySlot.size === 0) return;
-    for (const each of slot === slotMany ? [...this.#bySlot.keys()] : [slot, slotMany]) {
-      const reads = this.#bySlot.get(each);
-      if (reads === undefined) continue;
-      this.#bySlot.delete(each);
-      for (const read of reads) read.handler.submit(read, 0, { type: "write", command: barrierOf(read.operation) });
+    // A read of several slots may wait behind a read of any slot, and its barrier has to do the same.
+    const needsAll = slot === slotMany || this.#bySlot.has(slotMany);
+    const reads = [...(needsAll ? this.#withoutBarrier : (this.#bySlot.get(slot) ?? []))];
+    for (const read of reads) {
+      this.#bySlot.delete(read.slot);
+      this.#withoutBarrier.delete(read);
+      read.handler.submit(read, 0, { type: "write", command: { type: "exists", ...keysOfRead(read.operation) } });
     }
   }
-}
-
-/** Returns the barrier for a read. For a read of fields, it names their hash. */
-function barrierOf(operation: ReadOperation): Operation {
-  const database = clientDatabaseOf(operation.database ?? 0);
-  const keys: Uint8Array[] = [];
-  eachKey(operation, (of, key) => void (of === database && keys.push(key)));
-  return { type: "exists", database, keys };
 }

@@ -48,7 +48,7 @@ import { Copier } from "../transactions/flat-transaction.ts";
 import { askHold, isHoldCommand, type KnownHold, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { isSmallScript } from "../transactions/shared-transactions.ts";
-import { placedSlot, slotMany, slotNone, unordered } from "./cross-shard-order.ts";
+import { slotMany, slotNone } from "./cross-shard-order.ts";
 import {
   type AskAgain,
   Gathering,
@@ -73,8 +73,8 @@ import {
   type TransactionalCommand,
 } from "./reach.ts";
 import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
-import { ScriptPipeline } from "./script-pipeline.ts";
 import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
+import { isSmallRead, type PipelineKind, SharedPipeline } from "./shared-pipeline.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
 import { type CoverageOf, type Spread, spreadCovered, spreadScanByShard } from "./whole-operations.ts";
 
@@ -105,8 +105,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   readonly #transactions: TransactionRunner;
   readonly #clock: Pick<Clock, "endOfTurn">;
   readonly #parked = new ParkedCommands();
-  /** The last pipeline of scripts of each caller. */
-  readonly #scriptPipelines = new WeakMap<ReplyQueue, ScriptPipeline>();
+  /** The last shared pipeline of each caller. */
+  readonly #pipelines = new WeakMap<ReplyQueue, SharedPipeline>();
   deliveringSlot: number = slotNone;
   #unflushed: ReplyQueue[] = [];
   /** The request handlers of the shards in `#map`. */
@@ -200,12 +200,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     }
     const only = onlyShard(reach);
     if (replyQueue.hasCrossShard && command.type === "runScript" && isSmallScript(command)) {
-      const last = this.#scriptPipelines.get(replyQueue);
-      if (last?.isOpen === true || only === undefined) {
-        const pipeline = last?.isOpen === true ? last : new ScriptPipeline(replyQueue, this.#transactions);
-        this.#scriptPipelines.set(replyQueue, pipeline);
-        return pipeline.add(replyQueue.take(tag, slotNone), reach.slots, this.#parked.keep(command));
-      }
+      if (this.#joinsPipeline("scripts", replyQueue, tag, command, reach)) return;
     }
     if (only !== undefined) {
       const slot = slotOf(reach);
@@ -218,6 +213,18 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     } else {
       this.#cross(replyQueue, replyQueue.take(tag, slotNone), command, reach.slots);
     }
+  }
+
+  /** Adds a command to the caller's open pipeline, or starts one if it spans shards. Returns false if it does neither. */
+  #joinsPipeline(kind: PipelineKind, replyQueue: ReplyQueue, tag: number, command: Operation, reach: Reach): boolean {
+    let pipeline = this.#pipelines.get(replyQueue);
+    if (pipeline?.takes(kind) !== true) {
+      if (onlyShard(reach) !== undefined) return false;
+      pipeline = new SharedPipeline(kind, replyQueue, this.#transactions);
+      this.#pipelines.set(replyQueue, pipeline);
+    }
+    pipeline.add(replyQueue.take(tag, slotNone), reach.slots, this.#parked.keep(command));
+    return true;
   }
 
   /** Routes a command that changes counters which it does not name: see {@link slotsWithHolds}. */
@@ -329,16 +336,19 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     };
     // A script also has several keys, but it cannot be divided.
     const isDivisible = operation.type === "getMany" || operation.type === "exists";
-    const shares = isDivisible ? readShares(this.#presentMap(), operation) : [];
-    if (shares.length <= 1) return this.#readAmongReads(caller, tag, operation, submit);
+    const { slots, shards } = reachOf(this.#presentMap(), operation);
+    if (!isDivisible || shards.length <= 1) return this.#readAmongReads(caller, tag, operation, submit);
     const replyQueue = this.#replyQueueOf(caller);
-    this.#gather(
-      replyQueue,
-      replyQueue.take(tag, slotNone),
-      shares,
-      (shard, from, request) => submit(shard, from, 0, request),
-      (answers) => joinAnswers(answers, false, (outcomes) => joinReads(shares, outcomes)),
-    );
+    const place = replyQueue.take(tag, slotNone);
+    const begin = (): void => {
+      const shares = readShares(this.#presentMap(), operation);
+      const join = (answers: readonly ShardAnswer[]): OutcomeValue | QuipuError => {
+        replyQueue.crossed(slots);
+        return joinAnswers(answers, false, (outcomes) => joinReads(shares, outcomes));
+      };
+      this.#gather(replyQueue, place, shares, (shard, from, request) => submit(shard, from, 0, request), join, begin);
+    };
+    replyQueue.cross(slots, () => replyQueue.sendInTurn(place, begin));
   }
 
   #knowsAll(positions: ShardPositions): boolean {
@@ -380,18 +390,18 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   /** Exact for a caller with one request in progress; 0 for a request that several shards executed. */
   get deliveringLsn(): Lsn {
-    const slot = placedSlot(this.deliveringSlot);
-    return slot === undefined ? lsn(0) : this.#handlerOf(0, slot).deliveringLsn;
+    const slot = this.deliveringSlot;
+    return slot < 0 ? lsn(0) : this.#handlerOf(0, slot).deliveringLsn;
   }
 
   get deliveringShard(): number {
-    const slot = placedSlot(this.deliveringSlot);
-    return slot === undefined ? systemShard : this.#presentMap().shardOf(slot);
+    const slot = this.deliveringSlot;
+    return slot < 0 ? systemShard : this.#presentMap().shardOf(slot);
   }
 
   get deliveringTimes(): RecordTimes | undefined {
-    const slot = placedSlot(this.deliveringSlot);
-    return slot === undefined ? undefined : this.#handlerOf(0, slot).deliveringTimes;
+    const slot = this.deliveringSlot;
+    return slot < 0 ? undefined : this.#handlerOf(0, slot).deliveringTimes;
   }
 
   /** A shard that is overloaded refuses its own commands; the others continue. */
@@ -498,20 +508,40 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     );
   }
 
-  /** Routes a read whose caller has only reads in progress, so that their order does not matter. */
+  /**
+   * Routes a read whose caller has only reads in progress. Those with a common key keep their order, so that a later
+   * one never returns an older value.
+   */
   #readAmongReads(caller: Caller, tag: number, operation: ReadOperation, submit: SubmitRead): void {
     const replyQueue = this.#replyQueueOf(caller);
     if (isWhole(operation)) {
-      const place = replyQueue.take(tag, slotNone);
-      return this.#spread(replyQueue, place, operation, (shard, from, of) =>
-        submit(shard, from, 0, of as ReadOperation),
+      const alone = replyQueue.take(tag, slotNone);
+      return replyQueue.sendAlone(alone, () =>
+        this.#spread(replyQueue, alone, operation, (shard, from, of) => submit(shard, from, 0, of as ReadOperation)),
       );
     }
     const reach = reachOf(this.#presentMap(), operation);
+    if (replyQueue.hasCrossShard && isSmallRead(operation)) {
+      if (this.#joinsPipeline("reads", replyQueue, tag, operation, reach)) return;
+    }
     const only = onlyShard(reach);
-    const place = replyQueue.take(tag, only === undefined ? slotNone : unordered(slotOf(reach)));
-    if (only !== undefined) return submit(only, replyQueue, place, operation);
-    this.#run(replyQueue, place, operation, () => undefined);
+    if (only === undefined) return this.#cross(replyQueue, replyQueue.take(tag, slotNone), operation, reach.slots);
+    const slot = slotOf(reach);
+    const place = replyQueue.take(tag, slot);
+    if (!replyQueue.admits(slot)) {
+      replyQueue.park(slot, () =>
+        replyQueue.sendInTurn(place, () => this.#readLater(replyQueue, place, operation, submit)),
+      );
+    } else if (replyQueue.mayOvertake(place)) this.#readLater(replyQueue, place, operation, submit);
+    else submit(only, replyQueue, place, operation);
+  }
+
+  /** Sends a read that could not go to its shard at once. The shard may be split or moved by now. */
+  #readLater(replyQueue: ReplyQueue, place: number, operation: ReadOperation, submit: SubmitRead): void {
+    const only = onlyShard(reachOf(this.#presentMap(), operation));
+    if (only === undefined) replyQueue.sendAlone(place, () => this.#runAlone(replyQueue, place, operation));
+    else if (!replyQueue.mayOvertake(place)) submit(only, replyQueue, place, operation);
+    else replyQueue.sendAlone(place, () => this.#readLater(replyQueue, place, operation, submit));
   }
 
   // Commands over several shards

@@ -48,7 +48,7 @@ function areAdditions(operations: readonly Operation[]): boolean {
 }
 
 /**
- * True for a small script, for the transaction that the router makes of several (`script-pipeline.ts`), and for a small
+ * True for a small script, for the transaction that the router makes of several (`shared-pipeline.ts`), and for a small
  * transaction that only adds.
  */
 export function mayShare(command: Operation | TransactionCommand): boolean {

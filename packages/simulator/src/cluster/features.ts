@@ -128,6 +128,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "register written": runs("registers"),
   "plain read beside transactions": runs("registers"),
   "pipelined addition": runs("pipelines"),
+  "reads pipelined over shards": (swarm) => runs("pipelines")(swarm) && hasShards(swarm),
   "scripts pipelined over shards": (swarm) => runs("pipelines")(swarm) && runs("scripts")(swarm) && hasShards(swarm),
   "tally raised": runs("tallies"),
   "fenced write": runs("locks"),

@@ -1,10 +1,12 @@
 /**
  * Clients send several plain additions and reads of one counter at once, without idempotency keys, and never repeat
  * them. So the nodes alone must keep their order and apply each at most once, also if they forward them. In runs
- * with scripts, some additions are scripts that also name another key.
+ * with scripts, some additions are scripts that also name another key. Meanwhile, other connections only read the
+ * counter, alone and with other keys, and must never see it go back.
  */
 import { QuipuError } from "@quipu/core";
 import type { HandlerRequest } from "@quipu/shard";
+import type { OutcomeValue, ReadOperation } from "@quipu/state";
 import { check } from "../failure.ts";
 import { textOf } from "../text.ts";
 import { type MixedWorkload, named, numberOf, type ReadState, scriptCall, type WorkloadOptions } from "./workload.ts";
@@ -73,7 +75,11 @@ export class PipelineWorkload implements MixedWorkload {
     });
     counter.most += requests.filter((request) => request !== read).length;
     let seen = counter.least;
-    for (const [at, answer] of (await asker.pipeline(requests)).entries()) {
+    const [answers] = await Promise.all([
+      asker.pipeline(requests),
+      random.chance(1, 2) ? this.#read(counter) : undefined,
+    ]);
+    for (const [at, answer] of answers.entries()) {
       const isAddition = requests[at] !== read;
       if (answer instanceof QuipuError || answer.type === "error") {
         if (isAddition && !(answer instanceof QuipuError && answer.outcome === "unknown")) counter.most -= 1;
@@ -94,6 +100,28 @@ export class PipelineWorkload implements MixedWorkload {
       seen = value;
     }
     counter.least = Math.max(counter.least, seen);
+  }
+
+  async #read(counter: Counter): Promise<void> {
+    const { asker, random, effects } = this.#options;
+    const { database, key } = named(counter.name);
+    const reads = Array.from({ length: requestsMax }, (): ReadOperation => {
+      if (random.chance(1, 2)) return { type: "get", database, key };
+      return { type: "getMany", database, keys: [key, named(`beside ${random.below(64)}`).key] };
+    });
+    let seen = counter.least;
+    const answers = await asker.pipeline(reads.map((operation) => ({ type: "read", operation })));
+    for (const [at, answer] of answers.entries()) {
+      if (answer instanceof QuipuError || answer.type === "error") continue;
+      const value = numberOf(answer.type === "array" ? (answer.items[0] as OutcomeValue) : answer);
+      check(
+        value >= seen,
+        "read-stale",
+        () => `read ${at} of a pipeline finds ${counter.name} at ${value}, after ${seen}`,
+      );
+      seen = value;
+      if (asker.isOverShards(reads[at] as ReadOperation)) effects.count("reads pipelined over shards");
+    }
   }
 
   checkState(read: ReadState): void {

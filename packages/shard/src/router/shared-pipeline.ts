@@ -1,11 +1,11 @@
 /**
- * Runs consecutive scripts of one caller as one transaction, if the first has to wait for its keys anyway. Otherwise a
- * pipeline on a common key would get one script through in four rounds.
+ * Runs consecutive scripts or reads of one caller as one transaction, if the first has to wait for its keys anyway.
+ * Otherwise a pipeline on a common key would get only one command through per transaction.
  *
- * The transaction is all or nothing. If it is refused, the scripts run one by one, so they keep their order.
+ * The transaction is all or nothing. If it is refused, the commands run one by one, so they keep their order.
  */
 import { QuipuError } from "@quipu/core";
-import type { Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
+import type { Operation, OutcomeValue, ReadOperation, TransactionCommand } from "@quipu/state";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { isImpossible } from "../transactions/request.ts";
 import { scriptsMax, type Settle } from "../transactions/shared-transactions.ts";
@@ -18,26 +18,35 @@ interface Member {
   readonly take: () => Operation;
 }
 
-export class ScriptPipeline {
+export type PipelineKind = "scripts" | "reads";
+
+/** True for a GET, or for an MGET or EXISTS of a few keys. */
+export function isSmallRead(read: ReadOperation): boolean {
+  return read.type === "get" || ((read.type === "getMany" || read.type === "exists") && read.keys.length <= 16);
+}
+
+export class SharedPipeline {
+  readonly #kind: PipelineKind;
   readonly #replyQueue: ReplyQueue;
   readonly #transactions: TransactionRunner;
   readonly #members: Member[] = [];
   readonly #slots = new Set<number>();
-  /** The number of members whose turn has not come. The scripts begin when it falls to 0. */
+  /** The number of members whose turn has not come. The commands begin when it falls to 0. */
   #waiting = 0;
 
-  constructor(replyQueue: ReplyQueue, transactions: TransactionRunner) {
+  constructor(kind: PipelineKind, replyQueue: ReplyQueue, transactions: TransactionRunner) {
+    this.#kind = kind;
     this.#replyQueue = replyQueue;
     this.#transactions = transactions;
   }
 
-  /** True if the caller's next request may join. */
-  get isOpen(): boolean {
+  /** True if the caller's next request, which is of this kind, may join. */
+  takes(kind: PipelineKind): boolean {
     const isLast = this.#members.at(-1)?.place === this.#replyQueue.nextPlace - 1;
-    return isLast && this.#waiting > 0 && this.#members.length < scriptsMax;
+    return kind === this.#kind && isLast && this.#waiting > 0 && this.#members.length < scriptsMax;
   }
 
-  /** Adds the script at `place`. `take` returns it, and is called once. */
+  /** Adds the command at `place`. `take` returns it, and is called once. */
   add(place: number, named: readonly number[], take: () => Operation): void {
     const slots = named.filter((slot) => !this.#slots.has(slot));
     for (const slot of slots) this.#slots.add(slot);
@@ -54,19 +63,20 @@ export class ScriptPipeline {
     if (operations.length === 1) return this.#runFrom(0, operations);
     this.#run({ type: "transaction", atomicity: "all", watches: [], conditions: [], operations }, (result) => {
       if (result instanceof QuipuError) {
-        if (isImpossible(result)) this.#runFrom(0, operations);
+        // A read is safe to repeat, and may not need the shard that failed.
+        if (this.#kind === "reads" || isImpossible(result)) this.#runFrom(0, operations);
         else for (const at of operations.keys()) this.#answer(at, result);
       } else if (result.type !== "array") this.#runFrom(0, operations);
       else for (const [at, outcome] of result.items.entries()) this.#answer(at, outcome);
     });
   }
 
-  #runFrom(at: number, scripts: readonly Operation[]): void {
-    const script = scripts[at];
-    if (script === undefined) return;
-    this.#run(script, (result) => {
+  #runFrom(at: number, operations: readonly Operation[]): void {
+    const operation = operations[at];
+    if (operation === undefined) return;
+    this.#run(operation, (result) => {
       this.#answer(at, result);
-      this.#runFrom(at + 1, scripts);
+      this.#runFrom(at + 1, operations);
     });
   }
 
