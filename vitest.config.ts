@@ -5,10 +5,6 @@
  */
 import path from "node:path";
 import { defineConfig, type Plugin, type ViteUserConfig } from "vitest/config";
-import { runSeed } from "./packages/processes/src/testing/seeds.ts";
-
-// Workers inherit it, so git is asked once.
-if (!process.env["TEST_SEED"]) console.log(`TEST_SEED=${(process.env["TEST_SEED"] = runSeed())}`);
 
 const slow = "packages/*/test/**/*.slow.test.ts";
 const deep = "packages/*/test/**/*.deep.test.ts";
@@ -28,8 +24,8 @@ const isolated = [
 const aTenth = { TEST_EFFORT: process.env["TEST_EFFORT"] ?? "0.1" };
 const shared = { ...aTenth, TEST_SHARES_PROCESS: "1" };
 const patient = { testTimeout: 240_000, hookTimeout: 240_000 };
-/** A simulation ends by its own clock. It gets only the processor time that other tests leave (scripts/test.ts). All seeds take hours. */
-const unhurried = { testTimeout: process.env["TEST_ALL"] === "1" ? 0 : 30 * 60_000, hookTimeout: 240_000 };
+/** A simulation ends by its own clock. It gets only the processor time that other tests leave (scripts/test.ts). */
+const unhurried = { testTimeout: 30 * 60_000, hookTimeout: 240_000 };
 
 /** Resolves a test's import of `../src/name.ts` to `../dist/name.js`. The page is built for browsers only. */
 const importsFromDist: Plugin = {

@@ -3,8 +3,7 @@
  * replays it, and exits 1 if anything failed.
  */
 import { execFileSync } from "node:child_process";
-import { randomInt } from "node:crypto";
-import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
 import {
   catchFailpoint,
@@ -15,31 +14,22 @@ import {
   type ClusterSwarm,
   EffectSummary,
   NotLinearizableFailure,
-  storedSeedLine,
   Trace,
 } from "@quipu/simulator";
 
 const help = `Usage:
   npm run sim -- --seed N [--trace]          one run; --trace prints everything that happens
-        … --store NAME                       adds the seed and all its settings to the stored seeds of the tests
   npm run sim -- --seeds N [--from SEED]     N runs, from SEED on (default 1)
-  npm run sim:swarm -- --minutes M [--from SEED]
-                                             as many runs as fit, from a random seed unless told; every fourth is of
-                                             a node that is alone
         … --set '{"nodes": 3, …}'            fixes swarm settings instead of drawing them; "nodes": 1 is a node that is
                                              alone, with more faults of its disk and engine
   npm run sim -- --failpoints [--only TEXT]   deliberate bugs (with TEXT in their name): the seed that catches each
         … --update                           stores the seeds that have changed
 Exit code 1 if a run failed, or a failpoint survived.`;
 
-const storedSeedsFile = new URL("../packages/simulator/testdata/cluster-seeds.txt", import.meta.url);
 const failpointSeedsFile = new URL("../packages/simulator/testdata/failpoint-seeds.json", import.meta.url);
-const defaultSwarmMinutes = 1;
 /** The number of seeds within which the simulator must detect a failpoint. */
 const failpointSeedsMax = 1_000;
 const defaultSeeds = 100;
-/** In a series without fixed settings, one seed in this many runs a single node. Such runs are a fifth as long. */
-const aloneEvery = 4;
 
 interface Totals {
   runs: number;
@@ -54,11 +44,8 @@ const options = {
   seed: { type: "string" },
   seeds: { type: "string" },
   from: { type: "string" },
-  minutes: { type: "string" },
-  store: { type: "string" },
   update: { type: "boolean", default: false },
   trace: { type: "boolean", default: false },
-  swarm: { type: "boolean", default: false },
   failpoints: { type: "boolean", default: false },
   only: { type: "string" },
   set: { type: "string", default: "{}" },
@@ -71,11 +58,11 @@ const settings = parseSettings(flags.set ?? "{}");
 const coverage = new ClusterCoverage();
 const effects = new EffectSummary();
 
-let present: { readonly seed: number; readonly swarm: Partial<ClusterSwarm> } | undefined;
+let currentSeed: number | undefined;
 // A promise that the code under test left without a handler is a bug of this seed.
 process.on("unhandledRejection", (error: unknown) => {
-  console.error(`seed ${present?.seed}: unhandled rejection`, error);
-  if (present !== undefined) report(present.seed, present.swarm);
+  console.error(`seed ${currentSeed}: unhandled rejection`, error);
+  if (currentSeed !== undefined) report(currentSeed);
   process.exit(1);
 });
 
@@ -115,19 +102,14 @@ function commit(): string {
   }
 }
 
-function report(seed: number, swarm: Partial<ClusterSwarm>): void {
-  const fixed = Object.keys(swarm).length > 0 ? ` --set '${JSON.stringify(swarm)}'` : "";
+function report(seed: number): void {
+  const fixed = Object.keys(settings).length > 0 ? ` --set '${JSON.stringify(settings)}'` : "";
   console.error(`  commit ${commit()}\n  replay: npm run sim -- --seed ${seed} --trace${fixed}`);
 }
 
-async function run(
-  seed: number,
-  totals: Totals,
-  swarm: Partial<ClusterSwarm> = settings,
-  trace: Trace = new Trace(),
-): Promise<ClusterResult> {
-  present = { seed, swarm };
-  const result = await new ClusterSimulation({ seed, swarm, coverage, trace }).run();
+async function run(seed: number, totals: Totals, trace: Trace = new Trace()): Promise<ClusterResult> {
+  currentSeed = seed;
+  const result = await new ClusterSimulation({ seed, swarm: settings, coverage, trace }).run();
   effects.add(result);
   totals.runs += 1;
   totals.virtualMs += result.virtualMs;
@@ -138,7 +120,7 @@ async function run(
   if (failure !== undefined) {
     totals.failures += 1;
     console.error(`seed ${seed} FAILED ${failure.message}`);
-    report(seed, swarm);
+    report(seed);
     if (failure instanceof NotLinearizableFailure) draw(seed, failure.timeline);
   }
   return result;
@@ -165,24 +147,18 @@ async function one(seed: number): Promise<number> {
   const trace = new Trace(flags.trace ? { sink: (line) => console.log(line) } : {});
   const totals = noTotals();
   const startedMs = performance.now();
-  const { traceHash, swarm, effects: happened } = await run(seed, totals, settings, trace);
-  if (flags.store !== undefined) appendFileSync(storedSeedsFile, storedSeedLine({ seed, name: flags.store, swarm }));
+  const { traceHash, swarm, effects: happened } = await run(seed, totals, trace);
   console.log(`workloads: ${swarm.workloads.join(", ") || "counters"}; effects: ${happened.text}`);
   console.log(`seed ${seed}: trace ${traceHash} of ${trace.lineCount} lines`);
   console.log(summary(totals, startedMs));
   return totals.failures;
 }
 
-async function many(
-  swarmOf: (seed: number) => Partial<ClusterSwarm>,
-  from: number,
-  isEnough: (runs: number, seconds: number) => boolean,
-): Promise<number> {
+async function many(from: number, count: number): Promise<number> {
   const startedMs = performance.now();
-  const seconds = (): number => (performance.now() - startedMs) / 1000;
   const totals = noTotals();
   console.log(`seeds from ${from}`);
-  for (let runs = 0; !isEnough(runs, seconds()); runs++) await run(from + runs, totals, swarmOf(from + runs));
+  for (let seed = from; seed < from + count; seed++) await run(seed, totals);
   console.log(`\n${coverage.table()}\n\n${effects.table()}\n\n${coverage.total} faults; ${summary(totals, startedMs)}`);
   return totals.failures;
 }
@@ -218,20 +194,7 @@ async function main(): Promise<number> {
   }
   if (flags.failpoints) return failpoints();
   if (flags.seed !== undefined) return one(wholeNumber("seed", flags.seed));
-  const from = flags.from === undefined ? undefined : wholeNumber("from", flags.from);
-  if (flags.swarm) {
-    const secondsMax = 60 * (flags.minutes === undefined ? defaultSwarmMinutes : wholeNumber("minutes", flags.minutes));
-    const isFixed = Object.keys(settings).length > 0;
-    const swarmOf = (seed: number): Partial<ClusterSwarm> =>
-      isFixed || seed % aloneEvery > 0 ? settings : { nodes: 1 };
-    return many(swarmOf, from ?? randomInt(2 ** 40), (_, seconds) => seconds >= secondsMax);
-  }
-  const runsMax = flags.seeds === undefined ? defaultSeeds : wholeNumber("seeds", flags.seeds);
-  return many(
-    () => settings,
-    from ?? 1,
-    (runs) => runs >= runsMax,
-  );
+  return many(wholeNumber("from", flags.from ?? "1"), wholeNumber("seeds", flags.seeds ?? String(defaultSeeds)));
 }
 
 process.exitCode = (await main()) > 0 ? 1 : 0;

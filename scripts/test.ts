@@ -3,9 +3,8 @@
  * tests.
  *
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
- * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests and one turn of the others at
- *   full effort (test/plan.ts).
- * - `npm run test:all` runs every test at full effort, with all new seeds. Then it runs them on the current long-term
+ * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests at full effort (test/plan.ts).
+ * - `npm run test:all` runs every test at full effort. Then it runs them on the current long-term
  *   release of Node.js at a tenth, without the long simulations. `TEST_NODE=24` runs any of the three on that version.
  *
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`. The build comes first,
@@ -16,9 +15,8 @@ import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
-import { freshSeed, runSeed } from "../packages/processes/src/testing/seeds.ts";
 import { longTermNode, nodeDirectory } from "./test/node-versions.ts";
-import { deepFiles, filesOfTurn, testFiles, turnCount } from "./test/plan.ts";
+import { deepFiles, isCore, testFiles } from "./test/plan.ts";
 import { type FileTime, overBudget, timeTable } from "./test/times.ts";
 
 /** The part of vitest's JSON report that we count. */
@@ -124,13 +122,6 @@ function searchPathFor(major: number): string {
   return [nodeDirectory(root, major), process.env["PATH"]].join(path.delimiter);
 }
 
-/** Returns `TEST_TURN`, or the turn of this commit. */
-function chooseTurn(): number {
-  const turn = Number(process.env["TEST_TURN"] || (freshSeed("turn") % turnCount) + 1);
-  if (Number.isInteger(turn) && turn >= 1 && turn <= turnCount) return turn;
-  throw new Error(`TEST_TURN is "${process.env["TEST_TURN"]}". Set it to a number from 1 to ${turnCount}.`);
-}
-
 /**
  * Returns the runs of vitest, in steps whose runs go side by side. Tests of real processes wait half of their time, for
  * elections and timeouts. The other tests use that time, at a lower priority, so they do not slow those processes.
@@ -148,7 +139,7 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
     ];
   }
   if (depth === "--quick") return [[{ args: quick }]];
-  const files = filesOfTurn(deepFiles(root), chooseTurn());
+  const files = deepFiles(root).filter(isCore);
   const otherSlowFiles = testFiles(root).filter((file) => file.endsWith(".slow.test.ts") && !files.includes(file));
   return [
     [{ args: ["--project=slow", ...otherSlowFiles], effort: "0.1" }],
@@ -161,14 +152,11 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
 
 async function main(depth: string, args: readonly string[], directory: string): Promise<Totals> {
   const timesFile = path.join(directory, "times");
-  Object.assign(process.env, { TEST_SEED: runSeed(), TEST_BUILT: "1", TEST_TIMES: timesFile });
+  Object.assign(process.env, { TEST_BUILT: "1", TEST_TIMES: timesFile });
   if (process.env["TEST_NODE"]) process.env["PATH"] = searchPathFor(Number(process.env["TEST_NODE"]));
   const isBudgeted = depth === "--quick" && args.length === 0 && process.env["TEST_EFFORT"] === undefined;
   if (depth !== "--quick") process.env["TEST_EFFORT"] ??= "1";
-  if (depth === "--all") process.env["TEST_ALL"] = "1"; // The tests with new seeds read this variable.
-  const turn = depth === "--deep" && args.length === 0 ? ` TEST_TURN=${chooseTurn()} (of ${turnCount})` : "";
-  const repeat = `To repeat this run, set TEST_SEED=${runSeed()}${turn}`;
-  console.log(repeat);
+  if (depth === "--all") process.env["TEST_ALL"] = "1"; // Adds the libraries of other languages.
 
   const build = spawnSync("npm", ["run", "--silent", "build"], { cwd: root, stdio: "inherit" });
   if (build.status !== 0) return { ...nothing, failed: ["the build"] };
@@ -182,7 +170,7 @@ async function main(depth: string, args: readonly string[], directory: string): 
   const skipped = runs.flatMap((run) => run.skipped);
   // With arguments, these would be the tests that the arguments leave out.
   if (args.length === 0) for (const name of skipped) console.log(`skipped: ${name}`);
-  console.log([timeTable(times, isBudgeted ? 10 : times.length), repeat].join("\n"));
+  console.log(timeTable(times, isBudgeted ? 10 : times.length));
   const passed = runs.reduce((total, run) => total + run.passed, 0);
   return { passed, failed: [...runs.flatMap((run) => run.failed), ...problems], skipped };
 }

@@ -1,21 +1,17 @@
 /**
- * Chooses the files of a deep run: a core set that always runs, and one turn of all others
+ * Divides the deep tests into a core, which CI runs, and the others, which `npm run soak` and `npm run test:all` run
  * (docs/design/workspace.md#test-tiers).
  */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { importsOf } from "../tidy-layers.ts";
 
-/** Each file outside the core runs in one of this many turns. Raise it if `.ci/run` takes more than 20 minutes. */
-export const turnCount = 10;
-
-/** The files that run at full effort in every turn. */
+/** The files that CI runs at full effort. Keep `.ci/run` within 20 minutes. */
 export const core: readonly RegExp[] = [
   // The main guarantees, on real processes.
   /server\/test\/(?:backup|cluster-chaos|cluster-shards|cli|exactly-once|libraries|redis-scripts)\.deep/,
-  // Fresh seeds of the generated commands and of the simulator, and the failpoints that prove that the simulator finds
-  // bugs.
-  /server\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:features|cluster-failpoints-\d+)\.deep/,
+  // The generated commands, the simulator, and the failpoints that prove that it finds bugs.
+  /server\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:features|determinism|cluster-failpoints-\d+)\.deep/,
 ];
 
 /**
@@ -38,14 +34,6 @@ export function testFiles(root: string): string[] {
     )
     .filter((file) => file.endsWith(".test.ts"))
     .sort();
-}
-
-/** Returns the core and the files of `turn`, which counts from 1 to `turnCount`. */
-export function filesOfTurn(files: readonly string[], turn: number): string[] {
-  const others = files.filter((file) => !isCore(file));
-  // Files of one kind and with similar names cost about the same, so dealing them out like cards gives similar turns.
-  const dealt = [...others.filter(isDeep), ...others.filter((file) => !isDeep(file))];
-  return [...files.filter(isCore), ...dealt.filter((_, at) => at % turnCount === turn - 1)];
 }
 
 export function isCore(file: string): boolean {

@@ -1,5 +1,5 @@
 /**
- * The rules of the test runner: turns leave no file out, the budget scales with the machine, and leftovers are found.
+ * The rules of the test runner: the core names real files, the budget scales with the machine, and leftovers are found.
  */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -9,18 +9,14 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { endLeftovers, killUsersOf, openHandles } from "./leftovers.ts";
-import { core, deepFiles, filesOfTurn, isCore, turnCount } from "./plan.ts";
+import { core, deepFiles } from "./plan.ts";
 import { budget, type FileTime, overBudget, processorSeconds } from "./times.ts";
 
-describe("turns", () => {
+describe("the deep tests", () => {
   const files = deepFiles(path.resolve(import.meta.dirname, "../.."));
 
-  test("the core runs in every turn, and each other file in exactly one", () => {
-    const turns = Array.from({ length: turnCount }, (_, at) => filesOfTurn(files, at + 1));
+  test("each pattern of the core matches a file", () => {
     for (const pattern of core) expect(files).toContainEqual(expect.stringMatching(pattern));
-    for (const file of files) {
-      expect(turns.filter((turn) => turn.includes(file)).length, file).toBe(isCore(file) ? turnCount : 1);
-    }
   });
 
   test("a quick file takes part if it or one of its helpers scales its effort", () => {

@@ -1,9 +1,5 @@
-import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import path from "node:path";
-import { afterEach, describe, expect, it, onTestFinished, vi } from "vitest";
-import { effort, freshSeed, isFullEffort, runSeed, sample, sweep } from "../src/testing/mod.ts";
+import { afterEach, describe, expect, it, vi } from "vitest";
+import { effort, testSeed, isFullEffort, sample, sweep } from "../src/testing/mod.ts";
 
 afterEach(() => {
   vi.unstubAllEnvs();
@@ -28,32 +24,18 @@ describe("effort", () => {
   });
 });
 
-describe("fresh seeds", () => {
+describe("seeds", () => {
   it("depend on TEST_SEED and the name, and on nothing else", () => {
     const seedOf = (run: string, name: string): number => {
       vi.stubEnv("TEST_SEED", run);
-      return freshSeed(name);
+      return testSeed(name);
     };
     expect(seedOf("a", "x")).toBe(seedOf("a", "x"));
     expect(new Set([seedOf("a", "x"), seedOf("b", "x"), seedOf("a", "y")]).size).toBe(3);
   });
 
-  it("come from the sources in a copy without git, and from the commit in a clone", () => {
+  it("are the same at every commit", () => {
     vi.stubEnv("TEST_SEED", undefined);
-    const root = mkdtempSync(path.join(tmpdir(), "quipu-seeds-"));
-    onTestFinished(() => rmSync(root, { recursive: true }));
-    mkdirSync(path.join(root, "packages/a/src"), { recursive: true });
-    const seedWith = (source: string): string => {
-      writeFileSync(path.join(root, "packages/a/src/a.ts"), source);
-      return runSeed(root);
-    };
-    expect(seedWith("one")).toBe(seedWith("one"));
-    expect(seedWith("one")).not.toBe(seedWith("two"));
-
-    const git = (...args: string[]): string => execFileSync("git", args, { cwd: root, encoding: "utf8" });
-    git("init", "--quiet", "--initial-branch=main");
-    const author = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"];
-    git(...author, "commit", "--quiet", "--allow-empty", "--message=first");
-    expect(runSeed(root)).toBe(git("rev-parse", "HEAD").slice(0, 8));
+    expect(testSeed("x")).toBe(549625944);
   });
 });

@@ -1,5 +1,5 @@
 /** Generated commands pass all checks of fuzz/run.ts (docs/testing.md). `npm run fuzz` runs more of them. */
-import { effort, freshSeed, isFullEffort } from "@quipu/processes/testing";
+import { effort, testSeed, isFullEffort } from "@quipu/processes/testing";
 import { expect, onTestFinished, test } from "vitest";
 import { Coverage } from "./fuzz/coverage.ts";
 import { generate } from "./fuzz/generator.ts";
@@ -14,7 +14,7 @@ test("generated commands pass all checks, and reach every command and nesting", 
   const redis = await startRedisPeer();
   onTestFinished(() => redis?.stop());
   const coverage = new Coverage();
-  const fresh = freshSeed("fuzz");
+  const fresh = testSeed("fuzz");
   // The quick tests have no time for a large scenario.
   const first = generate(fresh).isLarge ? fresh + 1 : fresh;
   const goesOn = (count: number): boolean =>

@@ -10,7 +10,7 @@ export { storeOn } from "./state-store.ts";
 export { type CheckName, SimulationFailure } from "./failure.ts";
 export { Scheduler } from "./scheduler.ts";
 export { Trace } from "./trace.ts";
-export { parseStoredSeeds, type StoredSeed, storedSeedLine } from "./run/stored-seeds.ts";
+
 export { ClusterCoverage, type ClusterState } from "./cluster/cluster-state.ts";
 export { type ClusterFailpointCase, clusterFailpointCases } from "./cluster/failpoints.ts";
 export { catchFailpoint, type FailpointResult } from "./run/catch-failpoint.ts";

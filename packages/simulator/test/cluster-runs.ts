@@ -1,6 +1,5 @@
-/** Runs simulated clusters for tests: one run that must pass, and series of fresh seeds. */
-import { env } from "node:process";
-import { effort, freshSeed } from "@quipu/processes/testing";
+/** Runs simulated clusters for tests: one run that must pass, and series of seeds. */
+import { effort, testSeed } from "@quipu/processes/testing";
 import { expect } from "vitest";
 import {
   ClusterCoverage,
@@ -10,9 +9,6 @@ import {
   type ClusterSwarm,
   type EffectSummary,
 } from "../src/mod.ts";
-
-/** The factor by which `npm run test:all` runs more fresh seeds. `TEST_SEED_FACTOR` replaces it. */
-const allFactor = Number(env["TEST_SEED_FACTOR"]) || (env["TEST_ALL"] === "1" ? 40 : 1);
 
 export async function expectClusterToHold(
   seed: number,
@@ -25,7 +21,7 @@ export async function expectClusterToHold(
   return result;
 }
 
-export interface FreshSeries {
+export interface Series {
   /** Series with different names have different seeds. */
   readonly name: string;
   readonly seeds: number;
@@ -37,14 +33,14 @@ export interface FreshSeries {
 }
 
 /**
- * Runs a series of fresh seeds, all of which must pass. It continues until all its faults have hit, for at most ten
+ * Runs a series of seeds, all of which must pass. It continues until all its faults have hit, for at most ten
  * times as many seeds.
  */
-export async function expectFreshSeedsToHold({ name, seeds, swarm, summary, faults }: FreshSeries): Promise<void> {
+export async function expectSeedsToHold({ name, seeds, swarm, summary, faults }: Series): Promise<void> {
   const coverage = new ClusterCoverage();
-  const missing = (): FreshSeries["faults"] => faults.filter(([fault, state]) => coverage.get(fault, state) === 0);
-  const first = freshSeed(name);
-  for (let run = 0; run < effort(seeds) * allFactor || (missing().length > 0 && run < 10 * seeds); run++) {
+  const missing = (): Series["faults"] => faults.filter(([fault, state]) => coverage.get(fault, state) === 0);
+  const first = testSeed(name);
+  for (let run = 0; run < effort(seeds) || (missing().length > 0 && run < 10 * seeds); run++) {
     const result = await expectClusterToHold(first + run, swarm, coverage);
     summary?.add(result);
   }

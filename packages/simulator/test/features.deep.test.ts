@@ -1,9 +1,9 @@
-/** Clusters on fresh seeds: no check fails, and every feature takes effect in the runs that draw it. */
-import { freshSeed } from "@quipu/processes/testing";
+/** Clusters on many seeds: no check fails, and every feature takes effect in the runs that draw it. */
+import { testSeed } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { type EffectRow, isPossible } from "../src/cluster/features.ts";
 import { EffectSummary, settingsOfSeed } from "../src/mod.ts";
-import { expectClusterToHold, expectFreshSeedsToHold } from "./cluster-runs.ts";
+import { expectClusterToHold, expectSeedsToHold } from "./cluster-runs.ts";
 
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
@@ -17,7 +17,7 @@ const candidates = 200;
 
 // Each run counts for all effects that it allows, so later tests seldom need runs of their own.
 const summary = new EffectSummary();
-const first = freshSeed("features");
+const first = testSeed("features");
 let next = first;
 
 function isEnough({ effect, runs, possibleRuns }: EffectRow): boolean {
@@ -38,7 +38,7 @@ function seedFor(row: EffectRow): number {
 }
 
 test("no check fails, and faults meet nodes where they hurt", async () => {
-  await expectFreshSeedsToHold({
+  await expectSeedsToHold({
     name: "clusters",
     seeds: 20,
     summary,

@@ -1,8 +1,8 @@
-/** The settings that seeds draw, and those that stored seeds fix. */
+/** The settings that seeds draw. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { isPossible } from "../src/cluster/features.ts";
-import { clusterFailpointCases, parseStoredSeeds, settingsOfSeed } from "../src/mod.ts";
+import { clusterFailpointCases, settingsOfSeed } from "../src/mod.ts";
 
 const drawn = Array.from({ length: 2_000 }, (_, seed) => settingsOfSeed(seed));
 const testdata = (name: string): string => readFileSync(new URL(`../testdata/${name}`, import.meta.url), "utf8");
@@ -41,12 +41,6 @@ test("every two features meet in some seed, except that a service loses batches 
     "lost batches refused / set found in a restore",
     "lost batches refused / request repeated after a merge",
   ]);
-});
-
-test("stored seeds fix every setting, so that they stay the same runs when seeds draw something else", () => {
-  for (const { seed, name, swarm } of parseStoredSeeds(testdata("cluster-seeds.txt"))) {
-    expect(settingsOfSeed(seed, swarm), `add the new setting to "${name}" in cluster-seeds.txt`).toEqual(swarm);
-  }
 });
 
 test("every failpoint has a stored seed", () => {

@@ -1,5 +1,5 @@
-/** A short run of all workloads at once, on a fresh seed: one node, whose shards are split meanwhile. */
-import { freshSeed } from "@quipu/processes/testing";
+/** A short run of all workloads at once: one node, whose shards are split meanwhile. */
+import { testSeed } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { workloadNames } from "../src/cluster/features.ts";
 import { noFeatures } from "../src/mod.ts";
@@ -23,7 +23,7 @@ test("no check fails, shards are split, and transactions go over shards", async 
     checkpointIntervalMs: 5_000,
   };
   const load = { clients: 5, goes: 50, thinkUs: 20_000 };
-  const { effects } = await expectClusterToHold(freshSeed("short mix"), { ...features, ...calm, ...load });
+  const { effects } = await expectClusterToHold(testSeed("short mix"), { ...features, ...calm, ...load });
   expect(effects.get("shard split"), effects.text).toBeGreaterThan(0);
   expect(effects.get("transaction over shards"), effects.text).toBeGreaterThan(0);
 });

@@ -1,3 +1,3 @@
-/** Helpers for the tests of every package: how much work a test does, and its fresh seeds. */
+/** Helpers for the tests of every package: how much work a test does, and its seeds. */
 export { effort, isFullEffort, sample, stride, sweep } from "./effort.ts";
-export { freshSeed, runSeed } from "./seeds.ts";
+export { testSeed } from "./seeds.ts";

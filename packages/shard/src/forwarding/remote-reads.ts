@@ -151,7 +151,7 @@ export class RemoteReads {
   /** Groups as many reads as fit into one request, but at least one. Removes the queues that it has taken from. */
   #takeGroup(queues: Set<CallerQueue>): Group {
     const [firstQueue] = queues;
-    const { after, epoch } = firstQueue?.reads[0] as WaitingRead;
+    const { after, epoch } = (firstQueue as CallerQueue).reads[0] as WaitingRead;
     const parts: Group["parts"][number][] = [];
     const operations: ReadOperation[] = [];
     let bytes = 0;

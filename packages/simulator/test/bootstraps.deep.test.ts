@@ -1,10 +1,10 @@
-/** Bootstraps under heavy faults, on fresh seeds. */
+/** Bootstraps under heavy faults. */
 import { test } from "vitest";
 import { noFeatures } from "../src/mod.ts";
-import { expectFreshSeedsToHold } from "./cluster-runs.ts";
+import { expectSeedsToHold } from "./cluster-runs.ts";
 
 test("three nodes create one cluster, although they lose power, messages and a disk meanwhile", async () => {
-  await expectFreshSeedsToHold({
+  await expectSeedsToHold({
     name: "bootstraps",
     seeds: 15,
     swarm: {

@@ -1,9 +1,9 @@
-/** Single nodes on fresh seeds, with whatever features the seeds draw. */
+/** Single nodes on many seeds, with whatever features the seeds draw. */
 import { test } from "vitest";
-import { expectFreshSeedsToHold } from "./cluster-runs.ts";
+import { expectSeedsToHold } from "./cluster-runs.ts";
 
 test("no check fails, and faults meet the node while it starts, serves and writes a checkpoint", async () => {
-  await expectFreshSeedsToHold({
+  await expectSeedsToHold({
     name: "alone",
     seeds: 100,
     swarm: { nodes: 1 },

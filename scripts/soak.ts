@@ -1,0 +1,108 @@
+/** `npm run soak`: looks for new bugs with fresh seeds, and records what it has tried (docs/testing.md#soak). */
+import path from "node:path";
+import { parseArgs } from "node:util";
+import { Child } from "./soak/child.ts";
+import { readRecord, recordPath, testedCommit } from "./soak/record.ts";
+import { soak, type Suite, summaryOf } from "./soak/session.ts";
+import type { SeedRequest } from "./soak/worker.ts";
+import { deepFiles, isCore } from "./test/plan.ts";
+
+const help = `Usage: npm run soak -- [--minutes M] [--runs N] [--only SUITE,…] [--show]
+
+Runs fresh seeds until you press Ctrl-C, and records them in ${recordPath}. Run it again to resume.
+
+  --minutes M   start no run after M minutes
+  --runs N      stop when each suite has N runs at this commit
+  --only        some of the suites:
+                  simulator   a simulated cluster, or a single node for every fourth seed
+                  generated   a scenario of generated commands
+                  chaos       a minute of real processes under faults
+                  deep        one of the deep test files that CI leaves out
+  --show        print the record, and run nothing
+
+The exit code is 1 if a run of these suites has failed at this commit, even in an earlier session.`;
+
+const root = path.resolve(import.meta.dirname, "..");
+const file = path.join(root, recordPath);
+const onBuild = ["--max-semi-space-size=64", "--import", "tsx"];
+const onSources = ["--conditions=@quipu/source", ...onBuild];
+const stopping = new AbortController();
+const { signal } = stopping;
+/** Workers stay for many seeds, because V8 needs the first ones to compile the code. */
+const workers = new Map<string, Child>();
+
+function askWorker(name: string, nodeFlags: readonly string[], request: SeedRequest): Promise<string | undefined> {
+  const known = workers.get(name);
+  const worker = known?.hasEnded === false ? known : new Child(root, [...nodeFlags, "scripts/soak/worker.ts", name]);
+  workers.set(name, worker);
+  return worker.ask(request, signal);
+}
+
+const swarmOf = (seed: number): NonNullable<SeedRequest["swarm"]> => (seed % 4 === 0 ? { nodes: 1 } : {});
+const chaosArguments = (seed: number): string[] => ["--minutes", "1", "--seed", String(seed)];
+const otherDeepFiles = deepFiles(root).filter((each) => !isCore(each));
+const deepFileOf = (seed: number): string => otherDeepFiles[seed % otherDeepFiles.length] as string;
+
+const allSuites: readonly Suite[] = [
+  {
+    name: "simulator",
+    weight: 4,
+    run: (seed) => askWorker("simulator", onBuild, { seed, swarm: swarmOf(seed) }),
+    replay: (seed) => `npm run sim -- --seed ${seed} --set '${JSON.stringify(swarmOf(seed))}'`,
+  },
+  {
+    name: "generated",
+    weight: 2,
+    run: (seed) => askWorker("generated", onSources, { seed }),
+    replay: (seed) => `npm run fuzz -- --seed ${seed}`,
+  },
+  {
+    name: "chaos",
+    weight: 1,
+    run: (seed) => new Child(root, [...onSources, "scripts/chaos.ts", ...chaosArguments(seed)]).finish(signal),
+    replay: (seed) => `npm run chaos -- ${chaosArguments(seed).join(" ")}`,
+  },
+  {
+    name: "deep",
+    weight: 2,
+    run: (seed) =>
+      new Child(root, [...onBuild, "scripts/test.ts", "--deep", deepFileOf(seed)], { TEST_SEED: String(seed) }).finish(
+        signal,
+      ),
+    replay: (seed) => `TEST_SEED=${seed} npm run test:deep -- ${deepFileOf(seed)}`,
+  },
+];
+
+function misused(problem: string): never {
+  console.error(`${problem}\n\n${help}`);
+  process.exit(2);
+}
+
+function limitOf(name: string, text: string | undefined): number {
+  const value = Number(text ?? Infinity);
+  return value > 0 ? value : misused(`--${name} takes a number above 0, not "${text}"`);
+}
+
+function readFlags(): { minutes?: string; runs?: string; only?: string; show?: boolean; help?: boolean } {
+  const [text, flag] = [{ type: "string" }, { type: "boolean" }] as const;
+  try {
+    return parseArgs({ options: { minutes: text, runs: text, only: text, show: flag, help: flag } }).values;
+  } catch (error) {
+    return misused((error as Error).message);
+  }
+}
+
+const flags = readFlags();
+if (flags.help === true) console.log(help);
+else if (flags.show === true) for (const series of readRecord(file)) console.log(`${series.date} ${summaryOf(series)}`);
+else {
+  const suiteOf = (name: string): Suite =>
+    allSuites.find((each) => each.name === name) ?? misused(`there is no suite "${name}"`);
+  const suites = flags.only === undefined ? allSuites : [...new Set(flags.only.split(","))].map(suiteOf);
+  const limits = { runsMax: limitOf("runs", flags.runs), secondsMax: 60 * limitOf("minutes", flags.minutes) };
+  for (const name of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(name, () => stopping.abort());
+  const all = await soak({ file, commit: testedCommit(root), suites, ...limits, signal, print: console.log });
+  await Promise.all([...workers.values()].map((worker) => worker.finish(signal)));
+  console.log(`\n${all.map(summaryOf).join("\n")}\nThe record is ${recordPath}. The same command resumes.`);
+  process.exitCode = all.some(({ failures }) => failures > 0) ? 1 : 0;
+}
