@@ -19,7 +19,7 @@ import { type Address, endpointName, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
 import { type Amounts, Hold, type HoldOptions, openHold } from "./hold.ts";
 import { Lanes } from "./lanes.ts";
-import { lead, type LeadOptions, type Lock, type LockOptions, takeLock } from "./lock.ts";
+import { lead, type LeadOptions, type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 import { type Operation, type Reply, transaction, type TransactionWords } from "./operations.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
 import { Pool } from "./pool.ts";
@@ -135,9 +135,9 @@ export class Client {
         this.#heardLoss();
       },
     });
-    this.#slow = new SlowRequests(address, options, this.#pool, searchesMax);
-    this.#lockWaits = new SlowRequests(address, options, this.#pool, lockWaitsMax);
-    this.#watches = new SlowRequests(address, options, this.#pool, watchesMax);
+    this.#slow = new SlowRequests(options.ports.clock, this.#pool, searchesMax);
+    this.#lockWaits = new SlowRequests(options.ports.clock, this.#pool, lockWaitsMax);
+    this.#watches = new SlowRequests(options.ports.clock, this.#pool, watchesMax);
     this.#lanes = new Lanes(options, this.#pool);
     this.bulk = new Bulk(this.#lanes);
     this.#pool.start();
@@ -226,11 +226,14 @@ export class Client {
    * Acquires a lock, or resolves to null if others hold it for all of `waitMs`. The lock is renewed until you release
    * it or an `await using` scope ends; its `signal` aborts if it is lost. Pass it as `fence` to all changes that it
    * protects.
+   * @throws QuipuError CONNECTION_LOST: no server has answered by a second after `waitMs`, or within `requestTimeoutMs`
    */
   lock(name: string, options: LockOptions = {}): Promise<Lock | null> {
-    const { clock } = this.#options.ports;
-    const ports = { lanes: this.#lanes, requests: this.#lockWaits, clock, held: this.#locks };
-    return takeLock(ports, name, options);
+    return takeLock(this.#lockPorts, name, options);
+  }
+
+  get #lockPorts(): LockPorts {
+    return { lanes: this.#lanes, requests: this.#lockWaits, clock: this.#options.ports.clock, held: this.#locks };
   }
 
   /**
@@ -248,14 +251,14 @@ export class Client {
   /**
    * Runs `work` in one process at a time: waits until this process gets the lock `name`, and then calls it. If the lock
    * is lost, its `signal` aborts, `work` must end soon, and the process becomes a candidate again. Resolves to the
-   * result of `work`, or to undefined if `options.signal` aborts first.
+   * result of `work`, or to undefined if `options.signal` aborts first. A candidate outlasts any outage.
    */
   lead<Result>(
     name: string,
     work: (leadership: Lock) => Promise<Result>,
     options: LeadOptions = {},
   ): Promise<Result | undefined> {
-    return lead((lockOptions) => this.lock(name, lockOptions), work, options);
+    return lead(this.#lockPorts, name, work, options);
   }
 
   /** Lists open holds, the oldest first. The server looks at every hold; {@link Hold.info} finds one by its id. */
@@ -360,7 +363,7 @@ export class Client {
    * each key. After a `gap` event, read the counters again.
    */
   watch(options: WatchOptions): AsyncGenerator<WatchEvent, void, undefined> {
-    return watch(this.#watches, this.#options.ports.clock, options);
+    return watch(this.#watches, options);
   }
 
   /**

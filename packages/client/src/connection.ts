@@ -31,7 +31,7 @@ export interface ConnectionEvents {
 export interface ConnectionLimits {
   /** The timeout for connecting and the handshake together. */
   readonly connectTimeoutMs: number;
-  /** The connection fails if a reply is due and nothing arrives for this long. */
+  /** The connection fails if a reply is due and nothing, not even a heartbeat, arrives for this long. */
   readonly silenceTimeoutMs: number;
 }
 
@@ -45,14 +45,21 @@ export interface Handshake {
   readonly silenceText: string;
 }
 
-/** Returns the handshake of the SDK: RESP3, the token, and the database. */
-export function helloOf(endpoint: Endpoint, { user, token, database }: Address): Handshake {
+/**
+ * The number of heartbeats in one `silenceTimeoutMs`. Silence is counted in such intervals, and not read from the clock:
+ * after a pause of this process, replies may be waiting to be read.
+ */
+const heartbeatsPerTimeout = 8;
+
+/** Returns the handshake of the SDK: RESP3, the token, heartbeats while a reply is due, and the database. */
+export function helloOf(endpoint: Endpoint, { user, token, database }: Address, silenceTimeoutMs: number): Handshake {
   const name = endpointName(endpoint);
-  const hello = ["HELLO", "3", ...(token === undefined ? [] : ["AUTH", user, token])];
+  const heartbeat = ["HEARTBEAT", String(Math.ceil(silenceTimeoutMs / heartbeatsPerTimeout))];
+  const hello = ["HELLO", "3", ...(token === undefined ? [] : ["AUTH", user, token]), ...heartbeat];
   return {
     commands: database === 0 ? [hello] : [hello, ["SELECT", String(database)]],
     refusal(command, reply) {
-      if (/^ERR unknown command/i.test(reply.text)) return notQuipu(reply.text);
+      if (/^ERR (?:unknown command|syntax error in HELLO)/i.test(reply.text)) return notQuipu(reply.text);
       if (command === "SELECT" && reply.code === "ERR") {
         return new QuipuError("INVALID_CONFIGURATION", `${name} has no database ${database}: ${reply.text}`);
       }
@@ -77,8 +84,9 @@ export class Connection {
   #isGreeted = false;
   #hasHeard = false;
   readonly #name: string;
-  #heardAtMs: number;
-  #cancelTimer: () => void;
+  #silentIntervals = 0;
+  /** Cancels the timer of the handshake, or later that of silence. Undefined on an idle connection. */
+  #cancelTimer: (() => void) | undefined;
 
   constructor(
     endpoint: Endpoint,
@@ -91,7 +99,6 @@ export class Connection {
     this.#limits = limits;
     this.#events = events;
     this.#name = endpointName(endpoint);
-    this.#heardAtMs = ports.clock.monotonicMs();
     this.#socket = ports.connectSocket(endpoint, {
       opened: () => this.#greet(handshake),
       received: (bytes) => this.#receive(bytes),
@@ -108,9 +115,9 @@ export class Connection {
   }
 
   expect(expectation: Expectation): void {
-    // Measure silence from the time when a reply became due.
-    if (this.#expected.length === 0) this.#heardAtMs = this.#ports.clock.monotonicMs();
+    if (this.#closed) return expectation.lost(this.#cause as QuipuError);
     this.#expected.push(expectation);
+    if (this.#cancelTimer === undefined) this.#watchSilence();
   }
 
   /** Ends the connection; `lost` follows with `cause`. */
@@ -129,6 +136,7 @@ export class Connection {
       if (reply instanceof ReplyError) this.destroy(refusal(command, reply));
       else if (answered < commands.length) return false;
       else {
+        this.#cancelTimer?.();
         this.#watchSilence();
         this.#events.ready();
       }
@@ -140,7 +148,7 @@ export class Connection {
 
   #receive(bytes: Uint8Array): void {
     if (this.#closed || this.#cause !== undefined) return;
-    this.#heardAtMs = this.#ports.clock.monotonicMs();
+    this.#silentIntervals = 0;
     if (!this.#hasHeard && !isReply(bytes)) return this.destroy(notRedisProtocol(this.#name, bytes));
     this.#hasHeard = true;
     this.#parser.feed(bytes);
@@ -157,15 +165,12 @@ export class Connection {
   }
 
   #watchSilence(): void {
-    this.#cancelTimer();
-    const { clock } = this.#ports;
-    const waitMs = this.#limits.silenceTimeoutMs;
-    const check = (): void => {
-      const silentMs = this.#expected.length === 0 ? 0 : clock.monotonicMs() - this.#heardAtMs;
-      if (silentMs >= waitMs) this.#give(`no reply for ${waitMs} ms`);
-      else this.#cancelTimer = clock.setTimer(waitMs - silentMs, check);
-    };
-    this.#cancelTimer = clock.setTimer(waitMs, check);
+    const { silenceTimeoutMs } = this.#limits;
+    this.#cancelTimer = this.#ports.clock.setTimer(Math.ceil(silenceTimeoutMs / heartbeatsPerTimeout), () => {
+      if (this.#expected.length === 0) this.#cancelTimer = undefined;
+      else if (++this.#silentIntervals < heartbeatsPerTimeout) this.#watchSilence();
+      else this.#give(`no reply for ${silenceTimeoutMs} ms`);
+    });
   }
 
   #give(reason: string): void {
@@ -175,11 +180,12 @@ export class Connection {
   #close(cause: Error | undefined): void {
     if (this.#closed) return;
     this.#closed = true;
-    this.#cancelTimer();
+    this.#cancelTimer?.();
     const why = cause === undefined ? "" : `: ${cause.message}`;
     const hint = this.#isGreeted || cause !== undefined ? "" : " before it sent anything; does the port require TLS?";
     const text = `the connection to ${this.#name} ended${why}${hint}`;
     const loss = this.#cause ?? tlsProblem(this.#name, cause) ?? new QuipuError("CONNECTION_LOST", text, { cause });
+    this.#cause = loss;
     for (const expectation of this.#expected.splice(0)) expectation.lost(loss);
     this.#events.lost(loss);
   }

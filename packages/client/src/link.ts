@@ -1,6 +1,6 @@
 /** Keeps a connection to one endpoint: connects, and reconnects with backoff after a loss, until it is closed. */
 import { QuipuError, type Random } from "@quipu/core";
-import { Connection, helloOf } from "./connection.ts";
+import { Connection, type ConnectionEvents, helloOf } from "./connection.ts";
 import type { Address, Endpoint } from "./endpoints.ts";
 import type { ResolvedOptions } from "./options.ts";
 
@@ -20,6 +20,8 @@ export class Link {
   node = "";
   /** The reason why there is no connection at the moment. */
   lastLoss: QuipuError | undefined = undefined;
+  /** True if the last attempt to connect to the endpoint succeeded. */
+  isReachable = false;
   readonly #address: Address;
   readonly #options: ResolvedOptions;
   readonly #events: LinkEvents;
@@ -46,9 +48,29 @@ export class Link {
     return this.#ready;
   }
 
+  /**
+   * Opens a connection to the endpoint. An endpoint that was reachable gets no more time than for a reply, so that the
+   * client soon tries another. The attempt after a failure is patient, because DNS or the server may just be slow.
+   */
+  connect(events: ConnectionEvents): Connection {
+    const { ports, silenceTimeoutMs } = this.#options;
+    const connectTimeoutMs = Math.min(this.#options.connectTimeoutMs, this.isReachable ? silenceTimeoutMs : Infinity);
+    const limits = { connectTimeoutMs, silenceTimeoutMs };
+    let wasReady = false;
+    return new Connection(this.endpoint, helloOf(this.endpoint, this.#address, silenceTimeoutMs), ports, limits, {
+      ready: () => {
+        this.isReachable = wasReady = true;
+        events.ready();
+      },
+      lost: (cause) => {
+        if (!wasReady) this.isReachable = false;
+        events.lost(cause);
+      },
+    });
+  }
+
   start(): void {
-    const hello = helloOf(this.endpoint, this.#address);
-    const connection = new Connection(this.endpoint, hello, this.#options.ports, this.#options, {
+    const connection = this.connect({
       ready: () => {
         this.#ready = connection;
         this.suspect = false;

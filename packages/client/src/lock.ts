@@ -9,14 +9,14 @@
  * The lock is renewed automatically. Its signal aborts as soon as this process, by its own clock, can no longer be sure
  * that it holds the lock. That is before the server gives the lock to others.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, sleep } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
 import { checkRecord, checkText } from "./arguments.ts";
 import { digitsOf, type Fence, sendAlone, sendChange } from "./commands.ts";
 import type { Lanes } from "./lanes.ts";
-import { invalidReply, type Operation, operation, readInteger, readResult } from "./operations.ts";
-import { isTemporary } from "./reply-errors.ts";
-import type { SlowRequests } from "./slow-requests.ts";
+import { invalidReply, type Operation, operation, readInteger } from "./operations.ts";
+import { isOutage } from "./reply-errors.ts";
+import { outagePauseMs, type SlowRequests } from "./slow-requests.ts";
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -52,8 +52,8 @@ const marginShare = 0.1;
 const renewalShare = 1 / 3;
 /** A failed renewal is retried after this share of the lease. */
 const retryShare = 1 / 20;
-/** The pause between two attempts to wait for a lock while no server answers. */
-const outagePauseMs = 200;
+/** The time after `waitMs` in which the answer of the server may still arrive. */
+const answerMs = 1_000;
 
 /** A token that holds the lock or waits for it. Null if the request got neither the lock nor a place in the queue. */
 type Taken = { readonly token: bigint; readonly isHeld: boolean } | null;
@@ -158,7 +158,8 @@ export class Lock implements AsyncDisposable, Fence {
         new QuipuError("FENCED", `the lock ${this.name} could not be renewed in time; others may get it soon`),
       ),
     );
-    this.#renewAfter(this.#forMs * renewalShare);
+    // A late reply must not leave the next renewal less time.
+    this.#renewAfter(Math.max(0, sentAtMs + this.#forMs * renewalShare - clock.monotonicMs()));
   }
 
   #renewAfter(delayMs: number): void {
@@ -206,31 +207,87 @@ function unlock({ lanes }: LockPorts, { name, token }: Fence): Promise<bigint> {
 /** Acquires a lock. Resolves to null if others hold it and it does not become free in time. */
 export async function takeLock(ports: LockPorts, name: string, options: LockOptions): Promise<Lock | null> {
   checkRecord(options);
-  const { signal } = options;
-  const [forMs, waitMs] = [Number(digitsOf(options.forMs ?? forMsDefault)), Number(options.waitMs ?? 0)];
-  const { clock, lanes } = ports;
   checkText(name, "the name of a lock");
+  const { signal } = options;
   signal?.throwIfAborted();
-  const sentAtMs = clock.monotonicMs();
-  const words = ["Q.LOCK", name, digitsOf(forMs), ...optionWords(options)] as const;
-  const { taken } = await sendChange<{ readonly taken: Taken }>(lanes, lockCommand, words, {});
-  if (taken === null) return null;
-  const fence = { name, token: taken.token };
-  if (taken.isHeld) return new Lock(fence, ports, forMs, sentAtMs);
-  const isHeld = await untilAborted(signal, awaitPlace(ports, fence, sentAtMs + waitMs), () => {
-    // If this fails, the place in the wait queue expires soon anyway.
-    unlock(ports, fence).catch(() => undefined);
-  });
-  if (!isHeld) return null;
-  // It is unknown when the server granted the lock, so renew it to start a known lease.
-  const renewedAtMs = clock.monotonicMs();
+  const waitMs = Number(digitsOf(options.waitMs ?? 0));
+  const ended = new AbortController();
+  const abort = (): void => ended.abort(signal?.reason);
+  const timeOut = (): void => {
+    const text = `no server has answered the request for the lock ${name} within its waitMs of ${waitMs} ms`;
+    ended.abort(new QuipuError("CONNECTION_LOST", text));
+  };
+  signal?.addEventListener("abort", abort, { once: true });
+  const cancelTimer = waitMs > 0 ? ports.clock.setTimer(waitMs + answerMs, timeOut) : undefined;
+  try {
+    return await new Promise((resolve, reject) => {
+      ended.signal.addEventListener("abort", () => reject(ended.signal.reason as Error));
+      const settle = (lease: Lease | null): void => {
+        if (!ended.signal.aborted) resolve(lease && new Lock(lease, ports, lease.forMs, lease.sentAtMs));
+        else if (lease !== null) leave(ports, lease);
+      };
+      acquire(ports, name, { ...options, waitMs, signal: ended.signal }).then(settle, reject);
+    });
+  } finally {
+    cancelTimer?.();
+    signal?.removeEventListener("abort", abort);
+  }
+}
+
+interface Lease extends Fence {
+  readonly forMs: number;
+  /** The monotonic time at which the request for it was sent. */
+  readonly sentAtMs: number;
+}
+
+async function acquire(
+  ports: LockPorts,
+  name: string,
+  options: LockOptions & Required<Pick<LockOptions, "waitMs" | "signal">>,
+): Promise<Lease | null> {
+  const { clock, lanes, requests } = ports;
+  const { signal } = options;
+  const forMs = Number(digitsOf(options.forMs ?? forMsDefault));
+  const untilMs = clock.monotonicMs() + options.waitMs;
+  for (let { waitMs } = options; ;) {
+    const sentAtMs = clock.monotonicMs();
+    const words = ["Q.LOCK", name, digitsOf(forMs), ...optionWords({ ...options, waitMs })] as const;
+    const { taken } = await sendChange<{ readonly taken: Taken }>(lanes, lockCommand, words, {});
+    if (taken === null) return null;
+    const fence = { name, token: taken.token };
+    if (taken.isHeld) return { ...fence, forMs, sentAtMs };
+    let hadOutage = false;
+    const polling = { signal, onTrouble: () => void (hadOutage = true) };
+    const giveUp = (): void => leave(ports, fence);
+    if (signal.aborted) giveUp();
+    signal.addEventListener("abort", giveUp);
+    // The place in the wait queue already exists, so any server can be asked about it.
+    const answers = requests.poll<bigint>(awaitCommand, () => ["Q.AWAIT", name, fence.token.toString()], polling);
+    const isGranted = (await answers.next()).value === 1n;
+    await answers.return();
+    const lease = isGranted ? await beginLease(ports, fence, forMs) : null;
+    signal.removeEventListener("abort", giveUp);
+    waitMs = Math.floor(untilMs - clock.monotonicMs());
+    // A waiter that was away for seconds has lost its place, and queues again.
+    if (lease !== null || !hadOutage || waitMs <= 0 || signal.aborted) return lease;
+  }
+}
+
+/** Renews a lock that was granted at an unknown time. Resolves to null if it is lost already. */
+async function beginLease(ports: LockPorts, fence: Fence, forMs: number): Promise<Lease | null> {
+  const sentAtMs = ports.clock.monotonicMs();
   try {
     await renew(ports, fence, forMs);
+    return { ...fence, forMs, sentAtMs };
   } catch (error) {
     if (error instanceof QuipuError && error.code === "FENCED") return null;
     throw error;
   }
-  return new Lock(fence, ports, forMs, renewedAtMs);
+}
+
+/** Gives up a lock, or a place in its wait queue. If that fails, either expires by itself. */
+function leave(ports: LockPorts, fence: Fence): void {
+  unlock(ports, fence).catch(() => undefined);
 }
 
 function optionWords({ waitMs = 0, permits, shared = false, owner, delayMs }: LockOptions): readonly string[] {
@@ -244,44 +301,6 @@ function optionWords({ waitMs = 0, permits, shared = false, owner, delayMs }: Lo
   ];
 }
 
-/**
- * Waits until the token gets the lock. Its place in the wait queue already exists, so the request can be retried on any
- * server.
- */
-async function awaitPlace({ requests, clock }: LockPorts, { name, token }: Fence, untilMs: number): Promise<boolean> {
-  for (;;) {
-    try {
-      const result = readResult(awaitCommand, await requests.send(["Q.AWAIT", name, token.toString()]));
-      if (!(result instanceof QuipuError)) return result === 1n;
-      throw result;
-    } catch (error) {
-      if (!(error instanceof QuipuError)) throw error;
-      const mayRepeat = isTemporary(error.code) || error.code === "CONNECTION_LOST";
-      if (!mayRepeat || requests.isClosed || clock.monotonicMs() > untilMs) throw error;
-      await new Promise<void>((resolve) => void clock.setTimer(outagePauseMs, resolve));
-    }
-  }
-}
-
-/** Settles like `work`. If the signal aborts first, calls `abandon` and rejects with the signal's reason. */
-function untilAborted<Result>(
-  signal: AbortSignal | undefined,
-  work: Promise<Result>,
-  abandon: () => void,
-): Promise<Result> {
-  if (signal === undefined) return work;
-  return new Promise((resolve, reject) => {
-    const aborted = (): void => {
-      abandon();
-      reject(signal.reason as Error);
-    };
-    signal.addEventListener("abort", aborted, { once: true });
-    const end = (): void => signal.removeEventListener("abort", aborted);
-    work.finally(end).then(resolve, reject);
-    if (signal.aborted) aborted();
-  });
-}
-
 // Leader election: one process at a time does a job, and another one continues when it fails.
 
 export interface LeadOptions extends Pick<LockOptions, "forMs" | "owner" | "delayMs"> {
@@ -290,26 +309,33 @@ export interface LeadOptions extends Pick<LockOptions, "forMs" | "owner" | "dela
 }
 
 /** The longest wait for the lock in one request. After it, the candidate asks again. */
-const waitMs = 3_600_000;
+const candidacyMs = 3_600_000;
 
 /**
  * Runs `work` when this process becomes the leader. If the lock is lost, waits for `work` to end and becomes a
  * candidate again. Otherwise resolves to the result of `work`, or to undefined if `signal` aborts first.
  */
 export async function lead<Result>(
-  lock: (options: LockOptions) => Promise<Lock | null>,
+  ports: LockPorts,
+  name: string,
   work: (leadership: Lock) => Promise<Result>,
   options: LeadOptions,
 ): Promise<Result | undefined> {
   checkRecord(options);
   const { signal } = options;
   while (signal?.aborted !== true) {
-    const leadership = await lock({ ...options, waitMs }).catch((error: unknown) => {
-      if (signal?.aborted === true) return null;
-      throw error;
-    });
+    const leadership = await takeLock(ports, name, { ...options, waitMs: candidacyMs }).catch(
+      async (error: unknown) => {
+        if (signal?.aborted === true) return null;
+        if (!isOutage(error) || ports.requests.isClosed) throw error;
+        await sleep(ports.clock, outagePauseMs);
+        return null;
+      },
+    );
     if (leadership === null) continue;
     try {
+      // An outage can delay the reply until the lease is over.
+      if (!leadership.isHeld) continue;
       const result = await work(leadership);
       if (!leadership.signal.aborted) return result;
     } catch (error) {

@@ -95,7 +95,10 @@ export interface ClientOptions {
    * to open its port. Default 3,000.
    */
   readonly refusedTimeoutMs?: number;
-  /** A connection that has a reply due and is silent for this long is replaced. Default 10,000. */
+  /**
+   * A connection that has a reply due and is silent for this long is replaced. A server that is only slow sends
+   * heartbeats. Keep it at 40 % of your shortest lock's `forMs` or less. Default 4,000.
+   */
   readonly silenceTimeoutMs?: number;
   /** The time for which the server keeps a session, which it needs to detect retries. Default 600,000. */
   readonly sessionTtlMs?: number;
@@ -121,7 +124,7 @@ const numberDefaults = {
   requestTimeoutMs: 30_000,
   connectTimeoutMs: 10_000,
   refusedTimeoutMs: 3_000,
-  silenceTimeoutMs: 10_000,
+  silenceTimeoutMs: 4_000,
   sessionTtlMs: 600_000,
   backoffFirstMs: 10,
   backoffMaxMs: 1000,

@@ -75,6 +75,12 @@ export function isTemporary(code: ErrorCode): boolean {
   return isRefusal(code) || code === "INDOUBT";
 }
 
+/** True if a call has failed only because no server could serve it, so that a later call may succeed. */
+export function isOutage(error: unknown): error is QuipuError {
+  if (!(error instanceof QuipuError)) return false;
+  return isTemporary(error.code) || error.code === "CONNECTION_LOST" || error.code === "SESSION_EXPIRED";
+}
+
 /**
  * True if the error is temporary and nothing was changed. READ_ONLY counts, because a standby cluster may be promoted
  * soon.

@@ -3,12 +3,13 @@
  * shared one, all later calls would wait. They change nothing, so another endpoint may be asked if a connection is
  * lost.
  */
-import { QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, sleep } from "@quipu/core";
 import { encodeCommand, type ReplyValue } from "@quipu/protocol";
-import { Connection, helloOf } from "./connection.ts";
-import type { Address, Endpoint } from "./endpoints.ts";
-import type { ResolvedOptions } from "./options.ts";
+import type { Connection } from "./connection.ts";
+import type { Link } from "./link.ts";
+import { type Operation, readResult } from "./operations.ts";
 import type { Pool } from "./pool.ts";
+import { isOutage } from "./reply-errors.ts";
 
 /** The maximum number of open searches in the archive: as many as a server queues. */
 export const searchesMax = 8;
@@ -16,31 +17,31 @@ export const searchesMax = 8;
 export const lockWaitsMax = 1_000;
 /** The maximum number of open watches. Each takes a connection on the server too. */
 export const watchesMax = 100;
-/**
- * The timeout of a slow request. The server gives up on a request after a minute, but others may be queued before it.
- */
-const silenceTimeoutMs = 600_000;
+/** The pause between two attempts while no server can answer. */
+export const outagePauseMs = 200;
 
-/** A dedicated connection for several requests, one after another. */
-export interface SlowConnection {
-  readonly endpoint: Endpoint;
-  /** Sends a command. Resolves to its reply, even an error reply; rejects with CONNECTION_LOST. */
-  ask(words: readonly string[]): Promise<ReplyValue>;
-  close(): void;
+interface Opened {
+  readonly link: Link;
+  readonly connection: Connection;
+}
+
+export interface PollOptions {
+  /** Ends the polling, and closes its connection. */
+  readonly signal?: AbortSignal | undefined;
+  /** Called with each failure after which the command is sent again. */
+  readonly onTrouble?: ((error: QuipuError) => void) | undefined;
 }
 
 export class SlowRequests {
-  readonly #address: Address;
-  readonly #options: ResolvedOptions;
+  readonly #clock: Clock;
   readonly #pool: Pick<Pool, "links">;
   readonly #openMax: number;
   readonly #open = new Set<Connection>();
   isClosed = false;
 
-  constructor(address: Address, options: ResolvedOptions, pool: Pick<Pool, "links">, openMax: number) {
+  constructor(clock: Clock, pool: Pick<Pool, "links">, openMax: number) {
     this.#openMax = openMax;
-    this.#address = address;
-    this.#options = options;
+    this.#clock = clock;
     this.#pool = pool;
   }
 
@@ -49,32 +50,62 @@ export class SlowRequests {
    * endpoint answers.
    */
   send(words: readonly string[]): Promise<ReplyValue> {
-    return this.#atSome(undefined, async (endpoint) => {
-      const connection = await this.#connect(endpoint, silenceTimeoutMs);
-      return await connection.ask(words).finally(() => connection.close());
+    return this.#atSome(undefined, async (link) => {
+      const { connection } = await this.#connect(link);
+      return await ask(connection, words).finally(() => end(connection));
     });
   }
 
   /**
-   * Opens a connection to any endpoint, but to `avoided` only if no other one answers. The connection fails if a reply
-   * takes longer than `timeoutMs`.
+   * Sends the command that `words` returns again and again, and yields each result. After an outage it continues on
+   * another endpoint. Throws any other error.
    */
-  open(timeoutMs: number, avoided: Endpoint | undefined): Promise<SlowConnection> {
-    return this.#atSome(avoided, (endpoint) => this.#connect(endpoint, timeoutMs));
+  async *poll<Result>(
+    operation: Operation,
+    words: () => readonly string[],
+    { signal, onTrouble }: PollOptions,
+  ): AsyncGenerator<Result, void, undefined> {
+    let opened: Opened | undefined;
+    let failed: Link | undefined;
+    const close = (): void => end(opened?.connection);
+    const isAborted = (): boolean => signal?.aborted === true;
+    signal?.addEventListener("abort", close, { once: true });
+    try {
+      while (!isAborted()) {
+        try {
+          opened ??= await this.#atSome(failed, (link) => this.#connect(link));
+          if (isAborted()) return;
+          const result = readResult(operation, await ask(opened.connection, words()));
+          if (result instanceof QuipuError) throw result;
+          yield result as Result;
+        } catch (error) {
+          close();
+          failed = opened?.link ?? failed;
+          opened = undefined;
+          if (isAborted()) return;
+          if (!isOutage(error) || this.isClosed) throw error;
+          onTrouble?.(error);
+          await sleep(this.#clock, outagePauseMs);
+        }
+      }
+    } finally {
+      signal?.removeEventListener("abort", close);
+      close();
+    }
   }
 
-  async #atSome<Result>(avoided: Endpoint | undefined, work: (endpoint: Endpoint) => Promise<Result>): Promise<Result> {
-    // Try the endpoints that the client is connected to first.
-    const rank = (link: Pool["links"][number]): number => Number(isAway(link)) + 2 * Number(link.endpoint === avoided);
+  /** Tries the endpoints in turn: first those that answer, and `avoided` last. */
+  async #atSome<Result>(avoided: Link | undefined, work: (link: Link) => Promise<Result>): Promise<Result> {
+    const rank = (link: Link): number => Number(isAway(link)) + 2 * Number(link === avoided);
     const links = this.#pool.links.toSorted((left, right) => rank(left) - rank(right));
     let loss = new QuipuError("CONNECTION_LOST", "the client is closed", { outcome: "definite" });
-    for (const { endpoint } of links) {
+    for (const link of links) {
       if (this.isClosed) break;
       if (this.#open.size >= this.#openMax) {
         throw new QuipuError("OVERLOADED", `${this.#openMax} such calls are open already`);
       }
       try {
-        return await work(endpoint);
+        return await work(link);
       } catch (error) {
         if (!(error instanceof QuipuError)) throw error;
         loss = error;
@@ -89,18 +120,15 @@ export class SlowRequests {
     for (const connection of this.#open) connection.destroy(why);
   }
 
-  #connect(endpoint: Endpoint, silenceMs: number): Promise<SlowConnection> {
-    const { ports, connectTimeoutMs } = this.#options;
+  #connect(link: Link): Promise<Opened> {
     return new Promise((resolve, reject) => {
-      const limits = { connectTimeoutMs, silenceTimeoutMs: silenceMs };
-      const connection = new Connection(endpoint, helloOf(endpoint, this.#address), ports, limits, {
-        ready: () => resolve({ endpoint, ask: (words) => ask(connection, words), close }),
+      const connection = link.connect({
+        ready: () => resolve({ link, connection }),
         lost: (cause) => {
           this.#open.delete(connection);
           reject(definite(cause));
         },
       });
-      const close = (): void => connection.destroy(new QuipuError("CONNECTION_LOST", "the request has ended"));
       this.#open.add(connection);
     });
   }
@@ -124,6 +152,10 @@ function definite({ code, message }: QuipuError): QuipuError {
   return new QuipuError(code, message, { outcome: "definite" });
 }
 
-function isAway({ connection }: { readonly connection: Connection | undefined }): boolean {
-  return connection === undefined;
+function end(connection: Connection | undefined): void {
+  connection?.destroy(new QuipuError("CONNECTION_LOST", "the request has ended"));
+}
+
+function isAway({ connection, isReachable, suspect }: Link): boolean {
+  return connection === undefined || !isReachable || suspect;
 }

@@ -5,12 +5,11 @@
  *
  * If a server fails, the watch continues at the same position on another one.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import { checkKey, checkText } from "./arguments.ts";
-import { invalidReply, itemsOf, type Operation, operation, readInteger, readResult } from "./operations.ts";
-import { isTemporary } from "./reply-errors.ts";
-import type { SlowConnection, SlowRequests } from "./slow-requests.ts";
+import { invalidReply, itemsOf, type Operation, operation, readInteger } from "./operations.ts";
+import type { SlowRequests } from "./slow-requests.ts";
 
 export interface WatchOptions {
   /** Watches only this counter. The first event has its current value. */
@@ -70,10 +69,6 @@ export type WatchEvent = CounterChanged | CounterWarning | EventsMissing;
 
 /** The time for which a server waits for a change before it replies. */
 const waitMs = 10_000;
-/** The timeout of a reply: `waitMs` plus time for an election, during which nothing changes. */
-const silenceTimeoutMs = waitMs + 5_000;
-/** The pause between two attempts while no server can answer. */
-const outagePauseMs = 200;
 
 interface Page {
   readonly position: string;
@@ -114,10 +109,9 @@ function warningOf(items: readonly ReplyValue[]): CounterWarning {
 
 export async function* watch(
   requests: SlowRequests,
-  clock: Pick<Clock, "setTimer">,
   options: WatchOptions,
 ): AsyncGenerator<WatchEvent, void, undefined> {
-  const { key, prefix, signal } = options;
+  const { key, prefix } = options;
   if ((key === undefined) === (prefix === undefined))
     throw new QuipuError("INVALID_ARGUMENT", "watch a key or a prefix");
   if (key !== undefined) checkKey(key);
@@ -126,42 +120,12 @@ export async function* watch(
   const words = key === undefined ? ["Q.EVENTS", prefix ?? "", "PREFIX"] : ["Q.EVENTS", key];
   if (options.only !== undefined) words.push("WARNINGS");
   let position = options.after;
-  let connection: SlowConnection | undefined;
-  /** The endpoint that did not answer the last request. */
-  let failed: SlowConnection["endpoint"] | undefined;
-  const abort = (): void => connection?.close();
-  const isAborted = (): boolean => signal?.aborted === true;
-  signal?.addEventListener("abort", abort, { once: true });
-  try {
-    while (!isAborted()) {
-      try {
-        connection ??= await requests.open(silenceTimeoutMs, failed);
-        failed = connection.endpoint;
-        // The first request does not wait: until the watch has a position, a failure would lose changes.
-        const after = position === undefined ? [] : ["AFTER", position, "WAIT", String(waitMs)];
-        const page = pageOf(await connection.ask([...words, ...after]));
-        position = page.position;
-        failed = undefined;
-        options.onTrouble?.(undefined);
-        yield* page.events;
-      } catch (error) {
-        connection?.close();
-        connection = undefined;
-        if (isAborted()) return;
-        if (!(error instanceof QuipuError) || requests.isClosed) throw error;
-        if (!isTemporary(error.code) && error.code !== "CONNECTION_LOST") throw error;
-        options.onTrouble?.(error);
-        await new Promise<void>((resolve) => void clock.setTimer(outagePauseMs, resolve));
-      }
-    }
-  } finally {
-    signal?.removeEventListener("abort", abort);
-    connection?.close();
+  // The first request does not wait: until the watch has a position, a failure would lose changes.
+  const request = (): readonly string[] =>
+    position === undefined ? words : [...words, "AFTER", position, "WAIT", String(waitMs)];
+  for await (const page of requests.poll<Page>(watchCommand, request, options)) {
+    position = page.position;
+    options.onTrouble?.(undefined);
+    yield* page.events;
   }
-}
-
-function pageOf(reply: ReplyValue): Page {
-  const result = readResult(watchCommand, reply);
-  if (result instanceof QuipuError) throw result;
-  return result as unknown as Page;
 }

@@ -359,7 +359,7 @@ describe("close", () => {
 describe("connect", () => {
   test("sends the token; a refused one fails at once", async () => {
     clients.push(await connect(server.url.replace("//", "//:s%40cret@")));
-    expect(server.commands[0]).toEqual(["HELLO", "3", "AUTH", "default", "s@cret"]);
+    expect(server.commands[0]).toEqual(["HELLO", "3", "AUTH", "default", "s@cret", "HEARTBEAT", "500"]);
     server.refuse = "WRONGPASS invalid username-password pair or user is disabled.";
     await expect(connect(server.url)).rejects.toMatchObject({ code: "UNAUTHENTICATED", outcome: "definite" });
   });

@@ -5,11 +5,10 @@
 import { type Random, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { type Client, type ClientOptions, connect, operationsPerBatchMax, QuipuError } from "quipudb-client";
-import { addMany, checkExact } from "quipudb-client/testing";
+import { addMany, checkExact, VirtualClock } from "quipudb-client/testing";
 import { policyNames } from "@quipu/routing";
 import { beforeEach, describe, expect, test } from "vitest";
 import { FakeCluster } from "./fake-cluster.ts";
-import { VirtualClock } from "./virtual-clock.ts";
 
 let clock: VirtualClock;
 let cluster: FakeCluster;

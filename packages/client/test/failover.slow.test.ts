@@ -7,7 +7,7 @@ import { SeededRandom } from "@quipu/core";
 import { policyNames, retryBudgetDefaults } from "@quipu/routing";
 import { beforeEach, describe, expect, test } from "vitest";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
-import { VirtualClock } from "./virtual-clock.ts";
+import { VirtualClock } from "quipudb-client/testing";
 
 let clock: VirtualClock;
 let cluster: FakeCluster;

@@ -9,7 +9,7 @@ import { RespRequestParser, RespWriter } from "@quipu/protocol";
 import { slotCount } from "@quipu/routing";
 import { writeBatchReply } from "./fake-server.ts";
 import { ModelStore } from "./model-store.ts";
-import type { VirtualClock } from "./virtual-clock.ts";
+import type { VirtualClock } from "quipudb-client/testing";
 
 export const firstPort = 7001;
 

@@ -9,7 +9,7 @@ import { linksMax } from "../src/endpoints.ts";
 import { slotOf } from "../src/lanes.ts";
 import { Turns } from "../src/turns.ts";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
-import { VirtualClock } from "./virtual-clock.ts";
+import { VirtualClock } from "quipudb-client/testing";
 
 /** One key in each quarter of the slots. */
 const keys = ["b", "c", "d", "a"] as const;

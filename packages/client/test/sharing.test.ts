@@ -3,7 +3,7 @@ import { type QuipuError, SeededRandom } from "@quipu/core";
 import { type Client, type ClientOptions, connect } from "quipudb-client";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
-import { VirtualClock } from "./virtual-clock.ts";
+import { VirtualClock } from "quipudb-client/testing";
 
 let clock: VirtualClock;
 let cluster: FakeCluster;

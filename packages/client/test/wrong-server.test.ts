@@ -70,6 +70,7 @@ test("the HTTP port is told by what it answers", async () => {
 test.each<[string, Uint8Array | string, RegExp]>([
   ["a TLS port", Uint8Array.of(0x15, 0x03, 0x01, 0, 2, 2, 70), /requires TLS/],
   ["another protocol", "220 mail.example ESMTP\r\n", /does not speak the Redis protocol/],
+  ["a Redis since version 6", "-ERR Syntax error in HELLO option 'HEARTBEAT'\r\n", /not Quipu/],
   ["a Redis before version 6", "-ERR unknown command 'HELLO'\r\n", /not Quipu/],
 ])("%s", async (_, bytes, message) => {
   const address = await answering(bytes);

@@ -126,6 +126,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   /** True if the client has closed its side. */
   #hasEnded = false;
   #isAborted = false;
+  #cancelHeartbeat: (() => void) | undefined;
 
   constructor(server: ConnectionOwner, socket: ClientStream, id: number) {
     this.server = server;
@@ -464,6 +465,23 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     if (!this.#isBlocked) this.#run();
     else if (this.#backlogBytes > this.server.limits.outputPauseBytes) this.#socket.pause();
     if (this.client.user === undefined) this.#countUnauthenticated(chunk.length);
+    if (this.client.heartbeatMs > 0) this.#scheduleHeartbeat();
+  }
+
+  /** Tells a client that waits for a reply that its connection is alive. A heartbeat overtakes pending replies. */
+  #scheduleHeartbeat(): void {
+    this.#cancelHeartbeat ??= this.server.clock.setTimer(this.client.heartbeatMs, () => {
+      this.#cancelHeartbeat = undefined;
+      if (this.client.heartbeatMs === 0 || this.#socket.writableEnded) return;
+      const owesReply = this.#isBlocked || this.pendingOrdered + this.pendingReads > 0;
+      // An incomplete command gets heartbeats only as long as more of it arrives.
+      if (owesReply) this.#scheduleHeartbeat();
+      else if (this.#parser.bufferedBytes === 0) return;
+      if (this.#socket.writableLength > 0) return;
+      this.#replies.writer.pushHeader(1);
+      this.#replies.writer.bulkText("heartbeat");
+      this.#replies.send();
+    });
   }
 
   /**
@@ -486,6 +504,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   #closed(): void {
     this.client.isClosed = true;
+    this.#cancelHeartbeat?.();
     this.server.users.connections.assign(this.#socket, undefined);
     if (this.server.scriptQueue.leave(this)) {
       this.pendingOrdered -= 1;
@@ -679,6 +698,7 @@ function newClient(server: ServerServices, socket: ClientStream, id: number): Cl
     lastCommand: "NULL",
     database: 0,
     isNoEvict: false,
+    heartbeatMs: 0,
     user: server.users.areRequired ? undefined : everyone,
     readMode: { type: "linearizable" },
   };

@@ -56,6 +56,8 @@ export interface ClientState {
   lastCommand: string;
   database: number;
   isNoEvict: boolean;
+  /** The interval of heartbeats while a reply is due (`HELLO 3 HEARTBEAT ms`), or 0 for none. */
+  heartbeatMs: number;
   /** The logged-in user. Undefined if the client has to log in first. */
   user: User | undefined;
   readMode: ReadMode;

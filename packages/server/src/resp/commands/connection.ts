@@ -10,6 +10,10 @@ import { compatibleRedisVersion } from "../base/redis-version.ts";
 import { writeTree } from "../base/reply-tree.ts";
 import { endSubscriptions } from "./subscribe.ts";
 
+/** More frequent heartbeats would let waiting clients keep a node busy, and rarer ones are of no use. */
+const heartbeatMsMin = 100;
+const heartbeatMsMax = 60_000;
+
 const wrongPassText = "WRONGPASS invalid username-password pair or user is disabled.";
 
 const nameText = "ERR Client names cannot contain spaces, newlines or special characters.";
@@ -61,6 +65,7 @@ function hello(connection: RespConnection, args: CommandArguments, reply: RespWr
   }
   let credentials: readonly [user: string, token: string] | undefined;
   let name: string | undefined;
+  let heartbeatMs = 0;
   for (let index = 2; index < args.length;) {
     const option = keywordAt(args, index);
     if (option === "AUTH" && index + 2 < args.length) {
@@ -68,6 +73,9 @@ function hello(connection: RespConnection, args: CommandArguments, reply: RespWr
       index += 3;
     } else if (option === "SETNAME" && index + 1 < args.length) {
       name = nameAt(args, index + 1);
+      index += 2;
+    } else if (option === "HEARTBEAT" && version === 3 && index + 1 < args.length) {
+      heartbeatMs = Math.min(Math.max(integerAt(args, index + 1), heartbeatMsMin), heartbeatMsMax);
       index += 2;
     } else {
       throw new Refusal(`ERR Syntax error in HELLO option '${textAt(args, index)}'`);
@@ -81,7 +89,10 @@ function hello(connection: RespConnection, args: CommandArguments, reply: RespWr
     );
   }
   if (name !== undefined) connection.client.name = name;
-  if (version !== undefined) connection.protocol = version;
+  if (version !== undefined) {
+    connection.protocol = version;
+    connection.client.heartbeatMs = heartbeatMs;
+  }
   reply.version = connection.protocol;
   writeTree(reply, {
     // Clients use this name to know what to expect. The field quipu_version of INFO identifies the real server.
@@ -103,6 +114,7 @@ function reset(connection: RespConnection, _: CommandArguments, reply: RespWrite
   client.name = "";
   client.database = 0;
   client.isNoEvict = false;
+  client.heartbeatMs = 0;
   client.readMode = { type: "linearizable" };
   connection.protocol = 2;
   reply.version = 2;
