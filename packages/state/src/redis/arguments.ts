@@ -113,14 +113,21 @@ export function expiryAt(args: CommandArguments, index: number, unit: ExpiryUnit
   return expiry;
 }
 
+/**
+ * Redis refuses a lifetime that overflows 64 bits when the current time is added. A parser has no clock, so it assumes
+ * this time, in the year 2109.
+ */
+const currentMsMax = 2 ** 42;
+
 /** Reads the expiry of EXPIRE and similar commands. An expiry in the past deletes the key. */
 export function anyExpiryAt(args: CommandArguments, index: number, unit: ExpiryUnit, command: string): TimedExpiry {
   const scale = unit === "EX" || unit === "EXAT" ? 1000 : 1;
   const givenMs = Number(int64At(args, index)) * scale;
-  if (Math.abs(givenMs) >= 2 ** 63) throw invalidExpiry(command);
+  const isRelative = unit === "EX" || unit === "PX";
+  if (givenMs <= -(2 ** 63) || givenMs + (isRelative ? currentMsMax : 0) >= 2 ** 63) throw invalidExpiry(command);
   // Programs write the largest safe integer for "never", and Redis accepts it.
   const ms = Math.max(-expiryMsMax, Math.min(givenMs, expiryMsMax));
-  return unit === "EX" || unit === "PX" ? { type: "in", ms } : { type: "at", ms };
+  return isRelative ? { type: "in", ms } : { type: "at", ms };
 }
 
 function invalidExpiry(command: string): Refusal {
