@@ -188,6 +188,77 @@ describe("a key with a first day of its own", () => {
   });
 });
 
+describe("a change of windows neither skips a reset nor gives the limit twice", () => {
+  const zoned = (unit: "day" | "month", hours: number, anchorMs = 0): Window => {
+    const offsets = [{ fromMs: 0, offsetMs: hours * hourMs }];
+    return { unit, count: 1, anchorMs, zone: `UTC${hours}`, offsets, knownUntilMs: 0 };
+  };
+  const [month, tokyo, newYork] = [zoned("month", 0), zoned("month", 9), zoned("month", -5)];
+
+  function change(bench: ShardBench, at: string, windows: Readonly<Record<string, Window>>): void {
+    bench.tick(time(`2027-${at}:00Z`) - bench.timeMs);
+    const version = bench.machine.rules.list.version + 1;
+    const rules = Object.entries(windows).map(([name, window]) => ({ database: 0, prefix: bytes(name), window }));
+    expect(bench.run({ type: "adoptRules", database: null, list: { version, rules } })).toBe("1");
+    bench.run({ type: "enterWindows", database: 0, keys: [bytes("use:old")] });
+    bench.run({ type: "settleWindows", database: null, version });
+  }
+
+  /** Returns the next two resets of a counter, on a node that has restarted. */
+  function resets(running: ShardBench, key: string): string {
+    const bench = running.restored();
+    const next = (): string => {
+      bench.run(add(key, 1));
+      const endMs = bench.machine.expiresAtMsOf({ database: 0, key: bytes(key) });
+      bench.tick(endMs - bench.timeMs);
+      return new Date(endMs).toISOString().slice(5, 13);
+    };
+    return `${next()} ${next()}`;
+  }
+
+  test.each([
+    ["east, in the middle of a month", month, [tokyo], "01-10T00", "01-31T15 02-28T15"],
+    ["east, where the month has already ended", month, [tokyo], "01-31T18", "02-01T00 02-28T15"],
+    ["west, before the reset", month, [newYork], "01-31T18", "02-01T05 03-01T05"],
+    ["west, just after the reset", month, [newYork], "02-01T02", "03-01T05 04-01T05"],
+    ["west in two steps", month, [zoned("month", -3), newYork], "02-01T02", "03-01T05 04-01T05"],
+    ["east, and then another rule changes", month, [tokyo, tokyo], "01-31T18", "02-01T00 02-28T15"],
+    ["an anchor that has just passed", month, [zoned("month", 0, 27 * dayMs)], "01-30T00", "02-01T00 02-28T00"],
+    ["an anchor just after the reset", month, [zoned("month", 0, dayMs)], "02-01T12", "03-02T00 04-02T00"],
+    ["from months to days", month, [zoned("day", -5)], "01-31T23", "02-01T05 02-02T05"],
+    ["from days to months", zoned("day", 0), [month], "01-20T12", "02-01T00 03-01T00"],
+    ["from days to months in the west", zoned("day", 0), [newYork], "02-01T02", "03-01T05 04-01T05"],
+  ])("%s", (_, before, changes, at, expected) => {
+    const bench = new ShardBench();
+    change(bench, at, { "use:": before });
+    bench.run(add("use:old", 100));
+    for (const window of changes) change(bench, at, { "use:": window });
+    expect([bench.get("use:old"), resets(bench, "use:old"), resets(bench, "use:new")]).toEqual([
+      "100",
+      expected,
+      expected,
+    ]);
+  });
+
+  test("for a key with a billing day", () => {
+    const bench = new ShardBench();
+    change(bench, "01-02T00", { "use:": month });
+    bench.run(keyRule("use:old", { fromDay: 16 }));
+    bench.run(add("use:old", 100));
+    change(bench, "01-16T18", { "use:": tokyo });
+    expect(resets(bench, "use:old")).toBe("01-17T00 02-16T15");
+  });
+
+  test("if a rule is deleted, and that of a shorter prefix takes over", () => {
+    const bench = new ShardBench();
+    change(bench, "01-02T00", { "": tokyo, "use:": month });
+    bench.run(add("use:old", 100));
+    change(bench, "01-31T18", { "": tokyo });
+    expect([resets(bench, "use:old"), resets(bench, "other")]).toEqual(["02-01T00 02-28T15", "02-28T15 03-31T15"]);
+    expect(bench.machine.rules.list.rules).toHaveLength(1);
+  });
+});
+
 describe("a counter", () => {
   test("under a quota begins anew in each window, and commands do not change its end", () => {
     const bench = new Bench(); // Its time is 1,000 ms.

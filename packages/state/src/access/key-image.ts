@@ -66,7 +66,7 @@ export function fieldsOf({ counters: { fields } }: State, id: number): readonly 
 /** Returns the image of a key, which is the same on every replica. Throws OutOfSteps. */
 export function imageOf(state: State, name: KeyName): KeyImage {
   const { database, key } = name;
-  const { version, rules: all } = state.counters.rules.list;
+  const { version, rules: all } = state.counters.rules.listInForce;
   const bytes = sizeOfKey(state, name);
   state.budget.spend(all.length * (1 + (key.length >> 6)));
   const rules = all.filter((rule) => rule.database === database && rule.prefix.every((byte, at) => key[at] === byte));

@@ -228,7 +228,7 @@ export const ruleOf: ReadKind<RuleOf> = {
       const shown = level === null ? "NONE" : `${int64Format(level.amount)}${level.isPercent ? "%" : ""}`;
       addLine(name, word, textOutcome(shown));
     }
-    const { window, sources } = counters.rules.inherited(database, key);
+    const { window, sources } = counters.rules.given.ruleFor(database, key);
     if (sources.window !== undefined) {
       const what = window === null ? textOutcome("NONE") : bytes(encodeWindow(window));
       lines.push(array([textOutcome("EVERY"), what, bytes(sources.window.prefix)]));

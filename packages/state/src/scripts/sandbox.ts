@@ -170,8 +170,7 @@ export class ScriptSandbox {
     const name = all.size === 0 ? "" : stringOfBytes(encodeRules({ ...list, version: 0 }));
     if (name === this.#rules) return;
     this.#rules = name;
-    invariant(rules.adopt(list, { lsn: lsn(0), index: 0 }, 0, 0) === "adopted", "the rules of some keys are invalid");
-    rules.settleWindows(list.version);
+    rules.copy(list);
   }
 }
 

@@ -26,6 +26,7 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
   const shortestMs = Math.min(state.earlierRetention.shortestMs, ...retentions);
   if (isSet) state.earlierRetention = { untilMs, shortestMs };
   state.rules = list;
+  state.adopted = [...state.adopted, { list, sinceMs: state.logTimeMs }];
   if (!isChanged) return integer(1);
   state.areWindowsSettled = !list.rules.some(({ window, onlyUp }) => (window ?? null) !== null || onlyUp === true);
   // Existing counters keep their values, and expire with the current window. Those that may only grow never expire

@@ -5,7 +5,7 @@ import { type ErrorCode, int64Max, int64Min } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { removalPlace } from "@quipu/tables/counters/removals";
 import type { RuleList } from "@quipu/tables/rules/rule";
-import { WindowTimes } from "@quipu/tables/rules/window";
+import { replaceWindow, type Window, WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
 import { type Bounds, boundsOf, isOutside, ruled } from "./model-rules.ts";
 import { error, type Expected, type Value } from "./replies.ts";
@@ -117,6 +117,8 @@ export class ModelState {
   clockMs = 0;
   /** The lag of the writer's clock behind log time, and the smallest lag of any idempotency key with a time. */
   clockLagMs = 0;
+  /** All lists of rules so far. */
+  adopted: readonly { readonly list: RuleList; readonly sinceMs: number }[] = [];
   keyLagMs: number = Infinity;
   /** `lsn-index` of the operation being applied. */
   position = "0-0";
@@ -177,14 +179,20 @@ export class ModelState {
 
   /** Returns the end of the key's current window, or undefined if its rule has no windows. */
   windowEndMs(database: number, key: string, atMs: number = this.logTimeMs): number | undefined {
-    const window = ruled(this.rules, database, key, "window") ?? null;
-    if (window === null) return undefined;
     const { fromDay } = this.keyRule(database, key);
     const dayMs = 86_400_000;
-    const offsetMs = window.unit === "ms" ? (window.offsets[0]?.offsetMs ?? 0) : 0;
-    const timeOfDayMs = (((window.anchorMs + offsetMs) % dayMs) + dayMs) % dayMs;
-    const anchorMs = fromDay === undefined ? window.anchorMs : fromDay * dayMs + timeOfDayMs - offsetMs;
-    return new WindowTimes({ ...window, anchorMs }).at(atMs).endMs;
+    const moved = (window: Window): Window => {
+      const { previous } = window;
+      const offsetMs = window.unit === "ms" ? (window.offsets[0]?.offsetMs ?? 0) : 0;
+      const timeOfDayMs = (((window.anchorMs + offsetMs) % dayMs) + dayMs) % dayMs;
+      const anchorMs = fromDay === undefined ? window.anchorMs : fromDay * dayMs + timeOfDayMs - offsetMs;
+      return { ...window, anchorMs, ...(previous && { previous: { ...previous, window: moved(previous.window) } }) };
+    };
+    if ((ruled(this.rules, database, key, "window") ?? null) === null) return undefined;
+    let window: Window | null = null;
+    for (const { list, sinceMs } of this.adopted)
+      window = replaceWindow(window, ruled(list, database, key, "window") ?? null, sinceMs);
+    return new WindowTimes(moved(window as Window)).at(atMs).endMs;
   }
 
   /** Returns the bounds in force for a key, whether it exists or not. */
@@ -345,8 +353,17 @@ export class ModelState {
   /** Moves the slots that `leaves` accepts from another shard to this one. State that belongs to no slot is copied. */
   take(from: ModelState, leaves: (slot: number) => boolean): void {
     for (const [hash, source] of from.scripts) this.scripts.set(hash, source);
-    const { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, keyLagMs, position } = from;
-    Object.assign(this, { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, keyLagMs, position });
+    const { rules, adopted, earlierRetention, areWindowsSettled, logTimeMs, clockMs, keyLagMs, position } = from;
+    Object.assign(this, {
+      rules,
+      adopted,
+      earlierRetention,
+      areWindowsSettled,
+      logTimeMs,
+      clockMs,
+      keyLagMs,
+      position,
+    });
     this.#born = from.#born;
     for (const [place, version] of from.removals) this.removals.set(place, version);
     for (const [name, hold] of [...from.holds]) {

@@ -6,9 +6,9 @@
  */
 import { databaseCount, systemDatabase } from "../common/codec-fields.ts";
 import { clientKeyOf, databaseEnd, firstFieldDatabase } from "../common/field-name.ts";
-import { compareBytes } from "../common/store-key.ts";
-import type { Rule, RuleList, RuleProperties } from "./rule.ts";
-import { isSameWindow, WindowTimes } from "./window.ts";
+import { beginsWith, compareBytes } from "../common/store-key.ts";
+import { type Rule, type RuleList, type RuleProperties, rulesMax } from "./rule.ts";
+import { haveSameChanges, isSameWindow, replaceWindow, type Window, WindowTimes } from "./window.ts";
 
 /** The resolved properties for all keys with the same longest prefix. */
 export interface EffectiveRule extends Required<RuleProperties> {
@@ -121,6 +121,31 @@ export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
     const otherRule = other.ruleFor(database, prefix);
     return rule.onlyUp === otherRule.onlyUp && isSameWindow(rule.window, otherRule.window);
   });
+}
+
+/**
+ * Returns the rules in force when `next` replaces `old` at `nowMs`: their windows remember the ones that they replace.
+ * A deleted rule leaves an entry for that purpose, as long as the list has room.
+ */
+export function rulesInForce(old: RuleSet, next: RuleSet, nowMs: number): RuleSet {
+  if (!old.hasWindows || !next.hasWindows) return next;
+  const listed = new Set(next.list.rules);
+  const all = [...listed, ...old.list.rules.map(({ database, prefix }): Rule => ({ database, prefix }))];
+  all.sort((left, right) => left.database - right.database || compareBytes(left.prefix, right.prefix));
+  const rules: Rule[] = [];
+  const shorter: (Rule & { readonly window: Window | null })[] = [];
+  let room = rulesMax - listed.size;
+  for (const rule of all) {
+    const { database, prefix } = rule;
+    shorter.length = shorter.findLastIndex((each) => each.database === database && beginsWith(prefix, each.prefix)) + 1;
+    const window = replaceWindow(old.ruleFor(database, prefix).window, next.ruleFor(database, prefix).window, nowMs);
+    const inherits = rule.window === undefined && haveSameChanges(window, shorter.at(-1)?.window ?? null);
+    if (!listed.has(rule) && (inherits || room-- <= 0)) continue;
+    rules.push(inherits ? rule : { ...rule, window });
+    shorter.push({ database, prefix, window });
+  }
+  const hasChanges = rules.some(({ window }) => window?.previous !== undefined);
+  return hasChanges ? new RuleSet({ version: next.list.version, rules }) : next;
 }
 
 function entriesOf(rules: readonly Rule[], effective: EffectiveRule[]): readonly Entry[] {

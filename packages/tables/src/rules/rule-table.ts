@@ -25,7 +25,7 @@ import {
   rulesCodec,
   rulesMax,
 } from "./rule.ts";
-import { type EffectiveRule, haveSameEnds, noRule, RuleSet } from "./rule-set.ts";
+import { type EffectiveRule, haveSameEnds, noRule, RuleSet, rulesInForce } from "./rule-set.ts";
 import { isWarningLevel } from "./warning-level.ts";
 
 const knownMax = 255;
@@ -54,7 +54,10 @@ export class RuleTable implements StateTable, TrackedEntries {
   readonly tracker: ChangeTracker;
   readonly #keyRules: KeyRules;
   readonly #failpoint: CounterFailpoint | undefined;
-  #set = new RuleSet({ version: 0, rules: [] });
+  /** The rules as they were given. */
+  given: RuleSet = new RuleSet({ version: 0, rules: [] });
+  /** See {@link rulesInForce}. */
+  #set = this.given;
   #before: EarlierRetention = { untilMs: 0, shortestMs: 0 };
   /**
    * The log time at which the current windows were adopted. `areWindowsSettled` is true once all older counters have
@@ -79,7 +82,18 @@ export class RuleTable implements StateTable, TrackedEntries {
   }
 
   get list(): RuleList {
+    return this.given.list;
+  }
+
+  /** The list whose windows remember recent changes. */
+  get listInForce(): RuleList {
     return this.#set.list;
+  }
+
+  /** Takes a part of another table's {@link RuleTable.listInForce}. Only for a state without counters. */
+  copy(list: RuleList): void {
+    const set = new RuleSet(decodeRules(encodeRules(list)));
+    this.#take(set, set);
   }
 
   /** False if no key of the database has a rule. */
@@ -178,7 +192,7 @@ export class RuleTable implements StateTable, TrackedEntries {
       // Counters that may only grow must also be visited, to remove their old expiry.
       this.areWindowsSettled = !set.hasWindows && !set.hasOnlyUp;
     }
-    this.#take(set);
+    this.#take(set, rulesInForce(this.#set, set, logTimeMs));
     return "adopted";
   }
 
@@ -198,11 +212,15 @@ export class RuleTable implements StateTable, TrackedEntries {
     positionCodec.write(writer, this.windowsSince);
     codec.flag.write(writer, this.areWindowsSettled);
     rulesCodec.write(writer, this.list);
+    const hasChanges = this.#set !== this.given;
+    codec.flag.write(writer, hasChanges);
+    if (hasChanges) rulesCodec.write(writer, this.listInForce);
     this.#encoded = writer.copy();
   }
 
-  #take(set: RuleSet): void {
-    this.#set = set;
+  #take(given: RuleSet, inForce: RuleSet): void {
+    this.given = given;
+    this.#set = inForce;
     this.#encode();
     if (this.#failpoint !== "counters-remember-old-rules") this.#known = new Uint8Column();
   }
@@ -230,7 +248,9 @@ export class RuleTable implements StateTable, TrackedEntries {
     this.windowsSinceMs = reader.varint();
     this.windowsSince = positionCodec.read(reader);
     this.areWindowsSettled = codec.flag.read(reader);
-    this.#take(new RuleSet(decodeRules(encodeRules(rulesCodec.read(reader)))));
+    const readSet = (): RuleSet => new RuleSet(decodeRules(encodeRules(rulesCodec.read(reader))));
+    const given = readSet();
+    this.#take(given, codec.flag.read(reader) ? readSet() : given);
   }
 
   /**
@@ -250,7 +270,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     }
     // No shard settles its windows before the counters of all shards have them.
     if (other.list.version >= this.list.version) this.areWindowsSettled = true;
-    if (other.list.version > this.list.version) this.#take(other.#set);
+    if (other.list.version > this.list.version) this.#take(other.given, other.#set);
     else this.#encode();
   }
 

@@ -31,10 +31,18 @@ export interface Window {
   readonly offsets: readonly ZoneOffset[];
   /** The time up to which the offsets are known. Nodes renew them long before. */
   readonly knownUntilMs: number;
+  /** The windows that these have replaced, and the log time of that change. Set by {@link replaceWindow}. */
+  readonly previous?: { readonly window: Window; readonly untilMs: number };
 }
 
 const dayMs = 86_400_000;
 const units = ["ms", "day", "month"] as const;
+/** The longest duration of each unit, ignoring daylight saving time. */
+const unitMs = { ms: 1, day: dayMs, month: 31 * dayMs } as const;
+/** The most changes that a window remembers. Only those within the same window affect each other. */
+const changesMax = 4;
+/** A change is remembered for this many windows. The one in which it happens is shorter than two. */
+const rememberedWindows = 3;
 const zoneBytesMax = 64;
 /** The most offsets of a window: two changes a year for a century. */
 const offsetsMax = 200;
@@ -64,9 +72,7 @@ export class WindowTimes {
   from(day: number): WindowTimes {
     const known = this.#byDay?.get(day);
     if (known !== undefined) return known;
-    const { unit, anchorMs, offsets } = this.window;
-    const localMs = unit === "ms" ? anchorMs + (offsets[0] as ZoneOffset).offsetMs : anchorMs;
-    const times = new WindowTimes({ ...this.window, anchorMs: anchorMs + (day - Math.floor(localMs / dayMs)) * dayMs });
+    const times = new WindowTimes(startingOn(this.window, day));
     if (this.#byDay === undefined || this.#byDay.size === cachedDaysMax) this.#byDay = new Map();
     this.#byDay.set(day, times);
     return times;
@@ -74,23 +80,83 @@ export class WindowTimes {
 
   at(timeMs: number): this {
     if (timeMs >= this.startMs && timeMs < this.endMs) return this;
-    const time = Math.min(timeMs, timeMsMax);
-    let number = this.#guess(time);
-    while (boundary(this.window, number) > time) number--;
-    while (boundary(this.window, number + 1) <= time) number++;
-    this.startMs = boundary(this.window, number);
-    this.endMs = boundary(this.window, number + 1);
+    ({ startMs: this.startMs, endMs: this.endMs } = spanAt(this.window, Math.min(timeMs, timeMsMax)));
     return this;
   }
+}
 
-  /** The number of the window, or one close to it. */
-  #guess(timeMs: number): number {
-    const { unit, count, anchorMs, offsets } = this.window;
-    if (unit === "ms") return Math.floor((timeMs - anchorMs) / count);
-    const sinceMs = timeMs + (offsets[0] as ZoneOffset).offsetMs - anchorMs;
-    if (unit === "day") return Math.floor(sinceMs / (count * dayMs));
-    return Math.floor((monthsOf(dateAt(timeMs)) - monthsOf(dateAt(anchorMs))) / count);
-  }
+function startingOn(window: Window, day: number): Window {
+  const { unit, anchorMs, offsets, previous } = window;
+  const localMs = unit === "ms" ? anchorMs + (offsets[0] as ZoneOffset).offsetMs : anchorMs;
+  return {
+    ...window,
+    anchorMs: anchorMs + (day - Math.floor(localMs / dayMs)) * dayMs,
+    ...(previous && { previous: { ...previous, window: startingOn(previous.window, day) } }),
+  };
+}
+
+type Span = Readonly<Pick<WindowTimes, "startMs" | "endMs">>;
+
+function spanAt(window: Window, timeMs: number): Span {
+  const regular = regularSpanAt(window, timeMs);
+  const { previous } = window;
+  if (previous === undefined) return regular;
+  const old = spanAt(previous.window, previous.untilMs);
+  if (timeMs < old.startMs) return spanAt(previous.window, timeMs);
+  const endMs = endAfterChange(window, old, previous.untilMs);
+  if (timeMs < endMs) return { startMs: old.startMs, endMs };
+  return { startMs: Math.max(regular.startMs, endMs), endMs: regular.endMs };
+}
+
+/**
+ * Returns the new end of the window `old`, during which its rule was changed to `window`. That is the next new
+ * boundary, with two exceptions. A boundary soon after the last reset is that same reset, and would give the limit
+ * twice. And if the boundary that replaces the old end has already passed, the old end stays, or a reset would be lost.
+ */
+function endAfterChange(window: Window, old: Span, changedAtMs: number): number {
+  const halfMs = Math.floor(Math.min(old.endMs - old.startMs, lengthMsOf(window)) / 2);
+  const earliestMs = old.startMs + halfMs;
+  const { startMs, endMs } = regularSpanAt(window, Math.max(changedAtMs, earliestMs));
+  return startMs > earliestMs && endMs - old.endMs >= halfMs ? old.endMs : endMs;
+}
+
+function lengthMsOf({ unit, count }: Pick<Window, "unit" | "count">): number {
+  return count * unitMs[unit];
+}
+
+function regularSpanAt(window: Window, timeMs: number): Span {
+  let number = guess(window, timeMs);
+  while (boundary(window, number) > timeMs) number--;
+  while (boundary(window, number + 1) <= timeMs) number++;
+  return { startMs: boundary(window, number), endMs: boundary(window, number + 1) };
+}
+
+/** The number of the window, or one close to it. */
+function guess({ unit, count, anchorMs, offsets }: Window, timeMs: number): number {
+  if (unit === "ms") return Math.floor((timeMs - anchorMs) / count);
+  const sinceMs = timeMs + (offsets[0] as ZoneOffset).offsetMs - anchorMs;
+  if (unit === "day") return Math.floor(sinceMs / (count * dayMs));
+  return Math.floor((monthsOf(dateAt(timeMs)) - monthsOf(dateAt(anchorMs))) / count);
+}
+
+/** Returns the windows of keys that had `old`, and whose rule says `next` from `nowMs` on. */
+export function replaceWindow(old: Window | null, next: Window | null, nowMs: number): Window | null {
+  if (old === null || next === null) return next;
+  const previous = isSameWindow(old, next) ? old.previous : { window: old, untilMs: Math.min(nowMs, timeMsMax) };
+  return previous === undefined ? next : withRecentChanges({ ...next, previous }, nowMs, changesMax);
+}
+
+function withRecentChanges({ previous, ...window }: Window, nowMs: number, most: number): Window {
+  if (previous === undefined || most === 0) return window;
+  if (nowMs - previous.untilMs > rememberedWindows * lengthMsOf(window)) return window;
+  const { untilMs } = previous;
+  return { ...window, previous: { untilMs, window: withRecentChanges(previous.window, untilMs, most - 1) } };
+}
+
+/** True if two windows are the same, and remember the same changes. */
+export function haveSameChanges(left: Window | null, right: Window | null): boolean {
+  if (!isSameWindow(left, right) || left?.previous?.untilMs !== right?.previous?.untilMs) return false;
+  return left?.previous === undefined || haveSameChanges(left.previous.window, right?.previous?.window ?? null);
 }
 
 /** Returns the start of window `number`. Number 0 begins at the anchor. */
@@ -146,12 +212,15 @@ export function writeWindow(writer: ByteWriter, window: Window | null): void {
     writer.int64(fromMs);
     writer.int64(offsetMs);
   }
+  writeWindow(writer, window.previous?.window ?? null);
+  if (window.previous !== undefined) writer.varint(window.previous.untilMs);
 }
 
 /** Decodes a window, or null for none. Throws DecodeError, also if its length, anchor or offsets are invalid. */
-export function readWindow(reader: ByteReader): Window | null {
+export function readWindow(reader: ByteReader, changes: number = 0): Window | null {
   const tag = reader.u8();
   if (tag === units.length) return null;
+  if (changes > changesMax) throw new DecodeError(`a window with more than ${changesMax} changes`);
   const unit = units[tag];
   if (unit === undefined) throw new DecodeError(`unit ${tag} of a window`);
   const count = reader.varint();
@@ -162,7 +231,7 @@ export function readWindow(reader: ByteReader): Window | null {
   for (let left = reader.itemCount(offsetsMax, 2); left > 0; left--) {
     offsets.push({ fromMs: reader.safeInteger(), offsetMs: reader.safeInteger() });
   }
-  const lengthMs = count * { ms: 1, day: dayMs, month: 31 * dayMs }[unit];
+  const lengthMs = lengthMsOf({ unit, count });
   const isAscending = offsets.every(({ fromMs }, index) => fromMs > (offsets[index - 1]?.fromMs ?? -Infinity));
   const isNear = offsets.every(({ offsetMs }) => Math.abs(offsetMs) <= dayMs);
   if (
@@ -174,7 +243,9 @@ export function readWindow(reader: ByteReader): Window | null {
     !isNear
   )
     throw new DecodeError("a window that cannot be counted");
-  return { unit, count, anchorMs, zone, offsets, knownUntilMs };
+  const window = readWindow(reader, changes + 1);
+  const previous = window && { previous: { window, untilMs: Math.min(reader.varint(), timeMsMax) } };
+  return { unit, count, anchorMs, zone, offsets, knownUntilMs, ...previous };
 }
 
 export function encodeWindow(window: Window): Uint8Array {
