@@ -2,7 +2,7 @@
  * Checks arguments before anything is sent, because one invalid argument would make the server refuse the whole batch.
  * Types are checked too: JavaScript has no compiler that does it.
  */
-import { type Int64, int64FromBigInt, QuipuError } from "@quipu/core";
+import { checkOptions, type Int64, int64FromBigInt, isRecord, QuipuError } from "@quipu/core";
 import { utf8Length } from "@quipu/protocol";
 import { keyBytesMax, wordBytesMax } from "./options.ts";
 
@@ -30,15 +30,12 @@ export function checkSize(word: string | Uint8Array, what: string): void {
     throw new QuipuError("VALUE_TOO_LARGE", `${what} has at most ${wordBytesMax} bytes`);
 }
 
-/**
- * True for an object that is not iterable; false for null, numbers, strings, arrays and maps. Reading options or
- * amounts from those would silently find none.
- */
-export function isRecord(value: unknown): boolean {
-  return typeof value === "object" && value !== null && !(Symbol.iterator in value);
+/** For a call that takes no options, although similar calls do. */
+export function refuseOptions(options: object | undefined): void {
+  if (options !== undefined) checkOptions(options, {});
 }
 
-export function checkRecord(value: object, what: string = "the options"): void {
+export function checkRecord(value: object, what: string): void {
   if (!isRecord(value)) throw new QuipuError("INVALID_ARGUMENT", `${what} must be an object, as in { name: value }`);
 }
 

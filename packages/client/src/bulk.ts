@@ -1,4 +1,5 @@
 /** The calls for programs that load a lot of data, such as `quipu import`. They are retried like all others. */
+import { refuseOptions } from "./arguments.ts";
 import { namedResult, QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import { batchedCommand, type CommandWords, countedKeyAt, countedWords, enqueue, sendAlone } from "./commands.ts";
@@ -46,10 +47,11 @@ export class Bulk {
    * Runs each command exactly once, like {@link Client.run}, but without a promise for each. They are independent of
    * each other. Resolves to a reply or an error for each command, in order.
    */
-  runAll(commands: readonly CommandWords[]): Promise<readonly (Reply | QuipuError)[]> {
+  async runAll(commands: readonly CommandWords[], options?: never): Promise<readonly (Reply | QuipuError)[]> {
+    refuseOptions(options);
     const results = new Array<Reply | QuipuError>(commands.length);
     let open = commands.length;
-    return new Promise((resolve) => {
+    return await new Promise((resolve) => {
       if (open === 0) resolve(results);
       for (const [index, command] of commands.entries()) {
         const settle = (result: unknown): void => {
@@ -71,8 +73,9 @@ export class Bulk {
    * Runs any command outside the session, such as `EVAL`. The server may run it more than once, and keeps nothing for
    * it, so running it twice must be harmless.
    */
-  runIdempotent(words: readonly (string | Uint8Array)[]): Promise<Reply> {
-    return sendAlone(this.#lanes, plainCommand, words.slice(1), words);
+  async runIdempotent(words: readonly (string | Uint8Array)[], options?: never): Promise<Reply> {
+    refuseOptions(options);
+    return await sendAlone(this.#lanes, plainCommand, words.slice(1), words);
   }
 
   /** Opens a session for {@link runBatch}. `lifetimeMs` is at most seven days. */
@@ -86,7 +89,12 @@ export class Bulk {
    * @throws QuipuError SESSION_EXPIRED, SESSION_NUMBER_USED or IDEMPOTENCY_MISMATCH if the server cannot tell any more
    * what happened to this number
    */
-  async runBatch({ session, number, lowestOpen }: BatchId, commands: readonly CommandWords[]): Promise<BatchResult> {
+  async runBatch(
+    { session, number, lowestOpen }: BatchId,
+    commands: readonly CommandWords[],
+    options?: never,
+  ): Promise<BatchResult> {
+    refuseOptions(options);
     const batchCommand = operation("Q.BATCH", (reply, isRepeated) => {
       const replies = itemsOf(namedResult("batch", itemsOf(reply)).replies);
       return replies.length === commands.length ? { replies, isRepeated } : invalidReply;

@@ -1,12 +1,13 @@
 /** The client, as used by applications. Connects the pool and the lanes. */
 import process from "node:process";
-import { nodeVersionProblem, QuipuError } from "@quipu/core";
+import { checkOptions, nodeVersionProblem, QuipuError } from "@quipu/core";
 import { prefixPattern, type ReplyValue } from "@quipu/protocol";
-import { checkKey, checkRecord, checkText, isRecord } from "./arguments.ts";
+import { checkKey, checkText, refuseOptions } from "./arguments.ts";
 import type { Resolve } from "./batch.ts";
 import { Bulk } from "./bulk.ts";
 import {
   type ChangeOptions,
+  changeOptions,
   type CommandWords,
   digitsOf,
   optionWords,
@@ -17,7 +18,7 @@ import {
 import { Counter } from "./counter.ts";
 import { type Address, endpointName, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
-import { type Amounts, Hold, type HoldOptions, openHold } from "./hold.ts";
+import { type Amounts, Hold, type HoldOptions, holdOptions, openHold } from "./hold.ts";
 import { Lanes } from "./lanes.ts";
 import { lead, type LeadOptions, type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 import { type Operation, type Reply, transaction, type TransactionWords } from "./operations.ts";
@@ -88,7 +89,6 @@ const searchedKeysMax = 10_000;
 export async function connect(address: string | readonly string[], options: ClientOptions = {}): Promise<Client> {
   const problem = nodeVersionProblem("the Quipu SDK", process.versions.node);
   if (problem !== undefined) throw new QuipuError("INVALID_CONFIGURATION", problem);
-  if (!isRecord(options)) throw new QuipuError("INVALID_CONFIGURATION", "the options must be an object");
   const parsed = parseAddress(address);
   const client = new Client(parsed, resolveOptions(options, parsed));
   try {
@@ -147,7 +147,8 @@ export class Client {
    * Returns the counter with this key. Sends no request, and the counter need not exist.
    * @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT (the key has a lone surrogate, which UTF-8 cannot represent)
    */
-  counter(key: string): Counter {
+  counter(key: string, options?: never): Counter {
+    refuseOptions(options);
     return new Counter(key, this.#lanes, this.#slow);
   }
 
@@ -156,7 +157,8 @@ export class Client {
    * delete the hash or set its expiry, use `counter(key)`.
    * @throws as {@link Client.counter}
    */
-  hash(key: string): Hash {
+  hash(key: string, options?: never): Hash {
+    refuseOptions(options);
     return new Hash(key, this.#lanes);
   }
 
@@ -170,7 +172,7 @@ export class Client {
     build: (transaction: TransactionBuilder) => Steps,
     options: TransactionOptions = {},
   ): Promise<StepResults<Steps>> {
-    checkRecord(options);
+    checkOptions(options, { ...changeOptions, commitProtocol: true });
     const builder = new TransactionBuilder();
     const steps = build(builder);
     checkSteps(steps);
@@ -187,6 +189,7 @@ export class Client {
    * A script (`EVAL`) always needs an `idempotencyKey`.
    */
   async run(words: CommandWords, options: ChangeOptions = {}): Promise<Reply> {
+    checkOptions(options, changeOptions);
     return await runCommand(this.#lanes, words, options);
   }
 
@@ -218,8 +221,9 @@ export class Client {
    * @throws QuipuError OUT_OF_BOUNDS (not enough is available), HOLD_ENDED or IDEMPOTENCY_MISMATCH (the id was used
    * before)
    */
-  hold(amounts: Amounts, options: HoldOptions): Promise<Hold> {
-    return openHold(this.#lanes, amounts, options);
+  async hold(amounts: Amounts, options: HoldOptions): Promise<Hold> {
+    checkOptions(options, { ...changeOptions, ...holdOptions });
+    return await openHold(this.#lanes, amounts, options);
   }
 
   /**
@@ -243,7 +247,7 @@ export class Client {
    * @throws QuipuError as {@link Counter.set}
    */
   async presence(key: string, options: PresenceOptions = {}): Promise<Presence | null> {
-    checkRecord(options);
+    checkOptions(options, { value: true, forMs: true, waitMs: true, owner: true, signal: true });
     const { clock } = this.#options.ports;
     return await makePresence(this.counter(key), (lockOptions) => this.lock(key, lockOptions), clock, options);
   }
@@ -263,7 +267,7 @@ export class Client {
 
   /** Lists open holds, the oldest first. The server looks at every hold; {@link Hold.info} finds one by its id. */
   async holds(options: HoldListOptions = {}): Promise<readonly HoldInfo[]> {
-    checkRecord(options);
+    checkOptions(options, { key: true, owner: true, olderMs: true, limit: true });
     const { key, owner, olderMs, limit } = options;
     const filter = [...optionWords("KEY", key), ...optionWords("OWNER", owner), ...optionWords("OLDER", olderMs)];
     return await sendAlone(this.#lanes, listHolds, key ?? [], ["Q.HOLDS", ...filter, ...optionWords("COUNT", limit)]);
@@ -271,7 +275,7 @@ export class Client {
 
   /** Lists who has locks, and who waits for them. */
   async locks(options: LockListOptions = {}): Promise<readonly ListedLock[]> {
-    checkRecord(options);
+    checkOptions(options, { prefix: true, owner: true, limit: true });
     const { prefix = "", owner, limit } = options;
     checkText(prefix, "a prefix");
     const filter = ["MATCH", prefixPattern(prefix), ...optionWords("OWNER", owner), ...optionWords("COUNT", limit)];
@@ -279,7 +283,8 @@ export class Client {
   }
 
   /** Returns a handle for the hold with this id, which another call or process has made. Sends no request. */
-  heldAs(id: string): Hold {
+  heldAs(id: string, options?: never): Hold {
+    refuseOptions(options);
     checkText(id, "the id of a hold");
     return new Hold(id, new Map(), this.#lanes);
   }
@@ -290,11 +295,13 @@ export class Client {
    * @throws QuipuError BOUND_EXCLUDES_VALUE: counters break the rule; the message names some
    */
   async setRule(prefix: string, rule: RuleProperties | string, options: RuleOptions = {}): Promise<void> {
+    checkOptions(options, { force: true });
     await setRule(this.#lanes, prefix, rule, options);
   }
 
   /** Deletes the rule of a prefix. Resolves to false if there was none. */
   async deleteRule(prefix: string, options: RuleOptions = {}): Promise<boolean> {
+    checkOptions(options, { force: true });
     return await deleteRule(this.#lanes, prefix, options);
   }
 
@@ -340,7 +347,7 @@ export class Client {
     options: ListOptions,
     read: (key: string) => Promise<Item | null>,
   ): AsyncGenerator<Item, void, undefined> {
-    checkRecord(options);
+    checkOptions(options, { prefix: true });
     const { prefix = "" } = options;
     checkText(prefix, "a prefix");
     const match = prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];

@@ -5,8 +5,8 @@
  * the key also detects a retry by another process.
  */
 import crypto from "node:crypto";
-import { QuipuError } from "@quipu/core";
-import { checkRecord, checkSize, checkText, isLonger, isRecord, notInt64, toInt64, wordText } from "./arguments.ts";
+import { type OptionNames, QuipuError } from "@quipu/core";
+import { checkRecord, checkSize, checkText, isLonger, notInt64, toInt64, wordText } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
 import type { Key, Keys, Lanes } from "./lanes.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
@@ -27,6 +27,8 @@ export interface ChangeOptions {
   readonly fence?: Fence;
 }
 
+export const changeOptions: OptionNames<ChangeOptions> = { idempotencyKey: true, fence: true };
+
 /** The name and fencing token of a lock. A {@link Lock} can be used as a fence. */
 export interface Fence {
   readonly name: string;
@@ -34,18 +36,13 @@ export interface Fence {
   readonly token: bigint;
 }
 
-/**
- * True if the change must be a separate request and not part of a batch. Also true for options of the wrong type, which
- * {@link outerWords} refuses.
- */
-export function needsOwnRequest(options: ChangeOptions | undefined): options is ChangeOptions {
-  if (options === undefined) return false;
-  return !isRecord(options) || options.idempotencyKey !== undefined || options.fence !== undefined;
+/** True if the change must be a separate request and not part of a batch. */
+export function needsOwnRequest(options: ChangeOptions): boolean {
+  return options.idempotencyKey !== undefined || options.fence !== undefined;
 }
 
 /** Returns the `Q.ONCE` and `Q.FENCE` words that precede a change for which {@link needsOwnRequest} is true. */
 export function outerWords(options: ChangeOptions): readonly string[] {
-  checkRecord(options);
   const { idempotencyKey, fence } = options;
   if (idempotencyKey !== undefined) checkText(idempotencyKey, "an idempotency key");
   // Always use an idempotency key, so that a retry gets the first reply even if the lock is lost in between.
@@ -62,6 +59,8 @@ export interface ExpiryOptions {
   /** Milliseconds since the Unix epoch. */
   readonly expiresAtMs?: number;
 }
+
+export const expiryOptions: OptionNames<ExpiryOptions> = { expiresInMs: true, expiresAtMs: true };
 
 /** Returns an integer argument in decimal. Throws INVALID_ARGUMENT if it is not a signed 64-bit integer. */
 export function digitsOf(value: bigint | number): string {
@@ -86,12 +85,7 @@ export interface GrantOptions {
 
 /** Returns the words of Q.GRANT after the key. */
 export function grantWords(id: string, amount: bigint | number, options: GrantOptions): readonly string[] {
-  checkRecord(options);
   checkText(id, "the id of a grant");
-  // Ignoring a misspelled end would give credit that never ends.
-  const unknown = Object.keys(options).find((name) => !["expiresAtMs", "idempotencyKey", "fence"].includes(name));
-  if (unknown !== undefined)
-    throw new QuipuError("INVALID_ARGUMENT", `a grant has no option ${unknown}; give its end as expiresAtMs`);
   return [id, digitsOf(amount), ...optionWords("EXPIRES", options.expiresAtMs)];
 }
 

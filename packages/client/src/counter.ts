@@ -1,16 +1,17 @@
 /** One counter: an exact signed 64-bit integer under a key, always returned as a bigint. */
-import { type KeyRule, type KeyRuleOptions, readKeyRule, setKeyRule, wordsOf } from "./rules.ts";
-import { type Int64, QuipuError } from "@quipu/core";
-import { checkKey, checkRecord, notInt64, toInt64 } from "./arguments.ts";
+import { type KeyRule, type KeyRuleOptions, keyRuleOptions, readKeyRule, setKeyRule, wordsOf } from "./rules.ts";
+import { checkOptions, type Int64, type OptionNames, QuipuError } from "@quipu/core";
+import { checkKey, notInt64, toInt64 } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
 import {
   type ChangeOptions,
+  changeOptions,
   digitsOf,
   type ExpiryOptions,
+  expiryOptions,
   expiryWords,
   type GrantOptions,
   grantWords,
-  needsOwnRequest,
   sendAlone,
   sendChange,
 } from "./commands.ts";
@@ -110,7 +111,7 @@ export class Counter {
    * @throws QuipuError OUT_OF_BOUNDS, OVERFLOW, NOT_AN_INTEGER: nothing changed
    */
   add(n: bigint | number = 1, options?: ChangeOptions): Promise<bigint> {
-    if (needsOwnRequest(options)) return this.#change(add, options, () => ["INCRBY", digitsOf(n)]);
+    if (options !== undefined) return this.#change(add, options, changeOptions, () => ["INCRBY", digitsOf(n)]);
     return this.#submit<bigint>(add, 1, toInt64(n));
   }
 
@@ -121,7 +122,15 @@ export class Counter {
    */
   async addWithin(n: bigint | number, options: AddWithinOptions = {}): Promise<AddWithinResult> {
     const { min, max, saturate = false, onlyIfNoExpiry = false } = options;
-    return await this.#change(addWithin, options, () => [
+    const names = {
+      ...changeOptions,
+      ...expiryOptions,
+      min: true,
+      max: true,
+      saturate: true,
+      onlyIfNoExpiry: true,
+    } as const;
+    return await this.#change(addWithin, options, names, () => [
       "INCREX",
       "BYINT",
       digitsOf(n),
@@ -140,7 +149,8 @@ export class Counter {
    */
   async throttle(options: ThrottleOptions): Promise<ThrottleResult> {
     const { count, periodSeconds, maxBurst, quantity = 1 } = options;
-    return await this.#change(throttle, options, () => [
+    const names = { ...changeOptions, count: true, periodSeconds: true, maxBurst: true, quantity: true } as const;
+    return await this.#change(throttle, options, names, () => [
       "CL.THROTTLE",
       maxBurst === undefined ? String(BigInt(digitsOf(count)) - 1n) : digitsOf(maxBurst),
       digitsOf(count),
@@ -160,7 +170,10 @@ export class Counter {
    * above 0, the end has passed, or the counter takes no grants), OUT_OF_BOUNDS: nothing changed
    */
   grant(id: string, amount: bigint | number, options: GrantOptions & ChangeOptions = {}): Promise<GrantResult> {
-    return this.#change(grant, options, () => ["Q.GRANT", ...grantWords(id, amount, options)]);
+    return this.#change(grant, options, { ...changeOptions, expiresAtMs: true }, () => [
+      "Q.GRANT",
+      ...grantWords(id, amount, options),
+    ]);
   }
 
   /**
@@ -184,7 +197,7 @@ export class Counter {
    * than a minute)
    */
   async history(options: HistoryOptions = {}): Promise<CounterHistory> {
-    checkRecord(options);
+    checkOptions(options, { sinceMs: true, untilMs: true, limit: true });
     return await readHistory(this.#slow, this.key, options);
   }
 
@@ -193,7 +206,7 @@ export class Counter {
    * @throws QuipuError OUT_OF_BOUNDS: nothing changed
    */
   set(value: bigint | number, options: SetOptions = {}): Promise<void> {
-    return this.#change(set, options, () => {
+    return this.#change(set, options, { ...changeOptions, ...expiryOptions }, () => {
       const expiry = expiryWords(options);
       return ["SET", digitsOf(value), ...(expiry.length === 0 ? [keepExpiry] : expiry)];
     });
@@ -208,18 +221,17 @@ export class Counter {
     value: bigint | number,
     options?: ChangeOptions,
   ): Promise<CompareAndSetResult> {
-    if (needsOwnRequest(options)) {
+    if (options !== undefined) {
       const words = (): Words => ["Q.CAS", expected === null ? mustBeAbsent : digitsOf(expected), digitsOf(value)];
-      return this.#change(compareAndSet, options, words);
+      return this.#change(compareAndSet, options, changeOptions, words);
     }
     const exact = expected === null ? null : toInt64(expected);
     return this.#submit<CompareAndSetResult>(compareAndSet, 2, exact, toInt64(value));
   }
 
   /** Removes the counter with its expiry; the rule of its key stays. Resolves to true if it existed. */
-  delete(options?: ChangeOptions): Promise<boolean> {
-    if (needsOwnRequest(options)) return this.#change(deleteCounter, options, () => ["DEL"]);
-    return this.#submit<boolean>(deleteCounter, 0);
+  delete(options: ChangeOptions = {}): Promise<boolean> {
+    return this.#change(deleteCounter, options, changeOptions, () => ["DEL"]);
   }
 
   /**
@@ -228,7 +240,10 @@ export class Counter {
    * @throws QuipuError NOT_AN_INTEGER; NOT_PERMITTED without the right `--rules` for the key
    */
   setRule(options: KeyRuleOptions): Promise<RuleResult> {
-    return this.#change(setKeyRule, options, () => ["Q.BOUND", ...wordsOf(options)]);
+    return this.#change(setKeyRule, options, { ...changeOptions, ...keyRuleOptions }, () => [
+      "Q.BOUND",
+      ...wordsOf(options),
+    ]);
   }
 
   /** Reads the rule for this one key; null if only those of its prefixes apply. */
@@ -237,13 +252,14 @@ export class Counter {
   }
 
   /** Deletes the rule for this one key. Resolves to false if there was none. */
-  deleteRule(options: ChangeOptions = {}): Promise<boolean> {
-    return sendChange(this.#lanes, whether, ["Q.RULE", "DEL", this.key, "EXACT"], options, [], this.key);
+  async deleteRule(options: ChangeOptions = {}): Promise<boolean> {
+    checkOptions(options, changeOptions);
+    return await sendChange(this.#lanes, whether, ["Q.RULE", "DEL", this.key, "EXACT"], options, [], this.key);
   }
 
   /** Sets when the counter expires. Resolves to false if it does not exist, or if the condition is not met. */
   expire(options: ExpireOptions): Promise<boolean> {
-    return this.#change(whether, options, () => {
+    return this.#change(whether, options, { ...changeOptions, ...expiryOptions, onlyIf: true }, () => {
       const [unit, time] = expiryWords(options);
       if (unit === undefined || time === undefined) {
         throw new QuipuError("INVALID_ARGUMENT", "give expiresInMs or expiresAtMs; persist() removes an expiry");
@@ -255,7 +271,7 @@ export class Counter {
 
   /** Removes the expiry. Resolves to false if the counter does not exist, or has none. */
   persist(options: ChangeOptions = {}): Promise<boolean> {
-    return this.#change(whether, options, () => ["PERSIST"]);
+    return this.#change(whether, options, changeOptions, () => ["PERSIST"]);
   }
 
   /**
@@ -264,7 +280,7 @@ export class Counter {
    * @throws QuipuError NOT_FOUND: there is no counter with this key
    */
   async renameTo(key: string, options: RenameOptions = {}): Promise<boolean> {
-    checkRecord(options);
+    checkOptions(options, { ...changeOptions, onlyIfAbsent: true });
     // The two keys may be on different shards, so a session cannot detect a retry.
     const idempotencyKey = options.idempotencyKey ?? crypto.randomUUID();
     checkKey(key);
@@ -276,7 +292,13 @@ export class Counter {
    * Sends a change. `words` returns the command without the key, which is inserted as the second word. If `words`
    * throws, the promise rejects.
    */
-  async #change<Result>(operation: Operation, options: ChangeOptions, words: () => Words): Promise<Result> {
+  async #change<Result, Options extends ChangeOptions>(
+    operation: Operation,
+    options: Options,
+    names: OptionNames<NoInfer<Options>>,
+    words: () => Words,
+  ): Promise<Result> {
+    checkOptions(options, names);
     const [name, ...rest] = words();
     return await sendChange(this.#lanes, operation, [name, this.key, ...rest], options);
   }

@@ -2,8 +2,9 @@
  * A hash: counters under one key, which are deleted together and expire together. Each is as exact as a separate
  * counter.
  */
+import { checkOptions } from "@quipu/core";
 import { checkKey } from "./arguments.ts";
-import { type ChangeOptions, digitsOf, sendAlone, sendChange } from "./commands.ts";
+import { type ChangeOptions, changeOptions, digitsOf, sendAlone, sendChange } from "./commands.ts";
 import type { Lanes } from "./lanes.ts";
 import {
   add,
@@ -89,11 +90,12 @@ export class Hash {
     return (await this.#send<{ readonly count: number }>(countFields, ["HLEN", this.key])).count;
   }
 
-  #send<Result>(
+  async #send<Result>(
     asked: Operation,
     words: readonly [name: string, key: string, ...rest: readonly string[]],
     options: ChangeOptions = {},
   ): Promise<Result> {
-    return sendChange(this.#lanes, asked, words, options);
+    checkOptions(options, changeOptions);
+    return await sendChange(this.#lanes, asked, words, options);
   }
 }

@@ -8,11 +8,12 @@
  */
 /// <reference lib="esnext.disposable" preserve="true" />
 import crypto from "node:crypto";
-import { namedResult, QuipuError } from "@quipu/core";
+import { checkOptions, namedResult, type OptionNames, QuipuError } from "@quipu/core";
 import { replyText } from "@quipu/protocol";
 import { checkKey, checkRecord, checkText, isLonger } from "./arguments.ts";
 import {
   type ChangeOptions,
+  changeOptions,
   digitsOf,
   needsOwnRequest,
   outerWords,
@@ -45,6 +46,13 @@ export interface HoldOptions extends ChangeOptions {
    */
   readonly upTo?: boolean;
 }
+
+export const holdOptions: OptionNames<Omit<HoldOptions, keyof ChangeOptions>> = {
+  forMs: true,
+  id: true,
+  owner: true,
+  upTo: true,
+};
 
 /** Q.HOLD. Its result is the held amounts, in the order of the request. */
 export const holdCommand: Operation = operation("Q.HOLD", (reply) => {
@@ -121,6 +129,7 @@ export class Hold implements AsyncDisposable {
    * @throws QuipuError HOLD_ENDED, NO_HOLD
    */
   async extend(forMs: number, options: ChangeOptions = {}): Promise<number> {
+    checkOptions(options, changeOptions);
     const words = [...givenWords(options), "Q.EXTEND", this.id, digitsOf(forMs)];
     // Sending it twice is harmless.
     return Number(await sendAlone<bigint>(this.#lanes, extendCommand, withFence([this.id], options.fence), words));
@@ -148,7 +157,7 @@ export class Hold implements AsyncDisposable {
     options: ChangeOptions,
     more: Amounts = {},
   ): Promise<Result> {
-    checkRecord(options);
+    checkOptions(options, changeOptions);
     const keys = [...this.amounts.keys(), ...Object.keys(more).filter((key) => !this.amounts.has(key))];
     const isTogether = this.amounts.size > 0 && areTogether([this.id, ...keys]);
     // A session detects a retry only within one shard.

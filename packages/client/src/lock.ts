@@ -9,9 +9,9 @@
  * The lock is renewed automatically. Its signal aborts as soon as this process, by its own clock, can no longer be sure
  * that it holds the lock. That is before the server gives the lock to others.
  */
-import { type Clock, QuipuError, sleep } from "@quipu/core";
+import { checkOptions, type Clock, QuipuError, sleep } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
-import { checkRecord, checkText } from "./arguments.ts";
+import { checkText } from "./arguments.ts";
 import { digitsOf, type Fence, sendAlone, sendChange } from "./commands.ts";
 import type { Lanes } from "./lanes.ts";
 import { invalidReply, type Operation, operation, readInteger } from "./operations.ts";
@@ -54,6 +54,7 @@ const renewalShare = 1 / 3;
 const retryShare = 1 / 20;
 /** The time after `waitMs` in which the answer of the server may still arrive. */
 const answerMs = 1_000;
+const waitIsOver = Symbol("the wait is over");
 
 /** A token that holds the lock or waits for it. Null if the request got neither the lock nor a place in the queue. */
 type Taken = { readonly token: bigint; readonly isHeld: boolean } | null;
@@ -206,27 +207,38 @@ function unlock({ lanes }: LockPorts, { name, token }: Fence): Promise<bigint> {
 
 /** Acquires a lock. Resolves to null if others hold it and it does not become free in time. */
 export async function takeLock(ports: LockPorts, name: string, options: LockOptions): Promise<Lock | null> {
-  checkRecord(options);
+  checkOptions(options, {
+    forMs: true,
+    waitMs: true,
+    permits: true,
+    shared: true,
+    owner: true,
+    delayMs: true,
+    signal: true,
+  });
   checkText(name, "the name of a lock");
   const { signal } = options;
   signal?.throwIfAborted();
   const waitMs = Number(digitsOf(options.waitMs ?? 0));
   const ended = new AbortController();
   const abort = (): void => ended.abort(signal?.reason);
+  const progress = { isQueued: false };
   const timeOut = (): void => {
     const text = `no server has answered the request for the lock ${name} within its waitMs of ${waitMs} ms`;
-    ended.abort(new QuipuError("CONNECTION_LOST", text));
+    ended.abort(progress.isQueued ? waitIsOver : new QuipuError("CONNECTION_LOST", text));
   };
   signal?.addEventListener("abort", abort, { once: true });
   const cancelTimer = waitMs > 0 ? ports.clock.setTimer(waitMs + answerMs, timeOut) : undefined;
   try {
     return await new Promise((resolve, reject) => {
-      ended.signal.addEventListener("abort", () => reject(ended.signal.reason as Error));
+      ended.signal.addEventListener("abort", () =>
+        ended.signal.reason === waitIsOver ? resolve(null) : reject(ended.signal.reason as Error),
+      );
       const settle = (lease: Lease | null): void => {
         if (!ended.signal.aborted) resolve(lease && new Lock(lease, ports, lease.forMs, lease.sentAtMs));
         else if (lease !== null) leave(ports, lease);
       };
-      acquire(ports, name, { ...options, waitMs, signal: ended.signal }).then(settle, reject);
+      acquire(ports, name, { ...options, waitMs, signal: ended.signal }, progress).then(settle, reject);
     });
   } finally {
     cancelTimer?.();
@@ -240,10 +252,12 @@ interface Lease extends Fence {
   readonly sentAtMs: number;
 }
 
+/** `progress.isQueued` is true while the request waits behind others, and no outage has put its place in doubt. */
 async function acquire(
   ports: LockPorts,
   name: string,
   options: LockOptions & Required<Pick<LockOptions, "waitMs" | "signal">>,
+  progress: { isQueued: boolean },
 ): Promise<Lease | null> {
   const { clock, lanes, requests } = ports;
   const { signal } = options;
@@ -256,8 +270,8 @@ async function acquire(
     if (taken === null) return null;
     const fence = { name, token: taken.token };
     if (taken.isHeld) return { ...fence, forMs, sentAtMs };
-    let hadOutage = false;
-    const polling = { signal, onTrouble: () => void (hadOutage = true) };
+    progress.isQueued = true;
+    const polling = { signal, onTrouble: () => void (progress.isQueued = false) };
     const giveUp = (): void => leave(ports, fence);
     if (signal.aborted) giveUp();
     signal.addEventListener("abort", giveUp);
@@ -269,7 +283,7 @@ async function acquire(
     signal.removeEventListener("abort", giveUp);
     waitMs = Math.floor(untilMs - clock.monotonicMs());
     // A waiter that was away for seconds has lost its place, and queues again.
-    if (lease !== null || !hadOutage || waitMs <= 0 || signal.aborted) return lease;
+    if (lease !== null || progress.isQueued || waitMs <= 0 || signal.aborted) return lease;
   }
 }
 
@@ -321,7 +335,7 @@ export async function lead<Result>(
   work: (leadership: Lock) => Promise<Result>,
   options: LeadOptions,
 ): Promise<Result | undefined> {
-  checkRecord(options);
+  checkOptions(options, { forMs: true, owner: true, delayMs: true, signal: true });
   const { signal } = options;
   while (signal?.aborted !== true) {
     const leadership = await takeLock(ports, name, { ...options, waitMs: candidacyMs }).catch(

@@ -1,5 +1,5 @@
 /** The options of a client with their defaults, and its fixed limits. */
-import { QuipuError } from "@quipu/core";
+import { checkOptions, type OptionNames, QuipuError } from "@quipu/core";
 import { type PolicyName, policyNames } from "@quipu/routing";
 import { nodePorts } from "./node-ports.ts";
 import type { Address } from "./endpoints.ts";
@@ -131,7 +131,31 @@ const numberDefaults = {
   operationsOpenMax: 65_536,
 };
 
+const clientOptions: OptionNames<ClientOptions> = {
+  followLeaders: true,
+  balancer: true,
+  sessions: true,
+  weights: true,
+  zone: true,
+  zones: true,
+  hedgeMinMs: true,
+  discover: true,
+  requestTimeoutMs: true,
+  connectTimeoutMs: true,
+  refusedTimeoutMs: true,
+  silenceTimeoutMs: true,
+  sessionTtlMs: true,
+  backoffFirstMs: true,
+  backoffMaxMs: true,
+  operationsOpenMax: true,
+  tls: true,
+  ports: true,
+};
+
 export function resolveOptions(options: ClientOptions, { endpoints, isTls }: Address): ResolvedOptions {
+  const code = "INVALID_CONFIGURATION";
+  checkOptions(options, clientOptions, code);
+  checkOptions(options.tls ?? {}, { ca: true, certificate: true, key: true, serverName: true }, code);
   if (options.tls !== undefined && !isTls) {
     throw new QuipuError("INVALID_CONFIGURATION", "the option tls needs an address with quipus://");
   }

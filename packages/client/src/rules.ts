@@ -1,5 +1,5 @@
 /** Rules: settings for all counters whose key begins with a prefix, or for one key. */
-import { namedResult } from "@quipu/core";
+import { checkOptions, namedResult, type OptionNames } from "@quipu/core";
 import { RuleResult, withJson } from "./results.ts";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import { checkText } from "./arguments.ts";
@@ -65,6 +65,24 @@ export interface KeyRuleOptions extends ChangeOptions, Pick<RuleProperties, "war
   readonly from?: string;
 }
 
+export const keyRuleOptions: OptionNames<Omit<KeyRuleOptions, keyof ChangeOptions>> = {
+  min: true,
+  max: true,
+  from: true,
+  warnBelow: true,
+  warnAbove: true,
+};
+
+const ruleProperties: OptionNames<RuleProperties> = {
+  ...keyRuleOptions,
+  every: true,
+  zone: true,
+  onlyUp: true,
+  overdraft: true,
+  retention: true,
+  refusals: true,
+};
+
 /** The rule of one key. A missing property comes from its prefixes, and null means none. */
 export interface KeyRule {
   readonly key: string;
@@ -93,6 +111,7 @@ export function setRule(
   { force = false }: RuleOptions,
 ): Promise<void> {
   checkText(prefix, "a prefix");
+  if (typeof rule !== "string") checkOptions(rule, ruleProperties);
   const words = typeof rule === "string" ? rule.split(" ") : wordsOf(rule);
   // Setting a rule twice is harmless.
   return sendAlone(lanes, setCommand, everyKey, ["Q.RULE", "SET", prefix, ...words, ...(force ? ["FORCE"] : [])]);

@@ -7,11 +7,19 @@
  *   });
  */
 import { Buffer } from "node:buffer";
-import { type Int64, QuipuError } from "@quipu/core";
+import { checkOptions, type Int64, QuipuError } from "@quipu/core";
 import { type ReplyValue, RespWriter } from "@quipu/protocol";
-import { checkKey, checkRecord, notInt64, toInt64, wordText } from "./arguments.ts";
+import { checkKey, checkRecord, notInt64, refuseOptions, toInt64, wordText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, type GrantOptions, grantWords, optionWords, refuseScript } from "./commands.ts";
-import { type Amounts, amountWords, holdCommand, type HoldOptions, releaseCommand, settleCommand } from "./hold.ts";
+import {
+  type Amounts,
+  amountWords,
+  holdCommand,
+  type HoldOptions,
+  holdOptions,
+  releaseCommand,
+  settleCommand,
+} from "./hold.ts";
 import {
   add,
   commandFor,
@@ -29,7 +37,7 @@ import {
 import { transactionBytesMax, transactionOperationsMax } from "./options.ts";
 import { available } from "./reads.ts";
 import type { GrantResult, RuleResult, SettleResult } from "./results.ts";
-import { type KeyRuleOptions, setKeyRule, wordsOf } from "./rules.ts";
+import { type KeyRuleOptions, keyRuleOptions, setKeyRule, wordsOf } from "./rules.ts";
 
 export interface TransactionOptions extends ChangeOptions {
   /**
@@ -89,7 +97,8 @@ export class TransactionBuilder {
   }
 
   /** Adds `n`, which may be negative. A counter that does not exist counts as 0. Resolves to the value afterwards. */
-  add(key: string, n: bigint | number = 1): Step<bigint> {
+  add(key: string, n: bigint | number = 1, options?: never): Step<bigint> {
+    refuseOptions(options);
     return this.#operation(add, key, exactInt64(n));
   }
 
@@ -99,13 +108,15 @@ export class TransactionBuilder {
   }
 
   /** Sets the value; bounds and expiry stay. */
-  set(key: string, value: bigint | number): Step<void> {
+  set(key: string, value: bigint | number, options?: never): Step<void> {
+    refuseOptions(options);
     return this.#command(set, ["SET", key, digitsOf(value), keepExpiry]);
   }
 
   /** Deletes the counter. Resolves to true if it existed. */
-  delete(key: string): Step<boolean> {
-    return this.#operation(deleteCounter, key);
+  delete(key: string, options?: never): Step<boolean> {
+    refuseOptions(options);
+    return this.#command(deleteCounter, ["DEL", key]);
   }
 
   /** See {@link Counter.available}. */
@@ -115,12 +126,13 @@ export class TransactionBuilder {
 
   /** See {@link Counter.grant}. */
   grant(key: string, id: string, amount: bigint | number, options: GrantOptions = {}): Step<GrantResult> {
+    checkOptions(options, { expiresAtMs: true });
     return this.#command(grant, ["Q.GRANT", key, ...grantWords(id, amount, options)]);
   }
 
   /** See {@link Counter.setRule}. */
   setRule(key: string, rule: Omit<KeyRuleOptions, keyof ChangeOptions>): Step<RuleResult> {
-    checkRecord(rule, "a rule");
+    checkOptions(rule, keyRuleOptions);
     return this.#command(setKeyRule, ["Q.BOUND", key, ...wordsOf(rule)]);
   }
 
@@ -129,7 +141,7 @@ export class TransactionBuilder {
     amounts: Amounts,
     options: Omit<HoldOptions, keyof ChangeOptions> & { readonly id: string },
   ): Step<readonly bigint[]> {
-    checkRecord(options);
+    checkOptions(options, holdOptions);
     const { id, forMs, owner, upTo = false } = options;
     const words = [digitsOf(forMs), ...optionWords("OWNER", owner), ...(upTo ? ["UPTO"] : []), ...amountWords(amounts)];
     this.#keys.push(...Object.keys(amounts));
@@ -137,14 +149,16 @@ export class TransactionBuilder {
   }
 
   /** Settles the hold with this id: see {@link Hold.settle}. */
-  settle(id: string, amounts: Amounts = {}): Step<SettleResult> {
+  settle(id: string, amounts: Amounts = {}, options?: never): Step<SettleResult> {
+    refuseOptions(options);
     const words = amountWords(amounts);
     this.#keys.push(...Object.keys(amounts));
     return this.#command(settleCommand, ["Q.SETTLE", id, ...words]);
   }
 
   /** Releases the hold with this id. */
-  release(id: string): Step<void> {
+  release(id: string, options?: never): Step<void> {
+    refuseOptions(options);
     return this.#command(releaseCommand, ["Q.RELEASE", id]);
   }
 

@@ -5,7 +5,7 @@
  *
  * If a server fails, the watch continues at the same position on another one.
  */
-import { QuipuError } from "@quipu/core";
+import { checkOptions, QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import { checkKey, checkText } from "./arguments.ts";
 import { invalidReply, itemsOf, type Operation, operation, readInteger } from "./operations.ts";
@@ -111,6 +111,9 @@ export async function* watch(
   requests: SlowRequests,
   options: WatchOptions,
 ): AsyncGenerator<WatchEvent, void, undefined> {
+  checkOptions(options, { key: true, prefix: true, only: true, after: true, signal: true, onTrouble: true });
+  if ((options.only ?? "warnings") !== "warnings")
+    throw new QuipuError("INVALID_ARGUMENT", 'the option only must be "warnings"');
   const { key, prefix } = options;
   if ((key === undefined) === (prefix === undefined))
     throw new QuipuError("INVALID_ARGUMENT", "watch a key or a prefix");

@@ -113,7 +113,7 @@ describe("batching", () => {
     ]);
     expect(results).toEqual([1n, 1n, 2n, 2n, true, 0n]);
     expect(batches().map((command) => command.slice(2))).toEqual([
-      ["1", "1", "ADD", "a", "1", "GET", "a", "ADD", "a", "1", "GET", "a", "DEL", "a", "GET", "a"],
+      ["1", "1", "ADD", "a", "1", "GET", "a", "ADD", "a", "1", "GET", "a", "*2", "DEL", "a", "GET", "a"],
     ]);
   });
 

@@ -81,3 +81,4 @@ export {
   type ResultName,
 } from "./results.ts";
 export { dateMsMax, sleep, waitUntil, withTimeout } from "./timing.ts";
+export { checkOptions, isRecord, type OptionNames } from "./option-names.ts";

@@ -156,7 +156,7 @@ describe("Q.SESSION and Q.BATCH", () => {
   test("a batch has one reply per operation, and a repetition gets the same replies", async () => {
     const caller = await connected();
     const id = await session(caller);
-    const batch = "ADD a 5 GET a SET b x GET b ADD b 1 CAS a 5 7 CAS a 5 8 CAS n ~ 3 DEL b GET b";
+    const batch = "ADD a 5 GET a SET b x GET b ADD b 1 CAS a 5 7 CAS a 5 8 CAS n ~ 3 *2 DEL b GET b";
     const first = await caller.ask(`Q.BATCH ${id} 1 1 ${batch}`);
     expect(first).toMatch(
       new RegExp(

@@ -1,6 +1,6 @@
 /** Quipu inside an application: a node in this process, on disk or in memory, with the SDK's client and without open ports. */
 import { setImmediate } from "node:timers";
-import { type Clock, QuipuError as NodeError } from "@quipu/core";
+import { checkOptions, type Clock, type OptionNames, QuipuError as NodeError } from "@quipu/core";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
@@ -41,6 +41,17 @@ export interface MemoryOptions extends Omit<OpenOptions, "data"> {
   readonly now?: Date | number | string;
 }
 
+const openOptions: OptionNames<OpenOptions & MemoryOptions> = {
+  data: true,
+  log: true,
+  onFailure: true,
+  memory: true,
+  now: true,
+  requestTimeoutMs: true,
+  operationsOpenMax: true,
+  sessions: true,
+};
+
 /** The clock of a node in memory. It stands still until you move it. */
 export interface TestClock {
   /** Returns the time, in milliseconds since the Unix epoch. */
@@ -74,6 +85,11 @@ export function open(options: MemoryOptions): Promise<TestClient>;
  */
 export function open(options: OpenOptions): Promise<Client>;
 export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Promise<Client> {
+  try {
+    checkOptions(given, openOptions, "INVALID_CONFIGURATION");
+  } catch (error) {
+    throw clientError(error);
+  }
   const { data, memory, now, log = silentLog, onFailure = throwLater, ...options } = given;
   if (memory === true ? data !== undefined : data === undefined || now !== undefined) {
     throw new QuipuError("INVALID_CONFIGURATION", "open() takes either { data: directory } or { memory: true, now }");

@@ -141,7 +141,7 @@ export function linesOf(request: Request): readonly Words[] {
     }
     case "list": {
       const counted = (words: Words): Words =>
-        words.length === Math.abs(entryOf(words)?.arity ?? 0) ? words : [`*${words.length}`, ...words];
+        words.length === entryOf(words)?.arity ? words : [`*${words.length}`, ...words];
       return [[...request.words, ...request.parts.flatMap(linesOf).flatMap(counted)]];
     }
     case "multi":

@@ -6,25 +6,28 @@
  *
  * Each operation is a command of the table in `state/redis/`, whose row says how it is parsed and answered, so a new row
  * works here at once. An operation takes its command's minimum number of words. With options, a leading `*n` gives the
- * number of words.
+ * number of words. It is also required where the next operation could be read as more arguments.
  */
 import { exactFormAt, keyRuleCommands } from "./key-rules.ts";
 import { type Int64, int64Parse, SeededRandom } from "@quipu/core";
 import type { Operation } from "@quipu/state";
 import {
+  type CommandArgument,
   type CommandArguments,
   hasArity,
   hasFlag,
+  isWord,
   keyIndexes,
   nameAt,
   type OperationCommand,
   operationCommands,
   type Plan,
   type PlanContext,
+  readSyntax,
   Refusal,
   refuseTooManyFields,
-  requestKeysMax,
   repeatedKeyBytes,
+  requestKeysMax,
 } from "@quipu/state/redis";
 import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
 
@@ -90,6 +93,40 @@ function findOperation(args: CommandArguments, at: number): FoundOperation | und
   const end = start + count;
   if (!hasArity(entry, count) || end > args.length) return undefined;
   return { entry, words: args.slice(start, end), start, end };
+}
+
+/** Returns the arguments with which a command can go on after its minimum number of words. */
+function continuationsOf({ syntax = "" }: OperationCommand): readonly CommandArgument[] {
+  const all = readSyntax(syntax);
+  const lastRequired = all.findLastIndex(({ isOptional }) => !isOptional);
+  return all.filter(({ isMultiple }, at) => at > lastRequired || (at === lastRequired && isMultiple)).flatMap(startsOf);
+}
+
+function startsOf(argument: CommandArgument): readonly CommandArgument[] {
+  const { type, token, parts, isMultiple } = argument;
+  if (token !== undefined || parts.length === 0) return [argument];
+  return (type === "oneof" ? parts : parts.slice(0, 1)).flatMap((part) => startsOf({ ...part, isMultiple }));
+}
+
+const continuations = new Map([...byName.values()].map((entry) => [entry, continuationsOf(entry)]));
+
+/** True if the word after an operation without a count may as well be its argument, as in `Q.SETTLE job ADD credit -30`. */
+function isAmbiguous(args: CommandArguments, { entry, end }: FoundOperation): boolean {
+  if (entry.arity > 0 || end === args.length) return false;
+  const possible = continuations.get(entry) ?? [];
+  const argumentAt = (at: number): CommandArgument | undefined => {
+    const word = args[at];
+    return (
+      word &&
+      possible.find(({ token, type, isMultiple }) =>
+        token === undefined ? isMultiple && type !== "double" : isWord(word, token.toLowerCase()),
+      )
+    );
+  };
+  const next = argumentAt(end);
+  if (next?.type !== "pure-token") return next !== undefined;
+  // In `SET a 1 GET b`, GET cannot be the option of SET, because nothing begins with `b`.
+  return end + 1 === args.length || argumentAt(end + 1) !== undefined || findOperation(args, end + 1) !== undefined;
 }
 
 /** The indexes of all keys of the operations from `from` on. */
@@ -169,6 +206,13 @@ export class OperationList {
       const place = this.operations.length;
       throw new Refusal(
         `ERR operation ${place} of the ${this.#owner} is not a command on keys, or some of its arguments are missing`,
+      );
+    }
+    if (found.start === at && isAmbiguous(args, found)) {
+      const name = found.entry.name.toUpperCase();
+      throw new Refusal(
+        `ERR operation ${this.operations.length} of the ${this.#owner} is ambiguous: the next words may be more arguments of ${name}; ` +
+          `put its number of words before it, as in *5 SET price 7 EX 60`,
       );
     }
     this.#repeatedKeyBytes += repeatedKeyBytes(found.entry.name, found.words);
