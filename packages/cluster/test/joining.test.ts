@@ -2,7 +2,7 @@
  * Nodes join a cluster through the address of one of its nodes, while messages are lost, repeated and late, and the
  * power of the new nodes fails at any moment. Each gets one number, and the node registry has no node too many.
  */
-import { SeededRandom } from "@quipu/core";
+import { type PeerSelf, SeededRandom } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
 import {
@@ -30,6 +30,10 @@ interface WorldOptions {
 class JoiningHost extends BootstrapHost {
   known: KnownCluster | undefined;
   node = 0;
+  init: () => Promise<void> = () => Promise.reject(new Error("not started"));
+  hasCreatedCluster = false;
+  /** A member that keeps connecting to this host. */
+  caller: PeerSelf | undefined;
   isAlive = { value: false };
 }
 
@@ -79,10 +83,14 @@ class World {
     host.isAlive = incarnation;
     const address = `${host.name}-${++this.#incarnations}`;
     const link: JoiningLink = {
+      name: address,
       seeds,
+      takeCaller: () => host.caller,
       send: (to, message) => void (incarnation.value && this.#send(address, to, message)),
-      onMessage: (handler) =>
-        void this.#handlers.set(address, (from, message) => incarnation.value && handler(from, message)),
+      onMessage: (handler) => {
+        for (const each of [address, host.name])
+          this.#handlers.set(each, (from, message) => incarnation.value && handler(from, message));
+      },
       problemOf: (seed) => (this.#handlers.has(seed) ? undefined : { text: "connect ECONNREFUSED", isRefusal: false }),
     };
     const port = 100 + this.hosts.indexOf(host);
@@ -93,6 +101,7 @@ class World {
       random: new SeededRandom(this.#incarnations),
       link,
       request: { name: null, host: null, port, labels: [], featureLevelMax: 1, shards: null },
+      offerInit: (init) => (host.init = init),
       signal: {
         get isStopped(): boolean {
           return !incarnation.value;
@@ -101,15 +110,27 @@ class World {
       onFatal: (error) => (host.error = error),
       onWaiting: (text) => (host.waiting = text),
     }).then(
-      ({ membership, known }) => {
+      (result) => {
         if (!incarnation.value) return;
-        host.node = membership.node;
-        host.known = known;
+        if (result === "init") host.hasCreatedCluster = true;
+        else [host.node, host.known] = [result.membership.node, result.known];
       },
       (error: unknown) => {
         if (incarnation.value) host.error = error;
       },
     );
+  }
+
+  /** Runs `quipu cluster init` on a host, and returns "created" or the refusal. */
+  async init(host: JoiningHost): Promise<string> {
+    let answer = "";
+    await this.run(100);
+    void host.init().then(
+      () => (answer = "created"),
+      (error: unknown) => (answer = String(error)),
+    );
+    await this.until(() => answer !== "");
+    return answer;
   }
 
   crash(host: JoiningHost): void {
@@ -178,7 +199,7 @@ describe("nodes join a cluster", () => {
     const [host] = world.hosts as [JoiningHost];
     world.start(host, ["later:1"]);
     await world.run(5_000);
-    expect(host.waiting).toBe("a node of the cluster that this one joins: later:1 (connect ECONNREFUSED)");
+    expect(host.waiting).toContain("a cluster to join: later:1 (connect ECONNREFUSED)");
     world.addMember("later:1", 5);
     await world.until(() => host.node === 2);
   });
@@ -190,5 +211,59 @@ describe("nodes join a cluster", () => {
     world.start(host, ["a:1", "other:1"]);
     await world.until(() => host.error !== undefined);
     expect(String(host.error)).toContain("a:1 and other:1 belong to different clusters");
+  });
+});
+
+describe("quipu cluster init", () => {
+  const all = ["host0", "host1", "host2"];
+
+  function started(seeds: readonly string[], running = 3, seed = 1): [World, JoiningHost, JoiningHost, JoiningHost] {
+    const world = new World({ seed, joiners: 3, lost: 10 });
+    for (const host of world.hosts.slice(0, running)) world.start(host, seeds);
+    return [world, ...(world.hosts as [JoiningHost, JoiningHost, JoiningHost])];
+  }
+
+  test("creates one cluster even if it runs on all nodes at once", async () => {
+    for (let seed = 1; seed <= 5; seed++) {
+      const [world, first] = started(all, 3, seed);
+      await world.run(4_000);
+      expect(first.waiting).toContain("quipu cluster init");
+      await Promise.all(world.hosts.map((host) => world.init(host)));
+      expect(world.hosts.filter(({ hasCreatedCluster }) => hasCreatedCluster)).toHaveLength(1);
+    }
+  });
+
+  test("is refused while a node in --join is silent", async () => {
+    const [world, first, , last] = started(all, 2);
+    expect(await world.init(first)).toContain("host2 did not answer, and may belong to a cluster");
+    world.start(last, all);
+    expect(await world.init(first)).toBe("created");
+  });
+
+  test("is refused if a node in --join has a cluster", async () => {
+    const [world, first] = started(["host0", "a:1"], 1);
+    expect(await world.init(first)).toContain("a:1 already belongs to cluster 000000000005");
+  });
+
+  test("is refused on a node without --join that its former cluster calls", async () => {
+    const [world, first] = started([], 1);
+    world.clock.setTimer(2_000, () => (first.caller = { name: "n2", cluster: 5, node: 2 }));
+    expect(await world.init(first)).toContain("n2 of cluster 000000000005 expects a node at this address");
+    expect(first.waiting).not.toContain("init");
+  });
+
+  test("is refused if a data directory remembers a cluster", async () => {
+    const [world, first, second] = started(["a:1"], 1);
+    await world.until(() => first.node > 0);
+    world.crash(first);
+    for (const host of world.hosts) world.start(host, all);
+    expect(await world.init(first)).toContain("this node has belonged to a cluster");
+    expect(await world.init(second)).toContain("host0 has belonged to a cluster");
+  });
+
+  test("is refused on a node that the others would not find", async () => {
+    const [world, first, second] = started(["host0"]);
+    expect(await world.init(second)).toContain("Run the command on host0");
+    expect(await world.init(first)).toBe("created");
   });
 });

@@ -4,7 +4,7 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, createFirstNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts } from "@quipu/processes";
 import { bytesOf, decodeManifest, filesOf, type StateFile } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -78,6 +78,7 @@ test(
       return server;
     };
     const one = await prepare("one", "--peer-port", `${first}`);
+    await createFirstNode(path.join(root, "one"));
     await one.restart();
     await fill(one.respPort);
     const two = await prepare("two", "--peer-port", `${second}`, "--join", `127.0.0.1:${first}`);

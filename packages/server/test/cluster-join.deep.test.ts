@@ -10,7 +10,7 @@ import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { fetchStatus } from "quipudb-client/admin";
+import { askCluster, fetchStatus } from "quipudb-client/admin";
 import { afterEach, expect, test } from "vitest";
 
 /** Long enough for a busy machine. */
@@ -46,6 +46,12 @@ class Machines {
     return { server, address: `127.0.0.1:${peerPort}` };
   }
 
+  async startFirst(directory: string): Promise<Machine> {
+    const machine = await this.prepare(directory, "--cluster-secret-file", this.secret);
+    await Promise.all([machine.server.restart(), init(machine)]);
+    return machine;
+  }
+
   async start(directory: string, ...words: readonly string[]): Promise<Machine> {
     const machine = await this.prepare(directory, "--cluster-secret-file", this.secret, ...words);
     await machine.server.restart();
@@ -56,6 +62,11 @@ class Machines {
 interface Machine {
   readonly server: ChildServer;
   readonly address: string;
+}
+
+async function init({ server }: Machine): Promise<void> {
+  await until(async () => (await fetchStatus(server.httpUrl, {})).cluster?.waitingFor?.includes("init") === true);
+  await askCluster(server.httpUrl, { type: "init" }, {});
 }
 
 async function nodesSeenBy({ server }: Machine): Promise<readonly ClusterPeerStatus[]> {
@@ -98,7 +109,7 @@ class Writer {
 
 test("a server grows to five nodes while clients write, and each count is exact", { timeout: 400_000 }, async () => {
   const machines = new Machines();
-  const one = await machines.start("1");
+  const one = await machines.startFirst("1");
   const writers = [0, 1, 2].map((index) => new Writer(one.server.respPort, `key${index}`));
   const two = await machines.start("2", "--join", one.address, "--label", "zone=b");
   // One copy votes; the second follows.
@@ -138,8 +149,8 @@ test("a server grows to five nodes while clients write, and each count is exact"
 
 test("what does not fit is refused in one line, and the cluster stays as it was", { timeout: 400_000 }, async () => {
   const machines = new Machines();
-  const one = await machines.start("1");
-  const alone = await machines.start("alone");
+  const one = await machines.startFirst("1");
+  const alone = await machines.startFirst("alone");
   expect(await RawConnection.askOnce(alone.server.respPort, "INCR", "a")).toBe(1);
   await alone.server.stop("SIGTERM");
   const refusal = async (directory: string, ...words: readonly string[]): Promise<string> => {
@@ -152,7 +163,7 @@ test("what does not fit is refused in one line, and the cluster stays as it was"
   const secret = ["--cluster-secret-file", machines.secret];
   const join = ["--join", one.address];
   expect(await refusal("2", "--cluster-secret-file", machines.newSecret(), ...join)).toContain("wrong cluster secret");
-  expect(await refusal("alone", ...secret, ...join)).toContain("the data directory has counters of its own");
+  expect(await refusal("alone", ...secret, ...join)).toContain("each have data of their own");
   expect(await refusal("3", ...secret, ...join, "--name", "n1")).toContain("a node named n1 is running at");
   expect(await refusal("4", ...secret, ...join, "--advertise", "127.0.0.1:9")).toContain(
     "n1 cannot reach this node at",
@@ -171,7 +182,7 @@ test("a node waits for the one that it joins, and a lost disk gets its name back
     const { waitingFor } = (await fetchStatus(two.server.httpUrl, {})).cluster ?? {};
     return waitingFor?.includes(`${one.address} (connect ECONNREFUSED`) === true;
   });
-  await one.server.restart();
+  await Promise.all([one.server.restart(), init(one)]);
   await starting;
   expect((await nodesSeenBy(one)).map(({ name }) => name)).toEqual(["n1", "n2"]);
   await two.server.stop("SIGKILL");

@@ -7,7 +7,12 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import path from "node:path";
-import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import {
+  ChildServer,
+  createFirstNode,
+  LocalCluster,
+  type LocalNode,
+} from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
@@ -100,6 +105,7 @@ describe("unknown processes at the peer port", () => {
         "another process runs as n2",
       );
       await three.server.stop("SIGTERM");
+      await createFirstNode(path.join(directory, "foreign"));
       // A node only dials the nodes of its own cluster, so this one must be where the others look for n3.
       const foreign = await ChildServer.start({
         dataDirectory: path.join(directory, "foreign"),

@@ -1,9 +1,10 @@
 /** Complete nodes adopt the settings of their cluster, or refuse to start. */
-import { renameSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import path from "node:path";
 import { RestoreChoice } from "@quipu/backup";
+import { createFirstNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { silentLog } from "@quipu/platform/process/log";
 import { etcdMissing, freePort, startEtcd } from "@quipu/processes";
@@ -30,6 +31,9 @@ async function start(name: string, flags: Flags): Promise<QuipuServer> {
     flags: { data: path.join(root, name), "resp-port": 0, ...flags },
     environment: {},
   });
+  const { cluster, dataDirectory, standbyOf } = configuration;
+  const isFirst = cluster?.join.length === 0 && standbyOf === undefined && !existsSync(dataDirectory);
+  if (isFirst) await createFirstNode(dataDirectory);
   const node = await openNode({ configuration, log: silentLog, onFatal: (error) => expect.unreachable(String(error)) });
   let closing: Promise<void> | undefined;
   const close = (): Promise<void> => (closing ??= node.close());

@@ -8,6 +8,7 @@ import { once } from "node:events";
 import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import { createFirstNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts, TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { quipuCommand } from "quipudb/quipu-command";
@@ -105,6 +106,13 @@ class Servers {
     return server;
   }
 
+  /** Adds the first node of a new cluster. */
+  async addFirst(): Promise<Server> {
+    const server = await this.add("quipu");
+    await createFirstNode(server.directory);
+    return server;
+  }
+
   async close(): Promise<void> {
     for (const server of this.#all) await server.kill();
     this.#directory.remove();
@@ -161,7 +169,7 @@ function backUp(quipu: Server, place: string): ReturnType<typeof runCommand> {
 export async function benchmarkLargeState({ pairs, scale }: BenchOptions): Promise<void> {
   const [count, servers] = [Math.round(10_000_000 * scale), new Servers()];
   try {
-    const [quipu, redis] = [await servers.add("quipu"), await servers.add("redis")];
+    const [quipu, redis] = [await servers.addFirst(), await servers.add("redis")];
     print(
       `\n### ${count.toLocaleString("en")} counters\n\n| what | ours | Redis | ratio | target |\n|---|--:|--:|--:|--:|`,
     );
@@ -272,7 +280,7 @@ export async function benchmarkManyRetries({ pairs, scale }: BenchOptions): Prom
     return requests / (performance.now() - startMs);
   };
   try {
-    const full = await servers.add("quipu");
+    const full = await servers.addFirst();
     const { busy, resting: bytes } = await bytesForEach(full, count, send);
     print(
       `\n### ${count.toLocaleString("en")} idempotency keys\n\n| what | ours | beside | ratio | target |\n|---|--:|--:|--:|--:|`,
@@ -281,7 +289,7 @@ export async function benchmarkManyRetries({ pairs, scale }: BenchOptions): Prom
     print(`| with the buffers of a load at full speed | ${busy.toFixed(1)} | | | – |`);
     print(`| disk for each, bytes | ${(bytesIn(full.directory) / count).toFixed(0)} | | | – |`);
     const rates = await times(pairs, async (): Promise<Pair> => {
-      const empty = await servers.add("quipu");
+      const empty = await servers.addFirst();
       await empty.start();
       await rate(empty, timed / 5);
       const theirs = await rate(empty, timed);

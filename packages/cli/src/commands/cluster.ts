@@ -10,6 +10,7 @@ Send the request to any running node; only recover works on a stopped node. quip
 If the servers require a token, set QUIPU_TOKEN.
 
 Examples:
+  quipu cluster init                        # once, after starting the nodes of a new cluster
   quipu cluster transfer-leadership n2
   quipu cluster replace n3=10.0.0.9:7381    # replace the lost machine of n3
   quipu cluster drain n4                    # move its shards to other nodes …
@@ -22,11 +23,19 @@ Examples:
 
 export function clusterCommand(): Command {
   const command = new Command("cluster")
-    .description("add, drain, remove and replace nodes of a cluster, or change its leader")
+    .description("create a cluster; add, drain, remove and replace its nodes, or change its leader")
     .addHelpText("after", clusterHelp);
   const others = [recoverCommand(), promoteStandbyCommand(), plannerCommand(), replicasCommand(), autoscaleCommand()];
-  for (const each of [...nodeCommands(), ...others]) command.addCommand(each);
+  for (const each of [initCommand(), ...nodeCommands(), ...others]) command.addCommand(each);
   return command;
+}
+
+function initCommand(): Command {
+  return withRequest<[]>(
+    new Command("init").description("create a new cluster; run it once, after starting all nodes in --join"),
+    () => ({ type: "init" }),
+    "HTTP address of one of the waiting nodes",
+  );
 }
 
 /** The subcommands whose argument is one node. */

@@ -25,8 +25,8 @@ Flags override environment variables (QUIPU_DATA, QUIPU_RESP_PORT, ...), and the
 With --admin-secret-file or QUIPU_ADMIN_SECRET, clients have to log in; quipu user adds users.
 The settings of the whole cluster, for --change-settings, are ${sharedNames.join(", ")}.
 
-With --cluster-secret-file or QUIPU_CLUSTER_SECRET, other nodes can join the server while it runs. They need the same secret, an empty data directory
-and --join with the address of any node. Later starts need only the secret: the data directory knows the other nodes.
+With --cluster-secret-file or QUIPU_CLUSTER_SECRET, the server is a node of a cluster. With an empty data directory, it joins the cluster
+of the nodes in --join, or waits until you create one with quipu cluster init. All nodes can have the same flags.
 With --engine etcd, zookeeper or postgresql, and without a cluster secret, the server stores its log in that service. Several servers can share it.
 
 SIGTERM and Ctrl-C stop the server without losing changes; a second signal ends it at once. SIGHUP, SIGUSR1 and SIGUSR2 do nothing, but a
@@ -34,8 +34,7 @@ server that was started in a terminal stops when the terminal is closed.
 
 Examples:
   quipu start --data ./data
-  quipu start --data ./data --cluster-secret-file secret                             # the first node, on 10.0.0.1
-  quipu start --data ./data --cluster-secret-file secret --join 10.0.0.1:7381        # on each other machine
+  quipu start --data ./data --cluster-secret-file secret --join 10.0.0.1:7381,10.0.0.2:7381,10.0.0.3:7381   # on each machine
   quipu start --data ./data --engine etcd --endpoints http://127.0.0.1:2379
   quipu start --data ./data --engine postgresql --endpoints postgres://quipu@127.0.0.1/shop   # and QUIPU_ENGINE_PASSWORD
   QUIPU_ADMIN_SECRET=$(openssl rand -hex 32) quipu start --data /var/lib/quipu --bind 0.0.0.0`,

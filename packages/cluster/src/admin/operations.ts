@@ -3,6 +3,7 @@
  * the requests, their schema and their dispatch need no other list.
  */
 export * from "./change-nodes.ts";
+export * from "./init.ts";
 export * from "./merge-shards.ts";
 export * from "./move-shard.ts";
 export * from "./planning.ts";

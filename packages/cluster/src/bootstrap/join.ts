@@ -12,25 +12,31 @@ import type { PrepareClusterOptions } from "./prepare.ts";
 export interface JoinClusterOptions extends Omit<PrepareClusterOptions, "link" | "failpoint"> {
   readonly link: JoiningLink;
   readonly request: Omit<JoinRequest, "dialled">;
+  /** Called once with the function that runs `quipu cluster init` on this node: {@link Joining.init}. */
+  readonly offerInit?: (init: () => Promise<void>) => void;
 }
 
 /**
  * Resolves when the cluster has admitted the node and the node's name is on disk. Its number is stored later, with the
  * log; a node that crashes before that asks again and gets the same number. Rejects with INVALID_CONFIGURATION if the
- * cluster refuses the node, and with LOG_CORRUPT if the directory has data without an identity.
+ * cluster refuses the node, and with LOG_CORRUPT if the directory has data without an identity. Resolves to
+ * "init" if an operator has told this node to create the cluster; nothing is stored yet in that case.
  */
 export async function joinCluster(
   options: JoinClusterOptions,
-): Promise<{ readonly membership: ClusterMembership; readonly known: KnownCluster }> {
+): Promise<{ readonly membership: ClusterMembership; readonly known: KnownCluster } | "init"> {
   const { disk, store, link, random, request, onWaiting = (): void => undefined } = options;
   const { metadata, damage } = await openMetadata(options);
   try {
-    await kindOfDirectory(disk, store, metadata, damage);
+    const kind = await kindOfDirectory(disk, store, metadata, damage);
     const register = new KnownClusterRegister(metadata);
-    await register.load();
-    const result = await runProtocol(new Joining({ link, random, request, onWaiting }), options, ({ name, nodes }) =>
-      register.store({ name, nodes }),
-    );
+    const isEmpty = (await register.load()) === undefined && kind === "empty";
+    const joining = new Joining({ link, random, request, isEmpty, onWaiting });
+    options.offerInit?.(() => joining.init());
+    const result = await runProtocol(joining, options, async (reached) => {
+      if (reached !== "init") await register.store({ name: reached.name, nodes: reached.nodes });
+    });
+    if (result === "init") return result;
     const { cluster, node, name, nodes } = result;
     const membership = {
       cluster,
@@ -47,12 +53,13 @@ export async function joinCluster(
 
 /**
  * Checks the join addresses of a node that already belongs to a cluster. Rejects with INVALID_CONFIGURATION if one
- * belongs to another cluster. Takes at most a second.
+ * belongs to another cluster. Takes at most a second, unless it `needsAll` answers.
  */
 export async function requireSameCluster(
   options: Omit<JoinClusterOptions, "request">,
   name: string,
   cluster: number,
+  needsAll: boolean,
 ): Promise<void> {
   const { link } = options;
   const asking: BootstrapLink = {
@@ -61,5 +68,5 @@ export async function requireSameCluster(
     send: (to, message) => link.send(to, message),
     onMessage: (handler) => link.onMessage(handler),
   };
-  await runProtocol(new PeerCheck(asking, cluster), options, () => Promise.resolve());
+  await runProtocol(new PeerCheck(asking, cluster, needsAll), options, () => Promise.resolve());
 }

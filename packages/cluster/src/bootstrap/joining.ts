@@ -11,10 +11,15 @@
  * The node asks all seeds, so that it notices if they belong to different clusters, and then joins through one. Any
  * message may be lost and is repeated. The cluster recognizes a node by its address, so a repeated request gets the
  * same number.
+ *
+ * If there is no cluster, all nodes wait until an operator runs `quipu cluster init` on one of them. That node first
+ * marks itself as initializing, and then needs a new answer from every seed that it is empty. So of two nodes that do
+ * this at the same time, at least one sees the other.
  */
-import { QuipuError, type Random } from "@quipu/core";
+import { clusterText, type PeerSelf, QuipuError, type Random } from "@quipu/core";
 import {
   type BootstrapMessage,
+  type BootstrapState,
   type JoinRequest,
   type KnownNode,
   parseBootstrapMessage,
@@ -22,7 +27,12 @@ import {
 
 /** The connections of a joining node to its seeds: the addresses that it was given. */
 export interface JoiningLink {
+  /** The temporary name of this node, which is unique. */
+  readonly name: string;
+  /** They may include the address of this node. */
   readonly seeds: readonly string[];
+  /** Returns a member of any cluster that has connected to this node since the last call. */
+  takeCaller(): PeerSelf | undefined;
   send(seed: string, message: BootstrapMessage): void;
   onMessage(handler: (from: string, message: unknown) => void): void;
   /**
@@ -36,6 +46,8 @@ export interface JoiningOptions {
   readonly link: JoiningLink;
   readonly random: Random;
   readonly request: Omit<JoinRequest, "dialled">;
+  /** False if the data directory has traces of a cluster. */
+  readonly isEmpty: boolean;
   readonly onWaiting: (text: string) => void;
 }
 
@@ -66,21 +78,38 @@ const repeatRounds = 4;
 const timeoutRounds = 40;
 /** The number of consecutive rounds after which a refused connection counts as permanent. */
 const refusedRoundsMax = 8;
+/** The number of rounds within which a running node connects to an address that it knows. It retries every two seconds. */
+const callRounds = 12;
+/** The number of rounds for which `init` waits for the answers of all seeds. */
+const initRoundsMax = 32;
+
+/** The last answer of a seed, with the rounds of the question and of the answer. */
+interface Heard {
+  readonly name: string;
+  readonly status: BootstrapState;
+  readonly askedRound: number;
+  readonly round: number;
+}
 
 /**
  * The joining node's side of the join protocol. Throws INVALID_CONFIGURATION if the cluster refuses the node for good.
  */
 export class Joining {
   readonly #options: JoiningOptions;
-  /** The last answer of each seed: its cluster (undefined if it has none), and the round in which it answered. */
-  readonly #heard: Map<string, { readonly cluster: number | undefined; readonly round: number }> = new Map();
+  readonly #heard: Map<string, Heard> = new Map();
+  /** The seeds that have this node among their own seeds. */
+  readonly #followers: Set<string> = new Set();
+  /** The member that has last connected to this node. Its cluster has, or had, a node at this address. */
+  #caller: (PeerSelf & { readonly round: number }) | undefined;
+  /** The `init` that is being checked, or has succeeded. */
+  #init: { readonly round: number; resolve(): void; reject(error: QuipuError): void } | undefined;
   readonly #refusedRounds: Map<string, number> = new Map();
   #incarnation: number;
   #round = 0;
   /** The seed through which the node is trying to join. */
   #through: { readonly seed: string; readonly sinceRound: number } | undefined;
   #waitingText = "";
-  #result: JoinResult | undefined;
+  #result: JoinResult | "init" | undefined;
 
   constructor(options: JoiningOptions) {
     this.#options = options;
@@ -89,17 +118,32 @@ export class Joining {
     throw refused(`--join has ${options.link.seeds.length} addresses, at most ${seedsMax}`);
   }
 
-  get result(): JoinResult | undefined {
+  /** "init" means that this node creates the cluster. */
+  get result(): JoinResult | "init" | undefined {
     return this.#result;
+  }
+
+  /** Resolves when this node may create a cluster. Rejects with CONFLICT if one exists, or might exist. */
+  init(): Promise<void> {
+    if (this.#init !== undefined) return Promise.reject(notCreated("quipu cluster init is already running here"));
+    return new Promise((resolve, reject) => {
+      this.#init = { round: this.#round, resolve, reject };
+    });
   }
 
   tick(): Promise<void> {
     this.#round += 1;
-    if (this.#round === roundsMax) this.#restartNumbering();
+    if (this.#round >= roundsMax - initRoundsMax - 1 && this.#init === undefined) this.#restartNumbering();
     const { link } = this.#options;
     for (const seed of link.seeds) link.send(seed, { type: "ask", question: this.#questionTo(seed) });
     const fresh = [...this.#heard].filter(([, { round }]) => this.#round - round < freshRounds);
-    const members = fresh.flatMap(([seed, { cluster }]) => (cluster === undefined ? [] : [{ seed, cluster }]));
+    const members = fresh.flatMap(([seed, { status }]) =>
+      status.state === "member" ? [{ seed, cluster: status.cluster }] : [],
+    );
+    const caller = link.takeCaller();
+    if (caller !== undefined) this.#caller = { ...caller, round: this.#round };
+    else if (this.#round - (this.#caller?.round ?? 0) > callRounds) this.#caller = undefined;
+    this.#checkInit();
     const isHeard = (seed: string): boolean =>
       fresh.some(([each]) => each === seed) || link.problemOf(seed) !== undefined;
     if (members.length === 0) this.#waitForSeeds(fresh.map(([seed]) => seed));
@@ -107,16 +151,18 @@ export class Joining {
     return Promise.resolve();
   }
 
-  receive(_from: string, value: unknown): Promise<void> {
+  receive(from: string, value: unknown): Promise<void> {
     const message = parseBootstrapMessage(value);
     if (message === undefined || !("question" in message)) return Promise.resolve();
+    if (message.type === "ask") this.#answer(from, message.question);
     const seed = this.#seedOf(message.question);
     if (seed === undefined) return Promise.resolve();
     switch (message.type) {
       case "answer": {
-        const { status } = message;
-        const cluster = status.state === "member" ? status.cluster : undefined;
-        this.#heard.set(seed, { cluster, round: this.#round });
+        const askedRound = Math.floor(message.question / seedsMax) % roundsMax;
+        const [name = ""] = message.names;
+        if (askedRound >= (this.#heard.get(seed)?.askedRound ?? 0))
+          this.#heard.set(seed, { name, status: message.status, askedRound, round: this.#round });
         break;
       }
       case "joined": {
@@ -133,12 +179,66 @@ export class Joining {
     return Promise.resolve();
   }
 
+  #answer(to: string, question: number): void {
+    const { link, isEmpty } = this.#options;
+    // A node that was admitted is no longer empty. It answers again as a member.
+    if (typeof this.#result === "object") return;
+    for (const [seed, { name }] of this.#heard) if (name === to) this.#followers.add(seed);
+    const state = !isEmpty ? "damaged" : this.#init === undefined || to === link.name ? "empty" : "initializing";
+    link.send(to, { type: "answer", question, status: { state }, names: [link.name] });
+  }
+
+  #checkInit(): void {
+    const init = this.#init;
+    if (init === undefined) return;
+    const doubt = this.#doubtSince(init.round);
+    const refusal = this.#evidenceOfCluster() ?? (this.#round - init.round >= initRoundsMax ? doubt : undefined);
+    if (refusal !== undefined) {
+      this.#init = undefined;
+      init.reject(notCreated(refusal));
+    } else if (doubt === undefined && this.#round > callRounds) {
+      this.#result = "init";
+      init.resolve();
+    }
+  }
+
+  /** Describes what shows that a cluster exists, or is being created by another node. */
+  #evidenceOfCluster(): string | undefined {
+    const { link, isEmpty } = this.#options;
+    const used = "has belonged to a cluster. Let it rejoin with --join, or empty its data directory";
+    if (!isEmpty) return `this node ${used}`;
+    for (const [seed, { name, status, round }] of this.#heard) {
+      if (this.#round - round >= freshRounds) continue;
+      if (status.state === "member") return `${seed} already belongs to cluster ${clusterText(status.cluster)}`;
+      if (status.state === "damaged") return `${seed} ${used}`;
+      // The node with the higher name gives way.
+      if (status.state === "initializing" && name < link.name) return `quipu cluster init is running on ${seed}`;
+    }
+    if (this.#caller === undefined) return undefined;
+    const { name, cluster } = this.#caller;
+    return `${name} of cluster ${clusterText(cluster)} expects a node at this address. To rejoin, restart this node with the address of ${name} in --join`;
+  }
+
+  /** Describes what an `init` that began in this round still waits for. */
+  #doubtSince(round: number): string | undefined {
+    const { seeds } = this.#options.link;
+    const silent = seeds.filter((seed) => {
+      const heard = this.#heard.get(seed);
+      return heard?.status.state !== "empty" || heard.askedRound <= round;
+    });
+    if (silent.length > 0)
+      return `${silent.join(", ")} did not answer, and may belong to a cluster. Start every node in --join, and try again`;
+    if (seeds.length === 0 || this.#followers.size > 0) return undefined;
+    return `the other nodes would not find this one, because it is not in their --join. Run the command on ${seeds[0]}`;
+  }
+
   /** Restarts the numbering of questions, which runs out after a few hours of waiting. */
   #restartNumbering(): void {
     this.#incarnation = this.#options.random.uint32();
     this.#round = 0;
     this.#heard.clear();
     this.#through = undefined;
+    this.#caller = undefined;
   }
 
   #questionTo(seed: string): number {
@@ -169,7 +269,10 @@ export class Joining {
       this.#countRefusal(seed, problem);
       return problem === undefined ? `${seed} (no answer yet)` : `${seed} (${problem.text})`;
     });
-    this.#wait(`a node of the cluster that this one joins: ${reasons.join(", ")}`);
+    const asked = reasons.length === 0 ? "this node has no --join" : reasons.join(", ");
+    const evidence = this.#evidenceOfCluster();
+    const next = evidence === undefined ? ". To create a new cluster, run once: quipu cluster init" : `; ${evidence}`;
+    this.#wait(`a cluster to join: ${asked}${next}`);
   }
 
   #countRefusal(seed: string, problem: ReturnType<JoiningLink["problemOf"]>): void {
@@ -202,4 +305,9 @@ export class Joining {
 
 function refused(text: string): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", text);
+}
+
+/** Returns the error with which `quipu cluster init` is refused. */
+export function notCreated(reason: string): QuipuError {
+  return new QuipuError("CONFLICT", `no cluster was created: ${reason}`);
 }

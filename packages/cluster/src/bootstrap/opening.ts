@@ -17,9 +17,12 @@ export class PeerCheck {
   readonly #link: BootstrapLink;
   readonly #cluster: number;
   readonly #silent: Set<string>;
+  readonly #roundsMax: number;
   #rounds = 0;
 
-  constructor(link: BootstrapLink, cluster: number) {
+  /** With `needsAll`, no peer times out. */
+  constructor(link: BootstrapLink, cluster: number, needsAll: boolean = false) {
+    this.#roundsMax = needsAll ? Infinity : roundsMax;
     this.#link = link;
     this.#cluster = cluster;
     this.#silent = new Set(link.names.filter((name) => name !== link.name));
@@ -27,7 +30,7 @@ export class PeerCheck {
 
   /** True when every peer has answered or timed out. */
   get result(): true | undefined {
-    return this.#silent.size === 0 || this.#rounds > roundsMax ? true : undefined;
+    return this.#silent.size === 0 || this.#rounds > this.#roundsMax ? true : undefined;
   }
 
   tick(): Promise<void> {
@@ -54,5 +57,5 @@ export class PeerCheck {
 
 function twoClusters(name: string, other: string): QuipuError {
   const text = `${name} and ${other} each have data of their own, and a cluster can begin with those of one node only`;
-  return new QuipuError("INVALID_CONFIGURATION", `${text}. Start the other nodes with an empty --data.`);
+  return new QuipuError("INVALID_CONFIGURATION", `${text}. Start one of them with an empty --data.`);
 }

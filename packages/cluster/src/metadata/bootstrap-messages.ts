@@ -30,6 +30,8 @@ export interface Proposal {
 /** A node's state with respect to bootstrap, as it reports it to others. */
 export type BootstrapState =
   | { readonly state: "empty" }
+  /** The node is empty, and `quipu cluster init` is running on it. */
+  | { readonly state: "initializing" }
   /**
    * The node's directory belonged to a cluster and has lost its identity. Only an existing cluster can take it back.
    */
@@ -142,6 +144,7 @@ const proposalSchema = z
 
 const stateSchema = z.discriminatedUnion("state", [
   z.object({ state: z.literal("empty") }),
+  z.object({ state: z.literal("initializing") }),
   z.object({ state: z.literal("damaged") }),
   z.object({ state: z.literal("bootstrap"), cluster, coordinator: nameSchema }),
   z.object({ state: z.literal("member"), cluster, number: nodeNumber.or(z.literal("unknown")).nullable() }),

@@ -5,7 +5,7 @@
  *     startMode.begin → start → enter → new ClusterNode
  */
 import { membersOf } from "@quipu/consensus";
-import { type Disk, type PeerAddress, QuipuError } from "@quipu/core";
+import { clusterText, type Disk, type PeerAddress, QuipuError, waitUntil } from "@quipu/core";
 import type { Controller, WriteGate } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
@@ -39,6 +39,8 @@ export type ClientAddresses = Readonly<Record<"resp" | "http" | "cluster", PeerA
 
 /** A node that has known no leader for this long stops counting as serving. It is longer than an election takes. */
 const leaderlessMsMax = 3_000;
+/** The wait of `init` for the new cluster to serve. It ends before the operator's request times out. */
+const firstStart = { timeoutMs: 15_000, pollMs: 25 };
 
 export class ControlPlane {
   readonly #options: ControlPlaneOptions;
@@ -205,7 +207,14 @@ export class ControlPlane {
 
   /** Executes an operator's request: on the leader of the cluster, or here if this node has no cluster. */
   operate(request: ClusterRequest): Promise<ClusterAnswer> {
+    if (request.type === "init" && this.#options.cluster !== undefined) return this.#init();
     return this.#options.isExternalLog ? this.#operateHere(request) : this.#askLeader(request);
+  }
+
+  async #init(): Promise<ClusterAnswer> {
+    const cluster = clusterText(await this.#startMode.init());
+    await waitUntil(this.#options.clock, firstStart, () => this.#isReady || this.#signal.isStopped);
+    return { text: `Cluster ${cluster} was created. The other nodes join it now; quipu status shows them.` };
   }
 
   async #askLeader(request: LeaderRequest): Promise<ClusterAnswer> {

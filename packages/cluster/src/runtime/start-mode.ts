@@ -4,18 +4,29 @@
  *     no cluster settings            runs as a single node, which no other node can join
  *     a member's data directory      restarts as that member, which knows where its peers are
  *     --cluster-peers                bootstraps a cluster together with the other listed nodes
- *     --join                         joins the cluster of the node at that address
- *     only the cluster secret        bootstraps a cluster of one node, which others can join
+ *     otherwise                      joins a cluster through --join, or waits for `quipu cluster init`
+ *
+ * No settings let a node with a cluster secret create a cluster by itself, since it would do so again after losing its disk.
  */
-import { type Disk, formatAddress, isLoopback, newJoiningName, type PeerAddress, QuipuError } from "@quipu/core";
+import {
+  clusterText,
+  type Disk,
+  formatAddress,
+  isLoopback,
+  newJoiningName,
+  type PeerAddress,
+  type PeerSelf,
+  QuipuError,
+} from "@quipu/core";
 import { featureLevelMax } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
-import { prepareAlone } from "../bootstrap/alone.ts";
+import { isBootstrappedAlone, prepareAlone } from "../bootstrap/alone.ts";
 import { joinCluster, type JoinClusterOptions, requireSameCluster } from "../bootstrap/join.ts";
-import type { JoiningLink } from "../bootstrap/joining.ts";
+import { type JoiningLink, notCreated } from "../bootstrap/joining.ts";
 import { type KnownDirectory, readKnownDirectory } from "../bootstrap/known-directory.ts";
 import type { ClusterMembership } from "../bootstrap/membership.ts";
 import { prepareCluster } from "../bootstrap/prepare.ts";
+import { BootstrapResponder } from "../bootstrap/responder.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { ControlChannel } from "../peers/control-channel.ts";
 import type { ClusterOptions, NodeContext, OwnClusterSettings } from "../peers/node-context.ts";
@@ -43,6 +54,11 @@ export class StartMode {
   readonly #options: StartModeOptions;
   #own: OwnClusterSettings | undefined;
   #directory: KnownDirectory = { identity: undefined, name: undefined, cluster: undefined };
+  #entering: Promise<ClusterMembership> | undefined;
+  /** Set while the node waits for a cluster to join. */
+  #init: (() => Promise<void>) | undefined;
+  /** The id of the cluster, once the node has entered it. */
+  #cluster: number | undefined;
 
   constructor(options: StartModeOptions) {
     this.#options = options;
@@ -78,20 +94,48 @@ export class StartMode {
 
   /** Bootstraps, joins or resumes the membership, and resolves when the node may start. It may wait for other nodes. */
   async enter(disk: Disk, store: StateStore): Promise<ClusterMembership> {
+    this.#entering = this.#enter(disk, store);
+    const membership = await this.#entering;
+    this.#cluster = membership.cluster;
+    return membership;
+  }
+
+  /**
+   * Makes a waiting node the first one of a new cluster, and resolves to the cluster's id when that is on disk. Rejects
+   * with CONFLICT if a cluster exists, or might exist.
+   */
+  async init(): Promise<number> {
+    const belongs = (id: number): QuipuError => notCreated(`this node already belongs to cluster ${clusterText(id)}`);
+    const present = this.#cluster ?? this.#directory.identity?.cluster;
+    if (present !== undefined) throw belongs(present);
+    if (this.bootstrapsWithOthers)
+      throw notCreated("the nodes in --cluster-peers create it as soon as all of them run");
+    if (this.#init === undefined || this.#entering === undefined)
+      throw new QuipuError("OVERLOADED", "the node is starting; retry");
+    await Promise.race([this.#init(), this.#entering]);
+    const { cluster, origin } = await this.#entering;
+    if (origin !== "bootstrapped") throw belongs(cluster);
+    return cluster;
+  }
+
+  async #enter(disk: Disk, store: StateStore): Promise<ClusterMembership> {
     const { cluster, clock, random, onFatal, onWaiting, signal, failpoints } = this.#options;
     const common = { disk, store, random, onFatal };
     if (cluster === undefined) return await prepareAlone(common);
     const options = { ...common, clock, onWaiting, signal };
-    const { clusterPeers } = this;
-    if (clusterPeers === undefined) return await this.#join(cluster, options);
-    await this.#checkSeeds(cluster, options);
+    const joined = this.clusterPeers === undefined ? await this.#join(cluster, options) : undefined;
+    if (joined !== undefined) return joined;
+    const clusterPeers =
+      this.clusterPeers ?? (await this.#open(cluster, this.#settingsOf(cluster, this.name, undefined)));
+    await this.#checkSeeds(cluster, clusterPeers, options);
     return await prepareCluster({ ...options, link: clusterPeers.bootstrapLink, failpoint: failpoints?.bootstrap });
   }
 
+  /** Resolves to undefined if an operator has told this node to create the cluster instead. */
   async #join(
     cluster: ClusterOptions,
     options: Omit<JoinClusterOptions, "link" | "request">,
-  ): Promise<ClusterMembership> {
+  ): Promise<ClusterMembership | undefined> {
     const { cluster: before, name } = this.#directory;
     const remembered = before?.nodes.filter((node) => node.name !== before.name) ?? [];
     const joining = await openJoiningLink(this.#options, cluster.listen, [...cluster.join, ...remembered]);
@@ -105,25 +149,38 @@ export class StartMode {
         shards: this.#options.shards ?? null,
         settings: this.#options.settings?.forJoining,
       };
-      const { membership, known } = await joinCluster({ ...options, link: joining.link, request });
+      const offerInit = (init: () => Promise<void>): void => void (this.#init = init);
+      const result = await joinCluster({ ...options, link: joining.link, request, offerInit });
+      if (result === "init") return undefined;
+      const { membership, known } = result;
       await joining.close();
       await this.#open(cluster, this.#settingsOf(cluster, known.name, known));
       return membership;
     } finally {
+      this.#init = undefined;
       await joining.close();
     }
   }
 
   /** Checks that the --join addresses belong to the same cluster as the data directory. */
-  async #checkSeeds(cluster: ClusterOptions, options: Omit<JoinClusterOptions, "link" | "request">): Promise<void> {
-    const { identity, cluster: known } = this.#directory;
+  async #checkSeeds(
+    cluster: ClusterOptions,
+    { bootstrapLink: link }: ClusterPeers,
+    options: Omit<JoinClusterOptions, "link" | "request">,
+  ): Promise<void> {
+    const { identity, cluster: known, name } = this.#directory;
     const addresses = known?.nodes.map(formatAddress) ?? [];
-    const isKnown = cluster.join.some((seed) => addresses.includes(formatAddress(seed)));
+    const isKnown = addresses.length > 1 && cluster.join.some((seed) => addresses.includes(formatAddress(seed)));
     if (identity === undefined || cluster.join.length === 0 || isKnown) return;
+    // Opening a single server to others creates a cluster. Like `init`, it has to rule out that the seeds have one.
+    const isOpening = name === undefined && isBootstrappedAlone(identity) && cluster.peers.size === 0;
+    if (isOpening) this.#options.onWaiting("an answer from every node in --join: start them, or leave out --join");
+    // The seeds may include this node, and others that are making the same check.
+    void new BootstrapResponder({ link, cluster: identity.cluster, numberOf: () => "unknown" });
     // Listen on a temporary port, since the peer port is in use for the connections to the known nodes.
     const asking = await openJoiningLink(this.#options, { host: "127.0.0.1", port: 0 }, cluster.join);
     try {
-      await requireSameCluster({ ...options, link: asking.link }, this.name, identity.cluster);
+      await requireSameCluster({ ...options, link: asking.link }, this.name, identity.cluster, isOpening);
     } finally {
       await asking.close();
     }
@@ -135,13 +192,8 @@ export class StartMode {
    */
   #ownSettings(cluster: ClusterOptions): OwnClusterSettings | undefined {
     const { identity, cluster: known, name } = this.#directory;
-    const hasList = cluster.peers.size > 0;
-    if (identity === undefined && !hasList && (cluster.join.length > 0 || known !== undefined)) return undefined;
-    const isAlone = identity?.initialMembers.length === 1 && (known?.nodes.length ?? 1) === 1;
-    if (isAlone && !hasList && cluster.join.length > 0) {
-      const advice = "Start this node with an empty --data, or without --join, and let the other nodes join it";
-      throw refuse(`the data directory has counters of its own, which would be lost in another cluster. ${advice}`);
-    }
+    // A list of one is no agreement.
+    if (identity === undefined && cluster.peers.size <= 1) return undefined;
     if (name !== undefined && cluster.name !== undefined && name !== cluster.name) {
       const text = `the data directory is that of ${name}, not of ${cluster.name}`;
       throw refuse(`${text}: start it with --name ${name}, or use another --data`);
@@ -162,11 +214,12 @@ export class StartMode {
     return { name, peers, initialMembers, labels };
   }
 
-  async #open(cluster: ClusterOptions, own: OwnClusterSettings): Promise<void> {
+  async #open(cluster: ClusterOptions, own: OwnClusterSettings): Promise<ClusterPeers> {
     this.#own = own;
     const clusterPeers = new ClusterPeers(this.#options, own);
     await clusterPeers.open(cluster.listen);
     this.clusterPeers = clusterPeers;
+    return clusterPeers;
   }
 }
 
@@ -195,16 +248,26 @@ async function openJoiningLink(
   // The cluster assigns the node's name, so until then the node connects under a unique temporary one.
   const name = newJoiningName(random);
   const control = new ControlChannel(name, { clock, random });
+  let caller: PeerSelf | undefined;
   const transport = await machine.openLinks({
     self: { name, cluster: 0, node: 0 },
     listen,
     peers: new Map(seeds.map((seed) => [formatAddress(seed), seed])),
     onControl: (from, message) => control.receive(from, message),
-    admit: () => undefined,
+    admit: (other) => {
+      if (other.cluster !== 0) caller = other;
+      return undefined;
+    },
     acceptsAnyName: true,
   });
   control.attach(transport);
   const link: JoiningLink = {
+    name,
+    takeCaller: () => {
+      const taken = caller;
+      caller = undefined;
+      return taken;
+    },
     seeds: [...new Set(seeds.map(formatAddress))],
     send: (seed, message) => control.sendBootstrap(seed, message),
     onMessage: (handler) => {

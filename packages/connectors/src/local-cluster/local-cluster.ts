@@ -2,7 +2,10 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
+import { type ClusterStatus, type NodeStatus, prepareAlone } from "@quipu/cluster";
+import { takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { type Exit, freePort, ServerProcess } from "@quipu/processes";
 import { fetchStatus } from "quipudb-client/admin";
 import { quipuCommand } from "quipudb/quipu-command";
@@ -76,6 +79,8 @@ export class LocalCluster {
     }
     // Include nodes that joined in an earlier run, since some shards may be only on them.
     const numbers = readdirSync(options.directory).map((name) => Number(/^n(\d+)$/.exec(name)?.[1] ?? 0));
+    if ((options.initialMembers ?? options.nodes) === 1 && numbers.every((each) => each === 0))
+      await createFirstNode(cluster.node("n1").dataDirectory);
     for (const number of numbers.filter((each) => each > options.nodes).toSorted((left, right) => left - right)) {
       cluster.#joined = number - options.nodes - 1;
       await cluster.prepareJoiner();
@@ -170,6 +175,21 @@ export class LocalCluster {
     }
     const [best] = [...votes].toSorted(([, left], [, right]) => right - left);
     return best === undefined ? undefined : this.node(best[0]);
+  }
+}
+
+/**
+ * Makes an empty data directory that of a new single server. A node that starts on it with a cluster secret serves at
+ * once, without `quipu cluster init`, and others can join it.
+ */
+export async function createFirstNode(dataDirectory: string): Promise<void> {
+  const directory = await takeDataDirectory(dataDirectory);
+  try {
+    const disk = nodePorts(() => undefined).openDisk(directory.path);
+    // A failure of the disk also rejects the promise.
+    await prepareAlone({ disk, store: directory.store, random: new CryptoRandom(), onFatal: () => undefined });
+  } finally {
+    await directory.release();
   }
 }
 

@@ -9,7 +9,7 @@
  *                  ◀──────────────────────  proof, and welcome or refusal
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
-import { clusterText } from "@quipu/core";
+import { clusterText, isJoiningName } from "@quipu/core";
 import type { LinkHello } from "@quipu/protocol";
 
 export type LinkRole = "dialler" | "acceptor";
@@ -51,7 +51,8 @@ export function agreeVersion(own: LinkHello, other: LinkHello): number | string 
 
 /** Returns why these two nodes must not connect, or undefined if they may. */
 export function mismatchOf(own: LinkHello, other: LinkHello): string | undefined {
-  if (own.process === other.process) return `${own.name} has connected to itself`;
+  // All nodes may have the same --join, so a joining node also asks itself.
+  if (own.process === other.process) return isJoiningName(own.name) ? undefined : `${own.name} has connected to itself`;
   if (own.name === other.name) return `another process runs as ${own.name}`;
   if (own.cluster !== 0 && other.cluster !== 0 && own.cluster !== other.cluster) {
     return `${other.name} is of cluster ${clusterText(other.cluster)}, ${own.name} of cluster ${clusterText(own.cluster)}`;

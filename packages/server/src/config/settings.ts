@@ -230,7 +230,7 @@ class SettingTable {
   readonly "cluster-secret-file": Setting<string | undefined> = {
     type: text,
     argument: "FILE",
-    help: "cluster: file with the secret that all nodes share, at least 16 bytes; with it, other nodes can join this server",
+    help: "cluster: file with the secret that all nodes share, at least 16 bytes; with it, an empty server joins a cluster or waits for quipu cluster init",
     details: "See [create a cluster](../operate/operations.md#create-a-cluster).",
   };
   readonly "cluster-secret": Setting<string | undefined> = {
@@ -242,7 +242,7 @@ class SettingTable {
     type: listOf(parsePeerAddress),
     argument: "ADDRESS",
     isRepeatable: true,
-    help: "cluster: host:port of any running node; a server with an empty data directory joins its cluster",
+    help: "cluster: host:port of some nodes, which may include this one; a server with an empty data directory joins their cluster",
     details: "A server that belongs to a cluster ignores it.",
   };
   readonly "name": Setting<string | undefined> = {
@@ -266,7 +266,7 @@ class SettingTable {
   readonly "cluster-peers": Setting<ReadonlyMap<string, PeerAddress> | undefined> = {
     type: parsed(parsePeers),
     argument: "LIST",
-    help: "cluster: nodes that create a new cluster together, n1=host:port,n2=host:port,...; each needs --name",
+    help: "cluster: two or more nodes that create a new cluster together, n1=host:port,n2=host:port,...; each needs --name",
   };
   readonly "peer-port": Setting<number | undefined> = {
     type: port,
