@@ -47,6 +47,7 @@ export {
   type Proposal,
   type BootstrapState,
 } from "./metadata/bootstrap-messages.ts";
+export { metadataGroup, shardOfGroup } from "./metadata/group-numbers.ts";
 export { type ClusterIdentity, IdentityRegister, newGeneration, type RecoveredShards } from "./metadata/identity.ts";
 export type { KnownCluster } from "./metadata/known-cluster.ts";
 export { fromStoredMap, isStoredMap, type StoredMap, toStoredMap } from "./metadata/stored-map.ts";

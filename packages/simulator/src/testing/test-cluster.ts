@@ -8,6 +8,7 @@ import { ManualClock, RecordingCaller } from "@quipu/shard/testing";
 import type { StateStore } from "@quipu/store";
 import { SimulatedDisk } from "../disk.ts";
 import { storeOn } from "../state-store.ts";
+import { type FrameFilter, HeldFrames } from "./held-frames.ts";
 
 /** Completes each I/O operation in a microtask, so that none completes within the call. */
 const complete = (action: () => void): void => queueMicrotask(action);
@@ -60,6 +61,7 @@ export class TestCluster {
   passes: (from: number, to: number, frame: Uint8Array) => boolean = () => true;
   /** Start nodes without a network, like a server without a list of others. */
   isAlone = false;
+  readonly #heldFrames: HeldFrames[] = [];
   #seed = 1;
 
   constructor(hosts: number, options: Partial<ClusterNodeOptions> = {}, initialMembers: number = hosts) {
@@ -112,6 +114,13 @@ export class TestCluster {
     host.disk = host.disk.crash("none");
     host.onFrame = undefined;
     host.node = undefined;
+  }
+
+  /** Holds the frames that match, including those in flight, until they are released or dropped. */
+  holdFrames(filter: FrameFilter): HeldFrames {
+    const held = new HeldFrames(filter);
+    this.#heldFrames.push(held);
+    return held;
   }
 
   /** Tells the nodes `to` that the port of a node refuses connections. */
@@ -220,11 +229,13 @@ export class TestCluster {
         if (host.incarnation !== incarnation || host.isCut || host.onFrame === undefined) return;
         const from = host.member;
         const copy = frame.slice();
-        this.clock.setTimer(networkMs, () => {
+        const travel = (): void => void this.clock.setTimer(networkMs, arrive);
+        const arrive = (): void => {
           const other = this.hosts.find(({ member, onFrame }) => member === to && onFrame !== undefined);
           if (other === undefined || other.isCut || !this.passes(host.number, other.number, copy)) return;
-          other.onFrame?.(from, copy);
-        });
+          if (!this.#heldFrames.some((held) => held.take(copy, travel))) other.onFrame?.(from, copy);
+        };
+        travel();
       },
     };
   }
