@@ -4,6 +4,7 @@
 #   kubectl apply -f deploy/kubernetes/quipu.yaml
 # To use TLS, create the secret quipu-tls with tls.crt, tls.key and ca.crt (cert-manager does), remove the comments marked TLS, and set
 # the probes' scheme to HTTPS.
+# Prometheus needs a token to scrape the pods: see docs/operate/monitoring.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,9 +56,6 @@ spec:
   template:
     metadata:
       labels: { app: quipu }
-      annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "7380"
     spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60

@@ -316,11 +316,11 @@ export class Client {
   }
 
   /** Reads what is left of several counters at one moment: see {@link Counter.available}. */
-  available(keys: readonly string[]): Promise<readonly bigint[]> {
+  available(keys: readonly string[]): Promise<readonly (bigint | null)[]> {
     return this.#readAll(availableMany, keys);
   }
 
-  async #readAll(read: Operation, keys: readonly string[]): Promise<readonly bigint[]> {
+  async #readAll<Item>(read: Operation, keys: readonly string[]): Promise<readonly Item[]> {
     if (typeof keys === "string") throw new QuipuError("INVALID_ARGUMENT", "give the keys as an array");
     if (keys.length === 0) return [];
     for (const key of keys) checkKey(key);

@@ -179,8 +179,9 @@ export class Counter {
   /**
    * Reads what is left, without what is held: of a quota, the room below its maximum; of a stock, the amount above its
    * minimum, or above 0. A quota is a counter with a maximum, and with either no minimum or windows.
+   * @returns null if there is no limit: for a quota with `max: null`, or a counter with windows and no bounds
    */
-  available(): Promise<bigint> {
+  available(): Promise<bigint | null> {
     return sendAlone(this.#lanes, available, this.key, ["Q.AVAILABLE", this.key]);
   }
 

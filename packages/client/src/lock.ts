@@ -320,6 +320,8 @@ function optionWords({ waitMs = 0, permits, shared = false, owner, delayMs }: Lo
 export interface LeadOptions extends Pick<LockOptions, "forMs" | "owner" | "delayMs"> {
   /** Ends the candidacy. It does not interrupt running work, so pass this signal to the work too. */
   readonly signal?: AbortSignal;
+  /** Called when an outage has made a request for the lock fail. The candidate then asks again. */
+  readonly onTrouble?: (error: QuipuError) => void;
 }
 
 /** The longest wait for the lock in one request. After it, the candidate asks again. */
@@ -335,17 +337,17 @@ export async function lead<Result>(
   work: (leadership: Lock) => Promise<Result>,
   options: LeadOptions,
 ): Promise<Result | undefined> {
-  checkOptions(options, { forMs: true, owner: true, delayMs: true, signal: true });
-  const { signal } = options;
+  checkOptions(options, { forMs: true, owner: true, delayMs: true, signal: true, onTrouble: true });
+  const { onTrouble, ...terms } = options;
+  const { signal } = terms;
   while (signal?.aborted !== true) {
-    const leadership = await takeLock(ports, name, { ...options, waitMs: candidacyMs }).catch(
-      async (error: unknown) => {
-        if (signal?.aborted === true) return null;
-        if (!isOutage(error) || ports.requests.isClosed) throw error;
-        await sleep(ports.clock, outagePauseMs);
-        return null;
-      },
-    );
+    const leadership = await takeLock(ports, name, { ...terms, waitMs: candidacyMs }).catch(async (error: unknown) => {
+      if (signal?.aborted === true) return null;
+      if (!isOutage(error) || ports.requests.isClosed) throw error;
+      onTrouble?.(error);
+      await sleep(ports.clock, outagePauseMs);
+      return null;
+    });
     if (leadership === null) continue;
     try {
       // An outage can delay the reply until the lease is over.

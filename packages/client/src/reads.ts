@@ -34,7 +34,7 @@ function readInfo(key: string, reply: ReplyValue): CounterInfo | null | typeof i
   if (value instanceof Uint8Array) return notACounter;
   const integer = (name: string): bigint | null => readInteger(fields.get(name)) ?? null;
   const [exact, available] = [integer("value"), integer("available")];
-  if (exact === null || available === null) return invalidReply;
+  if (exact === null) return invalidReply;
   return new CounterInfo({
     key,
     value: exact,
@@ -58,13 +58,16 @@ function readInfo(key: string, reply: ReplyValue): CounterInfo | null | typeof i
 const textOf = (reply: ReplyValue | undefined): string | null => replyText(reply ?? null) ?? null;
 const timeOf = (reply: ReplyValue | undefined): number | null => (typeof reply === "number" ? reply : null);
 
+const amountOf = (reply: ReplyValue): bigint | null | typeof invalidReply =>
+  reply === null ? null : (readInteger(reply) ?? invalidReply);
+
 /** Q.AVAILABLE of one key. */
-export const available: Operation = readOnly("Q.AVAILABLE", (reply) => readInteger(reply) ?? notAnInteger());
+export const available: Operation = readOnly("Q.AVAILABLE", amountOf);
 
 /** Q.AVAILABLE of any number of keys. Its result is an array. */
 export const availableMany: Operation = readOnly("Q.AVAILABLE", (reply) => {
-  const amounts = (Array.isArray(reply) ? itemsOf(reply) : [reply]).map(readInteger);
-  return amounts.includes(undefined) ? notAnInteger() : withJson(amounts);
+  const amounts = (Array.isArray(reply) ? itemsOf(reply) : [reply]).map(amountOf);
+  return amounts.includes(invalidReply) ? invalidReply : withJson(amounts);
 });
 
 /** Returns the operation that looks up a hold. Its result is null if there is none. */

@@ -213,7 +213,7 @@ export class CounterInfo extends Result {
   /** The version, which differs after each change. Over HTTP it is the ETag. Empty for a quota that is not used yet. */
   readonly version: string;
   /** See {@link Counter.available}. */
-  readonly available: bigint;
+  readonly available: bigint | null;
   /** The amount that open holds will take. `value` still has it. */
   readonly held: bigint;
   /** The amount that open holds will add, as to a quota. */

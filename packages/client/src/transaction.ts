@@ -120,7 +120,7 @@ export class TransactionBuilder {
   }
 
   /** See {@link Counter.available}. */
-  available(key: string): Step<bigint> {
+  available(key: string): Step<bigint | null> {
     return this.#command(available, ["Q.AVAILABLE", key]);
   }
 

@@ -26,7 +26,7 @@ interface Amounts {
     readonly expiresAtMs: string | null;
   };
   readonly held: string;
-  readonly available: string;
+  readonly available: string | null;
   readonly adding: string;
   readonly room: string | null;
   readonly holds: number;
@@ -226,7 +226,7 @@ function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
   const { value, min, max, expiresAtMs } = counter;
   const hasWindows = rules.some((rule) => rule.property === "EVERY" && rule.value !== "NONE");
   // As in Q.AVAILABLE, a quota counts up to its maximum, and every other counter down.
-  const isQuota = max !== null && (min === null || hasWindows);
+  const isQuota = available === null || (max !== null && (min === null || hasWindows));
   const [reserved, returning] = isQuota ? [adding, held] : [held, adding];
   return (
     <>
@@ -238,9 +238,9 @@ function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
       <dl class="figures">
         <Figure name={isQuota ? "Used" : "Value"}>{integer(value)}</Figure>
         {reserved !== "0" && <Figure name="Held">{integer(reserved)}</Figure>}
-        {(min ?? max) !== null && <Figure name="Left">{integer(available)}</Figure>}
-        {isQuota && <Figure name="Limit">{integer(max)}</Figure>}
-        {isQuota && (
+        {available !== null && (min ?? max) !== null && <Figure name="Left">{integer(available)}</Figure>}
+        {isQuota && <Figure name="Limit">{max === null ? "Unlimited" : integer(max)}</Figure>}
+        {isQuota && available !== null && max !== null && (
           <Figure name="Used or held">
             <Meter share={usedShare({ left: available, limit: max })} />
           </Figure>

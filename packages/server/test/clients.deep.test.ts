@@ -86,6 +86,14 @@ test("quipu user add shows the rights that it replaces", async () => {
   expect((await runCli([...add, "new:"], admin)).stdout).toMatch(/replaced.*\njobs +old: +old:/s);
 });
 
+test("quipu user add creates a user without rights, for monitoring, but takes no rights away by omission", async () => {
+  const admin = { QUIPU_TOKEN: adminSecret, QUIPU_CA_FILE: path.join(root, "ca.crt") };
+  const add = (name: string) =>
+    runCli(["user", "add", name, "--endpoint", server.httpUrl.replace("http:", "https:")], admin);
+  expect(await add("prometheus")).toMatchObject({ code: 0 });
+  expect((await add("shop")).stderr).toContain("would have no rights");
+});
+
 describe.sequential("each example sells one shirt, and only once", () => {
   let sold = 0;
   test.each(examples)("$name", async ({ language, source }) => {

@@ -16,6 +16,7 @@ import { writeState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 import { historyDocument, historyTable } from "../src/history/history-document.ts";
+import { underSession } from "../src/resp/commands/strict-transaction.ts";
 
 const root = temporaryDirectory();
 const startMs = Date.parse("2026-12-24T18:00:00Z");
@@ -124,6 +125,29 @@ test("without a backup, a history begins with the first record of the cluster", 
     "------------------------  ------  -----  ----  ---",
     "2026-12-24T18:02:00.000Z      +1      6     0  add",
   ]);
+});
+
+test("a history tells sessions apart, and names the session of a transaction", async () => {
+  const place = clusterAt("sessions");
+  const shard = new Shard(place);
+  const batchOf = (end: string) => ({
+    session: Buffer.from(`${"0".repeat(12)}-${end.padStart(32, "0")}`),
+    expiresAtMs: startMs + 600_000,
+    number: 2,
+  });
+  const operations = [{ type: "add", database: 0, key, delta: 1 }] as const;
+  shard.write(1, { type: "session", ...batchOf("aaaaaaaa"), lowestOpen: 1, operations });
+  shard.write(
+    2,
+    underSession(
+      batchOf("bbbbbbbb"),
+      { type: "transaction", watches: [], conditions: [], atomicity: "all", operations },
+      startMs,
+    ),
+  );
+  await shard.archive();
+  const table = historyTable(historyDocument({ text: "stock:7", database: 0 }, await read(place)));
+  expect(table.match(/(session|request) .*/g)).toEqual(["session aaaaaaaa, batch 2", "session bbbbbbbb, batch 2"]);
 });
 
 test("for a chart, a history has the last change of each step, and each gap", async () => {

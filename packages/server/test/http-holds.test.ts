@@ -24,6 +24,12 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     close();
   });
 
+  test("an unlimited quota has null available", async () => {
+    await http.send("PUT", "/v1/counters/q", { value: "5" });
+    await http.send("PATCH", "/v1/key-rules/q", { max: null });
+    expect((await http.send("GET", "/v1/counters/q/available")).body).toMatchObject({ available: null });
+  });
+
   test("credit is granted once, and listed", async () => {
     const grant = { id: "p", amount: "500", expiresAtMs: String(Date.now() + 600_000) };
     for (const isNew of [true, false]) {

@@ -97,6 +97,27 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(infos.map((info) => info?.available)).toEqual([70n, 100n, 2n, 1n, 0n, undefined]);
   });
 
+  test("an unlimited quota has no amount left, however much is used", async () => {
+    const client = await open(shards);
+    await client.setRule("quota:", { min: 0, max: 100, every: "month" });
+    await client.setRule("quota:pro:", { max: null });
+    await client.setRule("use:", { every: "month" });
+    await client.setRule("stock:", { min: 0, max: null });
+    await client.counter("quota:a").setRule({ max: null });
+    await client.counter("jobs").setRule({ max: null });
+    const used = ["quota:a", "quota:pro:a", "use:a", "jobs", "stock:a", "plain"];
+    await client.transaction((t) => used.map((key) => t.add(key, 30)));
+    const [keys, left] = [
+      [...used, "quota:pro:new"],
+      [null, null, null, null, 30n, 30n, null],
+    ];
+    expect(await client.available(keys)).toEqual(left);
+    expect(await client.transaction((t) => keys.map((key) => t.available(key)))).toEqual(left);
+    expect(await Promise.all(keys.map(async (key) => (await client.counter(key).info())?.available))).toEqual(left);
+    await client.run(["SET", "name", "Anna"]);
+    await expect(client.available([...keys, "name"])).rejects.toMatchObject({ code: "NOT_AN_INTEGER" });
+  });
+
   test("grants and holds, also in transactions, are looked up and listed", async () => {
     const client = await open(shards);
     const [credit, expiresAtMs] = [client.counter("credit"), Date.now() + 600_000];

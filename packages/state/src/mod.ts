@@ -1,5 +1,6 @@
 /** The replicated state machine: exact counters, bounds, expiry, exactly-once. Pure. */
 export { fingerprintOf, firstKeyOf, scopeOf } from "./apply/apply-once.ts";
+export { keysForStep, namedKeys } from "./apply/retention.ts";
 export { eachEntry, type EntryCursor, writeEntry } from "@quipu/tables/common/store-entry";
 export type { FrozenChanges, StoreEntry } from "./machine/checkpoint.ts";
 export { readCommand, writeCommand } from "./record/codec.ts";

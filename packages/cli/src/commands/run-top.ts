@@ -171,7 +171,7 @@ export interface CounterRow {
 /** The amounts of the opened counter, from `GET /v1/counters/{key}/available`. */
 interface TopAmounts {
   readonly counter: { readonly value: string };
-  readonly available: string;
+  readonly available: string | null;
   readonly held: string;
   readonly room: string | null;
   /** The number of open holds on the counter. */
@@ -272,7 +272,7 @@ function openedBlocks(overview: Overview, opened: NonNullable<TopView["opened"]>
   const figures = [
     ["counter", opened.key],
     ["value", countText(counter.value)],
-    ["available", countText(available)],
+    ["available", available === null ? "unlimited" : countText(available)],
     ["held", countText(held)],
     ...(room === null ? [] : [["room", countText(room)] as const]),
   ] as const;

@@ -23,6 +23,7 @@ take effect on all nodes within a second, also for open connections.
 Examples:
   quipu user add shop --write stock:,cart:           # prints the token of shop
   quipu user add reports --read '*'
+  quipu user add prometheus                          # may read the metrics, but no keys
   quipu user usage                                   # what each user has
   quipu user limit shop keys=1000000 connections=200
   redis-cli --user shop --pass TOKEN INCR stock:7`,
@@ -55,14 +56,15 @@ function addCommand(): Command {
     .option("--admin", "the user may do everything, also change the cluster and its users")
     .action(
       async (name: string, { endpoint, output, read = [], write = [], rules = [], admin = false }: AddOptions) => {
-        if (read.length === 0 && write.length === 0 && rules.length === 0 && !admin) {
-          throw new QuipuError(
-            "INVALID_ARGUMENT",
-            `${name} would have no rights: give --read, --write, --rules or --admin`,
-          );
-        }
         const rights = { read, write, rules, isAdmin: admin };
         const { users } = await askNode<UserList>(endpoint, "GET", "/v1/users");
+        // A new user without rights can read the metrics. For an existing one, the flags were probably forgotten.
+        if (read.length + write.length + rules.length === 0 && !admin && users.some((user) => user.name === name)) {
+          throw new QuipuError(
+            "INVALID_ARGUMENT",
+            `${name} exists, and would have no rights: give --read, --write, --rules or --admin`,
+          );
+        }
         const before = describeList({ users: users.filter((user) => user.name === name) });
         const answer = await askNode<UserToken>(endpoint, "PUT", pathOf(name), rights);
         printToken(

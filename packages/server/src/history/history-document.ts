@@ -4,6 +4,7 @@ import type { Int64 } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
 import type { ChangeCause, KeyChange } from "@quipu/state";
 import { z } from "zod";
+import { batchOfRequestId } from "../common/session-id.ts";
 
 export interface ListedChange {
   readonly at: string;
@@ -95,7 +96,8 @@ export function historyDocument(
 }
 
 function listed({ position, atMs, cause, requests, before, after, held }: KeyChange): ListedChange {
-  const { type, user, request, session, transaction, holds, grant, past } = cause;
+  const { type, user, request, transaction, holds, grant, past } = cause;
+  const session = cause.session ?? (request === null ? null : batchOfRequestId(request));
   return {
     at: timeText(atMs),
     change: difference(before, after),
@@ -104,8 +106,8 @@ function listed({ position, atMs, cause, requests, before, after, held }: KeyCha
     operation: type,
     requests,
     user,
-    idempotencyKey: request === null ? null : bytesText(request),
-    session: session === null ? null : { id: Buffer.from(session.session).toString("hex"), batch: session.number },
+    idempotencyKey: request === null || session !== null ? null : bytesText(request),
+    session: session === null ? null : { id: bytesText(session.session), batch: session.number },
     transaction,
     holds: holds.map(({ id, owner }) => ({ id: bytesText(id), owner: owner === null ? null : bytesText(owner) })),
     ...(grant && { grant: bytesText(grant) }),
@@ -186,7 +188,8 @@ function byText({
     ...(requests > 1 ? [`in ${requests} requests`] : []),
     ...holds.map(({ id, owner }) => `${id}${owner === null ? "" : ` of ${owner}`}`),
     ...(idempotencyKey === null ? [] : [`request ${idempotencyKey}`]),
-    ...(session === null ? [] : [`session ${session.id.slice(0, 8)}, batch ${session.batch}`]),
+    // An id begins with times, and ends with random digits.
+    ...(session === null ? [] : [`session ${session.id.slice(-8)}, batch ${session.batch}`]),
     ...(transaction === null ? [] : [`transaction ${transaction}`]),
     ...(user === null ? [] : [`user ${user}`]),
   ].join(" ");

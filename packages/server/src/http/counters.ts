@@ -212,7 +212,11 @@ const amountsReply = z
   .object({
     counter: counterReply.describe("A quota that is not used yet has the value 0 and an empty version"),
     held: amount.describe("What open holds have taken; the value still has it"),
-    available: amount.describe("What is left of a stock above its minimum (or 0), or of a quota below its maximum"),
+    available: amount
+      .nullable()
+      .describe(
+        "What is left of a stock above its minimum (or 0), or of a quota below its maximum; null if the quota has no limit",
+      ),
     adding: amount.describe("What open holds will add"),
     room: amount.nullable().describe("How much can be added; null: there is no maximum"),
     holds: z.number().int().describe("Open holds"),
@@ -637,7 +641,7 @@ async function readAmounts(
   return {
     counter,
     held: integerText(held) ?? "0",
-    available: integerText(available) ?? "0",
+    available: integerText(available),
     adding: integerText(adding) ?? "0",
     room: integerText(room),
     holds: Number(integerText(holds)),

@@ -49,6 +49,7 @@ export interface Amendment {
   readonly type: "amend";
   readonly branches: readonly Branch[];
   readonly operationCount: number;
+  readonly once: TransactionOnce | null;
 }
 
 export interface AttemptOptions {
@@ -92,6 +93,7 @@ export class Attempt {
   /** True if all branches only read. False if there is an idempotency key, because the reply has to be stored. */
   isReadOnly: boolean;
   #amendsAtMs: number | undefined;
+  #once: TransactionOnce | null;
   #outcomes: (OutcomeValue | undefined)[];
   readonly #isLarge: boolean;
   /** The size of the outcomes in all votes so far. */
@@ -105,6 +107,7 @@ export class Attempt {
 
   constructor(options: AttemptOptions) {
     this.options = options;
+    this.#once = options.once;
     this.map = options.steps.map;
     // With two phases, the primary shard does its work when it decides, so there is nothing to finish in its other
     // slots.
@@ -141,11 +144,12 @@ export class Attempt {
     return failure;
   }
 
-  async #amend({ branches, operationCount }: Amendment): Promise<AttemptFailure | undefined> {
+  async #amend({ branches, operationCount, once }: Amendment): Promise<AttemptFailure | undefined> {
     // Recovery and the majority of a decision depend on the participants.
     if (slotsText(branches) !== slotsText(this.#holders)) return { type: "again", because: "assumption" };
     this.#holders = [...branches];
     this.#outcomes = Array.from({ length: operationCount });
+    this.#once = once;
     this.#voteBytes = 0;
     this.isReadOnly &&= branches.every((branch) => branch.isReadOnly);
     return await this.#votesOf(branches, undefined, this.logTimeMs);
@@ -182,7 +186,7 @@ export class Attempt {
       protocol,
       participants: this.participants,
       remembers: once !== null || protocol === "three",
-      once: isPrimary ? once : null,
+      once: isPrimary ? this.#once : null,
     };
     const step = amendsAtMs === undefined ? prepare : ({ ...prepare, type: "amend", atMs: amendsAtMs } as const);
     const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user, this.map));

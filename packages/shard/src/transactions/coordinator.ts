@@ -24,6 +24,8 @@ import {
   type CommitProtocol,
   fingerprintOf,
   firstKeyOf,
+  keysForStep,
+  namedKeys,
   type OnceCommand,
   type Operation,
   operationsOf,
@@ -286,5 +288,6 @@ function onceOf({ id, retentionMs, bornAtMs, forgetsRefusals, describes, command
   const terms = { ...(forgetsRefusals && { forgetsRefusals }), ...(describes && { describes }) };
   const { database, key } = scopeOf(command) ?? { database: 0, key: new Uint8Array(0) };
   const first = { database, key: key.slice() };
-  return { id: id.slice(), retentionMs, bornAtMs, first, fingerprint: fingerprintOf(command), ...terms };
+  const keys = forgetsRefusals && keysForStep({ named: namedKeys(operationsOf(command)), held: [], isPartial: false });
+  return { id: id.slice(), retentionMs, bornAtMs, first, keys, fingerprint: fingerprintOf(command), ...terms };
 }

@@ -8,6 +8,7 @@ import {
   type CommitProtocol,
   exhaustedOfSender,
   isRefusedOperation,
+  keysForStep,
   type Operation,
   type OutcomeValue,
   refusedAt,
@@ -193,7 +194,7 @@ export class Request {
       startedAtMs: this.#startedAtMs,
       deadlineMs: nowMs + attemptMs,
       untilMs: this.untilMs,
-      once,
+      once: this.#onceWithHolds(),
       user: this.#options.user,
       review: isJoint ? (outcomes) => this.#review(outcomes).catch(failedBy) : undefined,
       toStore: (outcomes) => this.#toStore(outcomes),
@@ -255,7 +256,19 @@ export class Request {
     if (this.#amendmentsLeft-- === 0) return attemptFailure;
     const flat = this.#flattenAgain(true);
     const branches = branchesOf({ ...flat, atomicity: "each" }, steps.map);
-    return { type: "amend", branches, operationCount: flat.operations.length };
+    return { type: "amend", branches, operationCount: flat.operations.length, once: this.#onceWithHolds() };
+  }
+
+  /** Returns the idempotency key with the counters of the holds that the request is now known to settle in full. */
+  #onceWithHolds(): TransactionOnce | null {
+    const { once } = this.#options;
+    if (once?.keys === undefined) return once;
+    const held = this.#flat.operations.flatMap((each) =>
+      each.type === "settle" && each.amounts === null
+        ? each.counters.map((key) => ({ database: each.database, key }))
+        : [],
+    );
+    return held.length === 0 ? once : { ...once, keys: keysForStep({ ...once.keys, held }) };
   }
 
   #nothingToCommit(outcomes: Votes): AttemptFailure | undefined {
@@ -360,7 +373,8 @@ export class Request {
    * Answers with a refusal, and stores it under the idempotency key too. If a reply is stored already, that one counts.
    */
   async #refuse(reply: OutcomeValue): Promise<boolean> {
-    const { once, steps } = this.#options;
+    const { steps } = this.#options;
+    const once = this.#onceWithHolds();
     const attempt = this.#attempt;
     // OVERLOADED is never stored.
     const isForLater = reply.type === "error" && reply.code === "OVERLOADED";

@@ -11,6 +11,8 @@ export interface Balance {
   readonly value: Int64;
   readonly minimum: Int64 | null;
   readonly maximum: Int64 | null;
+  /** True if a rule says `MAX`, even `MAX NONE`. */
+  readonly namesMaximum: boolean;
   /** The sums of what open holds take (0 or less) and add. They may have more than 64 bits. */
   readonly down: number | bigint;
   readonly up: number | bigint;
@@ -23,10 +25,12 @@ export interface Balance {
 export function balanceOf(state: State, id: number): Balance {
   const { counters } = state;
   const value = valueForRead(state, id);
+  const { minimum, maximum, namesMaximum } = counters.ruleOf(id);
   return {
     value: typeof value === "object" ? 0 : value,
-    minimum: counters.bound(id, minimumEnd),
-    maximum: counters.bound(id, maximumEnd),
+    minimum,
+    maximum,
+    namesMaximum,
     down: counters.held.sum(id, minimumEnd),
     up: counters.held.sum(id, maximumEnd),
     holds: counters.held.holds(id),
@@ -36,13 +40,14 @@ export function balanceOf(state: State, id: number): Balance {
 
 /** Returns the balance of a counter that does not exist. Holds may have reserved under its name. */
 export function balanceOfMissing({ counters, logTimeMs }: State, { database, key }: KeyName): Balance {
-  const { minimum, maximum, times } = counters.rules.find(database, key);
+  const { minimum, maximum, namesMaximum, times } = counters.rules.find(database, key);
   const id = counters.lookup(database, key, 0, key.length);
   const { amounts } = counters.heldNames;
   return {
     value: 0,
     minimum,
     maximum,
+    namesMaximum,
     down: id < 0 ? 0 : amounts.sum(id, minimumEnd),
     up: id < 0 ? 0 : amounts.sum(id, maximumEnd),
     holds: id < 0 ? 0 : amounts.holds(id),
@@ -51,15 +56,22 @@ export function balanceOfMissing({ counters, logTimeMs }: State, { database, key
 }
 
 /**
- * Returns the end towards which a counter is used up. A quota counts up: it has a maximum, and either no minimum or
- * windows. Every other counter is a stock, and counts down.
+ * Returns the end towards which a counter is used up. A quota counts up: its rules say `MAX` and it has either no minimum
+ * or windows, or it has windows and no bounds. Every other counter is a stock, and counts down.
  */
-export function usedEnd({ minimum, maximum, windowEndMs }: Balance): BoundEnd {
-  return maximum !== null && (minimum === null || windowEndMs > 0) ? maximumEnd : minimumEnd;
+export function usedEnd({ minimum, namesMaximum, windowEndMs }: Balance): BoundEnd {
+  const isQuota = minimum === null ? namesMaximum || windowEndMs > 0 : namesMaximum && windowEndMs > 0;
+  return isQuota ? maximumEnd : minimumEnd;
+}
+
+/** Returns what is left of a stock or a quota, or null for a quota without a limit. */
+export function amountAvailable(balance: Balance): Int64 | null {
+  const end = usedEnd(balance);
+  return end === maximumEnd && balance.maximum === null ? null : amountLeft(balance, end);
 }
 
 /** Returns the distance to a bound, without what is held. Negative beyond the bound. A missing bound counts as 0. */
-export function amountLeft(balance: Balance, end: BoundEnd = usedEnd(balance)): Int64 {
+export function amountLeft(balance: Balance, end: BoundEnd): Int64 {
   const { value, minimum, maximum, down, up } = balance;
   return end === minimumEnd ? exactSum(value, down, -(minimum ?? 0)) : exactSum(maximum ?? 0, -value, -up);
 }

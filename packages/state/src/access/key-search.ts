@@ -9,7 +9,7 @@ import type { State } from "@quipu/tables/state";
 import { listKeysMax, positionEnd, type SlotLists } from "@quipu/tables/storage/slot-lists";
 import { globMatches } from "../common/glob.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
-import { amountLeft, amountReserved, balanceOf, isFull, usedEnd } from "./amount-left.ts";
+import { amountAvailable, amountReserved, balanceOf, isFull, usedEnd } from "./amount-left.ts";
 import { isOverdue } from "./overdue.ts";
 
 /**
@@ -89,11 +89,12 @@ export class Search {
       const balance = balanceOf(this.#state, id);
       const { value, minimum, maximum } = balance;
       const end = usedEnd(balance);
+      const left = minimum === null && maximum === null ? null : amountAvailable(balance);
       return array(
         resultItems("listedBalance", {
           key,
           value: integer(value),
-          left: minimum === null && maximum === null ? nil : integer(amountLeft(balance, end)),
+          left: left === null ? nil : integer(left),
           held: integer(amountReserved(balance, end)),
           limit: maximum !== null && end === maximumEnd ? integer(maximum) : nil,
           isFull: isFull(balance) ? one : zero,

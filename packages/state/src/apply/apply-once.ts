@@ -29,6 +29,7 @@ import { applyOperation, eachKey, evaluateRead, isRefusedOperation, type Operati
 import { readOnceCommand, writeCommand } from "../record/codec.ts";
 import { type OnceCommand, operationsOf, stepsToStore } from "../record/command.ts";
 import { applyTransaction } from "./apply-transaction.ts";
+import { heldKeys, namedKeys, retentionOf } from "./retention.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x66; // f
@@ -47,7 +48,7 @@ const innerRun = new RunOutcome();
  * The idempotency key being applied: its place in the record and its terms (once-terms.ts).
  * `givenMs` is its retention without a rule. The object is reused.
  */
-const head = { idStart: 0, idEnd: 0, retentionMs: 0, givenMs: 0, refusalMs: 0, bornAtMs: -1, terms: 0 };
+const head = { idStart: 0, idEnd: 0, retentionMs: 0, ageMsMax: 0, givenMs: 0, refusalMs: 0, bornAtMs: -1, terms: 0 };
 /** The stored description of the request that was just found to be repeated. */
 let storedDescription: OutcomeValue | undefined;
 
@@ -69,21 +70,23 @@ export function applyEncodedOnce(state: State, reader: ByteReader): OutcomeValue
 
 function setTerms(state: State, retentionMs: number, bornAtMs: number, terms: number): void {
   head.retentionMs = retentionMs;
+  head.ageMsMax = retentionMs;
   head.givenMs = retentionMs;
   head.refusalMs = state.limits.idempotencyRefusalRetentionMs;
   head.bornAtMs = bornAtMs;
   head.terms = terms;
 }
 
-/**
- * Takes the retention from the rule of the command's scope (the first key in the lowest slot), where the reply is
- * stored. Rules do not apply to requests of SDK sessions, which end with their session.
- */
+/** Rules do not apply to requests of SDK sessions, which end with their session. */
+function followsRules(state: State): boolean {
+  return state.counters.rules.hasRetention && (head.terms & termForgetsRefusals) !== 0;
+}
+
+/** Does what {@link retentionOf} does, for a single key and without allocating. */
 function followRule(state: State, database: number, bytes: Uint8Array, start: number, end: number): void {
-  const { rules } = state.counters;
-  if (!rules.hasRetention || (head.terms & termForgetsRefusals) === 0) return;
-  const { retentionMs, refusalRetentionMs } = rules.inherited(database, bytes, start, end);
-  if (retentionMs !== null) head.retentionMs = retentionMs;
+  if (!followsRules(state)) return;
+  const { retentionMs, refusalRetentionMs } = state.counters.rules.inherited(database, bytes, start, end);
+  if (retentionMs !== null) head.retentionMs = head.ageMsMax = retentionMs;
   if (refusalRetentionMs !== null) head.refusalMs = refusalRetentionMs;
 }
 
@@ -112,7 +115,11 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   const command = readOnceCommand(reader);
   const scope = scopeOf(command);
   const slot = scope === undefined ? 0 : keySlot(scope.key);
-  if (scope !== undefined) followRule(state, scope.database, scope.key, 0, scope.key.length);
+  if (followsRules(state)) {
+    const operations = operationsOf(command);
+    const keys = { named: namedKeys(operations), held: heldKeys(state, operations), isPartial: false };
+    Object.assign(head, retentionOf(state, keys, head.givenMs));
+  }
   if (hasIgnoredParts(command)) setFingerprint(fingerprintOf(command));
   else takeFingerprint(reader.source, commandStart, reader.position);
   // A user at its limit can still end its holds. Each ends only once, and no error is stored, so that takes little.
@@ -217,7 +224,7 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     const madeAtMs = isRuled ? bornAtMs + lagOfClients(state) : bornAtMs;
     const isForgotten = isRuled && state.counters.rules.mayBeForgotten(madeAtMs, logTimeMs, head.givenMs);
     // `<=`: the entry of a request of exactly this age has just expired.
-    if (madeAtMs <= logTimeMs - retentionMs || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
+    if (madeAtMs <= logTimeMs - head.ageMsMax || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
     if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
   }
   return (state.exhausted & ofStoring) === 0 ? null : refusalOfLimit(state, bytes);
@@ -300,16 +307,12 @@ export function storeOnce(
 }
 
 function takeHead(state: State, once: TransactionOnce): void {
-  const {
-    id,
-    retentionMs,
-    bornAtMs,
-    first: { database, key },
-  } = once;
+  const { id, retentionMs, bornAtMs, keys, refusalMs } = once;
   head.idStart = 0;
   head.idEnd = id.length;
   setTerms(state, retentionMs, bornAtMs ?? -1, termsOf(once));
-  followRule(state, database, key, 0, key.length);
+  if (refusalMs !== undefined) head.refusalMs = refusalMs;
+  if (keys !== undefined && followsRules(state)) Object.assign(head, retentionOf(state, keys, retentionMs));
   setFingerprint(once.fingerprint);
 }
 
@@ -337,11 +340,12 @@ function hasIgnoredParts(command: OnceCommand["command"]): boolean {
   return isFenced(command) || operationsOf(command).some((operation) => asAsked(operation) !== operation);
 }
 
-/** EVAL and EVALSHA of one script are the same request, also after the user's rights have changed. */
+/** A request stays the same when its user's rights change. EVAL and EVALSHA of one script are the same request too. */
 function asAsked(operation: Operation): Operation {
-  const isScript = operation.type === "runScript" || operation.type === "readScript";
-  if (!isScript || (operation.source === null && operation.writable === undefined)) return operation;
-  return { ...operation, source: null, writable: undefined };
+  const asked =
+    "writable" in operation && operation.writable !== undefined ? { ...operation, writable: undefined } : operation;
+  const isScript = asked.type === "runScript" || asked.type === "readScript";
+  return isScript && asked.source !== null ? { ...asked, source: null } : asked;
 }
 
 function commandAsAsked(command: OnceCommand["command"]): OnceCommand["command"] {

@@ -41,7 +41,7 @@ export interface Settle extends KeyName, LimitedToWritable, MayBeInBatch {
 
 export interface LimitedToWritable {
   /** Prefixes of the keys that the user may change. Undefined if the user may change all keys. */
-  readonly writable?: readonly Uint8Array[];
+  readonly writable?: readonly Uint8Array[] | undefined;
 }
 
 /** The last fields of such a command. */

@@ -44,10 +44,14 @@ export const holdStepsMax = 36_000;
  * Charges the steps for a hold's counters. Call it before a command visits counters that it does not name. Throws
  * OutOfSteps.
  */
-export function spendOnHold({ budget }: State, { contentBytes: bytes }: FoundHold): void {
-  if (bytes <= smallContentBytesMax) return;
+export function spendOnHold({ budget }: State, hold: FoundHold): void {
+  budget.spend(stepsOfHold(hold));
+}
+
+export function stepsOfHold({ contentBytes: bytes }: FoundHold): number {
+  if (bytes <= smallContentBytesMax) return 0;
   const ofLongKeys = Math.max(0, bytes - usualContentBytesMax) >> 2;
-  budget.spend(Math.min(bytes >> 1, counterStepsMax) + (bytes >> 5) + ofLongKeys);
+  return Math.min(bytes >> 1, counterStepsMax) + (bytes >> 5) + ofLongKeys;
 }
 
 export interface MayBeInBatch {

@@ -40,7 +40,14 @@ import { opcodeRun, readRun, writeRun } from "@quipu/tables/common/run-layout";
 import { type Grant, listGrants } from "@quipu/tables/counters/grants";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
-import { amountLeft, amountReserved, balanceOf, balanceOfMissing, usedEnd } from "../access/amount-left.ts";
+import {
+  amountAvailable,
+  amountLeft,
+  amountReserved,
+  balanceOf,
+  balanceOfMissing,
+  usedEnd,
+} from "../access/amount-left.ts";
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { applyRun } from "../access/apply-run.ts";
 import { refusalOfWrite } from "../access/bounds.ts";
@@ -469,7 +476,7 @@ export interface Available extends KeyNames {
   readonly type: "available";
 }
 
-/** Q.AVAILABLE: what is left of each counter (amount-left.ts). array; nil for a counter that is not an integer. */
+/** Q.AVAILABLE: what is left of each counter (amount-left.ts). array, with nil for no limit | error. */
 export const available: ReadKind<Available> = {
   opcode: 90,
   level: 1,
@@ -478,13 +485,15 @@ export const available: ReadKind<Available> = {
   encoding: keysFields,
   evaluate(state, { database, keys }, bytesMax) {
     if (keys.length * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
-    return array(
-      keys.map((key) => {
-        const id = findForRead(state, database, key);
-        if (id >= 0 && !state.counters.isInteger(id)) return nil;
-        return integer(amountLeft(id < 0 ? balanceOfMissing(state, { database, key }) : balanceOf(state, id)));
-      }),
-    );
+    const amounts: OutcomeValue[] = [];
+    for (const key of keys) {
+      const id = findForRead(state, database, key);
+      // The same error as for a hash, so that it does not matter which shard answers first.
+      if (id >= 0 && !state.counters.isInteger(id)) return failure("WRONG_TYPE");
+      const balance = id < 0 ? balanceOfMissing(state, { database, key }) : balanceOf(state, id);
+      amounts.push(integerOrNil(amountAvailable(balance)));
+    }
+    return array(amounts);
   },
 };
 
@@ -511,7 +520,7 @@ export const info: ReadKind<Info> = {
     if (id >= 0) state.budget.spend(state.counters.grants.stepsOf(id));
     const amounts = {
       held: isInteger ? integer(amountReserved(balance, minimumEnd)) : nil,
-      available: isInteger ? integer(amountLeft(balance)) : nil,
+      available: isInteger ? integerOrNil(amountAvailable(balance)) : nil,
       adding: isInteger ? integer(amountReserved(balance, maximumEnd)) : nil,
       room: isInteger && balance.maximum !== null ? integer(amountLeft(balance, maximumEnd)) : nil,
       holds: integer(balance.holds),

@@ -246,13 +246,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   }
   if (state.hasOverdue) spendOnDueGrants(state, operation);
   const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.commandTimeMs);
-  if (
-    outcome.type === "error" &&
-    (outcome.detail !== undefined || outcome.code === "TOO_MANY_STEPS" || outcome.code === "NO_SCRIPT")
-  )
-    return outcome;
-  if (outcome.type !== "error" && state.takesOutcome(outcome)) return outcome;
-  return failure("VALUE_TOO_LARGE");
+  return outcome.type === "error" || state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
 }
 
 /** A write may have an outcome of this size when the reply is full, so that additions and the like still succeed. */

@@ -7,7 +7,7 @@ import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { State } from "@quipu/tables/state";
-import { amountLeft, balanceOf, isFull, usedEnd } from "../access/amount-left.ts";
+import { amountAvailable, balanceOf, isFull, usedEnd } from "../access/amount-left.ts";
 import { isOverdue } from "../access/overdue.ts";
 
 export interface LeftOfCounter extends KeyName {
@@ -61,7 +61,8 @@ export class LeastLeftSearch {
     if (counters.bound(id, minimumEnd) === null && counters.bound(id, maximumEnd) === null) return;
     const balance = balanceOf(state, id);
     const end = usedEnd(balance);
-    const left = amountLeft(balance, end);
+    const left = amountAvailable(balance);
+    if (left === null) return;
     if (this.#isWanted?.(counters.key(id)) === false) return;
     const isEmpty = left <= 0;
     if (isEmpty) this.emptyCount++;

@@ -391,6 +391,7 @@ export function listHolds(state: ModelState, operation: Variant<"holdsList">): E
 const within64Bits = (value: bigint): bigint => (fits(value) ? value : value < 0n ? int64Min : int64Max);
 
 export function available(state: ModelState, { database, keys }: Variant<"available">): Expected {
+  if (keys.some((key) => typeof state.get(database, textOf(key))?.value === "string")) return error("WRONG_TYPE");
   return array(
     ...keys.map((key) => {
       const place = { database, key: textOf(key) };
@@ -401,14 +402,19 @@ export function available(state: ModelState, { database, keys }: Variant<"availa
 
 function availableOf(state: ModelState, counter: Place & Pick<Counter, "value">): Expected {
   if (typeof counter.value === "string") return nil;
+  if (isQuota(state, counter) && state.boundsOf(counter.database, counter.key).maximum === undefined) return nil;
   const { minimum = 0n, maximum = 0n } = state.boundsOf(counter.database, counter.key);
   const { down, up } = heldOf(state, counter);
   return integer(within64Bits(isQuota(state, counter) ? maximum - counter.value - up : counter.value + down - minimum));
 }
 
 function isQuota(state: ModelState, { database, key }: Place): boolean {
-  const { minimum, maximum } = state.boundsOf(database, key);
-  return maximum !== undefined && (minimum === undefined || state.windowEndMs(database, key) !== undefined);
+  const signs = [
+    state.keyRule(database, key)?.maximum !== undefined || ruled(state.rules, database, key, "maximum") !== undefined,
+    state.boundsOf(database, key).minimum === undefined,
+    state.windowEndMs(database, key) !== undefined,
+  ];
+  return signs.filter(Boolean).length >= 2;
 }
 
 export function holdInfo(state: ModelState, { database, key }: Variant<"holdInfo">): Expected {

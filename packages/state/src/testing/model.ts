@@ -222,9 +222,25 @@ export class Model {
     const first = scopeOf(command.command);
     const scope = `${first === undefined ? 0 : slotOf(first.key)}/${textOf(command.id)}`;
     const isRuled = command.forgetsRefusals === true;
-    const ruledMs = (property: "retentionMs" | "refusalRetentionMs"): number | null | undefined =>
-      isRuled && first !== undefined ? ruled(this.state.rules, first.database, first.key, property) : null;
-    const retentionMs = ruledMs("retentionMs") ?? command.retentionMs;
+    const operations = command.command.type === "transaction" ? command.command.operations : [command.command];
+    const named = operations.flatMap((each) =>
+      keysOf(each).map((key) => [each.database as number, textOf(key)] as const),
+    );
+    const held = operations.flatMap((each) => {
+      const isInFull = each.type === "settle" && each.amounts === null;
+      const hold = isInFull ? this.state.holds.get(`${each.database}/${textOf(each.key)}`) : undefined;
+      if (hold === undefined || hold.state === "settled" || hold.state === "released") return [];
+      return hold.amounts.map(({ key }) => [hold.database, key] as const);
+    });
+    const longestMs = (
+      property: "retentionMs" | "refusalRetentionMs",
+      usualMs: number,
+      names = [...named, ...held],
+    ): number =>
+      isRuled && names.length > 0
+        ? Math.max(...names.map((name) => ruled(this.state.rules, ...name, property) ?? usualMs))
+        : usualMs;
+    const retentionMs = longestMs("retentionMs", command.retentionMs);
     const request = commandText(command.command, true);
     const entry = this.#once.get(scope);
     if (entry !== undefined) {
@@ -237,7 +253,8 @@ export class Model {
       const lagMs = Math.min(this.state.clockLagMs, this.state.keyLagMs);
       const madeAtMs = bornAtMs + (isRuled && lagMs >= 60_000 ? lagMs : 0);
       const earlierMs = isRuled && madeAtMs < untilMs ? Math.min(shortestMs, command.retentionMs) : Infinity;
-      if (madeAtMs + Math.min(retentionMs, earlierMs) <= logTimeMs) return error("IDEMPOTENCY_EXPIRED");
+      const ageMsMax = longestMs("retentionMs", command.retentionMs, named);
+      if (madeAtMs + Math.min(ageMsMax, earlierMs) <= logTimeMs) return error("IDEMPOTENCY_EXPIRED");
     }
     const reply = this.#command(command.command);
     if (reply.type === "error" && (reply.code === "FENCED" || reply.code === "NO_SCRIPT")) return reply;
@@ -247,7 +264,7 @@ export class Model {
     // An id born ahead of log time is remembered from its birth on. Otherwise it could be forgotten before it is too
     // old, and then it would apply again.
     const lastMs = Math.max(clockMs, bornAtMs ?? 0) + retentionMs;
-    const refusalMs = ruledMs("refusalRetentionMs") ?? this.#refusalRetentionMs;
+    const refusalMs = longestMs("refusalRetentionMs", this.#refusalRetentionMs);
     const isForgotten = command.forgetsRefusals === true && isRefusal(command.command, replyText(reply));
     const expiresAtMs = isForgotten ? clockMs + Math.min(retentionMs, refusalMs) : lastMs;
     const described = this.#described(command, reply, 0, undefined);

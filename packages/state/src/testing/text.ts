@@ -27,6 +27,7 @@ export function commandText(command: Command | ReadOperation, isRequest: boolean
       return (value as readonly Condition[]).map((each) => (each.type === "locked" ? { type: "locked" } : each));
     }
     if (isRequest && name === "source" && "keys" in this) return null;
+    if (isRequest && name === "writable") return undefined;
     // The replica decides this, not the client: the request is the same.
     if (name === "forgetsRefusals") return undefined;
     if (value instanceof Uint8Array) return textOf(value);

@@ -4,9 +4,9 @@
  */
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
-import { copied } from "@quipu/tables/transactions/branch";
 import type { Decision } from "@quipu/tables/transactions/decisions";
 import { removeOverdueOfAll, runOrUndo } from "../apply/apply-transaction.ts";
+import { keptOnce } from "../apply/retention.ts";
 import type { DecideCommand, ResolveCommand } from "../record/step-commands.ts";
 import { needsOfWork } from "./needs.ts";
 import { hasRoom, placedOutcomes, refusalOf, refusedAt } from "./prepare.ts";
@@ -49,7 +49,7 @@ function commit(state: State, step: DecideCommand): StepAnswer {
     decidedAtMs,
     participants,
     outcomes: placed,
-    once: copied(step.once),
+    once: keptOnce(state, step.once),
   });
   return { type: "committed", outcomes: placed, decidedAtMs };
 }

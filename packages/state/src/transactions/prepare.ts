@@ -9,7 +9,7 @@ import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { entriesOfNew, type State } from "@quipu/tables/state";
 import type { Need } from "@quipu/tables/storage/intents";
 import type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
-import { Branch, copied, type Reservation, type ReservedRoom } from "@quipu/tables/transactions/branch";
+import { Branch, type Reservation, type ReservedRoom } from "@quipu/tables/transactions/branch";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { bytesOfChanges, changesInJournal } from "../access/key-changes.ts";
 import {
@@ -20,6 +20,7 @@ import {
   removeOverdueOfAll,
   runOperations,
 } from "../apply/apply-transaction.ts";
+import { keptOnce } from "../apply/retention.ts";
 import type { Add } from "../operations/counters.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
@@ -116,7 +117,7 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
     return { type: "failed", code: "VALUE_TOO_LARGE" };
 
   const slots = needs.map(({ key }) => keySlot(key));
-  const branch = branchOf(step, slots);
+  const branch = branchOf(state, step, slots);
   /** The keys that only get additions. */
   const added = new Set<string>();
   for (const [at, need] of needs.entries()) {
@@ -164,9 +165,9 @@ function deltaOf({ database, key, delta }: Add, place: number, isNew: boolean): 
   return { mode: "add", database, key: key.slice(), room, delta, place };
 }
 
-function branchOf(step: PrepareCommand, slots: readonly number[]): Branch {
+function branchOf(state: State, step: PrepareCommand, slots: readonly number[]): Branch {
   const { transaction, startedAtMs, deadlineMs, protocol, participants, remembers } = step;
-  const once = copied(step.once);
+  const once = keptOnce(state, step.once);
   const branch = new Branch({ transaction, startedAtMs, deadlineMs, protocol, participants, remembers, once });
   // Create the slots in ascending order, because inserting one in between would move all later ones.
   for (const slot of slots.length > 2 ? new Uint16Array(slots).sort() : slots) branch.in(slot);
@@ -194,7 +195,7 @@ function reserveAdditions(state: State, step: PrepareCommand, additions: readonl
   }
   state.index += additions.length;
   const slots = additions.map(({ key }) => keySlot(key));
-  const branch = branchOf(step, slots);
+  const branch = branchOf(state, step, slots);
   additions.forEach((add, at) => {
     const reservation = deltaOf(add, step.work.places[at] as number, areNew[at] as boolean);
     branch.in(slots[at] as number).reservations.push(reservation);

@@ -1,7 +1,7 @@
 /** Ids of transactions over shards, and other fields that their commands and their entries have in common. */
 import { type Codec, codec } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
-import { fingerprintCodec, keyFields } from "./codec-fields.ts";
+import { fingerprintCodec, keyFields, listOf } from "./codec-fields.ts";
 import type { KeyName } from "./keys.ts";
 import { readTermFields, termsOf, writeTerms } from "./once-terms.ts";
 
@@ -19,6 +19,15 @@ export interface TransactionId {
 /** `two`: prepare, decide. `three`: prepare, pre-commit at a majority of the participants (quorum-terminated). */
 export type CommitProtocol = "two" | "three";
 
+/** The keys whose rules decide how long the reply to a request is remembered. */
+export interface RequestKeys {
+  readonly named: readonly KeyName[];
+  /** The counters that it changes by settling their holds in full. */
+  readonly held: readonly KeyName[];
+  /** True if some were left out for lack of room. Any rule may apply to those. */
+  readonly isPartial: boolean;
+}
+
 /** The idempotency key of the whole transaction, which the primary shard stores. */
 export interface TransactionOnce {
   readonly id: Uint8Array;
@@ -27,10 +36,13 @@ export interface TransactionOnce {
   /** `forgetsRefusals` and `describes` mean the same as in a `once` command. */
   readonly forgetsRefusals?: true;
   readonly describes?: true;
-  /** The first key in the primary slot. Its rule decides how long the reply is remembered. */
+  /** The first key in the primary slot. */
   readonly first: KeyName;
   /** Fingerprint of the whole request. */
   readonly fingerprint: { readonly low: number; readonly high: number };
+  /** Set in a step if rules apply. The primary shard replaces them with their `retentionMs` and `refusalMs`. */
+  readonly keys?: RequestKeys | undefined;
+  readonly refusalMs?: number | undefined;
 }
 
 /** The number of phases. */
@@ -50,22 +62,30 @@ export const transactionIdCodec: Codec<TransactionId> = codec.struct<Transaction
   number: codec.varint,
 });
 
-const firstKey = codec.struct(keyFields);
+const keyName = codec.struct(keyFields);
+const ruledFields = codec.struct<Pick<TransactionOnce, "keys" | "refusalMs">>({
+  keys: codec.optional(
+    codec.struct<RequestKeys>({ named: listOf(keyName), held: listOf(keyName), isPartial: codec.flag }),
+  ),
+  refusalMs: codec.optional(codec.varint),
+});
 
-/** A transaction's idempotency key, if it has one. Its id and first key are views of the reader's buffer. */
+/** A transaction's idempotency key, if it has one. Its id and keys are views of the reader's buffer. */
 export const onceCodec: Codec<TransactionOnce | null> = codec.nullable<TransactionOnce>({
   bytesMin: 13,
   write(writer, once) {
     writer.bytesWithLength(once.id);
     writeTerms(writer, once.retentionMs, once.bornAtMs, termsOf(once));
-    firstKey.write(writer, once.first);
+    keyName.write(writer, once.first);
     fingerprintCodec.write(writer, once.fingerprint);
+    ruledFields.write(writer, once);
   },
   read: (reader) => ({
     id: reader.bytes(),
     ...readTermFields(reader),
-    first: firstKey.read(reader),
+    first: keyName.read(reader),
     fingerprint: fingerprintCodec.read(reader),
+    ...ruledFields.read(reader),
   }),
 });
 

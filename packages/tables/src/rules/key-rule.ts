@@ -84,6 +84,7 @@ export function withKeyRule(inherited: EffectiveRule, own: KeyRule): EffectiveRu
     warnBelow: own.warnBelow === undefined ? inherited.warnBelow : own.warnBelow,
     warnAbove: own.warnAbove === undefined ? inherited.warnAbove : own.warnAbove,
     times,
+    namesMaximum: inherited.namesMaximum || own.maximum !== undefined,
     sources: inherited.sources,
   };
 }

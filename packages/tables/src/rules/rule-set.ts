@@ -13,6 +13,8 @@ import { haveSameChanges, isSameWindow, replaceWindow, type Window, WindowTimes 
 /** The resolved properties for all keys with the same longest prefix. */
 export interface EffectiveRule extends Required<RuleProperties> {
   readonly times: WindowTimes | null;
+  /** True if a rule says `MAX`, even `MAX NONE`. */
+  readonly namesMaximum: boolean;
   /** The prefix from which each property comes, unless the rule of the key itself has it. */
   readonly sources: { readonly [Name in keyof RuleProperties]?: Rule };
 }
@@ -28,6 +30,7 @@ export const noRule: EffectiveRule = {
   warnBelow: null,
   warnAbove: null,
   times: null,
+  namesMaximum: false,
   sources: {},
 };
 
@@ -175,6 +178,7 @@ function resolve(rule: Rule, shorter: EffectiveRule): EffectiveRule {
     warnBelow: rule.warnBelow === undefined ? shorter.warnBelow : rule.warnBelow,
     warnAbove: rule.warnAbove === undefined ? shorter.warnAbove : rule.warnAbove,
     times: window === undefined ? shorter.times : window === null ? null : new WindowTimes(window),
+    namesMaximum: shorter.namesMaximum || rule.maximum !== undefined,
     sources: { ...shorter.sources, ...Object.fromEntries(own.map((name) => [name, rule])) },
   };
 }

@@ -38,7 +38,7 @@ import type { ReplyContext } from "../base/plan.ts";
 import { type PlannedReply, writeReplies } from "../base/planned-reply.ts";
 import { failureText } from "../base/refusal.ts";
 import { writeOutcome } from "../base/reply-format.ts";
-import { expiryOfSessionId, issueOfSessionId } from "../base/session-id.ts";
+import { expiryOfSessionId, issueOfSessionId } from "../../common/session-id.ts";
 import { countAt, keysOfOperations, OperationList } from "./operation-words.ts";
 import { keysOfTransaction, readTransaction, underSession } from "./strict-transaction.ts";
 

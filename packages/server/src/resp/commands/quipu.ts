@@ -7,7 +7,7 @@ import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../../common/lim
 import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-interface.ts";
 import { writeTree } from "../base/reply-tree.ts";
-import { makeSessionId } from "../base/session-id.ts";
+import { makeSessionId } from "../../common/session-id.ts";
 
 /** `Q.READMODE linearizable | session [position] | stale`. */
 function setReadMode({ client }: RespConnection, args: CommandArguments, reply: RespWriter): void {

@@ -13,6 +13,7 @@ import {
   syntaxError,
 } from "@quipu/state/redis";
 import { transactionOperationsMax } from "../../common/limits.ts";
+import { requestIdOfBatch } from "../../common/session-id.ts";
 import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import type { ReplyContext } from "../base/plan.ts";
@@ -128,11 +129,6 @@ export const strictTransactionCommands: readonly CommandEntry[] = commandRows(ow
   },
 ]);
 
-/** Size of a batch's number, which follows the session in an idempotency key. */
-const numberBytes = 8;
-const encodedNumber = new Uint8Array(numberBytes);
-const numberView = new DataView(encodedNumber.buffer);
-
 /**
  * Wraps a transaction of an SDK session in an idempotency key. It cannot use an entry in the session, because each
  * shard has its own sessions. The key is stored until the session expires in log time; after that, the transaction is
@@ -143,11 +139,7 @@ export function underSession(
   command: TransactionCommand,
   nowMs: number,
 ): Parameters<RespConnection["submitCommand"]>[0] {
-  const id = new Uint8Array(session.length + numberBytes);
-  id.set(session);
-  // Asking a small array for its buffer would make V8 allocate one.
-  numberView.setFloat64(0, number);
-  id.set(encodedNumber, session.length);
+  const id = requestIdOfBatch(session, number);
   const retentionMs = Math.max(1, Math.floor(expiresAtMs - nowMs));
   return { type: "once", id, retentionMs, bornAtMs: Math.max(0, expiresAtMs - retentionMs), command };
 }

@@ -34,3 +34,27 @@ export function expiryOfSessionId(id: Uint8Array): number | undefined {
   }
   return expiresAtMs;
 }
+
+/** Size of a batch's number, which follows the session in an idempotency key. */
+const numberBytes = 8;
+const encodedNumber = new Uint8Array(numberBytes);
+const numberView = new DataView(encodedNumber.buffer);
+
+/** Returns the idempotency key under which a transaction of a session runs. */
+export function requestIdOfBatch(session: Uint8Array, number: number): Uint8Array {
+  const id = new Uint8Array(session.length + numberBytes);
+  id.set(session);
+  // Asking a small array for its buffer would make V8 allocate one.
+  numberView.setFloat64(0, number);
+  id.set(encodedNumber, session.length);
+  return id;
+}
+
+/** The inverse of {@link requestIdOfBatch}. Returns null for any other idempotency key. */
+export function batchOfRequestId(id: Uint8Array): { readonly session: Uint8Array; readonly number: number } | null {
+  const session = id.subarray(0, -numberBytes);
+  if (expiryOfSessionId(session) === undefined) return null;
+  encodedNumber.set(id.subarray(-numberBytes));
+  const number = numberView.getFloat64(0);
+  return Number.isSafeInteger(number) ? { session, number } : null;
+}
