@@ -55,7 +55,7 @@ export { verifyBackup } from "./restore/verify.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";
 export { PrimaryCluster } from "./standby/primary-cluster.ts";
-export { PromotionWatch, successorEntry } from "./standby/promotion-watch.ts";
+export { PromotionWatch, lineageOf } from "./standby/promotion-watch.ts";
 export { type StandbyDirectory, standbyDirectory, StandbyFiles } from "./standby/standby-files.ts";
 export { StandbyFollower } from "./standby/standby-follower.ts";
 export { type NoticeOptions, notifyReplaced, Standby } from "./standby/standby.ts";

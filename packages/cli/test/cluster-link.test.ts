@@ -9,13 +9,22 @@ import { ClusterLink } from "../src/commands/cluster-link.ts";
 class PaperNode {
   isReady = true;
   port = 0;
+  lineage = { id: "a", complete: [], partial: [], isReplaced: false };
+  /** The cluster that the last request has named. */
+  named: unknown;
   readonly #server: Server;
 
   constructor(name: string, cluster: () => readonly PaperNode[]) {
     this.#server = createServer((request, response) => {
       const at = (node: PaperNode): unknown => ({ host: "127.0.0.1", port: node.port });
       const nodes = cluster().map((node, index) => ({ name: `n${index + 1}`, resp: at(node), http: at(node) }));
-      const status = { ready: this.isReady, endpoints: { resp: at(this), http: at(this) }, cluster: { name, nodes } };
+      this.named = request.headers["quipu-cluster"];
+      const status = {
+        lineage: this.lineage,
+        ready: this.isReady,
+        endpoints: { resp: at(this), http: at(this) },
+        cluster: { name, nodes },
+      };
       response.setHeader("content-type", "application/json");
       // Else a request may go out on a connection that is just being closed.
       response.setHeader("connection", "close");
@@ -74,4 +83,14 @@ test("of several addresses, the first node that is ready answers; one that is no
   expect((await link.status()).cluster?.name).toBe("n2");
   second.isReady = false;
   expect((await link.status()).ready).toBe(false);
+});
+
+test("a node of another cluster at a known address is not used", async () => {
+  const [first, second] = (await clusterOf(2)) as [PaperNode, PaperNode];
+  const link = new ClusterLink(first.url, {});
+  await link.status();
+  first.lineage.id = "b";
+  expect((await link.status()).cluster?.name).toBe("n2");
+  await link.ask(drain);
+  expect(second.named).toBe("a");
 });

@@ -82,6 +82,8 @@ const searchedKeysMax = 10_000;
 /**
  * Connects to `quipu://[:token@]host:port[,host:port…][/database]`, or to several such addresses of one cluster; with
  * TLS if the address begins with `quipus://`. Resolves once a server has accepted the token and opened a session.
+ * The client stays with the cluster that it meets first, or that the address names with `?cluster=ID`. It follows a
+ * planned switchover, but a restore or a failover only with `?acceptDataLoss=true`.
  * Retries for `connectTimeoutMs`, or only for `refusedTimeoutMs` if no server listens at any of the addresses.
  * @throws QuipuError UNAUTHENTICATED or INVALID_CONFIGURATION (no Quipu server) at once, if every address at which a
  * server listens refuses this client; CONNECTION_LOST after the timeout
@@ -89,7 +91,11 @@ const searchedKeysMax = 10_000;
 export async function connect(address: string | readonly string[], options: ClientOptions = {}): Promise<Client> {
   const problem = nodeVersionProblem("the Quipu SDK", process.versions.node);
   if (problem !== undefined) throw new QuipuError("INVALID_CONFIGURATION", problem);
-  const parsed = parseAddress(address);
+  return await connectParsed(parseAddress(address), options);
+}
+
+/** Like {@link connect}. The client stays with the same cluster as all other connections that use `parsed`. */
+export async function connectParsed(parsed: Address, options: ClientOptions = {}): Promise<Client> {
   const client = new Client(parsed, resolveOptions(options, parsed));
   try {
     await client.whenUsable();

@@ -1,6 +1,6 @@
 /** One connection: handshake, then dispatches replies to their expectations, in order. Independent of batches. */
-import { QuipuError } from "@quipu/core";
-import { appendCommand, ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
+import { type ClusterPin, parseLineage, QuipuError } from "@quipu/core";
+import { appendCommand, ReplyError, replyText, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { type Address, type Endpoint, endpointName } from "./endpoints.ts";
 import type { ClientPorts, ClientSocket } from "./ports.ts";
 import {
@@ -39,6 +39,8 @@ export interface ConnectionLimits {
 export interface Handshake {
   /** At least one command. The connection is ready when all have succeeded. */
   readonly commands: readonly (readonly string[])[];
+  /** If set, the server has to belong to this cluster, and the connection ends when the client moves to a successor. */
+  readonly pin: ClusterPin | undefined;
   /** Returns the error with which the connection ends if `command` is refused. */
   readonly refusal: (command: string, reply: ReplyError) => QuipuError;
   /** The reason that is given if the server does not answer in time. */
@@ -52,12 +54,17 @@ export interface Handshake {
 const heartbeatsPerTimeout = 8;
 
 /** Returns the handshake of the SDK: RESP3, the token, heartbeats while a reply is due, and the database. */
-export function helloOf(endpoint: Endpoint, { user, token, database }: Address, silenceTimeoutMs: number): Handshake {
+export function helloOf(
+  endpoint: Endpoint,
+  { user, token, database, pin }: Address,
+  silenceTimeoutMs: number,
+): Handshake {
   const name = endpointName(endpoint);
   const heartbeat = ["HEARTBEAT", String(Math.ceil(silenceTimeoutMs / heartbeatsPerTimeout))];
   const hello = ["HELLO", "3", ...(token === undefined ? [] : ["AUTH", user, token]), ...heartbeat];
   return {
     commands: database === 0 ? [hello] : [hello, ["SELECT", String(database)]],
+    pin,
     refusal(command, reply) {
       if (/^ERR (?:unknown command|syntax error in HELLO)/i.test(reply.text)) return notQuipu(reply.text);
       if (command === "SELECT" && reply.code === "ERR") {
@@ -81,6 +88,7 @@ export class Connection {
   readonly #expected: Expectation[] = [];
   #cause: QuipuError | undefined = undefined;
   #closed = false;
+  #unpin: (() => void) | undefined;
   #isGreeted = false;
   #hasHeard = false;
   readonly #name: string;
@@ -126,7 +134,8 @@ export class Connection {
     this.#socket.destroy();
   }
 
-  #greet({ commands, refusal }: Handshake): void {
+  #greet({ commands: first, pin, refusal }: Handshake): void {
+    const commands = pin === undefined ? first : [...first, ["Q.LINEAGE"]];
     const writer = new RespWriter();
     for (const words of commands) appendCommand(writer, words);
     let answered = 0;
@@ -135,7 +144,7 @@ export class Connection {
       const [command = ""] = commands[answered++] ?? [];
       if (reply instanceof ReplyError) this.destroy(refusal(command, reply));
       else if (answered < commands.length) return false;
-      else {
+      else if (pin === undefined || this.#pinTo(pin, reply)) {
         this.#cancelTimer?.();
         this.#watchSilence();
         this.#events.ready();
@@ -144,6 +153,14 @@ export class Connection {
     };
     this.expect({ receive, lost: () => undefined });
     this.send(writer.take());
+  }
+
+  /** Returns false, and ends the connection, if the server belongs to another cluster. */
+  #pinTo(pin: ClusterPin, lineage: ReplyValue): boolean {
+    const problem = pin.check(this.#name, parseLineage(replyText(lineage) ?? ""));
+    if (problem !== undefined) this.#give(problem);
+    else this.#unpin = pin.onMove(() => this.#give(`the cluster of ${this.#name} has a successor`));
+    return problem === undefined;
   }
 
   #receive(bytes: Uint8Array): void {
@@ -180,6 +197,7 @@ export class Connection {
   #close(cause: Error | undefined): void {
     if (this.#closed) return;
     this.#closed = true;
+    this.#unpin?.();
     this.#cancelTimer?.();
     const why = cause === undefined ? "" : `: ${cause.message}`;
     const hint = this.#isGreeted || cause !== undefined ? "" : " before it sent anything; does the port require TLS?";

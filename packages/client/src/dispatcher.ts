@@ -412,7 +412,9 @@ export class Dispatcher implements AttemptOwner, Lane {
    */
   #expire(batch: Batch): void {
     if (batch.sharers !== undefined) this.#sharingLimit.failed();
-    const refusal = batch.lastRefusal ?? this.#lastLoss;
+    // After a lost connection, the latest loss says why there is no new one.
+    const isLost = batch.lastRefusal === undefined || batch.lastRefusal.code === "CONNECTION_LOST";
+    const refusal = (isLost ? this.#lastLoss : undefined) ?? batch.lastRefusal;
     const isDefinite = !batch.inDoubt && batch.pending === 0;
     const code = isDefinite && refusal !== undefined && isRefusal(refusal.code) ? refusal.code : "CONNECTION_LOST";
     const why = refusal === undefined ? "" : `: ${refusal.message}`;

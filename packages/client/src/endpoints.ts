@@ -1,5 +1,5 @@
 /** Parses the addresses of one or several endpoints. */
-import { clusterNodesMax, QuipuError } from "@quipu/core";
+import { clusterNodesMax, ClusterPin, QuipuError } from "@quipu/core";
 
 export interface Endpoint {
   readonly host: string;
@@ -15,6 +15,8 @@ export interface Address {
   readonly isTls: boolean;
   /** The number of the database, as in `SELECT`. */
   readonly database: number;
+  /** The cluster that all connections to this address stay with. Undefined if the server may be Redis. */
+  readonly pin: ClusterPin | undefined;
 }
 
 /** Protocols in addresses, and whether they use TLS. */
@@ -42,7 +44,7 @@ export function endpointName({ host, port }: Endpoint): string {
 }
 
 /**
- * Parses `quipu://[[user]:token@]host[:port][,host[:port]…][/database]`, or several such addresses;
+ * Parses `quipu://[[user]:token@]host[:port][,host[:port]…][/database][?parameters]`, or several such addresses;
  * `quipus://` uses TLS. `redis://` and `rediss://` mean the same. Errors do not quote the address, which may have a token.
  */
 export function parseAddress(address: string | readonly string[], defaultPort: number = quipuPort): Address {
@@ -68,7 +70,14 @@ export function parseAddress(address: string | readonly string[], defaultPort: n
     throw new QuipuError("INVALID_CONFIGURATION", `${endpoints.size} endpoints; at most ${endpointsMax} are allowed`);
   }
   const { user, token, isTls, database } = first;
-  return { endpoints: [...endpoints.values()], user, token, isTls, database };
+  return {
+    endpoints: [...endpoints.values()],
+    user,
+    token,
+    isTls,
+    database,
+    pin: ClusterPin.ofAddresses([address].flat()),
+  };
 }
 
 /** Creates one URL per host, because the URL standard has no lists. Other text stays unchanged. */
@@ -83,7 +92,7 @@ function splitHosts(url: string): readonly string[] {
     .map((host) => scheme + login + host + rest);
 }
 
-interface OneAddress extends Omit<Address, "endpoints"> {
+interface OneAddress extends Omit<Address, "endpoints" | "pin"> {
   readonly endpoint: Endpoint;
 }
 
@@ -112,7 +121,7 @@ function parseOne(url: string, defaultPort: number): OneAddress {
   if (host === "") throw new QuipuError("INVALID_CONFIGURATION", "the address names no host");
   const port = parsed.port === "" ? defaultPort : Number(parsed.port);
   const [, database] = /^\/?(\d{0,5})$/.exec(parsed.pathname) ?? [];
-  if (database === undefined || parsed.search !== "" || parsed.hash !== "") {
+  if (database === undefined || parsed.hash !== "") {
     throw new QuipuError(
       "INVALID_CONFIGURATION",
       "the address must end after the port, or after a database such as /3",

@@ -39,6 +39,7 @@ export class Pipeline {
         ...(database === 0 ? [] : [["SELECT", String(database)]]),
         ["PING"],
       ],
+      pin: address.pin,
       refusal: (command, reply) => (this.#end = refusal(name, command, reply)),
       silenceText: `no reply within ${limits.connectTimeoutMs / 1000} s${isTls ? "; does it use TLS?" : ""}`,
     };
@@ -118,8 +119,8 @@ export function refusal(server: string, command: string, { text, code }: ReplyEr
       `${why}; give the password in the address: redis://user:password@host:port`,
     );
   }
-  // The server has just started, and will answer soon.
-  if (code === "LOADING") return new QuipuError("CONNECTION_LOST", why, { outcome: "definite" });
+  // The server has just started, or its cluster has just been replaced. A new connection may succeed.
+  if (code === "LOADING" || code === "READONLY") return new QuipuError("CONNECTION_LOST", why, { outcome: "definite" });
   return code === "NOPERM"
     ? new QuipuError("NOT_PERMITTED", `${why}; if this user may only read some keys, name their prefix`)
     : new QuipuError("INVALID_ARGUMENT", why);

@@ -3,7 +3,7 @@
  * refuse requests and lose connections. Bytes are in transit for a while, in order, and are lost with their connection
  * or arrive after it has ended.
  */
-import type { Random } from "@quipu/core";
+import { formatLineage, type Lineage, type Random } from "@quipu/core";
 import type { ClientSocket, Endpoint, SocketEvents } from "quipudb-client";
 import { RespRequestParser, RespWriter } from "@quipu/protocol";
 import { slotCount } from "@quipu/routing";
@@ -59,6 +59,7 @@ interface ServerConnection {
 
 export class FakeServer {
   latencyMs = 1;
+  lineage: Lineage = { id: "a", complete: [], partial: [], isReplaced: false };
   /** Answered to each batch instead of applying it; with `applied:` before it, after applying it. */
   refusal: string | undefined = undefined;
   /** The batch of this count is answered with nonsense, not applied, and its connection is not read any more. */
@@ -188,6 +189,8 @@ export class FakeServer {
         if (this.refuseGreeting === undefined) writer.simpleString("OK");
         else writer.error(this.refuseGreeting);
         return;
+      case "Q.LINEAGE":
+        return writer.simpleString(formatLineage(this.lineage));
       case "Q.SESSION": {
         const session = store.openSession(Number(args[1]));
         writer.arrayHeader(2);

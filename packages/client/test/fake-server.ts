@@ -1,5 +1,6 @@
 /** A server of the model store on real loopback sockets, which misbehaves as its script says. */
 import { type AddressInfo, createServer, type Server, type Socket } from "node:net";
+import { formatLineage } from "@quipu/core";
 import { RespRequestParser, RespWriter } from "@quipu/protocol";
 import { type BatchReply, ModelStore, type OperationReply } from "./model-store.ts";
 
@@ -130,6 +131,9 @@ export class FakeServer {
 
   #answer(args: readonly string[], writer: RespWriter): Fault {
     switch (args[0]) {
+      case "Q.LINEAGE":
+        writer.simpleString(formatLineage(undefined));
+        return "none";
       case "HELLO":
         if (this.refuse !== undefined) writer.error(this.refuse);
         else {

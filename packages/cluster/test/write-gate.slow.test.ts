@@ -1,6 +1,6 @@
 /** After a standby has been promoted, clients cannot change the old cluster in any way. */
-import { QuipuError, SeededRandom } from "@quipu/core";
-import { WriteGate } from "@quipu/shard";
+import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { type HandlerRequest, WriteGate } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { type Command, type Operation, systemDatabase } from "@quipu/state";
@@ -10,7 +10,7 @@ import { ClusterHandler } from "../src/mod.ts";
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string, database = 0): Operation => ({ type: "add", database, key: bytes(key), delta: 1 });
 
-test.each([1, 4])("a closed gate refuses what changes counters, and nothing else (%i shards)", async (shards) => {
+test.each([1, 4])("a closed gate refuses changes and linearizable reads of counters (%i shards)", async (shards) => {
   const cluster = new TestCluster(1, {
     shards,
     settings: { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } },
@@ -26,9 +26,10 @@ test.each([1, 4])("a closed gate refuses what changes counters, and nothing else
     protocol: "two",
     gate,
   });
-  const ask = async (command: Command): Promise<string> => {
+  const ask = (command: Command): Promise<string> => send({ type: "write", command });
+  const send = async (request: HandlerRequest): Promise<string> => {
     const caller = new RecordingCaller();
-    handler.submit(caller, 1, { type: "write", command });
+    handler.submit(caller, 1, request);
     await cluster.until(() => caller.replies.length > 0);
     return (caller.replies[0] as string).slice(2);
   };
@@ -41,7 +42,15 @@ test.each([1, 4])("a closed gate refuses what changes counters, and nothing else
   gate.replaced = new QuipuError("READ_ONLY", "another cluster has taken over");
   expect(await ask(add("a"))).toBe("!READ_ONLY/definite");
   expect(await ask(all)).toBe("!READ_ONLY/definite");
-  expect(await ask({ type: "get", database: 0, key: bytes("a") } as Command)).toMatch(/2/);
+  const get = { type: "get", database: 0, key: bytes("a") } as const;
+  const many = { type: "getMany", database: 0, keys: ["a", "b", "c", "d"].map(bytes) } as const;
+  for (const operation of [get, many, { type: "databaseSize", database: 0 } as const]) {
+    expect(await send({ type: "read", operation })).toBe("!READ_ONLY/definite");
+    expect(await send({ type: "readInOrder", operation })).toBe("!READ_ONLY/definite");
+    expect(await ask(operation)).toBe("!READ_ONLY/definite");
+    expect(await send({ type: "readAfter", position: lsn(0), operation })).not.toContain("!");
+  }
+  expect(handler.readableNow()).toBeUndefined();
   expect(await ask(add("nodes", systemDatabase))).toBe("1");
   gate.replaced = undefined;
   expect(await ask(all)).toBe("[3 2 2 2 2]");

@@ -58,7 +58,7 @@ class FakeServer {
   };
 
   #answer(words: readonly string[]): string {
-    if (words[0] === "HELLO") return "+OK\r\n";
+    if (words[0] === "HELLO" || words[0] === "Q.LINEAGE") return "+OK\r\n";
     if (words[0] === "Q.SESSION") return `*2\r\n$7\r\nsession\r\n:${Date.now() + Number(words[1])}\r\n`;
     this.sent.push(words.join(" "));
     return this.#replies.shift() ?? lost;

@@ -1,4 +1,5 @@
 /** The nodes interface of a gateway, with a single node. */
+import { ClusterPin } from "@quipu/core";
 import type { GatewayNodes } from "../src/gateway/gateway-nodes.ts";
 
 export function onlyNode(ports: { readonly resp?: number; readonly http?: number }): GatewayNodes {
@@ -10,7 +11,8 @@ export function onlyNode(ports: { readonly resp?: number; readonly http?: number
     isTls: false,
   };
   const node = { name: "n", index: 0, addresses, isReady: true, unreadySinceMs: 0 };
-  const nodes: Pick<GatewayNodes, "all" | "take" | "joined" | "finished" | "unreachable"> = {
+  const nodes: Pick<GatewayNodes, "pin" | "all" | "take" | "joined" | "finished" | "unreachable"> = {
+    pin: new ClusterPin(),
     all: [node],
     take: (tried) => (tried.size > 0 ? undefined : node),
     joined: () => undefined,

@@ -82,3 +82,4 @@ export {
 } from "./results.ts";
 export { dateMsMax, sleep, waitUntil, withTimeout } from "./timing.ts";
 export { checkOptions, isRecord, type OptionNames } from "./option-names.ts";
+export { clusterHeader, ClusterPin, formatLineage, type Lineage, lineageHeader, parseLineage } from "./lineage.ts";

@@ -1,6 +1,6 @@
 /** Types of a backup, and the interfaces of its source and its store (docs/design/backup.md#backups). */
 import type { StoredMap } from "@quipu/cluster";
-import { ByteReader, ByteWriter, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { ByteReader, ByteWriter, DecodeError, type Lineage, lsn, type Lsn, QuipuError } from "@quipu/core";
 import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
 import type { Checkpoint, StateFile } from "@quipu/store";
 
@@ -151,15 +151,31 @@ const name = { database: systemDatabase, key: new TextEncoder().encode("ancestor
  */
 const ancestorsMax = 64;
 
-/** Returns the ids of the ancestors, oldest first. `machine` is the state of the first shard. */
-export function ancestorsOf(machine: CounterMachine): readonly string[] {
+/** Follows the id of an ancestor of which this cluster has every change. */
+const completeMark = "=";
+
+function storedAncestors(machine: CounterMachine): readonly string[] {
   const found = machine.read({ type: "get", ...name });
   return found.type === "bytes" ? new TextDecoder().decode(found.value).split(",").slice(1) : [];
 }
 
+/** Returns the ids of the ancestors, oldest first. `machine` is the state of the first shard. */
+export function ancestorsOf(machine: CounterMachine): readonly string[] {
+  return storedAncestors(machine).map((each) => each.replace(completeMark, ""));
+}
+
+/** Divides the ancestors into those of which this cluster has every change, and the others. */
+export function predecessorsOf(machine: CounterMachine): Pick<Lineage, "complete" | "partial"> {
+  const all = storedAncestors(machine);
+  return {
+    complete: all.filter((each) => each.endsWith(completeMark)).map((each) => each.slice(0, -1)),
+    partial: all.filter((each) => !each.endsWith(completeMark)),
+  };
+}
+
 /** Returns the command that adds the cluster `parent` as the latest ancestor. */
-export function addAncestor(machine: CounterMachine, parent: string): Command {
-  const all = [...ancestorsOf(machine), parent];
+export function addAncestor(machine: CounterMachine, parent: string, isComplete: boolean): Command {
+  const all = isComplete ? [...storedAncestors(machine), parent + completeMark] : [...ancestorsOf(machine), parent];
   const kept = all.length > ancestorsMax ? all.toSpliced(1, 1) : all;
   // The leading comma keeps an id of digits from being stored as a number.
   const value = new TextEncoder().encode(`,${kept.join()}`);

@@ -36,7 +36,7 @@ import {
 /** The number of the restored node: the first node of any cluster is 1. */
 const node = 1;
 
-export interface RestoreBackupOptions extends Pick<RestoredMachinesOptions, "keepsLocks" | "failpoint"> {
+export interface RestoreBackupOptions extends Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks" | "failpoint"> {
   readonly backup: StoredBackup;
   /** The disk of an empty data directory, which this process has locked. */
   readonly disk: Disk;

@@ -67,6 +67,8 @@ export interface RestoredMachinesOptions extends ReplayOptions {
   readonly ageMs: number;
   /** The amount by which counters with an ONLYUP rule jump ahead. */
   readonly skip: number;
+  /** True in a planned switchover: the backup has every change that its cluster will ever acknowledge. */
+  readonly isComplete?: boolean | undefined;
   /** The numbers and tokens issued by the same cluster after this backup, or by other clusters. */
   readonly later?: GivenOut;
   /** The current time in ms since the Unix epoch. Later restores skip more fencing tokens. */
@@ -115,7 +117,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     if (options.failpoint !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
     if (options.keepsLocks !== true) machine.forgetLocks(options.later?.token, options.nowMs);
-    if (shard === 0) writer.write([addAncestor(machine, backup.description.cluster)]);
+    if (shard === 0) writer.write([addAncestor(machine, backup.description.cluster, options.isComplete === true)]);
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
     if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);
     const given = new Map(withOwnLog ?? options.later?.numbers);

@@ -1,12 +1,14 @@
 /**
- * Makes a primary cluster refuse changes after its standby was promoted (docs/design/backup.md#standby). The standby
+ * Makes a primary cluster refuse changes and linearizable reads after its standby was promoted (docs/design/backup.md#standby). The standby
  * sends a notice, which is stored in the replicated state, so that every node knows of it, even after a restart.
  */
-import { type Clock, QuipuError, sleep } from "@quipu/core";
+import { SystemEntry } from "@quipu/cluster";
+import { type Clock, type Lineage, QuipuError, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, machinesOf, type RequestHandler, type WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import { timeText } from "../common/context.ts";
+import { predecessorsOf } from "../format/backup.ts";
 
 interface Successor {
   /**
@@ -20,11 +22,29 @@ interface Successor {
   readonly by?: string | undefined;
 }
 
-/** The name and the schema of the entry of the system database that has the notice. */
-export const successorEntry: readonly [string, z.ZodType<Successor>] = [
+/** The entry of the system database that has the notice. */
+const entry = new SystemEntry<Successor>(
   "successor",
   z.object({ cluster: z.string(), sinceMs: z.number().nullable(), by: z.string().optional() }),
-];
+);
+
+/** Returns the time at which the cluster was replaced, if it was. `first` is the state of its first shard. */
+function replacedSinceMs(cluster: string, first: CounterMachine): number | undefined {
+  const successor = entry.knownTo(first);
+  return successor?.cluster === cluster ? (successor.sinceMs ?? undefined) : undefined;
+}
+
+/** Returns the lineage of a cluster. `first` is the state of its first shard, or undefined while that is loading. */
+export function lineageOf(id: string, first: CounterMachine | undefined): Lineage {
+  if (first === undefined) return { id, complete: [], partial: [], isReplaced: false };
+  return { id, ...predecessorsOf(first), isReplaced: replacedSinceMs(id, first) !== undefined };
+}
+
+/** Returns the error for the clients of a cluster that was replaced, otherwise undefined. */
+export function refusalIfReplaced(cluster: string, first: CounterMachine): QuipuError | undefined {
+  const sinceMs = replacedSinceMs(cluster, first);
+  return sinceMs === undefined ? undefined : replaced(sinceMs);
+}
 
 export interface PromotionWatchOptions {
   readonly node: {
@@ -32,11 +52,8 @@ export interface PromotionWatchOptions {
     /** Undefined while the node does not serve. */
     readonly backup?: { readonly clusterId: string } | undefined;
   };
-  /** Reads and changes {@link successorEntry}. */
-  readonly entry: {
-    knownTo(machine: CounterMachine): Successor | undefined;
-    change(handler: RequestHandler, change: (value: Successor) => Successor, initial: Successor): Promise<unknown>;
-  };
+  /** Called when the gate has closed. */
+  readonly onReplaced?: () => void;
   readonly gate: WriteGate;
   readonly clock: Clock;
   readonly monitor?: ControllerMonitor | undefined;
@@ -81,12 +98,15 @@ export class PromotionWatch {
 
   #updateGate(): void {
     const [first] = machinesOf(this.#options.node.handler);
-    const successor = first === undefined ? undefined : this.#options.entry.knownTo(first);
-    const isReplaced =
-      (successor?.sinceMs ?? null) !== null && successor?.cluster === this.#options.node.backup?.clusterId;
-    if (isReplaced === (this.#options.gate.replaced !== undefined)) return;
-    this.#sinceMs = isReplaced ? (successor?.sinceMs ?? 0) : undefined;
-    this.#options.gate.replaced = this.#sinceMs === undefined ? undefined : replaced(this.#sinceMs);
+    const { node, gate, onReplaced } = this.#options;
+    const cluster = node.backup?.clusterId;
+    // While one shard is loading, the others may serve, so the gate stays as it is.
+    if (first === undefined || cluster === undefined) return;
+    const sinceMs = replacedSinceMs(cluster, first);
+    if (sinceMs === this.#sinceMs) return;
+    this.#sinceMs = sinceMs;
+    gate.replaced = sinceMs === undefined ? undefined : replaced(sinceMs);
+    if (sinceMs !== undefined) onReplaced?.();
   }
 
   /**
@@ -104,7 +124,7 @@ export class PromotionWatch {
       const since = timeText(present.sinceMs);
       throw new QuipuError("CONFLICT", `another standby has taken over from it at ${since}`);
     };
-    await this.#options.entry.change(this.#options.node.handler, first, { cluster, sinceMs: null });
+    await entry.change(this.#options.node.handler, first, { cluster, sinceMs: null });
     await this.#until(() => this.#options.gate.replaced !== undefined, "this node has not applied the notice yet");
     const closedMs = this.#options.clock.monotonicMs();
     await this.#until(
@@ -127,7 +147,7 @@ export class PromotionWatch {
   async resume(force: boolean): Promise<string> {
     if (!force) throw this.#options.gate.replaced ?? new QuipuError("OVERLOADED", "retry");
     const none = { cluster: this.#options.node.backup?.clusterId ?? "", sinceMs: null };
-    await this.#options.entry.change(this.#options.node.handler, () => none, none);
+    await entry.change(this.#options.node.handler, () => none, none);
     this.#updateGate();
     return "this cluster accepts changes again; make sure that the other one does not";
   }
@@ -135,6 +155,6 @@ export class PromotionWatch {
 
 function replaced(sinceMs: number): QuipuError {
   const since = timeText(sinceMs);
-  const text = `another cluster has taken over from this one at ${since}: send changes there`;
+  const text = `another cluster has taken over from this one at ${since}: send requests there, or read old values with Q.READMODE stale`;
   return new QuipuError("READ_ONLY", `${text}. If that was a mistake: quipu cluster promote-standby --force`);
 }

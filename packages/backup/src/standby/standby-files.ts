@@ -49,9 +49,9 @@ export interface StandbyDirectory {
   exists(name: string): boolean;
   /**
    * Removes everything beside {@link standbyDirectory}, such as the remains of an interrupted restore, and restores the
-   * backup there. `skip` is the amount by which ONLYUP counters jump ahead.
+   * backup there. `skip` is the amount by which ONLYUP counters jump ahead. `isComplete` is true in a planned switchover.
    */
-  restore(backup: StoredBackup, skip: number): Promise<RestoreReport>;
+  restore(backup: StoredBackup, skip: number, isComplete: boolean): Promise<RestoreReport>;
   /** Removes {@link standbyDirectory}, if it exists. A crash may undo that. */
   removeCopy(): Promise<void>;
 }
@@ -181,8 +181,9 @@ export class StandbyFiles {
     return this.#directory.exists(`${standbyDirectory}/${markFile}`);
   }
 
-  async markPromotion(): Promise<void> {
-    await this.#place.blobs.put(markFile, new Uint8Array(0));
+  /** `isComplete` is true if the primary cluster has stopped, and the copy has all its changes. */
+  async markPromotion(isComplete: boolean): Promise<void> {
+    await this.#place.blobs.put(markFile, Uint8Array.of(Number(isComplete)));
   }
 
   /**
@@ -192,7 +193,8 @@ export class StandbyFiles {
   async becomePrimary(skip: number): Promise<RestoreReport> {
     const backup = await this.stored();
     if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.#directory.path} has no state`);
-    const report = await this.#directory.restore(backup, skip);
+    const isComplete = (await this.#place.blobs.get(markFile))?.[0] === 1;
+    const report = await this.#directory.restore(backup, skip, isComplete);
     await this.#writePromotion({ untold: backup.description.cluster, id: await this.id() });
     await this.#directory.removeCopy();
     return report;

@@ -6,7 +6,7 @@
  * and repeats its splits and merges.
  */
 import { fromStoredMap } from "@quipu/cluster";
-import { type Clock, invariant, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, invariant, type Lineage, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap, ShardMerge } from "@quipu/routing";
 import {
   Applier,
@@ -42,6 +42,7 @@ import {
   type ReplayedShard,
   understoodHeader,
 } from "../restore/restored-machine.ts";
+import { lineageOf, refusalIfReplaced } from "./promotion-watch.ts";
 
 /** The shortest pause between two requests for the log of a shard. The pause doubles while no records arrive. */
 const pauseMsMin = 20;
@@ -84,6 +85,7 @@ export interface StandbyFollowerOptions {
 /** Replicates all shards of a primary cluster to a standby, and serves reads from them. */
 export class StandbyFollower implements ShardSet {
   readonly #options: StandbyFollowerOptions;
+  readonly #cluster: string;
   readonly #shards = new Map<number, StandbyShard>();
   readonly #workspace: Workspace | undefined;
   readonly #fetched: FetchedLogs;
@@ -111,6 +113,7 @@ export class StandbyFollower implements ShardSet {
 
   private constructor(options: StandbyFollowerOptions, { description }: StoredBackup) {
     this.#options = options;
+    this.#cluster = description.cluster;
     this.#workspace = options.store && new Workspace(options.store, options.clock);
     this.#fetched = new FetchedLogs(options.sink);
     this.#map = fromStoredMap(description.map);
@@ -175,6 +178,16 @@ export class StandbyFollower implements ShardSet {
       await this.#complete();
     } while (this.#map !== known);
     await this.#store();
+  }
+
+  /** The lineage of the primary cluster. */
+  get lineage(): Lineage {
+    return lineageOf(this.#cluster, this.handler(0).machine);
+  }
+
+  /** The error for clients once a standby has replaced the primary cluster. */
+  get replaced(): QuipuError | undefined {
+    return refusalIfReplaced(this.#cluster, this.handler(0).machine);
   }
 
   get shards(): readonly StandbyShard[] {
@@ -245,10 +258,15 @@ export class StandbyFollower implements ShardSet {
 
   #add({ shard, machine }: ReplayedShard, upToDateMs: number): void {
     const { clock, readOnly } = this.#options;
-    const catchUp = (): Promise<void> =>
-      this.#catchUp(followed, 0).catch((error: unknown) => {
-        throw error instanceof QuipuError ? notTheLatest(error) : error;
+    const catchUp = async (): Promise<void> => {
+      // The first shard says if the primary cluster still has the latest values.
+      const needed = [...new Set([followed, this.handler(0)])];
+      await Promise.all(needed.map((each) => this.#catchUp(each, 0))).catch((error: unknown) => {
+        throw error instanceof QuipuError ? (this.replaced ?? notTheLatest(error)) : error;
       });
+      const { replaced } = this;
+      if (replaced !== undefined) throw replaced;
+    };
     const followed = new StandbyShard({ shard, machine, clock, catchUp, readOnly });
     this.#shards.set(shard, followed);
     this.#upToDateMs.set(shard, upToDateMs);

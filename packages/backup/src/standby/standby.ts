@@ -304,7 +304,7 @@ export class Standby {
     const isAnswering = await this.#primary.serves(follower);
     await this.#requireFollowing(follower);
     if (isAnswering) await this.#moveHere(follower, force);
-    await this.#stopFollowing(follower);
+    await this.#stopFollowing(follower, isAnswering);
     this.#becomePrimary().catch((error: unknown) => this.#fail(error));
     const untilMs = follower.hasOnlyComplete ? upToDateMs : follower.completeMs;
     const what = isAnswering
@@ -361,7 +361,7 @@ export class Standby {
    * Commits to the promotion, which from then on continues even after a crash. If this rejects, the server follows the
    * primary cluster again, or stops.
    */
-  async #stopFollowing(follower: StandbyFollower): Promise<void> {
+  async #stopFollowing(follower: StandbyFollower, isComplete: boolean): Promise<void> {
     this.#isBecomingPrimary = true;
     try {
       await this.#copyingAgain;
@@ -375,7 +375,7 @@ export class Standby {
         const text = `${has}: a file is damaged. The server gets the rest again if the other cluster answers. Run the command again`;
         throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
       }
-      await this.#files.markPromotion();
+      await this.#files.markPromotion(isComplete);
     } catch (error) {
       this.#isBecomingPrimary = false;
       await this.#follow().catch((failure: unknown) => this.#fail(failure));

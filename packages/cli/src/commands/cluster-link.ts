@@ -3,19 +3,22 @@
  * may be removed.
  */
 import type { ClusterAnswer, ClusterRequest, ClusterStatus, NodeStatus } from "@quipu/cluster";
-import { nodesIn, urlOf } from "@quipu/connectors/gateway/discovery";
-import { QuipuError } from "@quipu/core";
+import { nodesIn, requireCluster, urlOf, withoutParameters } from "@quipu/connectors/gateway/discovery";
+import { ClusterPin, QuipuError } from "@quipu/core";
 import { askCluster, type ClientEnvironment, fetchStatus } from "quipudb-client/admin";
 
 export class ClusterLink {
   readonly #told: readonly string[];
+  readonly #pin: ClusterPin;
   readonly #environment: ClientEnvironment;
   /** The HTTP addresses to try, starting with the one that answered last. */
   #known: readonly string[];
 
   /** `endpoints`: HTTP addresses of one or more nodes, separated by commas. */
   constructor(endpoints: string, environment: ClientEnvironment) {
-    this.#told = endpoints.split(",").map((each) => each.trim());
+    const told = endpoints.split(",").map((each) => each.trim());
+    this.#pin = ClusterPin.ofAddresses(told);
+    this.#told = told.map(withoutParameters);
     this.#known = this.#told;
     this.#environment = environment;
   }
@@ -30,6 +33,7 @@ export class ClusterLink {
     for (const endpoint of this.#known) {
       try {
         const status = await fetchStatus(endpoint, this.#environment);
+        requireCluster(this.#pin, endpoint, status);
         if (status.ready) {
           const found = nodesIn(status, endpoint).map(urlOf);
           this.#known = [...new Set([endpoint, ...found, ...this.#told])];
@@ -49,7 +53,8 @@ export class ClusterLink {
     let failure: unknown;
     for (const endpoint of this.#known) {
       try {
-        return await askCluster(endpoint, request, this.#environment);
+        const { id } = this.#pin;
+        return await askCluster(id === undefined ? endpoint : `${endpoint}?cluster=${id}`, request, this.#environment);
       } catch (error) {
         // The caller decides whether to retry. A retry goes to another node.
         this.#known = [...this.#known.filter((each) => each !== endpoint), endpoint];

@@ -35,6 +35,8 @@ A gateway stores nothing, so you can run several. Clients send their own tokens.
 the gateway asks for the list of nodes.
 A Redis connection stays on one node. If the node fails, the connection ends, and the next one reaches another node.
 HTTP requests are balanced one by one.
+The gateway stays with one cluster. It follows a planned switchover if --endpoint also names the standby, but a restore or a failover only
+if an address ends in ?acceptDataLoss=true.
 
 Examples:
   quipu dev --nodes 3                      # in another terminal

@@ -9,8 +9,8 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import type { WatchOptions } from "quipudb-client";
-import { connectTo, respAddressOf } from "quipudb-client/admin";
-import { Pipeline } from "quipudb-client/pipeline";
+import { connectParsed, respAddressOf } from "quipudb-client/admin";
+import { type Address, parseAddress, Pipeline } from "quipudb-client/pipeline";
 import { changesOf, checkDatabaseAddress, leadUntilStopped, type LeadWorkOptions, whenReachable } from "./lead-work.ts";
 
 export interface ChangesOptions {
@@ -32,8 +32,8 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
     log.warn({ key: key.slice(0, 100) }, text);
   };
   const table = new ChangesTable(checkDatabaseAddress("changes", address), prefix, onLeftOut);
-  const quipu = await whenReachable(log, () => respAddressOf(endpoint, process.env));
-  const client = await whenReachable(log, () => connectTo(quipu, process.env));
+  const quipu = parseAddress(await whenReachable(log, () => respAddressOf(endpoint, process.env)));
+  const client = await whenReachable(log, () => connectParsed(quipu));
   const close = async (): Promise<void> => {
     await Promise.all([table.close(), client.close()]);
   };
@@ -57,7 +57,7 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
   }
 }
 
-async function positionOf(quipu: string, prefix: string): Promise<string> {
+async function positionOf(quipu: Address, prefix: string): Promise<string> {
   const link = await Pipeline.open(quipu);
   try {
     const reply = await link.run("Q.EVENTS", prefix, "PREFIX");
@@ -69,7 +69,7 @@ async function positionOf(quipu: string, prefix: string): Promise<string> {
   }
 }
 
-async function* pagesOf(quipu: string, prefix: string): AsyncGenerator<Values, void, undefined> {
+async function* pagesOf(quipu: Address, prefix: string): AsyncGenerator<Values, void, undefined> {
   const reader = await QuipuReader.open(quipu);
   try {
     for await (const page of reader.pages(prefix)) {

@@ -6,8 +6,8 @@ import { serveTable, Waker } from "@quipu/connectors/outbox/serve-table";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import type { Lock } from "quipudb-client";
-import { connectTo, respAddressOf } from "quipudb-client/admin";
-import { Pipeline } from "quipudb-client/pipeline";
+import { connectParsed, respAddressOf } from "quipudb-client/admin";
+import { parseAddress, Pipeline } from "quipudb-client/pipeline";
 import { changesOf, checkDatabaseAddress, leadUntilStopped, whenReachable } from "./lead-work.ts";
 
 export interface CommandsOptions {
@@ -27,8 +27,8 @@ export async function runOutbox(address: string | undefined, options: CommandsOp
   const clock = new NodeClock();
   const waker = new Waker(clock);
   const rows = new PostgresRows(database);
-  const quipu = await whenReachable(log, () => respAddressOf(options.endpoint, process.env));
-  const client = await whenReachable(log, () => connectTo(quipu, process.env));
+  const quipu = parseAddress(await whenReachable(log, () => respAddressOf(options.endpoint, process.env)));
+  const client = await whenReachable(log, () => connectParsed(quipu));
   const onTrouble = changesOf((why) => log.warn({ why }, "commands have to wait"));
   const sender = new OnceSender({ openLink: (attempt) => Pipeline.open(quipu, attempt), clock, onTrouble });
   const close = async (): Promise<void> => {

@@ -9,7 +9,8 @@ import { AlreadyReported } from "@quipu/platform/process/exit";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { connectTo, respAddressOf } from "quipudb-client/admin";
+import { connectParsed, respAddressOf } from "quipudb-client/admin";
+import { parseAddress } from "quipudb-client/pipeline";
 import { type OutputForm, printResult } from "./output.ts";
 
 export interface RecountCommandOptions {
@@ -24,8 +25,8 @@ export interface RecountCommandOptions {
 
 export async function runRecount(source: string, options: RecountCommandOptions): Promise<void> {
   const truth = await truthOf(source, options);
-  const address = await respAddressOf(options.endpoint, process.env);
-  const client = options.repair === true ? await connectTo(address, process.env) : undefined;
+  const address = parseAddress(await respAddressOf(options.endpoint, process.env));
+  const client = options.repair === true ? await connectParsed(address) : undefined;
   const reader = await QuipuReader.open(address);
   const bar = new Progress({ label: "comparing", output: process.stderr, nowMs: () => performance.now() });
   try {

@@ -11,10 +11,12 @@ import {
   removeOldest,
   type Retention,
 } from "@quipu/backup";
-import { QuipuError } from "@quipu/core";
+import { ClusterPin, QuipuError } from "@quipu/core";
 import { describeError } from "@quipu/platform/process/exit";
 import { countOf } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
+import { requireCluster } from "@quipu/connectors/gateway/discovery";
+import { fetchStatus } from "quipudb-client/admin";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { runCreate } from "./run-backup.ts";
 
@@ -33,10 +35,15 @@ const checkIntervalMs = 5 * 60_000;
 
 export async function runSchedule({ to, keyFile, endpoint, every, keep }: ScheduleFlags): Promise<void> {
   const source = new RemoteSource([endpoint], process.env);
+  // A restored cluster needs backups most of all, and making them loses nothing.
+  const pin = new ClusterPin(undefined, true);
   const schedule = new Schedule({
     place: await openPlace(to, keyFile),
     retention: { everyMs: every, keepMs: keep },
-    cluster: async () => (await source.cluster()).cluster,
+    cluster: async () => {
+      requireCluster(pin, endpoint, await fetchStatus(endpoint, process.env));
+      return (await source.cluster()).cluster;
+    },
     create: () => runCreate({ to, endpoint, output: "table", ...(keyFile === undefined ? {} : { keyFile }) }),
     nowMs: Date.now,
     say: (text) => void process.stdout.write(`${text}\n`),

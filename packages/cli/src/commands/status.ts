@@ -69,7 +69,7 @@ function describe(status: NodeStatus, endpoint: string): string {
   }
   const clock = shard === undefined ? undefined : clockText(shard);
   if (clock !== undefined) pairs.push(["clock", clock]);
-  pairs.push(...capacityLines(status), ...restoreLines(status), ...settingLines(status));
+  pairs.push(...lineageLines(status), ...capacityLines(status), ...restoreLines(status), ...settingLines(status));
   const { cluster } = status;
   if (cluster === null) return formatPairs(pairs);
   const drained = drainedLines(endpoint, cluster.planning.draining);
@@ -79,6 +79,15 @@ function describe(status: NodeStatus, endpoint: string): string {
 }
 
 type Pair = readonly [string, string];
+
+function lineageLines({ lineage, cluster }: NodeStatus): readonly Pair[] {
+  if (lineage === undefined) return [];
+  const predecessors = [...lineage.partial.map((id) => `${id} (changes may be missing)`), ...lineage.complete];
+  return [
+    ...(cluster === null ? [["cluster id", lineage.id] as const] : []),
+    ...(predecessors.length === 0 ? [] : [["predecessors", predecessors.join(", ")] as const]),
+  ];
+}
 
 const yearSeconds = 365 * 86_400;
 

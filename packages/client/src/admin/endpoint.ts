@@ -3,7 +3,7 @@
  * leads to its RESP port.
  */
 import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
-import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
+import { clusterHeader, ClusterPin, errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
 import { type Client, connect } from "../client.ts";
 import { isNobodyThere, isUnresolved } from "../reply-errors.ts";
 
@@ -113,10 +113,12 @@ async function request(
 ): Promise<Response> {
   const url = addressOf(endpoint, path);
   const token = environment.QUIPU_TOKEN;
+  const { header } = ClusterPin.ofAddresses([endpoint]);
   let response: Response;
   try {
     response = await fetch(url, {
       headers: {
+        ...(header === undefined ? {} : { [clusterHeader]: header }),
         ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
         ...(body === undefined ? {} : { "content-type": "application/json" }),
       },
@@ -188,9 +190,9 @@ export async function respAddressOf(endpoint: string, environment: ClientEnviron
   if (!/^https?:/.test(endpoint)) return withToken(endpoint, environment);
   const status = await fetchStatus(endpoint, environment);
   // Use the host from the endpoint: the server itself may only know 0.0.0.0.
-  const { hostname: host, protocol } = new URL(endpoint);
+  const { hostname: host, protocol, search } = new URL(endpoint);
   const scheme = protocol === "https:" ? "quipus" : "quipu";
-  return withToken(`${scheme}://${host}:${status.endpoints.resp.port}`, environment);
+  return withToken(`${scheme}://${host}:${status.endpoints.resp.port}${search}`, environment);
 }
 
 /**

@@ -1,4 +1,5 @@
 /** The client of a node's HTTP interface for operators: its status, its health, and admin requests. */
+export { connectParsed } from "../client.ts";
 export {
   askCluster,
   type ClientEnvironment,

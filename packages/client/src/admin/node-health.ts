@@ -170,7 +170,7 @@ function followingText({ endpoint, lagMs, problem, isPromoting }: StandbyStatus)
 }
 
 function replacedText(since: string): string {
-  return `The standby of this cluster was promoted at ${since}. This cluster refuses changes, and reads show the values of that moment: send clients to the other cluster.`;
+  return `The standby of this cluster was promoted at ${since}. This cluster refuses changes, watches and all but stale reads: send clients to the other cluster.`;
 }
 
 function removedText(removal: string): string {

@@ -1,4 +1,5 @@
 /** The status of a node, as used by /v1/cluster, /metrics and `quipu status`. */
+import type { Lineage } from "@quipu/core";
 import type { ControllerStatus } from "@quipu/shard";
 import type { Capacity } from "../controllers/capacity-watch.ts";
 import type { StoppedReplica, WorkReport } from "../peers/node-report.ts";
@@ -223,6 +224,8 @@ export interface NodeStatus {
   /** The memory and the disk of this node. Empty or absent until they are measured. */
   readonly capacity?: readonly Capacity[];
   readonly limits: Readonly<Record<string, number>>;
+  /** The id and the predecessors of the cluster whose data the node serves. Absent until it knows them. */
+  readonly lineage?: Lineage | undefined;
   /** Absent unless the server is a standby. */
   readonly follows?: StandbyStatus;
   /** The time at which this cluster's standby was promoted, in ISO 8601. Absent if none was. */

@@ -1,6 +1,6 @@
 /** Finds the nodes of a cluster from the status of one of them. */
 import type { ListenAddress, NodeStatus } from "@quipu/cluster";
-import { isLoopback } from "@quipu/core";
+import { type ClusterPin, isLoopback, QuipuError } from "@quipu/core";
 
 export interface NodeAddresses {
   /** The node's name in the cluster, or its HTTP address if it is not in a cluster. */
@@ -33,6 +33,17 @@ export function nodesIn(status: NodeStatus, askedUrl: string): readonly NodeAddr
     return isElsewhere ? [] : [{ name, resp, http, isTls }];
   });
   return [self, ...others];
+}
+
+/** Throws CONNECTION_LOST if the status is that of another cluster. A node that has no cluster yet passes. */
+export function requireCluster(pin: ClusterPin, endpoint: string, { lineage }: NodeStatus): void {
+  const problem = lineage && pin.check(endpoint, lineage);
+  if (problem !== undefined) throw new QuipuError("CONNECTION_LOST", problem, { outcome: "definite" });
+}
+
+/** Removes what {@link ClusterPin.ofAddresses} has read from an address. */
+export function withoutParameters(url: string): string {
+  return url.replace(/\?.*/s, "");
 }
 
 function addressOf(url: string): ListenAddress {

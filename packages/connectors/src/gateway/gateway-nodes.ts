@@ -3,13 +3,13 @@
  * chooses one with a {@link Balancer}. A node that refuses a connection is not used again until it reports that it is
  * ready.
  */
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { type Clock, ClusterPin, lineageHeader, parseLineage, QuipuError, type Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { type Balancer, createBalancer, type PolicyName } from "@quipu/routing";
 import { Controller } from "@quipu/shard";
 import { fetchStatus } from "quipudb-client/admin";
-import { type NodeAddresses, nodesIn, urlOf } from "./discovery.ts";
+import { type NodeAddresses, nodesIn, requireCluster, urlOf, withoutParameters } from "./discovery.ts";
 import { discoveryMs, probeMs, probeTimeoutMs } from "./limits.ts";
 
 export interface GatewayNodesOptions {
@@ -43,14 +43,22 @@ export interface GatewayNode {
 export class GatewayNodes {
   /** Called after each check of all nodes. */
   onUpdate: () => void = () => undefined;
+  /** The cluster that the gateway serves. */
+  readonly pin: ClusterPin;
   readonly #options: GatewayNodesOptions;
+  /** The endpoints that have answered as standbys. */
+  readonly #standbys = new Set<string>();
   readonly #balancer: Balancer;
   readonly #nodes = new Map<string, GatewayNode>();
   readonly #refused = new Set<string>();
   #loop: readonly Controller[] = [];
 
   constructor(options: GatewayNodesOptions) {
-    this.#options = options;
+    this.#options = { ...options, endpoints: options.endpoints.map(withoutParameters) };
+    this.pin = ClusterPin.ofAddresses(options.endpoints);
+    this.pin.onMove(() => {
+      for (const node of this.all) this.#setReady(node, false, "its cluster has a successor");
+    });
     const { policy, random, zone } = options;
     this.#balancer = createBalancer({ policy, random, zone });
   }
@@ -126,6 +134,10 @@ export class GatewayNodes {
       try {
         const { token } = this.#options;
         const status = await fetchStatus(endpoint, token === undefined ? {} : { QUIPU_TOKEN: token });
+        requireCluster(this.pin, endpoint, status);
+        // A node that waits for a cluster does not even know its name.
+        if (status.cluster?.id === null) continue;
+        if (status.follows !== undefined && this.#waitsForPromotion(endpoint)) continue;
         for (const addresses of nodesIn(status, endpoint)) await this.#add(addresses, isFirst);
         // The first time, ask all configured endpoints: each node knows best under which address this process reaches
         // it.
@@ -138,6 +150,12 @@ export class GatewayNodes {
         else this.#options.log.debug(fields, text);
       }
     }
+  }
+
+  /** A standby refuses changes, so it is used only by a gateway that was given nothing but standbys. */
+  #waitsForPromotion(standby: string): boolean {
+    this.#standbys.add(standby);
+    return !this.#options.endpoints.every((each) => this.#standbys.has(each));
   }
 
   async #add(addresses: NodeAddresses, isFirst: boolean): Promise<void> {
@@ -181,7 +199,7 @@ export class GatewayNodes {
     const { clock } = this.#options;
     const startedMs = clock.monotonicMs();
     this.#balancer.started(node.index);
-    const problem = await readiness(node.addresses);
+    const problem = await readiness(node.addresses, this.pin);
     const isReady = problem === undefined;
     // Probes also update the latency statistics, even of nodes that get no requests.
     this.finished(node, isReady ? "succeeded" : "failed", clock.monotonicMs() - startedMs);
@@ -200,11 +218,12 @@ export class GatewayNodes {
 }
 
 /** Returns undefined if the node is ready, otherwise the reason. */
-async function readiness(addresses: NodeAddresses): Promise<string | undefined> {
+async function readiness(addresses: NodeAddresses, pin: ClusterPin): Promise<string | undefined> {
   try {
     const response = await fetch(`${urlOf(addresses)}/readyz`, { signal: AbortSignal.timeout(probeTimeoutMs) });
     await response.arrayBuffer();
-    return response.ok ? undefined : `it answers ${response.status}`;
+    if (!response.ok) return `it answers ${response.status}`;
+    return pin.check("it", parseLineage(response.headers.get(lineageHeader) ?? ""));
   } catch {
     return "it does not answer";
   }

@@ -14,7 +14,7 @@ import {
 } from "node:http";
 import { Agent as TlsAgent, createServer as createTlsServer, request as sendTlsRequest } from "node:https";
 import type { Socket } from "node:net";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, clusterHeader, QuipuError } from "@quipu/core";
 import { refuseConnection } from "@quipu/platform/connections/client-stream";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
 import { guardTlsServer, tlsOptions } from "@quipu/platform/tls/tls-listener";
@@ -202,6 +202,8 @@ class Forwarding {
     const { http, isTls } = node.addresses;
     const { method, url: path, rawHeaders } = request;
     const options = { ...http, method, path, headers: passedOn(rawHeaders) };
+    const { id } = this.#options.nodes.pin;
+    if (id !== undefined) options.headers.push(clusterHeader, id);
     const { agents } = this.#shared;
     let upstream: ClientRequest;
     try {

@@ -4,7 +4,7 @@
  */
 import { connect, isIP, type Server, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
-import { withTimeout } from "@quipu/core";
+import { type ClusterPin, parseLineage, withTimeout } from "@quipu/core";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
 import { createClientListener } from "@quipu/platform/tls/tls-listener";
 import { RespRequestParser } from "@quipu/protocol";
@@ -22,9 +22,12 @@ interface Joined {
 
 /**
  * Matches a reply that shows that the client has logged in. Before the login, a node replies only with errors, to
- * RESET, and to QUIT, after which it closes the connection.
+ * RESET, to Q.LINEAGE, and to QUIT, after which it closes the connection.
  */
-const replyToUser = /^(?!\+RESET)[+:$*%_]/m;
+const replyToUser = /^(?!\+RESET|\+id=)[+:$*%_]/m;
+
+/** The longest reply to Q.LINEAGE, which names at most 65 clusters. */
+const lineageBytesMax = 8 * 1024;
 
 export class RespProxy {
   readonly #options: ProxyOptions;
@@ -39,6 +42,9 @@ export class RespProxy {
 
   constructor(options: ProxyOptions) {
     this.#options = options;
+    options.nodes.pin.onMove(() => {
+      for (const { upstream } of this.#joined) upstream.destroy();
+    });
     this.#shares = new TokenShares(options.connectionsMax ?? connectionsMax);
     this.#server = createClientListener(
       // Read nothing before a node is connected. A client may close its sending side and still wait for replies.
@@ -107,7 +113,7 @@ export class RespProxy {
       if (node === undefined) return refuse(client, "OVERLOADED no node behind the gateway is ready; retry");
       tried.add(node);
       const startedMs = clock.monotonicMs();
-      const upstream = await connectTo(node);
+      const upstream = await connectTo(node, nodes.pin);
       if (upstream !== undefined) {
         nodes.joined(node, clock.monotonicMs() - startedMs);
         return this.#join(client, upstream, node);
@@ -221,8 +227,8 @@ function refuse(client: Socket, text: string): void {
   client.destroySoon();
 }
 
-/** Resolves to undefined if the node accepts no connection. */
-function connectTo({ addresses: { resp, isTls } }: GatewayNode): Promise<Socket | undefined> {
+/** Resolves to undefined if the node accepts no connection, or belongs to another cluster. */
+function connectTo({ addresses: { resp, isTls } }: GatewayNode, pin: ClusterPin): Promise<Socket | undefined> {
   return new Promise((resolve) => {
     const options = { ...resp, allowHalfOpen: true, noDelay: true, keepAlive: true, timeout: connectTimeoutMs };
     const servername = isIP(resp.host) === 0 ? { servername: resp.host } : {};
@@ -231,13 +237,24 @@ function connectTo({ addresses: { resp, isTls } }: GatewayNode): Promise<Socket 
       socket.destroy();
       resolve(undefined);
     };
-    socket.once("error", give);
-    socket.once("timeout", give);
-    socket.once(isTls ? "secureConnect" : "connect", () => {
-      socket.off("error", give);
-      socket.off("timeout", give);
+    const failures = ["error", "timeout", "end"];
+    const accept = (): void => {
+      for (const event of failures) socket.off(event, give);
       socket.setTimeout(0);
       resolve(socket);
+    };
+    let reply = "";
+    const read = (bytes: Buffer): void => {
+      reply += bytes.toString("latin1");
+      if (!reply.endsWith("\n") && reply.length < lineageBytesMax) return;
+      socket.off("data", read).pause();
+      if (pin.check(resp.host, parseLineage(reply.slice(1))) === undefined) accept();
+      else give();
+    };
+    for (const event of failures) socket.once(event, give);
+    socket.once(isTls ? "secureConnect" : "connect", () => {
+      if (pin.id === undefined) accept();
+      else socket.on("data", read).write("Q.LINEAGE\r\n");
     });
   });
 }

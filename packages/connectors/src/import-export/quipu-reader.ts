@@ -1,7 +1,7 @@
 /** Reads counters, strings, fields and members from Quipu, many at a time. */
 import { namedResult, QuipuError } from "@quipu/core";
 import { appendCommand, encodeUtf8, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
-import { itemsOf, Pipeline, refusal } from "quipudb-client/pipeline";
+import { type Address, itemsOf, Pipeline, refusal } from "quipudb-client/pipeline";
 import { type Entry, type EntryName, integerOf, isEqual, shownText } from "./entry.ts";
 import {
   addEntries,
@@ -63,7 +63,7 @@ export class QuipuReader {
   }
 
   /** Connects to `address`: see {@link Pipeline.open}. */
-  static async open(address: string): Promise<QuipuReader> {
+  static async open(address: Address | string): Promise<QuipuReader> {
     return new QuipuReader(await Pipeline.open(address));
   }
 

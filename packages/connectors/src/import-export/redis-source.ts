@@ -333,7 +333,7 @@ const redisPort = 6379;
 
 /** Parses `redis://[[user]:password@]host[:port][/database]`, or `rediss://` for TLS. */
 export function parseRedisAddress(text: string): Address {
-  return parseAddress(text, redisPort);
+  return { ...parseAddress(text, redisPort), pin: undefined };
 }
 
 // Finds the servers that have the keys of a Redis: the one at the address, or all primaries of its Redis Cluster.

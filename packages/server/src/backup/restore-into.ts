@@ -9,6 +9,8 @@ export interface RestoreIntoOptions {
   readonly data: string;
   /** The amount by which counters with the rule ONLYUP jump ahead. */
   readonly skip: number;
+  /** True in a planned switchover, which loses no change. */
+  readonly isComplete?: boolean;
   /** The number of shards of the new cluster. The default is that of the backup. */
   readonly shards?: number;
   /** Called with the restored state of the first shard, which has the system database. */
@@ -17,7 +19,7 @@ export interface RestoreIntoOptions {
 
 /** Restores a backup. No server can start on the directory until the restore is complete. */
 export async function restoreInto(
-  { data, skip, shards: shardCount, onSystemState }: RestoreIntoOptions,
+  { data, skip, isComplete, shards: shardCount, onSystemState }: RestoreIntoOptions,
   backup: StoredBackup,
   later: readonly LaterBackup[] = [],
 ): Promise<RestoreReport> {
@@ -29,7 +31,7 @@ export async function restoreInto(
     const { store } = directory;
     restoreBegun(directory);
     const report = await restoreBackup({
-      ...{ backup, disk, store, clock: ports.clock, random, skip, later, onSystemState },
+      ...{ backup, disk, store, clock: ports.clock, random, skip, isComplete, later, onSystemState },
       ...(shardCount === undefined ? {} : { shardCount }),
     });
     restoreEnded(directory);

@@ -4,7 +4,7 @@
  */
 import { networkInterfaces } from "node:os";
 import { performance } from "node:perf_hooks";
-import { NodeBackupSource, serviceIdPrefix } from "@quipu/backup";
+import { lineageOf, NodeBackupSource, serviceIdPrefix } from "@quipu/backup";
 import {
   awayText,
   chainOf,
@@ -40,6 +40,7 @@ import {
   DiskError,
   invariant,
   isLoopback,
+  type Lineage,
   type PeerStatus,
   QuipuError,
 } from "@quipu/core";
@@ -320,6 +321,16 @@ class ClusterRuntime implements NodeRuntime {
     );
   }
 
+  get lineage(): Lineage | undefined {
+    const node = this.#node;
+    if (node?.openShards === undefined) return undefined;
+    return lineageOf(clusterIdOf(node, this.#membership?.cluster), node.openShard?.machine);
+  }
+
+  get replaced(): QuipuError | undefined {
+    return this.#options.gate?.replaced;
+  }
+
   get backup(): NodeRuntime["backup"] {
     return backupSourceOf(this.#node, this.#membership?.cluster, this.#options.ports.clock);
   }
@@ -522,8 +533,11 @@ function backupSourceOf(
   const logOf = (shard: number): ReturnType<ClusterNode["logOf"]>["log"] => node.logOf(shard).log;
   // External-log nodes have no leader, so each of them archives everything.
   const leads = (shard: number): boolean => isLedBy(node, cluster, shard);
-  const id = cluster === undefined ? `${serviceIdPrefix}${node.logId}` : clusterText(cluster);
-  return new NodeBackupSource({ cluster: id, shards, logOf, leads, clock });
+  return new NodeBackupSource({ cluster: clusterIdOf(node, cluster), shards, logOf, leads, clock });
+}
+
+function clusterIdOf(node: ClusterNode, cluster: number | undefined): string {
+  return cluster === undefined ? `${serviceIdPrefix}${node.logId}` : clusterText(cluster);
 }
 
 /**

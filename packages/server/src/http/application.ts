@@ -1,7 +1,7 @@
 /** Sets up Fastify: types and OpenAPI from zod, problem documents for all errors, and limits. */
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import swaggerPlugin from "@fastify/swagger";
-import { QuipuError } from "@quipu/core";
+import { clusterHeader, ClusterPin, type Lineage, QuipuError } from "@quipu/core";
 import { docsPage, type OpenApiDocument } from "@quipu/page";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
@@ -55,6 +55,8 @@ export interface ApplicationOptions {
   readonly allowedHosts?: () => readonly string[];
   /** True while the node has loaded its state, but does not yet know who may read it. */
   readonly isClosed?: () => boolean;
+  /** Returns the cluster whose data the node serves, once it knows that. */
+  readonly lineage?: () => Lineage | undefined;
   /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
 }
@@ -131,7 +133,7 @@ function authenticate(application: HttpApplication, options: ApplicationOptions,
   });
   // Check again, because a client can delay its body until its user has been removed.
   application.addHook("preHandler", (request, reply, done) => {
-    const refusal = identifyAgain(request, users);
+    const refusal = identifyAgain(request, users) ?? refusalOfCluster(request, options);
     if (refusal === undefined) done();
     else void sendProblem(reply, problemOf(refusal));
   });
@@ -164,6 +166,19 @@ function readStrictly(application: HttpApplication): void {
     }
     return void parse(request, text, (error, parsed: unknown) => done(error ?? refusalOfBody(parsed) ?? null, parsed));
   });
+}
+
+/** Refuses a request that is meant for another cluster. Both a gateway and its client may have named one. */
+function refusalOfCluster({ headers }: FastifyRequest, options: ApplicationOptions): QuipuError | undefined {
+  const named = headers[clusterHeader];
+  const lineage = named === undefined ? undefined : options.lineage?.();
+  if (lineage === undefined) return undefined;
+  for (const value of String(named).split(",")) {
+    // A replaced cluster refuses requests itself, and stays open to its operators.
+    const problem = ClusterPin.ofHeader(value).check("this node", { ...lineage, isReplaced: false });
+    if (problem !== undefined) return new QuipuError("NOT_READY", problem);
+  }
+  return undefined;
 }
 
 function refusalWhileClosed({ url }: FastifyRequest, { isClosed }: ApplicationOptions): QuipuError | undefined {

@@ -1,7 +1,7 @@
 /** /healthz, /readyz, /v1/cluster, /metrics: the state of the node. */
 import { setImmediate } from "node:timers/promises";
 import type { NodeStatus } from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
+import { formatLineage, lineageHeader, QuipuError } from "@quipu/core";
 import type { WatchedShards } from "@quipu/shard";
 import { healthOf } from "quipudb-client/admin";
 import { z } from "zod";
@@ -172,6 +172,15 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
     shards: z.array(shardSchema),
     cluster: clusterSchema.nullable().describe("null on an external-log node"),
     waitingFor: z.string().nullable().exactOptional().describe("The service that it waits for before it can serve"),
+    lineage: z
+      .object({
+        id: z.string().describe("On a standby, the id of the cluster that it follows"),
+        complete: z.array(z.string()).readonly().describe("Predecessors of which it has every change"),
+        partial: z.array(z.string()).readonly().describe("Predecessors of which it may lack changes"),
+        isReplaced: z.boolean(),
+      })
+      .optional()
+      .describe("The cluster whose data the node serves"),
     replacedAt: z.string().exactOptional().describe("When a standby of this cluster was promoted"),
     stoppedReplicas: z
       .array(
@@ -265,8 +274,10 @@ export function registerStatus(
         response: { 200: okSchema, 503: problemReply },
       },
     },
-    () => {
-      const { code, sentence } = healthOf(status());
+    (_request, reply) => {
+      const current = status();
+      const { code, sentence } = healthOf(current);
+      void reply.header(lineageHeader, formatLineage(current.lineage));
       if (code === undefined) return { status: "ok" as const };
       throw new QuipuError(code, sentence);
     },

@@ -3,8 +3,8 @@
  * last.
  */
 import path from "node:path";
-import { PromotionWatch, successorEntry } from "@quipu/backup";
-import { CapacityWatch, type ListenAddress, type NodeEndpoints, type NodeStatus, SystemEntry } from "@quipu/cluster";
+import { PromotionWatch } from "@quipu/backup";
+import { CapacityWatch, type ListenAddress, type NodeEndpoints, type NodeStatus } from "@quipu/cluster";
 import { DiskError, isLoopback, QuipuError, withTimeout } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
@@ -92,8 +92,6 @@ export function startFailure(error: unknown): unknown {
  */
 const httpDelayMs = 250;
 
-const entry = new SystemEntry(...successorEntry);
-
 /** The state of the RESP and HTTP servers. The runtime has its own state. */
 type Phase = "starting" | "serving" | "stopping";
 
@@ -109,9 +107,10 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const opened = configuration.archive && (await openPlace(configuration.archive.place, configuration.archive.keyFile));
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate] = [new DirectoryWatch(clock, log, monitor), new WriteGate()];
-  const parts = { watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
+  let endPinned = (): void => undefined;
+  const parts = { onPromoted: () => endPinned(), watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
   const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, ...parts });
-  const promotion = new PromotionWatch({ node: runtime, entry, gate, clock, monitor });
+  const promotion = new PromotionWatch({ node: runtime, gate, clock, monitor, onReplaced: () => endPinned() });
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
   let phase: Phase = "starting";
@@ -130,7 +129,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const servers: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the servers", async () => void (await Promise.all(servers.map((server) => server.close()))));
-  const [events, { history }] = [new KeyEvents({ shards: () => runtime.watched, clock }), outlets];
+  const [events, { history }] = [eventsOf(runtime, clock), outlets];
   const openHttp = async (): Promise<void> => {
     const { startHttpServer } = await import("../http/http-server.ts");
     const operations = operationsOf(runtime, promotion, settings, () => phase);
@@ -144,6 +143,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     random: new CryptoRandom(),
     onOpen: (server) => servers.push(server),
   });
+  endPinned = resp.endPinned;
   metrics.watchClients(clientFigures(options, runtime, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
   endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
   runtime.announce(endpoints, false);
@@ -168,6 +168,10 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     log.info({}, "stopped; everything acknowledged is on disk");
   };
   return { dataDirectory: runtime.dataDirectory, endpoints, status, close };
+}
+
+function eventsOf(runtime: NodeRuntime, clock: NodePorts["clock"]): KeyEvents {
+  return new KeyEvents({ shards: () => runtime.watched, replaced: () => runtime.replaced, clock });
 }
 
 function openRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
@@ -264,7 +268,10 @@ function operationsOf(
   promotion: PromotionWatch,
   settings: SettingsController,
   phase: () => Phase,
-): Pick<HttpServerOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
+): Pick<
+  HttpServerOptions,
+  "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed" | "lineage"
+> {
   return {
     allowedHosts: () => settings.get("allowed-hosts") ?? [],
     isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
@@ -274,6 +281,7 @@ function operationsOf(
       return isResumed ? { text: await promotion.resume(request.force) } : await runtime.operate(request);
     },
     transactions: () => transactionsOf(runtime, phase()),
+    lineage: () => runtime.lineage,
     backup: () => runtime.backup,
     watched: () => runtime.watched,
   };
@@ -394,6 +402,7 @@ function nodeStatus(
     ready: phase === "serving" && runtime.isServing,
     stopping: phase === "stopping",
     endpoints,
+    lineage: runtime.lineage,
     ...runtime.status(isHashed),
     limits: { ...defaultLimits, ...defaultReplicaLimits, gatherMsMax },
   };

@@ -32,6 +32,8 @@ export interface RespServers {
   readonly cluster: RespServer;
   /** Makes both ports accept commands. Call it when the runtime serves. */
   serve(): void;
+  /** Calls {@link RespServer.endPinned} for both ports. */
+  readonly endPinned: () => void;
 }
 
 /** Opens both RESP ports. Clients are told to wait until {@link RespServers.serve} is called. */
@@ -43,6 +45,7 @@ export async function openRespServers(setup: RespServersSetup): Promise<RespServ
     version,
     loading: () => waitingForOf(runtime.status()) ?? "its state",
     clients: setup.clients,
+    lineage: () => runtime.lineage,
     history,
     events,
     ...(runtime.nodeAddresses === undefined ? {} : { nodeAddresses: runtime.nodeAddresses.bind(runtime) }),
@@ -55,6 +58,9 @@ export async function openRespServers(setup: RespServersSetup): Promise<RespServ
   return {
     plain,
     cluster,
+    endPinned: () => {
+      for (const server of [plain, cluster]) server.endPinned();
+    },
     serve: () => {
       plain.serve(runtime.handler);
       cluster.serve(runtime.redisClusterHandler?.() ?? runtime.handler);

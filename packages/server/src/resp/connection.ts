@@ -699,6 +699,7 @@ function newClient(server: ServerServices, socket: ClientStream, id: number): Cl
     database: 0,
     isNoEvict: false,
     heartbeatMs: 0,
+    isPinned: false,
     user: server.users.areRequired ? undefined : everyone,
     readMode: { type: "linearizable" },
   };

@@ -1,6 +1,6 @@
 /** The RESP server. It listens, owns the connections, and provides the services that they share. */
 import type { Server } from "node:net";
-import { type Clock, type Random, withTimeout } from "@quipu/core";
+import { type Clock, type Lineage, type Random, withTimeout } from "@quipu/core";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type ClientStream, refuseConnection } from "@quipu/platform/connections/client-stream";
@@ -39,6 +39,8 @@ export interface RespServerOptions {
   readonly limits?: Partial<RespServerLimits>;
   /** Returns the addresses of all RESP servers of the cluster. By default only this one is listed. */
   readonly nodeAddresses?: () => readonly NodeAddress[] | undefined;
+  /** Answers `Q.LINEAGE`. */
+  readonly lineage?: () => Lineage | undefined;
   /** The limits that all servers of the process share. Otherwise the server has its own. */
   readonly clients?: Partial<SharedClients>;
   /** Makes this the server for Redis Cluster clients: database 0, `CLUSTER …`, MOVED. */
@@ -77,6 +79,8 @@ export interface RespServer {
   isFlushAllowed: boolean;
   /** Ends loading, and sends all further commands to `replica`. */
   serve(replica: RequestHandler): void;
+  /** Ends the connections that rely on a reply to `Q.LINEAGE`. Call it when that reply no longer holds. */
+  endPinned(): void;
   /** Accepts no more commands, replies to those in progress, and closes the connections. */
   close(): Promise<void>;
 }
@@ -193,6 +197,14 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     this.#loading = undefined;
     for (const connection of this.#connections.values()) connection.replicaChanged();
     for (const connection of this.#connections.values()) connection.resume();
+  }
+
+  endPinned(): void {
+    for (const connection of this.#connections.values()) if (connection.client.isPinned) connection.closeWhenAnswered();
+  }
+
+  get lineage(): Lineage | undefined {
+    return this.#setup.options.lineage?.();
   }
 
   get users(): Users {

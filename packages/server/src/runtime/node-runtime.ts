@@ -4,7 +4,7 @@
  */
 import type { NodeBackupSource } from "@quipu/backup";
 import type { ClusterAnswer, ClusterRequest, NodeEndpoints, NodeStatus } from "@quipu/cluster";
-import type { PeerStatus } from "@quipu/core";
+import type { Lineage, PeerStatus, QuipuError } from "@quipu/core";
 import type { RequestHandler, WatchedShards } from "@quipu/shard";
 import type { OpenTransactions } from "../common/open-transactions.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
@@ -33,6 +33,10 @@ export interface NodeRuntime {
   /** Resolves when the node can serve requests for the first time. Rejects if the start fails. */
   readonly serving: Promise<void>;
   readonly isServing: boolean;
+  /** The cluster whose data {@link handler} serves. Undefined until the node knows it. */
+  readonly lineage: Lineage | undefined;
+  /** The error for clients once a standby has replaced that cluster. */
+  readonly replaced: QuipuError | undefined;
   /**
    * Returns the status. With `isHashed` it includes hashes of the state, which take time to compute; see
    * {@link shardStatus}.

@@ -1,6 +1,6 @@
 /**
  * The runtime of a standby. It connects a {@link Standby} to the data directory and to the primary cluster's HTTP ports.
- * After the promotion it delegates everything to an ordinary cluster runtime, and clients stay connected.
+ * After the promotion it delegates everything to an ordinary cluster runtime, and the ports stay open.
  */
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
@@ -13,7 +13,7 @@ import {
   StandbyFiles,
 } from "@quipu/backup";
 import { type ClusterAnswer, type ClusterRequest, type NodeEndpoints, shardStatus } from "@quipu/cluster";
-import { type PeerStatus, QuipuError } from "@quipu/core";
+import { type Lineage, type PeerStatus, QuipuError } from "@quipu/core";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { type DataDirectory, takeDataDirectory, volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
@@ -95,13 +95,13 @@ export function standbyDirectoryAt(dataDirectory: string, release?: () => Promis
     blobs: new DirectoryStore(data),
     place: placeOf(copy),
     exists: (name) => existsSync(path.join(data, name)),
-    restore: async (backup, skip) => {
+    restore: async (backup, skip, isComplete) => {
       await release?.();
       for (const name of readdirSync(data)) {
         if (name !== standbyDirectory && !volumeEntries.has(name))
           rmSync(path.join(data, name), { recursive: true, force: true });
       }
-      return await restoreInto({ data, skip }, backup);
+      return await restoreInto({ data, skip, isComplete }, backup);
     },
     removeCopy: async () => {
       await rename(copy, `${copy}.old`)
@@ -122,6 +122,8 @@ class StandbyRuntime implements NodeRuntime {
   readonly #start: RuntimeStart;
   /** The runtime to which this one delegates after the promotion. */
   #promoted: NodeRuntime | undefined;
+  /** True once clients reach the promoted runtime. */
+  #isPrimary = false;
   #announced: { readonly endpoints: NodeEndpoints; readonly isReady: boolean } | undefined;
 
   constructor(options: RuntimeOptions, parts: NoticeOptions) {
@@ -151,6 +153,8 @@ class StandbyRuntime implements NodeRuntime {
     this.#promoted = runtime;
     if (this.#announced !== undefined) runtime.announce(this.#announced.endpoints, this.#announced.isReady);
     await runtime.serving;
+    this.#isPrimary = true;
+    options.onPromoted?.();
     return runtime.handler;
   }
 
@@ -166,6 +170,14 @@ class StandbyRuntime implements NodeRuntime {
 
   get serving(): Promise<void> {
     return this.#start.serving;
+  }
+
+  get lineage(): Lineage | undefined {
+    return (this.#isPrimary ? this.#promoted : this.#standby.follower)?.lineage;
+  }
+
+  get replaced(): QuipuError | undefined {
+    return (this.#isPrimary ? this.#promoted : this.#standby.follower)?.replaced;
   }
 
   get isServing(): boolean {

@@ -47,6 +47,8 @@ export interface WatchedShards {
 export interface KeyEventsOptions {
   /** Returns the node's replicas, or undefined while the node does not serve. */
   readonly shards: () => WatchedShards | undefined;
+  /** Returns the error that ends all readers once another cluster has replaced this one, and has the new events. */
+  readonly replaced?: () => QuipuError | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly failpoint?: EventFailpoint | undefined;
 }
@@ -84,6 +86,8 @@ export class KeyEvents implements ReaderHost {
     if (query.key.length > defaultLimits.keyBytesMax) {
       throw new QuipuError("INVALID_ARGUMENT", `a key or prefix has at most ${defaultLimits.keyBytesMax} bytes`);
     }
+    const replaced = this.#options.replaced?.();
+    if (replaced !== undefined) throw replaced;
     const shards = this.#options.shards();
     if (shards === undefined)
       throw new QuipuError("NOT_READY", "this node does not serve yet; retry, or ask another node");
@@ -194,6 +198,8 @@ export class KeyEvents implements ReaderHost {
   }
 
   #check(): void {
+    const replaced = this.#options.replaced?.();
+    if (replaced !== undefined) this.close(replaced);
     const shards = this.#options.shards();
     const supply = shards === undefined ? this.#supply : this.#supplyOf(shards);
     if (supply === undefined) return;

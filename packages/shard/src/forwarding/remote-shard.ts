@@ -202,6 +202,7 @@ export class RemoteShard implements ShardHandler {
   // RequestHandler
 
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
+    if (request.type === "read" && this.#options.gate?.stopsRead(caller, tag, request) === true) return;
     if (request.type === "read") this.#reads.add(caller, tag, request.operation, undefined);
     else if (request.type === "readAfter") this.#reads.add(caller, tag, request.operation, request.position);
     else {

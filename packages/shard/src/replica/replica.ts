@@ -216,7 +216,7 @@ export class Replica implements ReplicaHandler {
     if (this.#isFrozen) return refuseAll([{ caller, tag, request }]);
     switch (request.type) {
       case "read":
-        this.#reads.add(caller, tag, request);
+        if (this.#gate?.stopsRead(caller, tag, request) !== true) this.#reads.add(caller, tag, request);
         return;
       case "readAfter":
         this.#reads.addAfter(caller, tag, request.position, request.operation);
@@ -233,6 +233,7 @@ export class Replica implements ReplicaHandler {
 
   readableNow(): CounterMachine | undefined {
     if (this.#isOver || this.machine.keysWithIntents > 0 || this.machine.isFrozen) return undefined;
+    if (this.#gate?.replaced !== undefined) return undefined;
     const tail = this.#log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
   }

@@ -1,11 +1,12 @@
 /**
  * Decides if clients may change data through this node (docs/design/backup.md#standby). The gate closes when a standby
  * has been promoted in place of this cluster, or this node was removed from its cluster. Steps of transactions that
- * have begun still pass, and so do changes of the cluster's own data.
+ * have begun still pass, and so do changes of the cluster's own data. A replaced cluster also refuses linearizable reads,
+ * because its successor has newer values.
  */
 import type { QuipuError } from "@quipu/core";
 import { type Command, type CounterMachine, isRead, isSlotChange, isStep, systemDatabase } from "@quipu/state";
-import type { HandlerRequest } from "./caller.ts";
+import type { Caller, HandlerRequest, ReadRequest } from "./caller.ts";
 
 /** A part of the node that works on requests which have passed the gate. */
 export interface Admitted {
@@ -45,15 +46,36 @@ export class WriteGate {
   }
 
   /** Returns {@link refusal} if the gate stops this request, otherwise undefined. */
-  refusalOf(request: Pick<HandlerRequest, "type"> & { readonly command?: Command }): QuipuError | undefined {
-    if (this.refusal === undefined || request.type === "readInOrder" || request.type === "localReply") return undefined;
-    const { command } = request;
-    return command !== undefined && isOfCluster(command) ? undefined : this.refusal;
+  refusalOf(request: HandlerRequest): QuipuError | undefined {
+    if (this.refusal === undefined) return undefined;
+    switch (request.type) {
+      case "localReply":
+      case "readAfter":
+        return undefined;
+      case "read":
+      case "readInOrder":
+        return request.ifReserved === "ignore" || isOfCluster(request.operation) ? undefined : this.replaced;
+      case "write":
+        if (isOfCluster(request.command)) return undefined;
+        return "database" in request.command && isRead(request.command) ? this.replaced : this.refusal;
+      case "add":
+      case "onceAdd":
+        return this.refusal;
+    }
+  }
+
+  /** Fails a linearizable read and returns true if the gate stops it. */
+  stopsRead(caller: Caller, tag: number, request: ReadRequest): boolean {
+    const refusal = this.refusalOf(request);
+    if (refusal === undefined) return false;
+    caller.fail(tag, refusal);
+    caller.flush();
+    return true;
   }
 }
 
 function isOfCluster(command: Command): boolean {
   if (isStep(command) || isSlotChange(command)) return true;
   if (command.type === "transaction") return command.operations.every(({ database }) => database === systemDatabase);
-  return "database" in command && (command.database === systemDatabase || isRead(command));
+  return "database" in command && command.database === systemDatabase;
 }

@@ -1,6 +1,5 @@
 /** Starts what a server runs for the copies of its cluster: the archive, and the watch for a promoted standby. */
-import { NodeArchive, type NodeBackupSource, PromotionWatch, successorEntry } from "@quipu/backup";
-import { SystemEntry } from "@quipu/cluster";
+import { NodeArchive, type NodeBackupSource, PromotionWatch } from "@quipu/backup";
 import { invariant } from "@quipu/core";
 import type { RequestHandler, WriteGate } from "@quipu/shard";
 import type { IncarnationOptions } from "./node-under-test.ts";
@@ -27,8 +26,7 @@ export class NodeCopies {
         return served.clientHandler ?? first;
       },
     };
-    const entry = new SystemEntry(...successorEntry);
-    this.promotion = swarm.isFollowed ? new PromotionWatch({ node, entry, gate, clock }) : undefined;
+    this.promotion = swarm.isFollowed ? new PromotionWatch({ node, gate, clock }) : undefined;
     this.#stopWatch = this.promotion?.follow();
     const endMs = (): number => this.promotion?.lastChangeMs ?? Infinity;
     this.#archive = archive && new NodeArchive({ ...archive, source, isLeading, endMs, failpoint: failpoints.archive });

@@ -88,7 +88,7 @@ export class SpareMachine {
   }
 
   /** Empties the data directory, and restores a backup into it. */
-  async restore(what: Pick<RestoreBackupOptions, "backup" | "skip" | "later">): Promise<RestoreReport> {
+  async restore(what: Pick<RestoreBackupOptions, "backup" | "skip" | "later" | "isComplete">): Promise<RestoreReport> {
     this.disks.wipe();
     const { clock, random, disks } = this;
     const failpoint = this.#options.failpoints.backup;

@@ -93,7 +93,7 @@ export class StandbyServer {
         if (top !== standbyDirectory) return this.#marks.has(top);
         return file === undefined ? this.#copy.size > 0 : this.#copy.has(file);
       },
-      restore: (backup, skip) => machine.restore({ backup, skip }),
+      restore: (backup, skip, isComplete) => machine.restore({ backup, skip, isComplete }),
       removeCopy: () =>
         request(() => {
           this.#removed = new Map(this.#copy);

@@ -1,5 +1,5 @@
 /** The interfaces through which commands see their connection and the server. */
-import type { Clock, Lsn, Random } from "@quipu/core";
+import type { Clock, Lineage, Lsn, Random } from "@quipu/core";
 import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { RareWarning } from "@quipu/platform/process/rare-warning";
@@ -58,6 +58,8 @@ export interface ClientState {
   isNoEvict: boolean;
   /** The interval of heartbeats while a reply is due (`HELLO 3 HEARTBEAT ms`), or 0 for none. */
   heartbeatMs: number;
+  /** True after `Q.LINEAGE`. It outlasts RESET, because a gateway may have asked. */
+  isPinned: boolean;
   /** The logged-in user. Undefined if the client has to log in first. */
   user: User | undefined;
   readMode: ReadMode;
@@ -161,6 +163,7 @@ export interface ServerServices {
   readonly startedAtMs: number;
   /** The RESP servers of the cluster that currently serve, this one first. */
   nodeAddresses(): readonly NodeAddress[];
+  readonly lineage: Lineage | undefined;
   /** Set only on the server for Redis Cluster clients. */
   readonly cluster: ClusterPort | undefined;
   connections(): Iterable<RespConnection>;

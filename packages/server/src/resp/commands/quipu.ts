@@ -1,5 +1,5 @@
 /** Quipu's own commands about a connection and its cluster: read mode, sessions, addresses. */
-import { type Lsn, lsn } from "@quipu/core";
+import { formatLineage, type Lsn, lsn } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { presentMsOf, type ShardPositions } from "@quipu/shard";
 import { type CommandArguments, integerAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
@@ -93,5 +93,15 @@ export const quipuCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     summary: "List the nodes of the cluster that accept commands",
     complexity: "O(N) of the nodes",
     run: listNodes,
+  },
+  {
+    name: "q.lineage",
+    // A gateway asks before its client logs in.
+    flags: ["fast", "no_auth", "no_multi"],
+    summary: "Get the id of the cluster and of its predecessors",
+    run({ client, server }, _args, reply) {
+      client.isPinned = true;
+      reply.simpleString(formatLineage(server.lineage));
+    },
   },
 ]);
