@@ -147,7 +147,7 @@ test("a history tells sessions apart, and names the session of a transaction", a
   );
   await shard.archive();
   const table = historyTable(historyDocument({ text: "stock:7", database: 0 }, await read(place)));
-  expect(table.match(/(session|request) .*/g)).toEqual(["session aaaaaaaa, batch 2", "session bbbbbbbb, batch 2"]);
+  expect(table.match(/(session|request) .*/g)).toEqual(["session aaaaaaaa batch 2", "session bbbbbbbb batch 2"]);
 });
 
 test("for a chart, a history has the last change of each step, and each gap", async () => {

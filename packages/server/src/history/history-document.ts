@@ -189,7 +189,7 @@ function byText({
     ...holds.map(({ id, owner }) => `${id}${owner === null ? "" : ` of ${owner}`}`),
     ...(idempotencyKey === null ? [] : [`request ${idempotencyKey}`]),
     // An id begins with times, and ends with random digits.
-    ...(session === null ? [] : [`session ${session.id.slice(-8)}, batch ${session.batch}`]),
+    ...(session === null ? [] : [`session ${session.id.slice(-8)} batch ${session.batch}`]),
     ...(transaction === null ? [] : [`transaction ${transaction}`]),
     ...(user === null ? [] : [`user ${user}`]),
   ].join(" ");
