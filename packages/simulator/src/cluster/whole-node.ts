@@ -19,7 +19,7 @@ import {
   slotsByLeader,
   watchedShards,
 } from "@quipu/cluster";
-import { invariant, QuipuError } from "@quipu/core";
+import { invariant, QuipuError, sleep } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
 import { type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
@@ -145,9 +145,20 @@ export class WholeNode implements NodeUnderTest {
       const metadata = await openExternalLogDirectory(disk, store, backend, onFatal);
       return { backend: { ...backend, metadata, service: service.service } };
     }
-    const member = await this.#control.enter(disk, store);
+    const entering = this.#control.enter(disk, store);
+    if (this.#options.cluster?.peers.size === 1) void this.#initCluster();
+    const member = await entering;
     entered(member);
     return member;
+  }
+
+  /** Runs `quipu cluster init` until the node has a cluster, as the operator of the only initial member does. */
+  async #initCluster(): Promise<void> {
+    while (this.#node === undefined && !this.#isStopping) {
+      // It is refused while the node starts, and if the cluster exists.
+      await this.#control.operate({ type: "init" }).catch(() => undefined);
+      await sleep(this.#options.clock, 100);
+    }
   }
 
   operate(request: ClusterRequest): Promise<ClusterAnswer> {
