@@ -4,7 +4,7 @@
 import { bootstrapConfiguration, type MemberId, memberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
 import { LogClock } from "@quipu/shard";
-import { ManualClock } from "@quipu/shard/testing";
+import { ManualClock, RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { WallClocks } from "../src/controllers/wall-clocks.ts";
@@ -174,4 +174,41 @@ test("nodes exchange their clocks: one that is set two days ahead, on the leader
     // If log time followed this clock by a tenth of the elapsed time, it would be three seconds ahead.
     expect(Math.abs(cluster.host(wrong).up.machine.logTimeMs - cluster.clock.wallMs())).toBeLessThan(600);
   }
+});
+
+describe("after all nodes were off for a day", () => {
+  /** Returns the time until a key that has expired meanwhile is reported as missing. No reply before that has its value. */
+  async function doubtMs(wrongMs: readonly number[]): Promise<number> {
+    const cluster = new TestCluster(3);
+    const { clock } = cluster;
+    await cluster.startAll();
+    const [key, caller] = [new TextEncoder().encode("lease"), new RecordingCaller()];
+    const set = { type: "set", database: 0, key, value: key, condition: "always", returnPrevious: false } as const;
+    const command = { ...set, expiry: { type: "in", ms: hourMs } } as const;
+    cluster.host(1).up.handler.submit(caller, 1, { type: "write", command });
+    await cluster.until(() => caller.replies.length > 0);
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    for (const { number } of cluster.hosts) {
+      const own = {
+        monotonicMs: () => clock.monotonicMs(),
+        wallMs: () => clock.wallMs() + dayMs + (wrongMs[number - 1] as number),
+        setTimer: (delayMs: number, callback: () => void) => clock.setTimer(delayMs, callback),
+        endOfTurn: (callback: () => void) => clock.endOfTurn(callback),
+      };
+      void cluster.start(number, false, { clock: own });
+    }
+    await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
+    const startMs = clock.monotonicMs();
+    while ((await cluster.read(1, "lease")).includes("OVERLOADED")) await cluster.run(100);
+    expect(await cluster.read(1, "lease")).toBe("1:nil");
+    return clock.monotonicMs() - startMs;
+  }
+
+  test("two clocks that agree end the doubt at once", async () => {
+    expect(await doubtMs([0, 0, 2 * dayMs])).toBeLessThan(3_000);
+  });
+
+  test("without a majority of equal clocks it lasts a minute", async () => {
+    expect(await doubtMs([0, -hourMs, 2 * dayMs])).toBeGreaterThan(55_000);
+  });
 });

@@ -1,6 +1,6 @@
 /**
- * A server that was off for a weekend: its clock is days ahead of the log, and is trusted after a minute. New keys must
- * not expire early because of that.
+ * A server that was off for a weekend: its clock is days ahead of the log, and is trusted after a minute. Until then, no
+ * answer depends on which of the two times is right.
  */
 import { type Command, CounterMachine, type ExpiryChange } from "@quipu/state";
 import { beforeEach, expect, test } from "vitest";
@@ -14,25 +14,27 @@ const hourMs = 3_600_000;
 const dayMs = 24 * hourMs;
 
 let clock: ManualClock;
+let log: ScriptedLog;
 let replica: Replica;
 
 beforeEach(async () => {
   clock = new ManualClock();
-  const log = new ScriptedLog();
-  replica = await start(log, 1);
+  log = new ScriptedLog();
+  replica = await start(1);
   await write(set("night", { type: "in", ms: 5 * hourMs }));
   await write(set("month", { type: "in", ms: 30 * dayMs }));
   replica.close();
   clock.advance(60 * hourMs);
-  replica = await start(log, 2);
+  replica = await start(2);
 });
 
-async function start(log: ScriptedLog, incarnation: number): Promise<Replica> {
+async function start(incarnation: number, isConfirmedByUptime?: () => boolean): Promise<Replica> {
   const onFatal = (error: unknown): never => {
     throw error;
   };
   const machine = new CounterMachine();
-  const started = new Replica({ log, machine, clock, identity: { node: 1, incarnation }, onFatal });
+  const latest = { logTimeMs: 0, isConfirmedByUptime };
+  const started = new Replica({ log, machine, clock, identity: { node: 1, incarnation }, latest, onFatal });
   const isServing = started.start();
   await clock.settle();
   await isServing;
@@ -68,6 +70,7 @@ function add(id: string, bornAtMs: number | null): Command {
 const valueOf = (key: string): unknown => replica.machine.read(get(key));
 const secondsLeft = (key: string): unknown =>
   replica.machine.read({ type: "timeToLive", database: 0, key: text(key), unit: "s", absolute: false });
+const inDoubt = { type: "error", code: "OVERLOADED", detail: { type: "timeInDoubt" } };
 const seven = { type: "integer", value: 7 };
 
 test("the status shows how far the clock is ahead, and when it will be trusted", () => {
@@ -82,23 +85,30 @@ test("a request repeated after the minute counts once, and new keys with a time 
   expect(await write(add("order-2", clock.wallMs() - 70_000))).toBe("1:10");
 });
 
-test("lifetimes and expiry times set during the minute stay valid", async () => {
-  await write(set("lease", { type: "in", ms: hourMs }));
+test("an expiry time is accepted during the minute, but a lifetime is not", async () => {
+  expect(await write(set("lease", { type: "in", ms: hourMs }))).toContain("OVERLOADED");
   await write(set("offer", { type: "at", ms: clock.wallMs() + hourMs }));
-  for (const key of ["lease", "offer"]) expect(secondsLeft(key)).toEqual({ type: "integer", value: 3600 });
+  expect(secondsLeft("offer")).toEqual(inDoubt);
   await untilBelieved();
-  for (const key of ["lease", "offer"]) {
-    expect(valueOf(key)).toEqual(seven);
-    expect(secondsLeft(key)).toEqual({ type: "integer", value: 3530 });
-  }
+  expect(valueOf("lease")).toEqual({ type: "nil" });
+  expect(secondsLeft("offer")).toEqual({ type: "integer", value: 3530 });
 });
 
-test("keys that expired while the server was off exist for another minute, with a TTL of 0", async () => {
-  expect(valueOf("night")).toEqual(seven);
-  expect(secondsLeft("night")).toEqual({ type: "integer", value: 0 });
-  await untilBelieved();
+test("a key that expired while the server was off is never read, not even just after the clock is trusted", async () => {
+  const seen = new Set<string>();
+  for (let step = 0; step < 700; step++) {
+    seen.add(JSON.stringify([valueOf("night"), valueOf("month")]));
+    clock.advance(100);
+    await clock.settle();
+  }
+  expect([...seen]).toEqual([inDoubt, { type: "nil" }].map((night) => JSON.stringify([night, seven])));
+});
+
+test("there is no doubt if the uptime confirms the clock", async () => {
+  replica.close();
+  replica = await start(3, () => true);
   expect(valueOf("night")).toEqual({ type: "nil" });
-  expect(valueOf("month")).toEqual(seven);
+  expect(await write(set("lease", { type: "in", ms: hourMs }))).not.toContain("OVERLOADED");
 });
 
 test("a clock that is corrected within the minute has expired nothing", async () => {

@@ -172,7 +172,7 @@ test("an election of three seconds does not change the cluster's time", async ()
   expect(world.aheadMs(one)).toBeGreaterThan(-500);
 });
 
-test("after a weekend, a lease and an idempotency key set through a node with a wrong clock last long enough", async () => {
+test("after a weekend, a node with a wrong clock refuses a lease, and keeps an idempotency key long enough", async () => {
   const world = new World();
   const one = await world.start(1);
   await world.run(1_000);
@@ -201,10 +201,10 @@ test("after a weekend, a lease and an idempotency key set through a node with a 
   await world.run(62_000);
   for (const replica of [two, three, wrong]) await world.add(replica, "a");
   expect(Math.abs(world.aheadMs(wrong))).toBeLessThan(1_000);
-  expect(wrong.machine.read({ type: "get", database: 0, key: lease })).toEqual({ type: "integer", value: 1 });
+  expect(wrong.machine.read({ type: "get", database: 0, key: lease })).toEqual({ type: "nil" });
   sell();
   await world.run(20);
-  expect(caller.replies).toEqual(["1:ok", "2:1", "2:1"]);
+  expect(caller.replies).toEqual([expect.stringContaining("OVERLOADED"), "2:1", "2:1"]);
 });
 
 describe("a clock that was two days ahead at the very first start", () => {

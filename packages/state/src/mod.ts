@@ -162,3 +162,5 @@ export type { MergeExport } from "./merge/merge-export.ts";
 export { isEmptyRule, type KeyRuleChange } from "@quipu/tables/rules/key-rule";
 export { refusedAt } from "@quipu/tables/common/outcome";
 export { collectionTexts, fieldsText } from "./common/fields-text.ts";
+export { isTimeInDoubt } from "./access/time-in-doubt.ts";
+export { clocksAgreeMsMax } from "@quipu/tables/common/limits";

@@ -86,6 +86,11 @@ test("also if clocks are ahead of log time, and are set back", () => {
   expectKinds(compareWithModel(holdOperation, 150, aheadMs), "settle b:LATE");
 });
 
+test("also if windows, grants and holds have ended by such a clock only", () => {
+  const aheadMs = fc.array(fc.constantFrom(0, 0, 1_500, hourMs), { minLength: 30, maxLength: 30 });
+  expectKinds(compareWithModel(budgetCommand, 300, aheadMs), "add e:OVERLOADED", "settle e:OVERLOADED");
+});
+
 /** Rare replies occur only in the full number of runs. */
 function expectKinds(seen: ReadonlySet<string>, ...wanted: readonly string[]): void {
   for (const kind of isFullEffort() ? wanted : ["hold done"]) expect(seen, kind).toContain(kind);

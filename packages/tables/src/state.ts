@@ -7,7 +7,7 @@ import { firstFeatureLevel } from "./common/feature-level.ts";
 import { firstFieldDatabase } from "./common/field-name.ts";
 import { HashSum } from "./common/hash.ts";
 import type { KeyName } from "./common/keys.ts";
-import type { MachineLimits } from "./common/limits.ts";
+import { clocksAgreeMsMax, type MachineLimits } from "./common/limits.ts";
 import { outcomeBytes, type OutcomeValue } from "./common/outcome.ts";
 import { resourceBits, type StateResource } from "./common/owners.ts";
 import type { PlacedPublication } from "./common/publication.ts";
@@ -81,6 +81,11 @@ export class State implements EndContext, Meta {
    * trusted yet. So if that clock is right, nothing ends too early.
    */
   clockMs = 0;
+  /**
+   * The untrusted clock of the record's writer, or of the node that reads, if it is well ahead of log time; otherwise 0.
+   * Commands whose result depends on which of the two is right are refused (time-in-doubt.ts).
+   */
+  doubtedMs = 0;
   scriptClock: ScriptClock = new ScriptClock();
   /** While a branch is amended: the time of its transaction. No key expires meanwhile. */
   pinnedMs: number | undefined = undefined;
@@ -254,7 +259,13 @@ export class State implements EndContext, Meta {
     if (timeMs <= this.logTimeMs) return;
     this.logTimeMs = timeMs;
     this.clockMs = Math.max(this.clockMs, timeMs);
+    this.doubt(this.doubtedMs);
     this.noteOverdue();
+  }
+
+  /** Sets {@link doubtedMs} for a clock that shows `clockMs`. */
+  doubt(clockMs: number): void {
+    this.doubtedMs = clockMs > this.logTimeMs + clocksAgreeMsMax ? clockMs : 0;
   }
 
   /** The size that {@link MachineLimits.storedBytesMax} limits. Session ids have their own limits, together 25 MB. */

@@ -123,6 +123,10 @@ export class UndoJournal {
     return this.#holds.saved;
   }
 
+  get isOpen(): boolean {
+    return this.#outboxLengths.length > 0;
+  }
+
   /** Opens a journal, inside the present one if there is one. End it with `commit` or `rollBack`. */
   begin(): void {
     this.#outboxLengths.push(this.#outbox.length);

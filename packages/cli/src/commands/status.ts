@@ -150,7 +150,7 @@ export function clockText({
     return `${ahead}: it was set while the server ran, and is followed slowly, in a cluster only if most clocks say the same`;
   }
   const seconds = Math.ceil(clockBelievedInMs / 1000);
-  return `${ahead}; it is believed in ${seconds} s if it runs evenly, or at once after a start with --trust-clock`;
+  return `${ahead}; it is believed in ${seconds} s if it runs evenly, or at once after a start with --trust-clock. Until then, commands whose result depends on it are refused`;
 }
 
 type Row = ClusterStatus["nodes"][number];

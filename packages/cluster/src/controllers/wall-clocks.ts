@@ -7,6 +7,7 @@ import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/co
 import type { Clock } from "@quipu/core";
 import type { PeerHub } from "@quipu/log";
 import type { VotersClocks } from "@quipu/shard";
+import { clocksAgreeMsMax } from "@quipu/state";
 
 export interface WallClocksOptions {
   readonly hub: Pick<PeerHub, "member" | "near" | "send" | "handle">;
@@ -58,6 +59,15 @@ export class WallClocks implements VotersClocks {
     const lower = offsets[(offsets.length - 1) >>> 1] as number;
     const upper = offsets[offsets.length >>> 1] as number;
     return Math.min(Math.max(currentOffsetMs, lower), upper);
+  }
+
+  agreeOn(offsetMs: number, ownOffsetMs: number): boolean {
+    const { member } = this.#options.hub;
+    const agreeing = this.#voters.filter((voter) => {
+      const shownMs = voter === member ? ownOffsetMs : this.#heard.get(voter)?.offsetMs;
+      return shownMs !== undefined && Math.abs(shownMs - offsetMs) <= clocksAgreeMsMax;
+    });
+    return agreeing.length > Math.max(1, this.#voters.length / 2);
   }
 
   #broadcast(): void {

@@ -103,6 +103,8 @@ export interface NodeOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings?: ClusterNodeSettings;
+  /** Returns true if the machine's uptime confirms a wall clock with this offset from the monotonic clock. */
+  readonly isClockConfirmed?: (wallOffsetMs: number) => boolean;
   /** The first engine of the logs, if this start bootstraps the cluster. Default: raft. */
   readonly initialEngine?: string;
   /**

@@ -213,7 +213,7 @@ export class ClusterNode {
         clock,
         random,
         votersClocks,
-        latest: { logTimeMs: 0 },
+        latest: { logTimeMs: 0, isConfirmedByUptime: this.#options.isClockConfirmed },
         nextIdentity: (above) => backend.nextIdentity(above),
         onFatal,
         isAlone: backend.isAlone,

@@ -6,6 +6,7 @@
  *     wal/       the write-ahead log
  *     metadata/  the chains of the logs, and the identity of the node
  *     marks/     the last known positions of logs in PostgreSQL
+ *     boot-time  when the machine was started, by a clock that was trusted (boot-time.ts in the server)
  *     spare      keeps some space for the time when the disk is full (spare-file.ts)
  *     restoring  exists while `quipu restore` fills the directory
  *     lock       describes the process that uses the directory, for error messages; it is not a lock itself

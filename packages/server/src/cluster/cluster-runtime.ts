@@ -54,6 +54,7 @@ import { type ExternalLogBackend, externalLogBackendOf } from "../engines/extern
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
+import { BootTime } from "../runtime/boot-time.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import {
   clockLimitsOf,
@@ -92,6 +93,7 @@ class ClusterRuntime implements NodeRuntime {
   readonly leads = (shard: number): boolean => isLedBy(this.#node, this.#membership?.cluster, shard);
   /** The start-up step in progress. It reads the data directory, which must stay open until the step ends. */
   #preparing: Promise<unknown> = Promise.resolve();
+  #bootTimeKeeper: Controller | undefined;
   #isClosed = false;
 
   constructor(options: RuntimeOptions) {
@@ -358,7 +360,9 @@ class ClusterRuntime implements NodeRuntime {
       : this.#openExternalLog(this.#externalLog, data, disk));
     if (backend === undefined || this.#isClosed) return;
     const isArchived = (): boolean => this.#options.settings?.mayArchive === true;
+    const bootTime = new BootTime(data.path, ports.clock);
     const node = new ClusterNode({
+      isClockConfirmed: (offsetMs) => bootTime.confirms(offsetMs),
       ...this.#nodeOptions(data),
       ...backend,
       isArchived,
@@ -366,6 +370,9 @@ class ClusterRuntime implements NodeRuntime {
     });
     this.#node = node;
     await node.start();
+    const clockOffsetMs = (): number | undefined =>
+      watch.lost !== undefined ? undefined : node.openShard?.parts.replica?.statistics.clockOffsetMs;
+    if (!this.#isClosed) this.#bootTimeKeeper = bootTime.keep(clockOffsetMs, this.#options.monitor);
     const protocol = configuration.commitProtocol;
     const onHandler = (handler: RequestHandler): void => this.#start.serve(handler);
     const { gate } = this.#options;
@@ -491,6 +498,7 @@ class ClusterRuntime implements NodeRuntime {
     this.#isClosed = true;
     this.#control.close();
     void this.#scans?.checks.close();
+    void this.#bootTimeKeeper?.close();
     this.#start.fail(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#preparing.catch(() => undefined);
     this.#opened?.transactions?.close();

@@ -121,6 +121,8 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return collectionTexts[detail.problem];
     case "holdParts":
       return `the holds of a transaction have at most ${detail.max} counters outside the slots of their ids; send fewer holds at once`;
+    case "timeInDoubt":
+      return "the result depends on the time, and the server does not trust its clock yet; nothing was done. Retry within a minute; quipu status shows the wait";
     case "userLimit": {
       if ((detail.resources & shortageBits.disk) !== 0) {
         return "the disk of a node is nearly full, or its memory is used up, so new keys, holds and idempotency keys are refused; nothing was done. See quipu status";

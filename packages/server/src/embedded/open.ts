@@ -25,6 +25,11 @@ import { checkedTimeMs, TestTime } from "./test-time.ts";
 export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "operationsOpenMax" | "sessions"> {
   /** The data directory; created if needed. Only one process can use it at a time. */
   readonly data: string;
+  /**
+   * Whether the machine's clock is trusted at once. Default: true. If false, a clock that is far ahead of the data is
+   * trusted only after a minute, as by a server, and calls whose result depends on it reject with OVERLOADED until then.
+   */
+  readonly trustClock?: boolean;
   /** The destination of log messages. By default, nothing is logged. */
   readonly log?: Log;
   /**
@@ -35,7 +40,7 @@ export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "o
   readonly onFailure?: (error: unknown) => void;
 }
 
-export interface MemoryOptions extends Omit<OpenOptions, "data"> {
+export interface MemoryOptions extends Omit<OpenOptions, "data" | "trustClock"> {
   readonly memory: true;
   /** The time at which the clock stands at first, as `new Date()` takes it. Default: `Date.now()`. */
   readonly now?: Date | number | string;
@@ -43,6 +48,7 @@ export interface MemoryOptions extends Omit<OpenOptions, "data"> {
 
 const openOptions: OptionNames<OpenOptions & MemoryOptions> = {
   data: true,
+  trustClock: true,
   log: true,
   onFailure: true,
   memory: true,
@@ -90,7 +96,7 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
   } catch (error) {
     throw clientError(error);
   }
-  const { data, memory, now, log = silentLog, onFailure = throwLater, ...options } = given;
+  const { data, memory, now, trustClock = true, log = silentLog, onFailure = throwLater, ...options } = given;
   if (memory === true ? data !== undefined : data === undefined || now !== undefined) {
     throw new QuipuError("INVALID_CONFIGURATION", "open() takes either { data: directory } or { memory: true, now }");
   }
@@ -103,7 +109,9 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
   };
   try {
     const setup = { log, closers, onFatal };
-    const node = await (data === undefined ? openInMemory(now ?? Date.now(), setup) : openOnDisk(data, setup));
+    const node = await (data === undefined
+      ? openInMemory(now ?? Date.now(), setup)
+      : openOnDisk(data, trustClock, setup));
     const ports = { connectSocket: serve(node, setup), clock: node.clock };
     const client = await connect("quipu://in-process:1", { ...options, discover: false, ports });
     endCalls = client.close.bind(client);
@@ -132,8 +140,8 @@ interface EmbeddedNode {
   readonly testClock?: TestClock;
 }
 
-async function openOnDisk(data: string, setup: Setup): Promise<EmbeddedNode> {
-  const configuration = loadConfiguration({ flags: { data }, environment: {} });
+async function openOnDisk(data: string, trustClock: boolean, setup: Setup): Promise<EmbeddedNode> {
+  const configuration = { ...loadConfiguration({ flags: { data }, environment: {} }), trustClock };
   const ports = nodePorts(() => undefined);
   const { clock } = ports;
   const monitor = loggingMonitor(clock, setup.log);

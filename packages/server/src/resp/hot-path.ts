@@ -321,7 +321,7 @@ export class HotPath {
     const end = this.#parser.argumentEnd(1);
     const isFirst = connection.pendingOrdered === 0 && connection.pendingReads === 0;
     const machine = isFirst ? this.#reading.machineNow() : null;
-    if (machine === null) {
+    if (machine === null || machine.isTimeInDoubt) {
       const operation: ReadOperation = { type: "get", database: client.database, key: copyOf(bytes, start, end) };
       const isTaken = connection.read(operation, formatBulk | commandTag(this.#getRow.number));
       if (isTaken) this.#begin(this.#getRow, formatBulk);

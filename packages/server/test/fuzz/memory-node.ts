@@ -192,12 +192,12 @@ export class MemoryNode {
     return this.#up.node.shards.map.shardOf(keySlot(bytesOf(key)));
   }
 
-  /** Starts the node, or kills it and starts it again. */
-  async start(): Promise<void> {
+  /** Starts the node, or kills it and starts it again after `downMs`. */
+  async start(downMs = 0, clockProbationMs = 0): Promise<void> {
     const { shards, requestBytesMax, thrown, failpoint } = this.#options;
     const isFirst = this.#incarnation === undefined;
     if (!isFirst) this.#disk = this.#disk.crash("all");
-    const clock = (this.#clock = new SteppedClock(this.nowMs));
+    const clock = (this.#clock = new SteppedClock(this.nowMs + downMs));
     const random = this.#random;
     const node = new ClusterNode({
       ...{ disk: this.#disk, store: storeOn(this.#disk), clock, random, cluster: 7, node: 1, initialEngine: "local" },
@@ -207,7 +207,7 @@ export class MemoryNode {
       settings: {
         ...logSettings(requestBytesMax),
         checkpoints: { intervalMs: 2 ** 40 },
-        replica: { clockProbationMs: 0 },
+        replica: { clockProbationMs },
       },
       onFatal: (error) => thrown.push(error),
     });

@@ -15,7 +15,7 @@ import type {
 import type { ReplicaLimits } from "../common/limits.ts";
 import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { GroupCommit } from "../replica/group-commit.ts";
-import type { LatestLogTime, VotersClocks } from "../replica/log-clock.ts";
+import type { NodeTime, VotersClocks } from "../replica/log-clock.ts";
 import type { ReplicaOptions, WriterIdentity } from "../replica/replica-options.ts";
 import type { SplitApplied } from "../replica/taken-back.ts";
 import type { VoidedCommands } from "../replica/voided-commands.ts";
@@ -74,7 +74,7 @@ export interface ShardOptions {
   readonly onRecord?: (record: Uint8Array) => unknown;
   /** The wall clocks of the voters of the node's cluster. */
   readonly votersClocks?: VotersClocks | undefined;
-  readonly latest?: LatestLogTime | undefined;
+  readonly latest?: NodeTime | undefined;
   readonly checkpoints?: Partial<CheckpointSettings> | undefined;
   /** See {@link CheckpointerOptions}. */
   readonly isStoreMissing?: (() => boolean) | undefined;

@@ -6,8 +6,8 @@
  * After a start, only the wall clock tells how long the process was down, and it may be wrong. If it is far ahead of
  * log time, timestamps continue from log time, and the wall clock is trusted only after it has run evenly beside the
  * monotonic clock for a minute. The same holds if it is set within the first minute, for example by a time server.
- * Meanwhile, records also carry the wall-clock time (`clockMs`), and lifetimes count from that. So nothing expires
- * early when log time is corrected.
+ * Meanwhile, records also carry the wall-clock time (`clockMs`), and commands whose result depends on which time is right
+ * are refused. The wait ends at once if the machine's uptime or a majority of the voters confirms the wall clock.
  *
  * If several nodes write one log, log time is the highest timestamp of any of them. So a node compares its own time
  * with the cluster's time, which is the last log time that it saw plus the time since then on its monotonic clock. If
@@ -21,6 +21,7 @@
  * cluster's time approaches the median of the voters' clocks, in the same way on all nodes.
  */
 import type { Clock } from "@quipu/core";
+import { clocksAgreeMsMax } from "@quipu/state";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
 
 /**
@@ -84,11 +85,16 @@ export interface VotersClocks {
    * this node's wall clock.
    */
   medianOffsetMs(presentMs: number, ownMs: number): number;
+  /** True if the clocks of a majority show `offsetMs`. A single voter confirms nothing. */
+  agreeOn(offsetMs: number, ownMs: number): boolean;
 }
 
-/** The highest log time of any replica of a node. They share one such object, and each of them raises it. */
-export interface LatestLogTime {
+/** What a node knows of the time. Its replicas share one such object. */
+export interface NodeTime {
+  /** The highest log time of any of the replicas. Each of them raises it. */
   logTimeMs: number;
+  /** Returns true if the machine's uptime confirms a wall clock with this offset from the monotonic clock. */
+  readonly isConfirmedByUptime?: ((wallOffsetMs: number) => boolean) | undefined;
 }
 
 /** The part of a clock that tells the time. */
@@ -96,7 +102,7 @@ export type TimeSource = Pick<Clock, "monotonicMs" | "wallMs" | "asleepMs">;
 
 export interface LogClockOptions {
   readonly timeSource?: TimeSource;
-  readonly latest?: LatestLogTime | undefined;
+  readonly latest?: NodeTime | undefined;
   readonly clock: Clock;
   readonly votersClocks?: VotersClocks | undefined;
   readonly failpoint?: ReplicaFailpoint | undefined;
@@ -108,7 +114,7 @@ export type StampClock = Pick<LogClock, "nowMs" | "clockMs" | "isClockHeard">;
 export class LogClock {
   readonly #clock: TimeSource;
   readonly #voters: VotersClocks | undefined;
-  #latest: LatestLogTime = { logTimeMs: 0 };
+  #latest: NodeTime = { logTimeMs: 0 };
   readonly #floorMs: number;
   readonly #probationMs: number;
   readonly #trustsWallClock: boolean;
@@ -144,6 +150,12 @@ export class LogClock {
    * observed.
    */
   #lastStampMs = 0;
+  /** The time to which this clock has jumped, until log time has followed. Otherwise 0. */
+  #jumpedToMs = 0;
+  /** True once the wall clock has been set while the process ran. Other clocks may have been set by the same mistake. */
+  #wasSet = false;
+  /** Called after a jump, so that a record can bring the new time into the log. */
+  onJump: () => void = () => undefined;
 
   /**
    * `floorMs` is the present log time, or 0 in a new log; timestamps start from it, so that time continues after a
@@ -170,6 +182,7 @@ export class LogClock {
     this.#asleepMs = clock.asleepMs?.() ?? 0;
     const isBelieved = floorMs === 0 || probationMs === 0 || wallMs - floorMs <= aheadAtStartMsMax;
     this.#offsetMs = (isBelieved ? Math.max(wallMs, floorMs) : floorMs) - monotonicMs;
+    if (isBelieved && floorMs > 0 && wallMs > floorMs + clocksAgreeMsMax) this.#jumpedToMs = wallMs;
   }
 
   /** Creates the clock of a replica with these options. */
@@ -183,6 +196,26 @@ export class LogClock {
   /** Tells the clocks of the node's other replicas that this log has reached `logTimeMs`. */
   publish(logTimeMs: number): void {
     this.#latest.logTimeMs = Math.max(this.#latest.logTimeMs, logTimeMs);
+    // The other nodes may have overruled the jump.
+    if (this.#jumpedToMs !== 0 && logTimeMs + clocksAgreeMsMax >= Math.min(this.#jumpedToMs, this.nowMs())) {
+      this.#jumpedToMs = 0;
+    }
+  }
+
+  /** True after a jump, until a record has the new time. */
+  get isAheadOfLog(): boolean {
+    return this.#jumpedToMs !== 0;
+  }
+
+  /**
+   * Returns a time that may have come although the log lacks it, or 0: a wall clock that is not trusted yet, or the time
+   * just after a jump.
+   */
+  doubtedMs(): number {
+    if (this.#hasSettled && this.#jumpedToMs === 0) return 0;
+    const [nowMs, clockMs] = [this.nowMs(), this.clockMs()];
+    if (clockMs > nowMs + clocksAgreeMsMax) return clockMs;
+    return this.#jumpedToMs === 0 ? 0 : nowMs;
   }
 
   /**
@@ -226,6 +259,12 @@ export class LogClock {
     // With an even number of clocks, the earlier of the two middle ones counts.
     this.#medianOffsetMs = offsets[(offsets.length - 1) >>> 1] as number;
     this.#isOutvoted = Math.abs(this.#wallOffsetMs - this.#medianOffsetMs) > aheadAtStartMsMax;
+    // Even a clock that is only seconds off raises no doubt if a majority has the cluster's time.
+    const clusterMs = this.#cluster?.offsetMs;
+    if (clusterMs === undefined || Math.abs(this.#wallOffsetMs - clusterMs) <= clocksAgreeMsMax) return;
+    if (this.#voters?.agreeOn(clusterMs, this.#wallOffsetMs) !== true) return;
+    this.#medianOffsetMs = clusterMs;
+    this.#isOutvoted = true;
   }
 
   /**
@@ -249,6 +288,7 @@ export class LogClock {
     const monotonicMs = this.#clock.monotonicMs();
     const elapsedMs = monotonicMs - this.#lastMonotonicMs;
     if (elapsedMs >= 1000) this.#follow(monotonicMs, elapsedMs);
+    if (!this.#hasSettled && this.#isConfirmed) this.#jumpTo(this.#wallOffsetMs + monotonicMs, monotonicMs);
     const ownMs = this.#offsetMs + monotonicMs;
     let nowMs = Math.floor(this.#cluster === undefined ? ownMs : this.#agreed(ownMs, monotonicMs));
     // Another shard has trusted a clock that this one has not. Backups and transactions need one time for all shards.
@@ -303,6 +343,14 @@ export class LogClock {
     return { aheadMs, believedInMs: this.#hasSettled || this.#isOutvoted ? null : leftMs };
   }
 
+  /** True if the wall clock is ahead of our time and the cluster's, and is known to be right. */
+  get #isConfirmed(): boolean {
+    const wallMs = this.#wallOffsetMs;
+    if (wallMs - Math.max(this.#offsetMs, this.#cluster?.offsetMs ?? -Infinity) <= clocksAgreeMsMax) return false;
+    if (!this.#wasSet && this.#voters?.agreeOn(wallMs, wallMs) === true) return true;
+    return this.#cluster === undefined && this.#latest.isConfirmedByUptime?.(wallMs) === true;
+  }
+
   /** Returns our own time if the cluster's time agrees with it, otherwise the cluster's. Never below log time. */
   #agreed(ownMs: number, monotonicMs: number): number {
     const clusterMs = this.#clusterMs(monotonicMs);
@@ -325,7 +373,10 @@ export class LogClock {
     const gainedMs = wallMs - monotonicMs - this.#wallOffsetMs;
     this.#wallOffsetMs = wallMs - monotonicMs;
     this.#lastMonotonicMs = monotonicMs;
-    if (Math.abs(gainedMs) > disagreementMsMax + elapsedMs / evenDivisor) this.#evenSinceMs = monotonicMs;
+    if (Math.abs(gainedMs) > disagreementMsMax + elapsedMs / evenDivisor) {
+      this.#evenSinceMs = monotonicMs;
+      this.#wasSet = true;
+    }
     const evenMs = monotonicMs - this.#evenSinceMs;
     const isProven = evenMs >= this.#probationMs && wallMs >= earliestMs;
     this.#compare();
@@ -364,6 +415,8 @@ export class LogClock {
 
   #jumpTo(timeMs: number, monotonicMs: number): void {
     this.#offsetMs = timeMs - monotonicMs;
+    this.#jumpedToMs = timeMs;
+    this.onJump();
     if (this.#cluster === undefined) return;
     this.#cluster = { logTimeMs: Math.floor(timeMs), seenMs: monotonicMs, offsetMs: this.#offsetMs };
   }

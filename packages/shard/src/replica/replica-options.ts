@@ -8,7 +8,7 @@ import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import type { ForwardingLimits } from "./forwarding-limits.ts";
 import type { GroupCommit } from "./group-commit.ts";
-import type { ClockDoubt, LatestLogTime, TimeSource, VotersClocks } from "./log-clock.ts";
+import type { ClockDoubt, NodeTime, TimeSource, VotersClocks } from "./log-clock.ts";
 import type { SplitApplied, TakenBack } from "./taken-back.ts";
 import { type ShardMerge } from "@quipu/routing";
 
@@ -59,7 +59,7 @@ export interface ReplicaOptions {
   readonly isShared?: boolean;
   /** The wall clocks of the other nodes. If absent, log time follows this node's own clock. */
   readonly votersClocks?: VotersClocks | undefined;
-  readonly latest?: LatestLogTime | undefined;
+  readonly latest?: NodeTime | undefined;
   /**
    * If true, commands that older versions do not support are refused until {@link Replica.raiseFeatureLevel} says that
    * all members support them. If absent, no other node reads the log, and the first record raises the level.

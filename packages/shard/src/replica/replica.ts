@@ -109,7 +109,10 @@ export class Replica implements ReplicaHandler {
     this.#knownLevel = new KnownLevel(options.machine, options.awaitsFeatureLevel === true);
     this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
-    options.machine.setClock(() => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()));
+    options.machine.setClock(
+      () => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()),
+      () => (this.#isStarted ? this.#logClock.doubtedMs() : 0),
+    );
     const { log, clock, identity, groupCommit, failpoint } = options;
     const forwardingLimits = { ...defaultForwardingLimits, ...options.forwardingLimits };
     this.remembered = new RememberedRecords(
@@ -149,6 +152,7 @@ export class Replica implements ReplicaHandler {
       clock,
       machine: options.machine,
       nowMs: () => this.#logClock.nowMs(),
+      dueMs: () => (this.#logClock.isAheadOfLog && !this.machine.isFrozen ? 0 : this.machine.nextDueMs),
       tick: (claims) => this.#tick(claims),
       ...(isShared ? { shared: this.#forTicker } : {}),
     });
@@ -196,6 +200,8 @@ export class Replica implements ReplicaHandler {
     this.#throwIfStopped();
     // Create the clock again now that log time is known: timestamps below it would make log time stand still.
     this.#logClock = this.#newLogClock();
+    // Later, because the ticker itself may have asked for the time.
+    this.#logClock.onJump = () => this.#clock.endOfTurn(() => this.#ticker.schedule());
     // On a shared log, the first record does not advance log time, because our clock may be the wrong one.
     this.#submit(this.#batches.spare(), this.#sharing.isShared ? this.machine.logTimeMs : this.#logClock.nowMs());
     this.#batcher.resume();

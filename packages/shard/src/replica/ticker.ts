@@ -39,6 +39,8 @@ export interface TickerOptions {
   };
   /** Returns the timestamp that a record would get now. */
   readonly nowMs: () => number;
+  /** Returns the time at which the next record is needed. */
+  readonly dueMs: () => number;
   /**
    * Appends an empty record. Returns false if other records are in flight, which carry the time as well. If `claims` is
    * true, the record advances log time; otherwise it only reports this node's clock.
@@ -103,7 +105,7 @@ export class Ticker {
    */
   schedule(delayMinMs: number = 1): void {
     const { clock, machine, nowMs } = this.#options;
-    const dueMs = machine.nextDueMs;
+    const dueMs = this.#options.dueMs();
     // While a backlog lasts, a timer that waits for a turn or for other records would slow it down many times.
     const hurries = machine.hasMoreToEnd && delayMinMs < this.#delayMs;
     if ((dueMs >= this.#dueMs && !hurries) || !this.#isRunning) return;
@@ -120,9 +122,9 @@ export class Ticker {
   #fire(): void {
     this.#cancel = undefined;
     this.#dueMs = Number.POSITIVE_INFINITY;
-    const { machine, nowMs, tick } = this.#options;
+    const { dueMs, nowMs, tick } = this.#options;
     // Under load the next record comes long before our turn.
-    if (machine.nextDueMs + this.#turnDelayMs > nowMs()) this.schedule();
+    if (dueMs() + this.#turnDelayMs > nowMs()) this.schedule();
     else if (this.#leavesToOthers || !tick(true)) this.schedule(notNowMs);
   }
 }

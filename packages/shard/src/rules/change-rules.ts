@@ -9,6 +9,7 @@ import {
   type CounterMachine,
   decodeRules,
   firstBreaches,
+  isTimeInDoubt,
   type Operation,
   type Rule,
   type RuleList,
@@ -66,6 +67,10 @@ export async function changeRules(
     if (dryRun) return changed !== own;
     const { outcome } = await submit(port.replica, { type: "adoptRules", database: systemDatabase, list: next });
     if (outcome.type === "integer" && outcome.value === 0) continue;
+    if (isTimeInDoubt(outcome)) {
+      const why = "the server does not trust its clock yet, so it changes no windows";
+      throw new QuipuError("OVERLOADED", `${why}; retry within a minute`);
+    }
     if (outcome.type === "error") throw new QuipuError(outcome.code, "the first shard did not take the rules; retry");
     await finish(port);
     return true;

@@ -28,6 +28,7 @@ export interface AssumedRun extends ScriptRun {
   readonly source: Uint8Array | null;
   readonly exhausted: number;
   readonly clockMs: number;
+  readonly doubtedMs: number;
   /** The reply that a repeated request gets. */
   readonly stored: OutcomeValue;
 }
@@ -113,14 +114,16 @@ export class ScriptPass {
   ): AssumedRun | undefined {
     const { database } = call;
     let [exhausted, clockMs, timeUs] = [assumed?.exhausted ?? 0, assumed?.clockMs ?? 0, assumed?.timeUs ?? 0];
+    let doubtedMs = assumed?.doubtedMs ?? 0;
     let isValid = true;
     const keys = distinctKeys(call).map((key, at): ImagedKey => {
-      const [clock, found, bits, , lastTime] = itemsOf(votes[at]);
+      const [clock, found, bits, , lastTime, doubted] = itemsOf(votes[at]);
       const before = assumed?.keys[at]?.image;
       const image = (this.#predicted.get(keyText(database, key)) ?? bytesIn(found) ?? before) as Uint8Array;
       exhausted |= numberOf(bits);
       clockMs = Math.max(clockMs, numberOf(clock));
       timeUs = Math.max(timeUs, numberOf(lastTime));
+      doubtedMs = Math.max(doubtedMs, numberOf(doubted));
       isValid &&= image === before;
       return { database, key, image };
     });
@@ -129,11 +132,18 @@ export class ScriptPass {
       return assumed;
     }
     const source = call.source ?? assumed?.source ?? bytesIn(itemsOf(votes[0])[3]) ?? null;
-    const run = this.#sandbox.run({ ...call, source }, keys, { exhausted, clockMs, timeUs });
+    const run = this.#sandbox.run({ ...call, source }, keys, { exhausted, clockMs, doubtedMs, timeUs });
     if (run === undefined) return undefined;
     for (const { key, after } of run.keys) this.#predicted.set(keyText(database, key), after);
     const isStored = this.#storesReplies && outcomeBytes(run.reply) <= storedBytesMax;
-    return { source, exhausted, clockMs, stored: isStored ? run.reply : { type: "error", code: "INDOUBT" }, ...run };
+    return {
+      source,
+      exhausted,
+      clockMs,
+      doubtedMs,
+      stored: isStored ? run.reply : { type: "error", code: "INDOUBT" },
+      ...run,
+    };
   }
 }
 

@@ -19,6 +19,7 @@ import type { State } from "@quipu/tables/state";
 import { admittedOf, afterSteps, refusalOf } from "../common/fold.ts";
 import { isOutside } from "./bounds.ts";
 import { detailOfRefusal } from "./hold-refusal.ts";
+import { isKeyInDoubt, timeInDoubt } from "./time-in-doubt.ts";
 import { createCounter } from "./windows.ts";
 
 /** Applies the run whose opcode was just read. Takes `count` indexes from state.index + 1. Throws DecodeError. */
@@ -55,6 +56,10 @@ export function applyRun(
   run.first = 0;
   run.detail = undefined;
   if (end - start > state.limits.keyBytesMax) return refuse(run, "KEY_TOO_LARGE");
+  if (state.doubtedMs !== 0 && isKeyInDoubt(state, { database, key: bytes.subarray(start, end) })) {
+    run.detail = timeInDoubt.detail;
+    return refuse(run, timeInDoubt.code);
+  }
   const found = counters.lookup(database, bytes, start, end, hash);
   const isPresent = found >= 0 && counters.isPresent(found);
   if (isPresent && !counters.isInteger(found)) return refuseValue(state, run, found);

@@ -9,8 +9,16 @@ import { scriptName } from "@quipu/tables/scripts/script-store";
 import type { State } from "@quipu/tables/state";
 import { removeOverdueKey } from "../access/overdue.ts";
 import { fenced } from "../access/present-lock.ts";
+import { isKeyInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
 import { versionAt } from "../access/version.ts";
-import { applyOperation, canBeUndone, eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
+import {
+  applyOperation,
+  canBeUndone,
+  eachImpliedKey,
+  eachKey,
+  isInDoubt,
+  type Operation,
+} from "../operations/operations.ts";
 import type { TransactionCommand } from "../record/command.ts";
 import type { Condition, Watch } from "../record/step-commands.ts";
 import { mayBeTooLarge, SpreadSize } from "./spread-size.ts";
@@ -26,6 +34,7 @@ export function applyTransaction(state: State, command: TransactionCommand): Out
 function attempt(state: State, command: TransactionCommand): OutcomeValue {
   const { watches, conditions, operations } = command;
   if (state.hasOverdue) removeOverdueOfAll(state, command);
+  if (isWorkInDoubt(state, command)) return timeInDoubt;
   if (!watches.every((watch) => isUnchanged(state, watch))) return nil;
   const unmet = conditions.find((condition) => !isMet(state, condition));
   if (unmet !== undefined) return refusalOfCondition(unmet);
@@ -93,6 +102,16 @@ export function removeOverdueOfAll(
     eachKey(operation, remove);
     eachImpliedKey(state, operation, remove);
   }
+}
+
+/** True if any part depends on a time in doubt. Even a MULTI is then refused as a whole, so that a retry is safe. */
+export function isWorkInDoubt(
+  state: State,
+  { watches, conditions, operations }: Pick<TransactionCommand, "watches" | "conditions" | "operations">,
+): boolean {
+  if (state.doubtedMs === 0) return false;
+  const names = [...watches, ...conditions.filter(({ type }) => type !== "locked")];
+  return names.some((name) => isKeyInDoubt(state, name)) || operations.some((each) => isInDoubt(state, each));
 }
 
 export function isUnchanged(state: State, watch: Watch): boolean {

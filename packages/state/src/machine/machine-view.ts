@@ -36,6 +36,7 @@ export abstract class MachineView {
   /** Counts the lookups of {@link MachineView.read} and {@link MachineView.find}. */
   readonly lookups: KeyLookups = new KeyLookups();
   #presentMs: () => number = () => 0;
+  #doubtedMs: () => number = () => 0;
   #reads = 0;
 
   constructor(state: State) {
@@ -321,6 +322,8 @@ export abstract class MachineView {
     const nowMs = operation.type === "timeToLive" || operation.type === "readScript" ? this.presentMs : state.logTimeMs;
     state.budget.begin();
     state.unloggedRead = ++this.#reads;
+    const { doubtedMs } = state;
+    state.doubt(this.#doubtedMs());
     try {
       const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
       // Reads of the system database do not count, because the cluster reads its own documents all the time.
@@ -332,6 +335,7 @@ export abstract class MachineView {
       throw error;
     } finally {
       state.unloggedRead = 0;
+      state.doubtedMs = doubtedMs;
     }
   }
 
@@ -357,10 +361,16 @@ export abstract class MachineView {
 
   /**
    * Sets the clock for the remaining time of keys in reads that are not logged. Whether a key exists depends only on
-   * the log.
+   * the log. `doubtedMs` returns a time that may have come although the log lacks it, or 0.
    */
-  setClock(presentMs: () => number): void {
+  setClock(presentMs: () => number, doubtedMs: () => number = () => 0): void {
     this.#presentMs = presentMs;
+    this.#doubtedMs = doubtedMs;
+  }
+
+  /** True if {@link MachineView.read} may refuse a read because of the time. Do not use `find` then. */
+  get isTimeInDoubt(): boolean {
+    return this.#doubtedMs() !== 0;
   }
 
   /** Live keys of a database in one hash slot. */

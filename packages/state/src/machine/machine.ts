@@ -241,6 +241,7 @@ export class CounterMachine extends MachineView {
     if (this.#header.featureLevel > state.featureLevel) state.featureLevel = this.#header.featureLevel;
     if (this.#header.stampMs > state.logTimeMs) state.logTimeMs = this.#header.stampMs;
     state.clockMs = Math.max(state.logTimeMs, this.#header.clockMs);
+    state.doubt(state.clockMs);
     state.clockLagMs = this.#header.clockMs === 0 ? 0 : state.clockMs - this.#header.clockMs;
     if (state.waitQueue.ended.length > 0) state.waitQueue.ended = [];
     state.exhausted = 0;

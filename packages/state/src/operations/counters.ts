@@ -55,6 +55,7 @@ import { grantsForRead, valueForRead } from "../access/grant-ends.ts";
 import { refusalOfValue } from "../access/hold-refusal.ts";
 import { findForRead } from "../access/overdue.ts";
 import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../access/steps.ts";
+import { isExpiryInDoubt } from "../access/time-in-doubt.ts";
 import { versionAt } from "../access/version.ts";
 import { ensureCounter } from "../access/windows.ts";
 import {
@@ -175,6 +176,7 @@ export const addWithin: WriteKind<AddWithin> = {
   level: 1,
   mode: "write",
   stepsMax: 4 * decimalStepsMax,
+  dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
   growsOnly: ({ expiry }) => expiry.type === "keep",
   encoding: { ...keyFields, by: byCodec, saturate: codec.flag, expiry: expiryCodec, expiryOnlyIfNone: codec.flag },
@@ -350,6 +352,7 @@ export const throttle: WriteKind<Throttle> = {
   opcode: 110,
   level: 1,
   mode: "write",
+  dependsOnTime: () => true,
   keys: oneKey,
   encoding: {
     ...keyFields,

@@ -24,6 +24,7 @@ import {
 } from "@quipu/tables/storage/slot-lists";
 import { listSteps, pageOf, type Room, Search, slotPageKeys } from "../access/key-search.ts";
 import { isOverdue } from "../access/overdue.ts";
+import { isAnyKeyInDoubt } from "../access/time-in-doubt.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
 import type { Kinds, ReadKind, WriteKind } from "./kind.ts";
 
@@ -54,6 +55,7 @@ export const keys: ReadKind<Keys> = {
   level: 1,
   mode: "read",
   stepsMax: Infinity,
+  dependsOnTime: isAnyKeyInDoubt,
   keys: null,
   encoding: { database: databaseCodec, pattern: codec.bytes },
   evaluate(state, { database, pattern }, bytesMax) {
@@ -104,6 +106,7 @@ export const scan: ReadKind<Scan> = {
   level: 1,
   mode: "read",
   stepsMax: Infinity,
+  dependsOnTime: isAnyKeyInDoubt,
   keys: null,
   encoding: {
     bytesMin: 4,
@@ -174,6 +177,7 @@ export const randomKey: ReadKind<RandomKey> = {
   level: 1,
   mode: "read",
   stepsMax: Infinity,
+  dependsOnTime: isAnyKeyInDoubt,
   keys: null,
   encoding: { database: databaseCodec, choice: codec.u32 },
   evaluate: anyKey,

@@ -11,6 +11,7 @@ import { receiptEndMs, receiptName } from "@quipu/tables/holds/receipt";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
+import { isEndInDoubt } from "../access/time-in-doubt.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { afterSteps } from "../common/fold.ts";
 import { type Kinds, oneKey, type WriteKind } from "./kind.ts";
@@ -34,6 +35,7 @@ export const grant: WriteKind<AddGrant> = {
   level: 1,
   mode: "write",
   stepsMax: listStepsMax,
+  dependsOnTime: (state, { endsAtMs }) => isEndInDoubt(state, endsAtMs ?? 0),
   keys: oneKey,
   growsOnly: () => true,
   encoding: {

@@ -40,6 +40,7 @@ import {
 import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
 import type { HoldStore } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
+import { isHoldInDoubt } from "../access/time-in-doubt.ts";
 import { FirstOf } from "../common/first-of.ts";
 import { type Hold, type LimitedToWritable, mayChangeAll, type Settle, writableFields } from "../holds/commands.ts";
 import {
@@ -70,6 +71,7 @@ export const hold: WriteKind<Hold> = {
   level: 1,
   mode: "write",
   on: "anything",
+  dependsOnTime: isHoldInDoubt,
   keys({ key, amounts }, take) {
     take(key);
     takeAmounts(amounts, take);
@@ -102,6 +104,7 @@ export const settle: WriteKind<Settle> = {
   mode: "write",
   stepsMax: holdStepsMax,
   on: "anything",
+  dependsOnTime: isHoldInDoubt,
   keys({ key, amounts, counters }, take) {
     take(key);
     takeAmounts(amounts ?? [], take);
@@ -163,6 +166,7 @@ export const release: WriteKind<Release> = {
   mode: "write",
   stepsMax: holdStepsMax,
   on: "anything",
+  dependsOnTime: isHoldInDoubt,
   keys: oneKey,
   growsOnly: () => true,
   encoding: { ...keyFields, parts: codec.varint, ...writableFields },
@@ -202,6 +206,7 @@ export const extend: WriteKind<Extend> = {
   mode: "write",
   stepsMax: holdStepsMax,
   on: "anything",
+  dependsOnTime: isHoldInDoubt,
   keys: oneKey,
   growsOnly: () => true,
   encoding: { ...keyFields, lifetimeMs: codec.safeInteger, ...writableFields },
@@ -317,6 +322,7 @@ export const holdInfo: ReadKind<HoldInfo> = {
   mode: "read",
   stepsMax: holdStepsMax,
   on: "anything",
+  dependsOnTime: isHoldInDoubt,
   keys: oneKey,
   encoding: keyFields,
   evaluate(state, { database, key }) {
@@ -362,6 +368,7 @@ export const holdsList: ReadKind<HoldsList> = {
   level: 1,
   mode: "read",
   stepsMax: Infinity,
+  dependsOnTime: ({ holds }) => holds.ownSize > 0,
   keys: null,
   encoding: {
     database: databaseCodec,

@@ -18,10 +18,12 @@ import {
 import { compareBytes } from "@quipu/tables/common/store-key";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
+import type { State } from "@quipu/tables/state";
 import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
+import { isExpiryInDoubt } from "../access/time-in-doubt.ts";
 import { versionAt } from "../access/version.ts";
 import { pageBytesMax } from "./databases.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
@@ -101,6 +103,7 @@ export const timeToLive: ReadKind<TimeToLive> = {
   level: 1,
   mode: "read",
   on: "anything",
+  dependsOnTime: (state, { database, key, absolute }) => !absolute && hasExpiry(state, database, key),
   keys: oneKey,
   encoding: { ...keyFields, unit: codec.oneOf(["ms", "s"]), absolute: codec.flag },
   evaluate(state, { database, key, unit, absolute }, _, nowMs) {
@@ -115,6 +118,12 @@ export const timeToLive: ReadKind<TimeToLive> = {
   },
   hits: (outcome) => (outcome.type === "integer" && outcome.value === noKey ? 0 : 1),
 };
+
+/** True if the key exists and expires. */
+export function hasExpiry(state: State, database: number, key: Uint8Array): boolean {
+  const id = findForRead(state, database, key);
+  return id >= 0 && expiresAt(state, id) >= 0;
+}
 
 /** Redis' NX, XX, GT and LT. XX can be combined with GT or LT. No expiry counts as infinite. */
 export interface ExpireConditions {
@@ -139,6 +148,7 @@ export const expire: WriteKind<Expire> = {
   level: 1,
   mode: "write",
   on: "anything",
+  dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
   encoding: {
     ...keyFields,

@@ -37,6 +37,11 @@ interface Kind<Operation extends { readonly type: string }> {
   readonly stepsMax?: number;
   /** True if the outcome may contain the values of its keys, which can be far longer than the request. Default: false. */
   returnsValues?(operation: Operation): boolean;
+  /**
+   * Asked while the time is in doubt: true if the result depends on it, apart from the ends of the operation's counters
+   * (time-in-doubt.ts). Default: false.
+   */
+  dependsOnTime?(state: State, operation: Operation): boolean;
   /** Calls `take` with each key of the operation. Null if it covers a whole database. */
   readonly keys: ((operation: Operation, take: TakeKey) => void) | null;
   /** The bytes after the opcode: a codec for each field, in the order of the bytes. Byte strings are read as views. */

@@ -16,13 +16,14 @@ import type { State } from "@quipu/tables/state";
 import type { IntentMode } from "@quipu/tables/storage/intents";
 import { mayHaveField } from "../access/apply-run.ts";
 import { findForRead, removeExpiredKey, removeOverdueKey } from "../access/overdue.ts";
+import { isKeyInDoubt, isTimeInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
 import { type ChannelKind, channelKinds } from "./channels.ts";
 import { type CounterKind, counterKinds } from "./counters.ts";
 import { type DatabaseKind, databaseKinds } from "./databases.ts";
 import { type GrantKind, grantKinds } from "./grants.ts";
 import { type HashKind, hashKinds } from "./hashes.ts";
 import { type HoldKind, holdKinds } from "./holds.ts";
-import { type KeyKind, keyKinds } from "./keys.ts";
+import { hasExpiry, type KeyKind, keyKinds } from "./keys.ts";
 import type { Kinds, ReadBy, ReadKind, WriteKind, WrittenBy } from "./kind.ts";
 import { type LockKind, lockKinds } from "./locks.ts";
 import { type RuleKind, ruleKinds } from "./rules.ts";
@@ -217,7 +218,7 @@ export function applyOperation(state: State, operation: Operation): OutcomeValue
     outcome = refusalOfSteps(error);
   }
   if (state.counters.fields.hasEmptied) state.counters.fields.removeEmptied(state.lsn, state.index);
-  if (state.exhausted !== 0 && outcome.type === "error" && outcome.code === "OVERLOADED") {
+  if (state.exhausted !== 0 && outcome.type === "error" && outcome.code === "OVERLOADED" && !isTimeInDoubt(outcome)) {
     return overUserLimit(state.exhausted);
   }
   return isEncodable(outcome) ? outcome : failure(isRead(operation) ? "OVERFLOW" : "INDOUBT");
@@ -236,6 +237,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (state.hasOverdue) removeOverdueOf(state, operation);
   state.index++;
   const kind = kindOf(operation);
+  if (state.doubtedMs !== 0 && isInDoubt(state, operation) && !isFirstExpiry(state, operation)) return timeInDoubt;
   // Refuse without throwing OutOfSteps: exceptions are slow, and thousands of such operations may follow.
   if (kind.stepsMax === Infinity && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
@@ -247,6 +249,29 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (state.hasOverdue) spendOnDueGrants(state, operation);
   const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.commandTimeMs);
   return outcome.type === "error" || state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
+}
+
+/** True if the result of the operation depends on whether the clock in {@link State.doubtedMs} is right. */
+export function isInDoubt(state: State, operation: Operation): boolean {
+  const kind = kindOf(operation);
+  // The keys of final operations are the names of locks, whose leases have both times.
+  if (operation.database === systemDatabase || (kind.mode !== "read" && kind.isFinal === true)) return false;
+  let isFound = kind.dependsOnTime?.(state, operation) === true;
+  const check = (database: Database, key: Uint8Array): void => {
+    isFound ||= isKeyInDoubt(state, { database, key });
+  };
+  eachKey(operation, check);
+  eachImpliedKey(state, operation, check);
+  return isFound;
+}
+
+/**
+ * True for an EXPIRE outside a transaction or script, on a key that has no expiry. It counts from the clock even in doubt:
+ * the INCR before it has been applied, and a refusal would leave that counter without an end for good.
+ */
+function isFirstExpiry(state: State, operation: Operation): boolean {
+  if (operation.type !== "expire" || state.journal.isOpen || isKeyInDoubt(state, operation)) return false;
+  return !hasExpiry(state, operation.database, operation.key);
 }
 
 /** A write may have an outcome of this size when the reply is full, so that additions and the like still succeed. */
@@ -316,6 +341,7 @@ export function evaluateRead(
   nowMs: number = state.logTimeMs,
 ): OutcomeValue {
   const kind = kindOf(operation) as ReadKind<Operation>;
+  if (state.doubtedMs !== 0 && isInDoubt(state, operation)) return timeInDoubt;
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
   try {
     if (state.hasOverdue) spendOnDueGrants(state, operation);

@@ -39,6 +39,7 @@ import {
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { encodeRules, type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
 import { encodeWindow } from "@quipu/tables/rules/window";
+import { timeInDoubt } from "../access/time-in-doubt.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface AdoptRules {
@@ -62,6 +63,8 @@ export const adoptRules: WriteKind<AdoptRules> = {
   encoding: { database: databaseOrAll, list: rulesCodec },
   apply(state, { list }) {
     const { counters, lsn, index, logTimeMs, clockMs, limits } = state;
+    // New windows begin now, and the counters from before end with the first one.
+    if (state.doubtedMs !== 0 && counters.rules.changesEnds(list)) return timeInDoubt;
     const result = counters.rules.adopt(list, { lsn, index }, logTimeMs, clockMs + limits.idempotencyBornAheadMaxMs);
     state.noteOverdue();
     if (result === "invalid") return failure("INVALID_ARGUMENT");

@@ -113,6 +113,7 @@ function mismatchOf(state: State, check: ImageCheck): OutcomeValue | undefined {
     integer(state.exhausted),
     source === undefined ? nil : bytes(source),
     integer(state.scriptClock.lastUs([check.key], state.logTimeMs)),
+    integer(state.doubtedMs),
   ]);
 }
 
@@ -122,7 +123,7 @@ export interface CompareImage extends ImageCheck {
 
 /**
  * For EVAL_RO: array [outcome] if the key has the expected image, otherwise [clock in ms, image, exhausted resources,
- * text, last time of a script in µs].
+ * text, last time of a script in µs, time in doubt].
  */
 export const compareImage: ReadKind<CompareImage> = {
   opcode: 87,

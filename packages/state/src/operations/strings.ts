@@ -25,6 +25,7 @@ import { valueForRead } from "../access/grant-ends.ts";
 import { findForRead } from "../access/overdue.ts";
 import { renewKey } from "../access/put-content.ts";
 import { storedForm } from "../access/steps.ts";
+import { isExpiryInDoubt } from "../access/time-in-doubt.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { formatDecimal } from "../common/decimal.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
@@ -156,6 +157,7 @@ export const getAndExpire: WriteKind<GetAndExpire> = {
   level: 1,
   returnsValues: () => true,
   mode: "write",
+  dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
   encoding: { ...keyFields, expiry: expiryCodec },
   apply(state, { database, key, expiry }) {
@@ -193,6 +195,7 @@ export const set: WriteKind<SetValue> = {
   returnsValues: ({ returnPrevious }) => returnPrevious,
   on: ({ returnPrevious }) => (returnPrevious ? "string" : "anything"),
   mode: "write",
+  dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
   encoding: {
     ...keyFields,

@@ -35,7 +35,7 @@ export interface ScriptRun {
 }
 
 /** What the shards of the keys have reported besides the images. */
-export type Circumstances = Pick<State, "exhausted" | "clockMs"> & Pick<ScriptRun, "timeUs">;
+export type Circumstances = Pick<State, "exhausted" | "clockMs" | "doubtedMs"> & Pick<ScriptRun, "timeUs">;
 
 type Loaded = ImagedKey & { readonly decoded: KeyImage };
 
@@ -82,7 +82,7 @@ export class ScriptSandbox {
   run(
     call: ScriptOperation,
     keys: readonly ImagedKey[],
-    { exhausted, clockMs, timeUs }: Circumstances,
+    { exhausted, clockMs, doubtedMs, timeUs }: Circumstances,
   ): ScriptRun | undefined {
     const state = this.#state;
     if (state.budget.isUsedUp) return unchanged(keys, failure("TOO_MANY_STEPS"));
@@ -97,6 +97,7 @@ export class ScriptSandbox {
     this.#adoptRules(images);
     state.exhausted = exhausted;
     state.clockMs = Math.max(state.logTimeMs, clockMs);
+    state.doubt(doubtedMs);
     state.lsn = lsn(state.lsn + 1);
     state.index = 0;
     state.scriptClock.advance(call.keys, timeUs);

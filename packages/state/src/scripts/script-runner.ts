@@ -34,6 +34,7 @@ import {
 } from "@quipu/tables/scripts/script-store";
 import type { State } from "@quipu/tables/state";
 import { imagesBytesMax, sizeOfKey } from "../access/key-image.ts";
+import { isTimeInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
 import type { Publish } from "../operations/channels.ts";
 import {
   applyOperation,
@@ -159,6 +160,7 @@ export class StateScriptRunner implements ScriptRunner {
   #nextTimeUs(): number {
     const { scriptClock, commandTimeMs, pinnedMs } = this.#state;
     const { call, nowMs } = this.#present;
+    if (this.#state.doubtedMs !== 0) throw new TimeInDoubt();
     if (pinnedMs === undefined) scriptClock.forgetPast(commandTimeMs);
     const firstUs = (nowMs ?? commandTimeMs) * 1_000 + (pinnedMs === undefined ? 0 : amendedUs);
     const nextUs = Math.max(firstUs, scriptClock.lastUs(call.keys, commandTimeMs) + 1);
@@ -308,6 +310,7 @@ export class StateScriptRunner implements ScriptRunner {
     const { budget } = this.#state;
     if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
     budget.take(2 * errorSteps);
+    if (error instanceof TimeInDoubt) return timeInDoubt;
     if (error instanceof KeysTooLarge) return keysTooLarge;
     if (error instanceof ReplyTooLong) return failure("VALUE_TOO_LARGE");
     const { runtime } = this.#lua;
@@ -348,6 +351,7 @@ export class StateScriptRunner implements ScriptRunner {
       if (!isReading) this.onWrite?.(operation);
       this.hasWritten ||= !isReading && outcome.type !== "error" && !isRefusedOperation(operation, outcome);
     }
+    if (isTimeInDoubt(outcome)) throw new TimeInDoubt();
     runtime.spend(stepsOfOutcome(operation, outcome));
     return outcome;
   }
@@ -374,6 +378,9 @@ function bytesOf({ call, keyTexts }: Run, word: string): Uint8Array {
   const at = keyTexts.length <= comparedMax ? keyTexts.indexOf(word) : -1;
   return at < 0 ? bytesOfString(word) : (call.keys[at] as Uint8Array);
 }
+
+/** Ends a script whose result depends on a time in doubt. The script cannot catch it. */
+class TimeInDoubt extends Error {}
 
 class KeysTooLarge extends Error {}
 

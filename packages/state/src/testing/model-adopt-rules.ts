@@ -1,5 +1,6 @@
 /** Models the effect of a new list of rules on existing counters. */
 import type { RuleList } from "@quipu/tables/rules/rule";
+import { hasDoubt, timeInDoubt } from "./model-doubt.ts";
 import { ruled } from "./model-rules.ts";
 import type { ModelState } from "./model-state.ts";
 import { error, type Expected, integer } from "./replies.ts";
@@ -16,6 +17,7 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
     const name = textOf(prefix);
     return endOf(state.rules, database, name) !== endOf(list, database, name);
   });
+  if (isChanged && hasDoubt(state)) return timeInDoubt;
   if (isChanged && !state.areWindowsSettled) return error("OVERLOADED");
   const retentions = state.rules.rules.map(({ retentionMs }) => retentionMs ?? Infinity);
   const isSet = [...state.rules.rules, ...list.rules].some(

@@ -14,6 +14,7 @@ import type {
   TransactionCommand,
 } from "../record/command.ts";
 import type { Condition, TransactionStep } from "../record/step-commands.ts";
+import { isFirstExpiry, isInDoubt, isKeyInDoubt, timeInDoubt } from "./model-doubt.ts";
 import { endGrants, endGrantsOf } from "./model-grants.ts";
 import { endHolds } from "./model-holds.ts";
 import { endLocks, isLockedBy } from "./model-locks.ts";
@@ -160,6 +161,7 @@ export class Model {
   /** Applies an operation. `place` is its index, from 0, among the operations of its command. */
   #operation(operation: Operation, place: number): Expected {
     this.state.position = `${this.#lsn}-${this.#index + place + 1}`;
+    if (isInDoubt(this.state, operation) && !isFirstExpiry(this.state, operation)) return timeInDoubt;
     if (operation.type === "endSessions") this.#revokeSessions(operation.owner);
     return isRead(operation) ? answerRead(this.state, operation) : applyWrite(this.state, operation);
   }
@@ -169,6 +171,9 @@ export class Model {
     state.position = `${this.#lsn}-${this.#index + 1}`;
     for (const { database, key } of [...watches, ...conditions]) endGrants(state, state.get(database, textOf(key)));
     for (const operation of operations) endGrantsOf(state, operation);
+    const names = [...watches, ...conditions.filter(({ type }) => type !== "locked")];
+    if (names.some(({ database, key }) => isKeyInDoubt(state, database, textOf(key)))) return timeInDoubt;
+    if (operations.some((operation) => isInDoubt(state, operation))) return timeInDoubt;
     const intact = watches.every(
       ({ database, key, version }) => this.state.version(database, textOf(key)) === `${version.lsn}-${version.index}`,
     );
@@ -257,7 +262,7 @@ export class Model {
       if (madeAtMs + Math.min(ageMsMax, earlierMs) <= logTimeMs) return error("IDEMPOTENCY_EXPIRED");
     }
     const reply = this.#command(command.command);
-    if (reply.type === "error" && (reply.code === "FENCED" || reply.code === "NO_SCRIPT")) return reply;
+    if (reply.type === "error" && ["FENCED", "NO_SCRIPT", "OVERLOADED"].includes(reply.code)) return reply;
     if (isRuled && bornAtMs !== null) {
       this.state.keyLagMs = Math.min(this.state.keyLagMs, Math.max(0, logTimeMs - bornAtMs));
     }

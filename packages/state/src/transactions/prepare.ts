@@ -12,9 +12,11 @@ import type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answe
 import { Branch, type Reservation, type ReservedRoom } from "@quipu/tables/transactions/branch";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { bytesOfChanges, changesInJournal } from "../access/key-changes.ts";
+import { timeInDoubt } from "../access/time-in-doubt.ts";
 import {
   isMet,
   isUnchanged,
+  isWorkInDoubt,
   lacksScript,
   refusalOfCondition,
   removeOverdueOfAll,
@@ -82,6 +84,7 @@ export function answerAgain(branch: Branch): StepAnswer {
 
 /** Returns the refusal of a branch, or null. Checks watches first, then conditions, then unknown scripts. */
 export function refusalOf(state: State, work: BranchWork): StepAnswer | null {
+  if (isWorkInDoubt(state, work)) return { ...timeInDoubt, type: "refused", place: 0 };
   if (!work.watches.every((watch) => isUnchanged(state, watch))) return { type: "changed" };
   const failed = work.conditions.findIndex((condition) => !isMet(state, condition));
   const condition = work.conditions[failed];

@@ -124,6 +124,7 @@ const detailCodec = codec.union<ErrorDetail>("type", {
   grant: [14, { key: copied, problem: codec.oneOf(grantProblems) }],
   usedGrant: [15, { id: copied, granted: codec.varint }],
   collection: [16, { problem: codec.oneOf(collectionProblems) }],
+  timeInDoubt: [17, {}],
   condition: [30, { key: copied }],
 });
 

@@ -110,6 +110,9 @@ export interface MachineLimits {
 
 const hourMs = 3_600_000;
 
+/** A clock that is ahead of log time by no more than this raises no doubt. The clocks of healthy nodes differ by less. */
+export const clocksAgreeMsMax = 1_000;
+
 export const defaultLimits: MachineLimits = {
   keysMax: 1_000_000_000, // Ids have 30 bits. The memory of the machine is the real limit: see shortage.ts.
   storedBytesMax: 1024 ** 4, // More than the memory of a machine, as keysMax.

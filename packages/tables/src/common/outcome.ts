@@ -48,6 +48,8 @@ export type ErrorDetail =
   | { readonly type: "holdParts"; readonly max: number }
   /** The user has reached the limit of these resources (`resourceBits`). */
   | { readonly type: "userLimit"; readonly resources: number }
+  /** The result depends on whether the clock of a node that has just started is right. */
+  | { readonly type: "timeInDoubt" }
   | { readonly type: "openHolds"; readonly key: Uint8Array; readonly count: number }
   | { readonly type: "hold" | "spreadHold" | "forbiddenHold"; readonly id: Uint8Array }
   | {

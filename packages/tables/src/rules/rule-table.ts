@@ -196,6 +196,12 @@ export class RuleTable implements StateTable, TrackedEntries {
     return "adopted";
   }
 
+  /** True if the list is newer, and adopting it would change when counters end. */
+  changesEnds(list: RuleList): boolean {
+    if (list.version <= this.list.version || list.rules.length > rulesMax || !list.rules.every(isUsable)) return false;
+    return !haveSameEnds(new RuleSet(list), this.#set);
+  }
+
   /** Records that all older counters have the windows of this version. */
   settleWindows(version: number): void {
     if (version !== this.list.version || this.areWindowsSettled) return;
