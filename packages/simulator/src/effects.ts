@@ -79,6 +79,7 @@ export type Effect =
   | "user refused at its limit"
   | "refused for lack of memory"
   | "refused for lack of disk"
+  | "refused for a time in doubt"
   | "shortage met a transaction"
   | "shortage met a hold"
   | "shortage met a split"

@@ -8,8 +8,9 @@ import { expectClusterToHold, expectSeedsToHold } from "./cluster-runs.ts";
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
 const shareMin = 1 / 3;
-/** Faults interrupt most requests to switch the engine: about 28 % of the runs see one succeed. */
-const switchShareMin = 1 / 8;
+/** Faults interrupt most requests to switch the engine: about 28 % of the runs see one succeed. A wrong clock raises a doubt in about as many. */
+const rareEffects: readonly string[] = ["operator switched the engine", "refused for a time in doubt"];
+const rareShareMin = 1 / 8;
 /** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */
 const runsMax = 60;
 /** The number of seeds among which each further run is chosen. */
@@ -21,7 +22,7 @@ const first = testSeed("features");
 let next = first;
 
 function isEnough({ effect, runs, possibleRuns }: EffectRow): boolean {
-  const share = effect === "operator switched the engine" ? switchShareMin : shareMin;
+  const share = rareEffects.includes(effect) ? rareShareMin : shareMin;
   return runs >= Math.max(runsMin, share * possibleRuns);
 }
 

@@ -380,6 +380,8 @@ export class LogClock {
     const evenMs = monotonicMs - this.#evenSinceMs;
     const isProven = evenMs >= this.#probationMs && wallMs >= earliestMs;
     this.#compare();
+    // By now the other nodes have trusted their clocks, or never will. Old readings must not keep the time in doubt.
+    if (isProven && this.#isOutvoted && evenMs >= 2 * this.#probationMs) this.#hasSettled = true;
     if (this.#hasSettled && this.#voters !== undefined && !this.#trustsWallClock) {
       this.#followVoters(this.#voters, monotonicMs, Math.min(elapsedMs, evenMs));
       return;

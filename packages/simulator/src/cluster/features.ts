@@ -162,6 +162,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "user refused at its limit": runs("users"),
   "refused for lack of memory": hasShortages,
   "refused for lack of disk": hasShortages,
+  "refused for a time in doubt": (swarm) => swarm.wallJumps >= 200 && runs("budgets")(swarm),
   "shortage met a transaction": (swarm) => hasShortages(swarm) && hasShards(swarm),
   "shortage met a hold": (swarm) => hasShortages(swarm) && runs("sale")(swarm),
   "shortage met a split": (swarm) => hasShortages(swarm) && swarm.splits > 0,

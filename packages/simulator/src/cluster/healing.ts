@@ -6,6 +6,7 @@
 import type { Random } from "@quipu/core";
 import { hasUnsplitFiles } from "../state-store.ts";
 import { strayUsMax } from "../clock.ts";
+import type { Effects } from "../effects.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
@@ -32,6 +33,7 @@ export interface HealingOptions {
   readonly hosts: readonly ClusterHost[];
   readonly archive: SimulatedArchive | undefined;
   readonly load: Load;
+  readonly effects: Effects;
   readonly chaos: Chaos;
   readonly standing: Standing;
   readonly growth: Growth;
@@ -106,7 +108,9 @@ export class Healing {
   checkTime(): void {
     const { scheduler, hosts, load, standing, chains, histories, growth, swarm } = this.#options;
     const msMax = healingMsMax + this.#quietMs + (swarm.merges > 0 && swarm.isFollowed ? keptForStandbyMs : 0);
-    if (scheduler.nowUs - this.#sinceUs <= msMax * 1000) return;
+    // Clients that were refused for a time in doubt can only finish once the clock is trusted.
+    const doubtMs = this.#options.effects.get("refused for a time in doubt") > 0 ? quietAloneMs : 0;
+    if (scheduler.nowUs - this.#sinceUs <= (msMax + doubtMs) * 1000) return;
     // A single node refuses what needs a damaged file. Once it has that file back, nothing is excused.
     if (hosts.some((host) => host.repairOnlyCopy())) {
       this.#sinceUs = scheduler.nowUs;

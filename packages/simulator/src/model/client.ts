@@ -299,7 +299,12 @@ export class SimulatedClient {
   #readAt(machine: CounterMachine, sinceLsn: number, operation: ReadOperation): void {
     const reply = outcomeText(machine.read(operation));
     this.#options.trace.add(`  ${this.#options.name} ${commandText(operation)} -> ${reply}`);
-    this.#checker.read(machine.appliedLsn, sinceLsn, operation, reply);
+    if (!this.#isRefusedInDoubt(machine, reply)) this.#checker.read(machine.appliedLsn, sinceLsn, operation, reply);
+  }
+
+  /** True if a read was refused, and the node's clock or that of a record, for a read in the log, gives a reason. */
+  #isRefusedInDoubt(machine: CounterMachine, reply: string): boolean {
+    return reply === "e:OVERLOADED" && (machine.isTimeInDoubt || this.#options.history.model.hasMetDoubt);
   }
 
   #register(pending: Partial<Pending> & Pick<Pending, "kind" | "text">): number {
@@ -379,6 +384,8 @@ export class SimulatedClient {
       return;
     }
     check(operation !== undefined, "reply-order", () => `${name} #${tag} is a local reply and was answered ${reply}`);
+    if (this.#isRefusedInDoubt(handler.machine, reply))
+      return this.#options.observer?.failed(this.#observed(pending), "definite");
     if (kind === "readInOrder") {
       this.#checker.readInOrder(lsn, operation, reply);
       this.#options.observer?.answered(this.#observed(pending), reply, undefined);

@@ -27,6 +27,8 @@ interface Version extends Place {
 }
 
 export class NaiveModel {
+  /** True once a record had a clock that was ahead of log time, and not trusted. */
+  hasMetDoubt = false;
   readonly #model: Model;
   /** The versions of each counter in log order, by its name (`database/key`). */
   readonly #versions = new Map<string, Version[]>();
@@ -52,6 +54,7 @@ export class NaiveModel {
     if (!this.#model.admits(header)) return false;
     this.#place = { lsn, step: 0 };
     this.#model.beginRecord({ lsn, ...header });
+    this.hasMetDoubt ||= header.clockMs > this.logTimeMs;
     this.#keepVersions();
     return true;
   }

@@ -476,6 +476,7 @@ export class ClusterSimulation {
 
   #makeHealing(): Healing {
     return new Healing({
+      effects: this.#effects,
       random: this.#random,
       swarm: this.#swarm,
       scheduler: this.#scheduler,

@@ -9,6 +9,7 @@ import {
   eachKey,
   type OnceCommand,
   operationsOf,
+  isTimeInDoubt,
   type OutcomeValue,
   ownedId,
   type ReadOperation,
@@ -170,6 +171,9 @@ export class Asker {
     const [answer] = await this.pipeline([request], sender);
     if (request.type === "write" && shortagesOf(answer as Answer) !== 0) {
       this.#countShortage(request.command, shortagesOf(answer as Answer));
+      await this.pause(shortageRetryUsMax);
+    } else if (!(answer instanceof QuipuError) && isTimeInDoubt(answer as OutcomeValue)) {
+      this.#options.effects.count("refused for a time in doubt");
       await this.pause(shortageRetryUsMax);
     }
     return answer as Answer;
