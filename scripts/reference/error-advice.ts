@@ -30,7 +30,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   VALUE_TOO_LARGE:
     "Use a shorter value, or fewer large values in one request ([limits](resp.md#limits)). For a hash with more than 100,000 fields use `HSCAN` instead of `HGETALL`.",
   TOO_MANY_STEPS:
-    "Divide the script or the transaction, shorten the pattern, or use `SCAN` instead of `KEYS` ([steps](resp.md#steps)).",
+    "Divide the script or the transaction, shorten the pattern, or use `SCAN` instead of `KEYS`. An operator can raise `request-steps` ([steps](resp.md#steps)).",
   IDEMPOTENCY_MISMATCH: "Use a new key for each new request. Check whether two clients generate the same keys.",
   IDEMPOTENCY_EXPIRED: "The change may have been made long ago. Check this, then send the request with a new key.",
   SESSION_EXPIRED:

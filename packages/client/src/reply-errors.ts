@@ -40,7 +40,7 @@ const codeOfErrText: readonly (readonly [RegExp, ErrorCode])[] = [
   [/no such key|has no (archive|backup)/, "NOT_FOUND"],
   [/the key is longer/i, "KEY_TOO_LARGE"],
   [/the value is longer/i, "VALUE_TOO_LARGE"],
-  [/takes more than \d+ steps/, "TOO_MANY_STEPS"],
+  [/takes too many steps/, "TOO_MANY_STEPS"],
   [/invalid (username|password)/i, "UNAUTHENTICATED"],
 ];
 

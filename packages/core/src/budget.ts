@@ -19,12 +19,13 @@ const outOfSteps = new OutOfSteps("the request has no steps left");
 
 /**
  * The steps for iterating over a whole table, besides those for its entries. The time depends on how many entries the
- * table once had, which differs between replicas. So a request can do this only 16 times.
+ * table once had, which differs between replicas. So a request can do this only a few dozen times.
  */
 export const tableWalkSteps = 60_000;
 
 export class Budget {
-  readonly stepsMax: number;
+  /** The steps with which the current request began. */
+  stepsMax: number;
   /** Identifies the current request. It differs between any two requests that spend steps. */
   request = 0;
   #left: number;
@@ -36,11 +37,11 @@ export class Budget {
     this.#left = stepsMax;
   }
 
-  /** Begins a request with the full budget. */
-  begin(): void {
-    if (this.#left === this.stepsMax) return;
+  /** Begins a request that has `stepsMax` steps. */
+  begin(stepsMax: number = this.stepsMax): void {
+    if (this.#left === stepsMax && this.stepsMax === stepsMax) return;
     this.#spent += this.stepsMax - this.#left;
-    this.#left = this.stepsMax;
+    this.#left = this.stepsMax = stepsMax;
     this.request++;
   }
 

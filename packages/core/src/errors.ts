@@ -145,7 +145,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   TOO_MANY_STEPS: definite(
     422,
     "ERR",
-    "The request takes more than 1000000 steps, so this command changed nothing; ask for less at once.",
+    "The request takes too many steps, so this command changed nothing; ask for less at once, or raise the setting request-steps.",
   ),
   IDEMPOTENCY_MISMATCH: definite(
     422,

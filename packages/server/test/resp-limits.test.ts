@@ -69,8 +69,8 @@ test("the commands of a transaction share its steps, and those that need none ar
   for (const prefix of "bcdefg") {
     await caller.ask(`MSET ${Array.from({ length: 5_000 }, (_, at) => `${prefix}${at} 1`).join(" ")}`);
   }
-  const replies = await caller.ask(`MULTI\r\n${"KEYS *n*o*n*e*\r\n".repeat(16)}INCR a\r\nEXEC`);
-  expect(replies).toMatch(/\*17\r\n(\*0\r\n)+(-ERR The request takes more than 1000000 steps.*\r\n)+:1\r\n$/);
+  const replies = await caller.ask(`MULTI\r\n${"KEYS *n*o*n*e*\r\n".repeat(32)}INCR a\r\nEXEC`);
+  expect(replies).toMatch(/\*33\r\n(\*0\r\n)+(-ERR The request takes too many steps.*\r\n)+:1\r\n$/);
 });
 
 /** A command whose last `count` words are the same. */
@@ -104,7 +104,7 @@ test("the SCRIPT LOADs of a MULTI may together be as long as one script", async 
   const caller = await client();
   const load = `SCRIPT LOAD --${"x".repeat(50_000)}\r\n`;
   const replies = await caller.ask(`MULTI\r\n${load.repeat(6)}INCR a\r\nEXEC`);
-  expect(replies).toMatch(/\*7\r\n(?:\$40\r\n\w+\r\n){5}-ERR The request takes more than .*\r\n:1\r\n$/);
+  expect(replies).toMatch(/\*7\r\n(?:\$40\r\n\w+\r\n){5}-ERR the scripts that one MULTI loads .*\r\n:1\r\n$/);
 });
 
 test("the key of a hash counts once for each field, alone and in a transaction", async () => {

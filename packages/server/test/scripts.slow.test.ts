@@ -24,9 +24,7 @@ describe("a script", () => {
       "redis.call('INCR', KEYS[1]) redis.call('PERSIST', KEYS[1]) redis.call('SET', KEYS[3], 1) redis.call('INCR', KEYS[2])";
     expect(await client.ask(`EVAL "${script}" 3 a b c`)).toContain("-ERR value is not an integer");
     expect(await client.ask(`EVAL "redis.call('DEL', KEYS[1]) error('no')" 1 a`)).toContain("-ERR user_script:1: no");
-    expect(await client.ask(`EVAL "redis.call('DEL', KEYS[1]) while true do end" 1 a`)).toContain(
-      "more than 1000000 steps",
-    );
+    expect(await client.ask(`EVAL "redis.call('DEL', KEYS[1]) while true do end" 1 a`)).toContain("too many steps");
     expect(await client.ask("MGET a b c")).toBe("*3\r\n$1\r\n1\r\n$4\r\ntext\r\n$-1\r\n");
     expect(await client.ask("EXPIRETIME a")).toBe(":99999999999\r\n");
   });
@@ -104,7 +102,7 @@ describe("a script", () => {
       "local t = {} for i = 1, 5000 do t[i] = KEYS[1] end for i = 1, 9999 do redis.call('EXISTS', unpack(t)) end",
       "for n = 1, 99 do local t = {} for i = 1, 6000 do t[i] = n * 10000 + i end redis.call('HSET', KEYS[2], unpack(t)) end",
     ]) {
-      expect(await client.ask(`EVAL "${script}" 2 long {long}hash`), script).toContain("more than 1000000 steps");
+      expect(await client.ask(`EVAL "${script}" 2 long {long}hash`), script).toContain("too many steps");
     }
     expect(await client.ask("EXISTS long {long}hash")).toBe(":1\r\n");
   });

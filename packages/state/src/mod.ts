@@ -38,7 +38,13 @@ export {
 export { decodeMoved } from "./access/moved-collection.ts";
 export { collectionValue } from "@quipu/tables/common/counter-entry";
 export { type Database, type KeyName, keyText, type Position } from "@quipu/tables/common/keys";
-export { defaultLimits, grantLimits, type MachineLimits } from "@quipu/tables/common/limits";
+export {
+  clocksAgreeMsMax,
+  defaultLimits,
+  grantLimits,
+  type MachineLimits,
+  requestStepsRange,
+} from "@quipu/tables/common/limits";
 export { HashingMachine } from "./machine/hashing-machine.ts";
 export {
   commandHasOutcome,
@@ -163,4 +169,3 @@ export { isEmptyRule, type KeyRuleChange } from "@quipu/tables/rules/key-rule";
 export { refusedAt } from "@quipu/tables/common/outcome";
 export { collectionTexts, fieldsText } from "./common/fields-text.ts";
 export { isTimeInDoubt } from "./access/time-in-doubt.ts";
-export { clocksAgreeMsMax } from "@quipu/tables/common/limits";

@@ -63,6 +63,7 @@ export class ClusterHandler {
       identity: { node: member, incarnation: identity.incarnation },
       protocol,
       limits,
+      gate: this.#options.gate,
       monitor: node.monitor,
       rankOf: (shard) => rankOf(node, shard),
     });

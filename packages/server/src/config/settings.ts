@@ -8,7 +8,7 @@ import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type LogLevel, logLevels } from "@quipu/platform/process/log";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { shardsMax } from "@quipu/routing";
-import type { CommitProtocol } from "@quipu/state";
+import { type CommitProtocol, defaultLimits, requestStepsRange } from "@quipu/state";
 import { z } from "zod";
 import {
   type AdvertisedAddress,
@@ -140,6 +140,14 @@ class SettingTable {
     help: "memory for all clients together: unfinished commands, open MULTIs, WATCH lists, unread replies. Above it, the server disconnects the client that uses most",
     details:
       "Redis does the same with `maxmemory-clients`. The memory is the lowest of: memory of the machine, limit of the container, heap limit of Node.js.",
+  };
+  readonly "request-steps": SharedSetting<number> = {
+    type: integer(requestStepsRange.min, requestStepsRange.max),
+    default: defaultLimits.requestStepsMax,
+    argument: "N",
+    isShared: true,
+    help: "steps that one request may take, with all its scripts and patterns. Other clients wait up to 100 ms for each million",
+    details: "See [steps](resp.md#steps).",
   };
   readonly "memory-mebibytes": Setting<number | undefined> = {
     type: integer(512, 16_777_216),

@@ -7,7 +7,8 @@ import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { ShardMap } from "@quipu/routing";
-import { KeyEvents } from "@quipu/shard";
+import { KeyEvents, WriteGate } from "@quipu/shard";
+import { requestStepsRange } from "@quipu/state";
 import { type Client, type ClientOptions, connect, type ConnectSocket, QuipuError } from "quipudb-client";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
@@ -30,6 +31,8 @@ export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "o
    * trusted only after a minute, as by a server, and calls whose result depends on it reject with OVERLOADED until then.
    */
   readonly trustClock?: boolean;
+  /** The steps that one request may take, as the server's setting `request-steps`. Default: 2,000,000. */
+  readonly requestSteps?: number;
   /** The destination of log messages. By default, nothing is logged. */
   readonly log?: Log;
   /**
@@ -49,6 +52,7 @@ export interface MemoryOptions extends Omit<OpenOptions, "data" | "trustClock"> 
 const openOptions: OptionNames<OpenOptions & MemoryOptions> = {
   data: true,
   trustClock: true,
+  requestSteps: true,
   log: true,
   onFailure: true,
   memory: true,
@@ -96,7 +100,16 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
   } catch (error) {
     throw clientError(error);
   }
-  const { data, memory, now, trustClock = true, log = silentLog, onFailure = throwLater, ...options } = given;
+  const {
+    data,
+    memory,
+    now,
+    trustClock = true,
+    requestSteps,
+    log = silentLog,
+    onFailure = throwLater,
+    ...options
+  } = given;
   if (memory === true ? data !== undefined : data === undefined || now !== undefined) {
     throw new QuipuError("INVALID_CONFIGURATION", "open() takes either { data: directory } or { memory: true, now }");
   }
@@ -108,7 +121,7 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
     onFailure(clientError(error));
   };
   try {
-    const setup = { log, closers, onFatal };
+    const setup = { log, closers, onFatal, gate: gateWith(requestSteps) };
     const node = await (data === undefined
       ? openInMemory(now ?? Date.now(), setup)
       : openOnDisk(data, trustClock, setup));
@@ -131,6 +144,14 @@ interface Setup {
   readonly log: Log;
   readonly closers: Closers;
   readonly onFatal: (error: unknown) => void;
+  readonly gate: WriteGate;
+}
+
+function gateWith(stepsMax: number | undefined): WriteGate {
+  const { min, max } = requestStepsRange;
+  if (stepsMax !== undefined && !(Number.isInteger(stepsMax) && stepsMax >= min && stepsMax <= max))
+    throw new NodeError("INVALID_CONFIGURATION", `requestSteps is an integer from ${min} to ${max}, not ${stepsMax}`);
+  return Object.assign(new WriteGate(), { stepsMax });
 }
 
 interface EmbeddedNode {
@@ -151,11 +172,12 @@ async function openOnDisk(data: string, trustClock: boolean, setup: Setup): Prom
   return { runtime, clock, watch };
 }
 
-async function openInMemory(start: Date | number | string, { closers, onFatal }: Setup): Promise<EmbeddedNode> {
+async function openInMemory(start: Date | number | string, { closers, onFatal, gate }: Setup): Promise<EmbeddedNode> {
   // A log time of 0 means that a log has no time yet.
   const clock = new TestTime(checkedTimeMs(start, 1));
   const now = (): number => clock.wallMs();
   const replica = await memoryReplica(clock, {
+    gate,
     timeSource: { monotonicMs: now, wallMs: now },
     // There are no checkpoints to wait for, and a wait for a lock must not look like a stalled log.
     limits: { dirtyEntriesMax: Infinity, requestDeadlineMs: Infinity },

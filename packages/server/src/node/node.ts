@@ -150,7 +150,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   closers.add("the archive and the webhook", () => outlets.close());
   closers.add("the settings", () => settings.close());
   const settled = runtime.serving.then(() =>
-    followSettings(runtime, settings, options, { ...shared, clients, resp, outlets, monitor }),
+    followSettings(runtime, settings, options, { ...shared, clients, resp, outlets, monitor, gate }),
   );
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, runtime, startedMs);
@@ -231,6 +231,7 @@ interface Followers {
   readonly resp: RespServers;
   readonly outlets: Outlets;
   readonly monitor: ControllerMonitor;
+  readonly gate: WriteGate;
 }
 
 /**
@@ -241,12 +242,13 @@ async function followSettings(
   runtime: NodeRuntime,
   settings: SettingsController,
   { configuration, log }: NodeOptions,
-  { users, clients, resp, outlets, monitor }: Followers,
+  { users, clients, resp, outlets, monitor, gate }: Followers,
 ): Promise<void> {
   let wanted = configuration.maxClients;
   const apply = (): void => {
     users.useAdminHashes(settings.values.login);
     for (const server of [resp.plain, resp.cluster]) server.isFlushAllowed = settings.get("allow-flush");
+    gate.stepsMax = settings.get("request-steps");
     const memory = settings.get("client-memory-mebibytes");
     clients.memory.limitTo(memory && memory * 1024 * 1024);
     if (wanted === settings.get("max-clients")) return;

@@ -165,8 +165,8 @@ const fromShards: readonly KnownDifference[] = [
     changesState: true,
     matches: ({ request, reply, expected, around }, { isLarge }) =>
       isLarge
-        ? [reply, expected].some((each) => fails(each, /takes more than \d+ steps|is longer than the limit/))
-        : fails(expected, /takes more than \d+ steps/) &&
+        ? [reply, expected].some((each) => fails(each, /takes too many steps|is longer than the limit/))
+        : fails(expected, /takes too many steps/) &&
           treeOf(around[0] ?? request).some((part) => part.type === "script" && part.ending.includes("while true")),
   },
   {
@@ -500,7 +500,7 @@ const scripts = about("Scripts", [
     text: "A script that fails changes nothing, and its steps are limited: see [Scripts](resp.md#scripts), with further details of Lua.",
     changesState: true,
     matches: ({ request, around, reply }) =>
-      fails(reply, /takes more than \d+ steps/) &&
+      fails(reply, /takes too many steps/) &&
       treeOf(around[0] ?? request).some(
         (part) => part.type === "plain" && part.words.some(({ length }) => length > 1e6),
       ),

@@ -27,6 +27,7 @@ import {
   type CommandPlace,
   commandWaits,
   commandWasRun,
+  defaultLimits,
   featureLevelOf,
   type OutcomeValue,
   readRecordId,
@@ -154,7 +155,8 @@ export class RemoteShard implements ShardHandler {
     });
     this.summary = new RemoteSummary(this.#link, state, () => this.stampNowMs(), clock, remoteShardLimits.figuresMsMax);
     this.#applier = new Applier(this.#commands, () => clock.monotonicMs(), writeTimes);
-    this.#batches = new BatchQueue(limits, random.uint32(), { isShared: true });
+    const stepsMax = (): number => options.gate?.stepsMax ?? defaultLimits.requestStepsMax;
+    this.#batches = new BatchQueue(limits, random.uint32(), { isShared: true }, stepsMax);
     const late = (text: string): QuipuError => notInTime({ isLeaderless: () => state.isLeaderless }, text);
     this.#batcher = new Batcher({
       log: { append: (records) => this.#append(records), chain: () => ({ version: 0, segments: [] }) },
@@ -170,7 +172,7 @@ export class RemoteShard implements ShardHandler {
         this.#batcher.proposer.submit(
           batch,
           this.stampNowMs(),
-          { level: state.featureLevel, epoch: options.epoch() },
+          { level: state.featureLevel, epoch: options.epoch(), stepsMax: stepsMax() },
           this.#logClock,
         ),
       isBehind: () => false,

@@ -3,6 +3,7 @@
  * for room in flight, and spare ones. Counts the waiting items and bytes, so that the replica can refuse in time.
  */
 import { invariant } from "@quipu/core";
+import { defaultLimits } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { Batch, type LogSharing } from "./batch.ts";
 
@@ -11,7 +12,7 @@ const spareBatchesMax = 8;
 
 /**
  * The maximum cost of a record, in requests that may use their whole budget of steps: about the number of clients of a
- * busy server.
+ * busy server. If the budget is above its default, a record has fewer, so that it cannot take longer.
  */
 const recordCostMax = 64;
 /** A record is applied without a pause, so it should take about this many steps. */
@@ -20,6 +21,7 @@ const recordStepsTarget = 500_000;
 export class BatchQueue {
   readonly #seed: number;
   readonly #sharing: LogSharing;
+  readonly #stepsMax: () => number;
   readonly #recordBytesTarget: number;
   readonly #queuedBytesMax: number;
   readonly #queuedItemsMax: number;
@@ -35,8 +37,9 @@ export class BatchQueue {
   #queuedItems = 0;
   #finishedCalls = 0;
 
-  /** `seed` is the seed for the hash tables of the batches. */
-  constructor(limits: ReplicaLimits, seed: number, sharing: LogSharing) {
+  /** `seed` is the seed for the hash tables of the batches. `stepsMax` returns the budget of a request. */
+  constructor(limits: ReplicaLimits, seed: number, sharing: LogSharing, stepsMax: () => number) {
+    this.#stepsMax = stepsMax;
     this.#seed = seed;
     this.#sharing = sharing;
     this.#recordBytesTarget = limits.recordBytesTarget;
@@ -85,12 +88,17 @@ export class BatchQueue {
   pushed(): boolean {
     this.#queuedItems += 1;
     const batch = this.#open;
-    if (batch.byteLength < this.#recordBytesTarget && batch.cost < this.#costMax && !this.isOpenFull) return false;
+    const isCostly = batch.cost > 0 && batch.cost >= Math.min(this.#costMax, this.#costMaxOfBudget);
+    if (batch.byteLength < this.#recordBytesTarget && !isCostly && !this.isOpenFull) return false;
     this.isOpenFull = false;
     this.#queuedBytes += batch.byteLength;
     this.#full.push(batch);
     this.#open = this.spare();
     return true;
+  }
+
+  get #costMaxOfBudget(): number {
+    return (recordCostMax * defaultLimits.requestStepsMax) / this.#stepsMax();
   }
 
   /**

@@ -152,14 +152,15 @@ export class Proposer {
       level,
       epoch = firstEpoch,
       shortages = 0,
-    }: { readonly level: number; readonly shortages?: number; readonly epoch?: number },
+      stepsMax,
+    }: { readonly level: number; readonly stepsMax: number; readonly shortages?: number; readonly epoch?: number },
     clock: Pick<LogClock, "clockMs" | "isClockHeard">,
   ): void {
     invariant(this.hasRoom, `no room: ${this.#unresolved.length} records in flight`);
     batch.number = this.#nextNumber++;
     // With a spread, V8 would make new hidden classes for each record, which then slow down every young collection.
     const { node, incarnation, isRemote = false } = this.#identity;
-    const id = { node, incarnation, isRemote, number: batch.number, epoch, shortages };
+    const id = { node, incarnation, isRemote, number: batch.number, epoch, shortages, stepsMax };
     batch.record = batch.builder.finish(id, stampMs, level, clock.clockMs(), clock.isClockHeard);
     batch.submittedMs = this.#clock.monotonicMs();
     this.#unresolved.push(batch);

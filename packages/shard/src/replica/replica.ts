@@ -41,6 +41,7 @@ export class Replica implements ReplicaHandler {
   readonly #log: VirtualLog;
   readonly #clock: Clock;
   readonly #gate: ReplicaOptions["gate"];
+  readonly #stepsMax = (): number => this.#gate?.stepsMax ?? this.machine.limits.requestStepsMax;
   readonly #newLogClock: () => LogClock;
   #logClock: LogClock;
   readonly #raiseIncarnation: ReplicaOptions["raiseIncarnation"];
@@ -92,7 +93,8 @@ export class Replica implements ReplicaHandler {
     this.#sharing = { isShared };
     this.#limits = { ...(isShared ? sharedReplicaLimits : defaultReplicaLimits), ...options.limits };
     this.#inFlightMaxShared = options.limits?.recordsInFlightMax ?? sharedReplicaLimits.recordsInFlightMax;
-    this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing);
+    options.machine.stepsOfReads = this.#stepsMax;
+    this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing, this.#stepsMax);
     this.#onFatal = options.onFatal;
     this.#onApplyFailure = options.onApplyFailure;
     this.#markVoided =
@@ -489,7 +491,7 @@ export class Replica implements ReplicaHandler {
     this.#batcher.proposer.submit(
       batch,
       stampMs,
-      { level, epoch: this.machine.epoch, shortages: this.#gate?.shortages ?? 0 },
+      { level, epoch: this.machine.epoch, shortages: this.#gate?.shortages ?? 0, stepsMax: this.#stepsMax() },
       this.#logClock,
     );
   }

@@ -19,6 +19,8 @@ export class WriteGate {
   readonly admitted: Set<Admitted> = new Set();
   /** The `shortageBits` that the node's replicas report in their records. The state machines do the refusing. */
   shortages = 0;
+  /** The setting for the steps of a request, which the node's records carry. Undefined for the state machine's default. */
+  stepsMax: number | undefined;
   /** The bytes that the disk takes before it is short. Infinity if unknown. */
   diskRoomBytes: number = Infinity;
   /** The replicas of the node, which add and remove themselves. An idle one has to write a record to report anything. */

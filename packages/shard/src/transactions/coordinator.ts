@@ -25,6 +25,7 @@ import {
   fingerprintOf,
   firstKeyOf,
   keysForStep,
+  type MachineLimits,
   namedKeys,
   type OnceCommand,
   type Operation,
@@ -38,6 +39,7 @@ import {
 import type { ControllerMonitor } from "../common/controller.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
+import type { WriteGate } from "../requests/write-gate.ts";
 import { slotsOf } from "./command-shares.ts";
 import { Copier } from "./flat-transaction.ts";
 import { HoldParts } from "./hold-parts.ts";
@@ -80,6 +82,8 @@ export interface CoordinatorOptions {
   /** Returns this node's rank among the nodes that recover the abandoned transactions of a shard: 0 for its leader. */
   readonly rankOf?: (shard: number) => number;
   readonly limits?: Partial<CoordinatorLimits>;
+  /** Has the steps of the scripts that this node runs for several shards. */
+  readonly gate?: Pick<WriteGate, "stepsMax"> | undefined;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
 }
@@ -109,7 +113,8 @@ export class Coordinator implements TransactionRunner {
     this.#steps = new Steps(options.shards, options.clock, this.#limits);
     this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
     const { clock, random, rankOf = () => 0 } = options;
-    this.#scripts = new SharedScripts(clock, random, () => options.shards.handler(0).machine?.limits);
+    const machineLimits = (): MachineLimits | undefined => options.shards.handler(0).machine?.limits;
+    this.#scripts = new SharedScripts(clock, random, machineLimits, () => options.gate?.stepsMax);
     this.#batches = new SharedTransactions(clock, (command, settle, user) =>
       this.#runAlone(command, settle, settle, user),
     );

@@ -152,11 +152,18 @@ export class SharedScripts {
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #limits: () => MachineLimits | undefined;
+  readonly #stepsMax: () => number | undefined;
   #sandbox: ScriptSandbox | undefined;
   #stepsSinceBreak = 0;
   #break: Promise<void> | undefined;
 
-  constructor(clock: Clock, random: Random, limits: () => MachineLimits | undefined) {
+  constructor(
+    clock: Clock,
+    random: Random,
+    limits: () => MachineLimits | undefined,
+    stepsMax: () => number | undefined,
+  ) {
+    this.#stepsMax = stepsMax;
     this.#clock = clock;
     this.#random = random;
     this.#limits = limits;
@@ -172,7 +179,7 @@ export class SharedScripts {
     const sandbox = this.#sandbox ?? new ScriptSandbox(this.#random.below(2 ** 32), this.#limits());
     // If `work` throws, the sandbox is in an unknown state.
     this.#sandbox = undefined;
-    sandbox.begin(nowMs(), this.#random.below(2 ** 32));
+    sandbox.begin(nowMs(), this.#random.below(2 ** 32), this.#stepsMax());
     const { spent } = sandbox;
     const result = work(new ScriptPass(sandbox, storesReplies));
     this.#stepsSinceBreak += sandbox.spent - spent;

@@ -16,7 +16,7 @@ export interface ExpectedReply {
   readonly step: number;
 }
 
-const headerBytes = 36;
+const headerBytes = 40;
 const runOpcode = 1;
 
 export interface HistoryOptions {

@@ -35,6 +35,8 @@ export abstract class MachineView {
   protected readonly state: State;
   /** Counts the lookups of {@link MachineView.read} and {@link MachineView.find}. */
   readonly lookups: KeyLookups = new KeyLookups();
+  /** Returns the steps of a read outside the log. A replica sets it to its node's setting. */
+  stepsOfReads: () => number = () => this.state.limits.requestStepsMax;
   #presentMs: () => number = () => 0;
   #doubtedMs: () => number = () => 0;
   #reads = 0;
@@ -320,7 +322,7 @@ export abstract class MachineView {
     if (state.expiresLazily) removeDueKeys(state);
     // Log time stops while no record is written, but the remaining time of a key does not.
     const nowMs = operation.type === "timeToLive" || operation.type === "readScript" ? this.presentMs : state.logTimeMs;
-    state.budget.begin();
+    state.budget.begin(this.stepsOfReads());
     state.unloggedRead = ++this.#reads;
     const { doubtedMs } = state;
     state.doubt(this.#doubtedMs());

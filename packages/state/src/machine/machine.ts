@@ -345,7 +345,7 @@ export class CounterMachine extends MachineView {
     const reader = this.#reader;
     const state = this.state;
     state.outcomeBytesLeft = state.limits.outcomeBytesMax;
-    state.budget.begin();
+    state.budget.begin(this.#header.stepsMax || state.limits.requestStepsMax);
     state.holds.moveClosed();
     const start = reader.position;
     const opcode = reader.u8();

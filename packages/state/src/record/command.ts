@@ -84,8 +84,10 @@ export function isSlotChange(command: Command): command is SlotChange {
  */
 const keySteps = 60;
 const costlyKeysMin = 1_024;
+/** The steps from which a command has the full cost: about 100 ms. */
+const costlySteps = 1_000_000;
 
-/** Estimates the longest time that the command may take, from 0 to 1, where 1 is all the steps of a request. */
+/** Estimates the longest time that the command may take, from 0 to 1, where 1 is a million steps or more. */
 export function costOf(command: Command): number {
   let steps = 0;
   const isReplyStored = command.type === "once" || command.type === "session";
@@ -94,7 +96,7 @@ export function costOf(command: Command): number {
     if (isReplyStored && returnsValues(operation))
       steps += keyCountOf(operation) * stepsToStore(defaultLimits.valueBytesMax);
   }
-  return Math.min(1, steps / defaultLimits.requestStepsMax + costOfKeys(command));
+  return Math.min(1, steps / costlySteps + costOfKeys(command));
 }
 
 /** Returns the time that it takes to copy and hash a reply of this size, in steps. */
@@ -108,7 +110,7 @@ export function costOfKeys(command: Command): number {
   if (command.type === "session") return 0;
   let keys = 0;
   for (const operation of operationsOf(command)) keys += keyCountOf(operation);
-  return keys < costlyKeysMin ? 0 : (keys * keySteps) / defaultLimits.requestStepsMax;
+  return keys < costlyKeysMin ? 0 : (keys * keySteps) / costlySteps;
 }
 
 /** Returns roughly the number of keys that the operation names. */

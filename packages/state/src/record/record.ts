@@ -145,7 +145,7 @@ export class RecordBuilder {
    * in force. For `clockMs` and `isClockHeard`, see {@link RecordHeader}.
    */
   finish(
-    { node, incarnation, number, epoch = firstEpoch, isRemote = false, shortages = 0 }: RecordOrigin,
+    { node, incarnation, number, epoch = firstEpoch, isRemote = false, shortages = 0, stepsMax = 0 }: RecordOrigin,
     stampMs: number,
     level: number = firstFeatureLevel,
     clockMs: number = 0,
@@ -175,6 +175,7 @@ export class RecordBuilder {
       usersBytes,
       hasExhausted,
       shortages,
+      stepsMax,
     };
     writeHeader(record, header);
     return record;

@@ -58,9 +58,9 @@ export class ScriptSandbox {
   }
 
   /** Begins a request, whose scripts share its steps and the size of its reply. `seed` is that of `math.random`. */
-  begin(logTimeMs: number, seed: number): void {
+  begin(logTimeMs: number, seed: number, stepsMax: number = this.#state.limits.requestStepsMax): void {
     const state = this.#state;
-    state.budget.begin();
+    state.budget.begin(stepsMax);
     state.outcomeBytesLeft = state.limits.outcomeBytesMax;
     state.logTimeMs = logTimeMs;
     state.scriptClock = new ScriptClock();

@@ -360,8 +360,9 @@ export class StateScriptRunner implements ScriptRunner {
 /** Checks the right to a channel, which need not be in KEYS, and pays for the message. Throws a Refusal or OutOfSteps. */
 function admitMessage(state: State, { writable }: ScriptCall, { key, message }: Publish): void {
   const bytes = key.length + message.length;
-  // With a step for each byte, the messages of a request fit into one command of a transaction over shards.
-  state.budget.spend(bytes + (writable?.length ?? 0) * (1 + (key.length >> 5)));
+  // A megabyte uses up any budget, so the messages of a request fit into one command of a transaction over shards.
+  const byteSteps = Math.ceil(state.budget.stepsMax / 1_000_000);
+  state.budget.spend(bytes * byteSteps + (writable?.length ?? 0) * (1 + (key.length >> 5)));
   if (writable?.some((prefix) => beginsWith(key, prefix)) === false) {
     throw new Refusal(`NOPERM the user of this script may not publish on ${escapedName(key)}`);
   }

@@ -36,7 +36,7 @@ export interface MachineLimits {
   readonly setPageBytes: number;
   /**
    * Steps of one request, with all its scripts and patterns: see budget.ts. A request that needs more gets
-   * TOO_MANY_STEPS.
+   * TOO_MANY_STEPS. This is the default of a node's setting, which each record carries.
    */
   readonly requestStepsMax: number;
   /** Longest idempotency key in bytes. */
@@ -126,7 +126,7 @@ export const defaultLimits: MachineLimits = {
   membersMax: 10_000_000, // About a gigabyte, in one slot, which no split can divide.
   memberBytesMax: 16 * 1024, // Members are ids and tokens. A page has at least two.
   setPageBytes: 2_000, // A change copies a page on each level, and each page costs about 300 bytes besides its members.
-  requestStepsMax: 1_000_000, // At most about 100 ms, in which the node does nothing else.
+  requestStepsMax: 2_000_000, // At most about 200 ms. Enough for a limiter whose 20,000 permits end together.
   idempotencyIdBytesMax: 255, // As long as the Idempotency-Key header that payment services accept.
   idempotencyRefusalRetentionMs: 60_000, // Copies of the request arrive earlier, and customers can soon buy what is in stock again.
   idempotencyBornAheadMaxMs: 24 * hourMs, // Clocks are wrong by less, and the memory stays limited.
@@ -162,6 +162,12 @@ export const defaultLimits: MachineLimits = {
   waitingCommandsMax: 100_000, // A few seconds of writes to one key.
   waitingBytesMax: 64 * 1024 * 1024, // As much as a replica queues before it refuses commands.
 };
+
+/**
+ * The range of the setting for {@link MachineLimits.requestStepsMax}. The lowest value serves the node's own requests. The
+ * highest takes at most about half a second, which is less than an election timeout.
+ */
+export const requestStepsRange = { min: 100_000, max: 5_000_000 } as const;
 
 /** The limits of grants. */
 export const grantLimits = {

@@ -1,6 +1,6 @@
 /**
- * The header of a record, 36 bytes, little-endian: `u8 format | u8 flags | u16 feature level | u32 node | u32
- * incarnation | f64 number | f64 timestamp in ms | u32 command count | u32 epoch`.
+ * The header of a record, 40 bytes, little-endian: `u8 format | u8 flags | u16 feature level | u32 node | u32
+ * incarnation | f64 number | f64 timestamp in ms | u32 command count | u32 epoch | u32 steps of each request`.
  *
  * Flags add trailers after the commands, in this order:
  * - `hasUsers`: `marks of users (record-users.ts) | u32 their length`.
@@ -11,10 +11,11 @@
 import { ByteReader, ByteWriter, type Lsn } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { featureLevelMax, firstFeatureLevel } from "./feature-level.ts";
+import { requestStepsRange } from "./limits.ts";
 import type { CommandPlace } from "./resumed.ts";
 
-const recordFormat = 3;
-export const recordHeaderBytes = 36;
+const recordFormat = 4;
+export const recordHeaderBytes = 40;
 /** The writer's clock is ahead of log time, and not trusted yet (docs/design/state-machine.md#clocks). */
 const hasClock = 1;
 /** The time comes from the clocks of other nodes, because the writer's clock is wrong or outvoted. */
@@ -43,6 +44,7 @@ const flagsOffset = 1;
 const featureLevelOffset = 2;
 const commandCountOffset = 28;
 const epochOffset = 32;
+const stepsOffset = 36;
 
 /** The permanently unique id of a record: its node, the node's incarnation, and a number that starts at 1. */
 export interface RecordId {
@@ -59,6 +61,8 @@ export interface RecordOrigin extends RecordId {
   readonly epoch?: number;
   /** The `shortageBits` of a writer that has a replica of the shard. Default: none. */
   readonly shortages?: number;
+  /** See {@link RecordHeader.stepsMax}. */
+  readonly stepsMax?: number;
 }
 
 /** A header read in place; reused. */
@@ -78,6 +82,11 @@ export class RecordHeader {
    * (docs/design/sharding.md#splits).
    */
   epoch: number = firstEpoch;
+  /**
+   * The steps of each request that the record applies, by the writer's setting. So a replay has the original budget, whatever
+   * the setting is by then. Only tests write 0, which stands for the machine's own limit.
+   */
+  stepsMax = 0;
   featureLevel: number = firstFeatureLevel;
   /** The length of the marks of users, which begin where the commands end; 0 if there are none. */
   usersBytes = 0;
@@ -102,8 +111,10 @@ export class RecordHeader {
     this.stampMs = reader.f64();
     this.commandCount = reader.u32();
     this.epoch = reader.u32();
+    this.stepsMax = reader.u32();
     if (format !== recordFormat || !areFlags(flags)) return false;
     if (this.featureLevel < firstFeatureLevel || this.featureLevel > levelMax) return false;
+    if (this.stepsMax > requestStepsRange.max) return false;
     if (!Number.isSafeInteger(this.number) || this.number < 1) return false;
     if (!Number.isSafeInteger(this.stampMs) || this.stampMs < 0) return false;
     this.clockMs = 0;
@@ -226,6 +237,7 @@ export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHead
   view.setFloat64(20, stampMs, true);
   view.setUint32(commandCountOffset, commandCount, true);
   view.setUint32(epochOffset, epoch, true);
+  view.setUint32(stepsOffset, header.stepsMax, true);
 }
 
 /** Tests only: returns a copy of the record that reports these `shortageBits` too. */

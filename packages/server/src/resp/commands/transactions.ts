@@ -2,7 +2,7 @@
  * MULTI, EXEC, DISCARD, WATCH, UNWATCH: one transaction is one record
  * (https://redis.io/docs/latest/develop/using-commands/transactions/).
  */
-import { lsn, type QuipuError, redisErrorText } from "@quipu/core";
+import { lsn, type QuipuError } from "@quipu/core";
 import { RespWriter } from "@quipu/protocol";
 import { divideMulti } from "@quipu/shard";
 import { isOnDatabase, type Operation, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/state";
@@ -272,7 +272,7 @@ function planCommand(
       if (isOnScripts && show !== undefined && !transactionPlan.flushesScripts) {
         if (operation.type === "loadScript") transactionPlan.loadedScriptBytes += operation.script?.source.length ?? 0;
         if (operation.type === "loadScript" && transactionPlan.loadedScriptBytes > loadedScriptBytesMax) {
-          throw new Refusal(redisErrorText("TOO_MANY_STEPS"));
+          throw new Refusal(`ERR the scripts that one MULTI loads may have ${loadedScriptBytesMax} bytes together`);
         }
         return sendAhead(connection, operation, contextOf(show));
       }
