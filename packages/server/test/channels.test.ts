@@ -116,15 +116,6 @@ test("a subscriber that does not read is disconnected, and the size of messages 
   expect(await publisher.ask("PUBLISH a 1")).toBe(":0\r\n");
 });
 
-test("a burst beyond a subscriber's equal share arrives, if the other queues are empty", async () => {
-  const { client } = await openTestServer();
-  const [subscriber, publisher] = [await client(), await client()];
-  subscriber.lines(`SUBSCRIBE ${Array.from({ length: 500 }, (_, number) => number).join(" ")}`);
-  await subscriber.takeThrough(":500\r\n");
-  await publisher.ask(`EVAL "for i = 1, 2500 do redis.call('publish', '7', i) end" 0`);
-  expect((await subscriber.takeThrough("2500\r\n")).match(/message/g)).toHaveLength(2_500);
-});
-
 test("costly patterns get a message, but do not hold up its publisher", async () => {
   const { client } = await openTestServer();
   const [subscriber, publisher] = [await client(), await client()];
@@ -151,6 +142,29 @@ test("CLIENT REPLY OFF does not silence messages", async () => {
   subscriber.lines("HELLO 3", "SUBSCRIBE a", "CLIENT REPLY OFF", "PUBLISH a own");
   expect(await subscriber.takeThrough("own\r\n")).toContain("message");
 });
+
+test.skipIf(!hasRedis()).each([2, 3])(
+  "in RESP%i, CLIENT REPLY silences no confirmation, as in Redis",
+  async (protocol) => {
+    const silenced = async (client: RawClient): Promise<string> => {
+      await client.ask(`HELLO ${protocol}`);
+      client.lines(
+        "CLIENT REPLY SKIP",
+        "SUBSCRIBE a",
+        "PING",
+        "UNSUBSCRIBE",
+        "CLIENT REPLY SKIP",
+        "UNSUBSCRIBE",
+        "PING",
+      );
+      client.lines("CLIENT REPLY OFF", "SUBSCRIBE a b", "PSUBSCRIBE p*", "SSUBSCRIBE s", "PING", "GET x", "SUBSCRIBE");
+      client.lines("UNSUBSCRIBE a", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE", "SET x 1", "UNSUBSCRIBE", "PING");
+      client.lines("CLIENT REPLY ON", "ECHO last");
+      return client.takeThrough("last\r\n");
+    };
+    expect(await silenced(await (await openTestServer()).client())).toEqual(await silenced(await startRedis()));
+  },
+);
 
 test("a message comes after the reads that were pending, and before later ones", async () => {
   const { client, tails, setTailKnown } = await openTestServer();

@@ -40,7 +40,7 @@ test("ioredis gets the words of Redis for each change", async () => {
       .concat("__keyevent@0__:expired short")
       .toSorted(),
   );
-  await expect(client.subscribe("__keyspace@0__:".padEnd(300_000, "x"))).rejects.toThrow("bytes together");
+  await expect(client.subscribe("__keyspace@0__:".padEnd(300_000, "x"))).rejects.toThrow("at most 65535 bytes");
   await subscriber.punsubscribe("__keyspace@0__:page:*");
   await subscriber.unsubscribe();
   await until(() => events.readers === 0);

@@ -30,6 +30,7 @@ export {
   ControllerMonitor,
   type ControllerStatus,
 } from "./common/controller.ts";
+export { type ChannelQuery, type ChannelStart, Subscriber, type Subscription } from "./events/channels.ts";
 export { EventLink } from "./events/event-messages.ts";
 export { EventService } from "./events/event-service.ts";
 export { EventSources } from "./events/event-sources.ts";
@@ -38,10 +39,11 @@ export {
   type ChangeEvent,
   type ChannelMessage,
   type EventQuery,
-  isOnChannels,
   parsePositions,
   type ReadEvent,
 } from "./events/event.ts";
+export { Interest } from "./events/interest.ts";
+export type { SendingTurns } from "./events/sending-turns.ts";
 export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
 export { RemoteShard } from "./forwarding/remote-shard.ts";
 export { emptyTotals } from "./forwarding/remote-summary.ts";

@@ -4,8 +4,9 @@ import { SlotSet } from "@quipu/routing";
 import { channelDatabases } from "@quipu/state";
 import { expect, test } from "vitest";
 import type { ChangeEvent, EventPage } from "../src/events/event.ts";
-import { EventReader, SendingTurns } from "../src/events/event-reader.ts";
+import { EventReader } from "../src/events/event-reader.ts";
 import { Interest } from "../src/events/interest.ts";
+import { SendingTurns, stepsPerTurn } from "../src/events/sending-turns.ts";
 import { allSlots, SlotPositions } from "../src/events/slot-positions.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
@@ -189,27 +190,28 @@ test("messages use the room for bursts until they are sent, also after they were
   const channel = { database: channelDatabases.plain, key: bytesOf("c"), isPrefix: false };
   const message = new Uint8Array(60_000);
   const burst = Array.from(
-    { length: 150 },
+    { length: 300 },
     (_, index) => ({ ...channel, type: "message", shard: 0, position: lsn(1), index, message }) as const,
   );
-  const readers = Array.from({ length: 20 }, () => new EventReader(shared, channel, SlotPositions.all(0), true));
+  const readers = Array.from({ length: 10 }, () => new EventReader(shared, channel, SlotPositions.all(0), true));
   const served = readers.filter((reader) => {
     reader.follow(whole);
     reader.changed(0, lsn(1), burst);
     return reader.takeMessages().length === burst.length;
   });
-  expect([served.length, readers.filter(({ hasGap }) => hasGap).length]).toEqual([14, 6]);
+  expect([served.length, readers.flatMap((reader) => reader.takeLost()).length]).toEqual([7, 3]);
   for (const reader of served.slice(1)) reader.takeMessages();
   served[0]?.close();
   expect(shared.unsent.bytes).toBe(0);
 });
 
-test("a sender with little work overtakes those with much, and the oldest of those still gets its turn", () => {
+test("neither another user nor a sender with little work waits for a burst", () => {
   const clock = new ManualClock();
   const turns = new SendingTurns(clock);
   const sent: string[] = [];
-  for (let count = 0; count < 100; count++) turns.runLater(() => sent.push(`large ${count}`), 10_000 - count);
-  turns.run(() => sent.push("small"), 1);
-  clock.advance(1);
-  expect(sent).toEqual(["small", "large 99", "large 0"]);
+  for (let count = 0; count < 100; count++) turns.run(() => sent.push(`long ${count}`), stepsPerTurn, "a");
+  turns.run(() => sent.push("short"), 1, "a");
+  turns.run(() => sent.push("other"), stepsPerTurn, "b");
+  for (let turn = 0; turn < 3; turn++) clock.advance(1);
+  expect(sent).toEqual(["long 0", "long 1", "short", "other", "long 2"]);
 });

@@ -122,7 +122,7 @@ function limitCommand(): Command {
     .addHelpText(
       "after",
       `
-Connections and readers count on each node, the others in the whole cluster. Those are checked twice a second, or less often if there are
+Connections, readers and subscriptions count on each node, the others in the whole cluster. Those are checked twice a second, or less often if there are
 many keys, so a user can pass them by what it adds meanwhile. A user at a limit gets OVERLOADED for whatever would take more.`,
     )
     .action(async (name: string, changes: LimitChanges, { endpoint, output }: NodeOptions) => {
@@ -190,7 +190,9 @@ function describeUsage({ users }: UserUsage): string {
   const share =
     'Below its limit, a user "gets no more" if it has three times as much as a shard or this node has left.';
   const isAny = users.some(({ exhausted }) => exhausted.length > 0);
-  return [table, "Connections and readers are those of this node.", ...(isAny ? [share] : [])].join("\n");
+  return [table, "Connections, readers and subscriptions are those of this node.", ...(isAny ? [share] : [])].join(
+    "\n",
+  );
 }
 
 const noUsers = "there are no users besides admin; add one: quipu user add NAME --write PREFIX";

@@ -3,7 +3,7 @@ import { type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 
 /** The resources that are counted on each node separately. All others are counted for the whole cluster. */
-export const nodeResources = ["connections", "readers"] as const;
+export const nodeResources = ["connections", "readers", "subscriptions"] as const;
 
 export type Resource = StateResource | (typeof nodeResources)[number];
 

@@ -19,14 +19,18 @@ const rights = {
   rules: prefixes.default([]).describe("Prefixes of the keys that the user may give rules of their own, and read"),
   isAdmin: z.boolean().default(false).describe("May do everything"),
 };
-const limits = userLimitsSchema.describe("Those that an admin has set; connections and readers count on each node");
+const limits = userLimitsSchema.describe(
+  "Those that an admin has set; connections, readers and subscriptions count on each node",
+);
 const exhausted = z.array(z.enum(stateResources)).describe("Resources of which the user gets no more at present");
 const usageSchema = z
   .object({
     users: z.array(
       z.object({
         name: z.string(),
-        usage: z.record(z.enum(resources), z.int()).describe("Connections and readers are those of this node"),
+        usage: z
+          .record(z.enum(resources), z.int())
+          .describe("Connections, readers and subscriptions are those of this node"),
         limits,
         exhausted: z
           .array(z.enum(resources))
@@ -104,7 +108,12 @@ async function usageOfAll(
       if (!users.connections.hasRoomFor(name, set.connections, clients?.slots.max ?? clientsMaxDefault))
         refused.add("connections");
       if (events?.hasRoomFor(name, set.readers) === false) refused.add("readers");
-      const here = { connections: users.connections.countOf(name), readers: events?.readersOf(name) ?? 0 };
+      if (events?.channels.hasRoomFor(name, set.subscriptions) === false) refused.add("subscriptions");
+      const here = {
+        connections: users.connections.countOf(name),
+        readers: events?.readersOf(name) ?? 0,
+        subscriptions: events?.channels.countOf(name) ?? 0,
+      };
       return {
         name,
         usage: { ...usage, ...here } as Record<Resource, number>,

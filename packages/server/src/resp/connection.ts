@@ -58,6 +58,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   /** The router's state for this caller. Only the router uses it. */
   routing: Caller["routing"];
   user: Caller["user"];
+  subscriptions: RespConnection["subscriptions"];
 
   #replica: RequestHandler;
   readonly #socket: ClientStream;
@@ -101,6 +102,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #isBlocked = false;
   #isResumeScheduled = false;
   #afterReads: (() => void) | undefined;
+  #afterDrain: (() => void) | undefined;
   /** True if the connection must not continue before {@link Connection.takeTurn}. */
   #waitsForTurn = false;
   /**
@@ -244,6 +246,14 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#afterReads = run;
   }
 
+  get isCongested(): boolean {
+    return this.#socket.writableNeedDrain;
+  }
+
+  afterDrain(run: () => void): void {
+    this.#afterDrain = run;
+  }
+
   submit({ operation, format, show }: Plan): boolean {
     if (show !== undefined) {
       // Its reply context must come after those of waiting reads.
@@ -348,7 +358,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   get heldBytes(): number {
     const words = this.#heldWords === undefined ? 0 : heldBytesOf(this.#heldWords);
     const input = this.#parser.heldBytes + this.#backlogBytes + words;
-    return connectionBytes + input + this.transaction.heldBytes + this.scripts.heldBytes + this.#replies.heldBytes;
+    const kept = this.transaction.heldBytes + this.scripts.heldBytes + (this.subscriptions?.heldBytes ?? 0);
+    return connectionBytes + input + kept + this.#replies.heldBytes;
   }
 
   /**
@@ -364,6 +375,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#backlogBytes = 0;
     this.#heldWords = undefined;
     this.transaction.end();
+    this.subscriptions?.end();
     this.#socket.removeAllListeners("data");
     if (mayAnswer) refuseConnection(this.#socket, why);
     else this.#socket.destroy();
@@ -517,6 +529,9 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#replies.isFull = false;
     this.#replies.sendAll();
     this.resume();
+    const run = this.#afterDrain;
+    this.#afterDrain = undefined;
+    run?.();
   }
 
   /** Runs commands until there are none or one has to wait, then sends the replies. */

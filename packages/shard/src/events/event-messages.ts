@@ -3,7 +3,8 @@ import type { MemberId } from "@quipu/consensus";
 import { ByteReader, ByteWriter, type Codec, codec, DecodeError } from "@quipu/core";
 import { type ChangedBy, lsnCodec, slotSetCodec } from "@quipu/state";
 import type { SnapshotLink } from "../snapshot/settings.ts";
-import type { Departure, EventPage, EventQuery, Leg, ReportedEvent } from "./event.ts";
+import type { ChannelRange, Departure, EventPage, EventQuery, Leg, ReportedEvent } from "./event.ts";
+import { lostRangesMax } from "./event-reader.ts";
 import { SlotPositions, type SlotRun } from "./slot-positions.ts";
 
 /** Asks for the events of one shard. The reply comes when there are some, or after {@link pollMsMax}. */
@@ -113,6 +114,7 @@ const event = codec.union<ReportedEvent>("type", {
 const page = codec.struct<EventPage>({
   upTo: varint,
   events: list(event, itemsMax),
+  lost: optional(list(codec.struct<ChannelRange>({ key: copiedBytes, isPrefix: flag }), lostRangesMax)),
   gap: oneOf([undefined, "removals", "changes"]),
   end: optional(
     codec.struct<NonNullable<EventPage["end"]>>({

@@ -1,18 +1,19 @@
 /**
  * One reader of events. The events that it has not taken yet wait in a queue. If the queue gets long, only the last
  * change and the last warning of each key are kept; if there are too many keys, the reader gets a gap instead. A
- * reader of messages gets the gap at once.
+ * reader of messages loses those of its busiest channels.
  *
  * A reader follows legs, at most one for each slot. Each of them reports to it from a local replica or from another node,
  * and that can change at any time. An event counts only if it is above the reader's position in its slot, which keeps the
  * events of each key in order.
  */
-import { type Clock, type Lsn, type QuipuError, stringOfBytes } from "@quipu/core";
+import { type Lsn, type QuipuError, stringOfBytes } from "@quipu/core";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { digestOf, type KeyName } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import {
   type ChannelMessage,
+  type ChannelRange,
   coversAllSlots,
   type EventPage,
   type EventQuery,
@@ -24,6 +25,7 @@ import {
   type ReportedEvent,
   type WarningEvent,
 } from "./event.ts";
+import type { SendingTurns } from "./sending-turns.ts";
 import { allSlots, SlotPositions } from "./slot-positions.ts";
 
 /** A queue item without an event: all events of the slots up to `position` come before it. */
@@ -71,13 +73,21 @@ export function waitingMaxOf(readers: number): number {
 }
 
 /**
- * Messages cannot be merged, so for a burst their queue may exceed its share: up to this size, which is that of the
- * longest queue of events, and only while all queues of the node together have less than the second.
+ * Messages cannot be merged, so for a burst their queue may exceed its share: up to this size, which another node can
+ * fetch in a second, and only while all queues of the node together have less than the second.
  */
-const burstBytesMax = 10_000_000;
+const burstBytesMax = 32_000_000;
 const burstBytesMaxOfAll = 128_000_000;
 /** The size that a queued item counts besides its key and message. */
 const itemBytes = 128;
+/** A page of messages ends with the record that brings it to this size. */
+const pageBytesUsual = 1_000_000;
+/** The size of the longest page of messages, which is that of the longest queue of events. */
+const pageBytesMax = 10_000_000;
+/** The number of ranges of channels whose messages a reader may have lost. With more, it gets a gap. */
+export const lostRangesMax = 64;
+/** The steps for sending an event. 32 bytes of its key can take as long. */
+const eventSteps = 50;
 
 /** The services that a reader needs from its node. */
 export interface ReaderHost {
@@ -117,6 +127,8 @@ export class EventReader {
   /** By shard: changes up to this position are being searched. Later ones are queued, but do not count as seen. */
   readonly #catchingUp = new Map<number, number>();
   #gap: GapReason | undefined;
+  /** The channels whose messages were dropped since the last call of `takeLost` or `takePage`. */
+  #lost: ChannelRange[] = [];
   /** By shard. */
   readonly #followed = new Map<number, Followed>();
   /** True once the reader has been up to date with all slots. */
@@ -156,8 +168,8 @@ export class EventReader {
   }
 
   /**
-   * Takes all messages that wait, oldest first. If {@link EventReader.hasGap}, some before them may be missing.
-   * They count against the room for bursts until the next call.
+   * Takes all messages that wait, oldest first. Others may be missing: see {@link EventReader.hasGap} and
+   * {@link EventReader.takeLost}. They count against the room for bursts until the next call.
    */
   takeMessages(): readonly ChannelMessage[] {
     this.#sendingBytes = this.#queuedBytes;
@@ -166,20 +178,29 @@ export class EventReader {
     return messages;
   }
 
-  /** Takes all that waits, for a node that reads only this shard. Returns undefined during a search. */
+  /** Returns the channels that have lost messages since the last call. */
+  takeLost(): readonly ChannelRange[] {
+    return this.#lost.splice(0);
+  }
+
+  /** Takes what waits, for a node that reads only this shard. Returns undefined during a search. */
   takePage(shard: number): EventPage | undefined {
     const leg = this.#followed.get(shard);
     if (leg === undefined || this.#catchingUp.has(shard)) return undefined;
     this.#advance(leg);
-    const events = this.#queue.filter((item) => item.type !== "mark");
-    const page = { upTo: leg.upTo, events, gap: this.#gap, end: leg.end };
+    const all = this.#queue.filter((item) => item.type !== "mark");
+    const rest = isOnChannels(this.query) ? all.splice(firstPageLength(all)) : [];
+    const [upTo, end] = rest.length === 0 ? [leg.upTo, leg.end] : [(all.at(-1) as ReportedEvent).position, undefined];
+    let events = all;
+    while (isOnChannels(this.query) && sizeOf(events) > pageBytesMax) events = this.#withoutBusiest(events);
+    const page = { upTo, events, lost: this.takeLost(), gap: this.#gap, end };
     this.#gap = undefined;
-    this.#replaceQueue([]);
+    this.#replaceQueue(rest);
     return page;
   }
 
   get hasQueued(): boolean {
-    return this.#queue.length > 0 || this.hasGap;
+    return this.#queue.length + this.#lost.length > 0 || this.hasGap;
   }
 
   /**
@@ -236,9 +257,7 @@ export class EventReader {
 
   /** True if the key is one of those that this reader follows. */
   wants({ database, key }: KeyName): boolean {
-    const { query } = this;
-    const fits = query.isPrefix ? key.length >= query.key.length : key.length === query.key.length;
-    return database === query.database && fits && query.key.every((byte, at) => byte === key[at]);
+    return database === this.query.database && isInRange(key, this.query);
   }
 
   get #takenText(): string {
@@ -338,10 +357,11 @@ export class EventReader {
   }
 
   /** Queues a page. It may begin before the reader's position, but not after it. */
-  receive(shard: number, { upTo, events, gap, end }: EventPage): void {
+  receive(shard: number, { upTo, events, lost = [], gap, end }: EventPage): void {
     const leg = this.#followed.get(shard);
     if (leg === undefined) return;
     const { slots } = leg;
+    for (const range of lost) this.#noteLost(range);
     const later = this.#endSearch(shard);
     const [count, keyBytes] = [this.#queue.length, this.#keyBytes];
     const isAhead = upTo > this.#seen.lowest(slots);
@@ -400,9 +420,7 @@ export class EventReader {
     const [newChanges, newWarnings] = [this.#skipsChanges ? [] : fresh(changes), fresh(warnings)];
     this.#advance(leg, position);
     // The changes of a record all have different keys, so the queue could not be shortened.
-    // Messages are measured before they are queued, because a thousand readers may have no room for them.
-    if (newChanges.length > this.waitingMax && !(isOnChannels(this.query) && this.#hasRoomForBurst(sizeOf(newChanges))))
-      return this.lose("changes");
+    if (newChanges.length > this.waitingMax && !isOnChannels(this.query)) return this.lose("changes");
     const events = [...newChanges, ...newWarnings];
     if (events.length === 0) return;
     const keyBytes = this.#keyBytes;
@@ -442,24 +460,76 @@ export class EventReader {
     unsent.bytes += this.#unsentBytes;
   }
 
-  #hasRoomForBurst(moreBytes: number): boolean {
-    const ofAll = this.#host.unsent?.bytes ?? Infinity;
-    return this.#queuedBytes + moreBytes <= burstBytesMax && ofAll + moreBytes <= burstBytesMaxOfAll;
+  get #hasRoomForBurst(): boolean {
+    return this.#queuedBytes <= burstBytesMax && (this.#host.unsent?.bytes ?? Infinity) <= burstBytesMaxOfAll;
+  }
+
+  /** Drops the messages of the busiest channels, so that a flood on some channels costs the others nothing. */
+  #withoutBusiest<Item extends Waiting>(items: readonly Item[]): Item[] {
+    const range = busiestRange(items.filter((item: Waiting) => item.type === "message") as ChannelMessage[]);
+    this.#noteLost(range);
+    return items.filter((item: Waiting) => item.type === "message" && !isInRange(item.key, range));
+  }
+
+  #noteLost(range: ChannelRange): void {
+    if (this.#lost.some((other) => (other.isPrefix || !range.isPrefix) && isInRange(range.key, other))) return;
+    if (this.#lost.length < lostRangesMax) this.#lost.push(range);
+    else this.#gap = "changes";
   }
 
   /** Called after `count` events were queued. Shortens the queue if necessary, and wakes the reader in its turn. */
   #queued(count: number, keyBytes: number): void {
     if (isOnChannels(this.query)) {
       this.#countUnsent();
-      if (this.fullness > 1 && !this.#hasRoomForBurst(0)) return this.lose("changes");
-    } else if (this.fullness > 1) {
+      while (this.fullness > 1 && !this.#hasRoomForBurst) this.#replaceQueue(this.#withoutBusiest(this.#queue));
+      // The cost of messages depends on their subscribers, which take turns themselves.
+      return this.onEvents();
+    }
+    if (this.fullness > 1) {
       this.#replaceQueue(withLastChanges(this.#queue, this.waitingMax / 2));
       // Require half of the queue to be free, so that it is not shortened again for each new event.
       if (this.fullness > 1 / 2) return this.lose("changes");
     }
-    // Matching and sending 32 bytes of a key can take as long as a short event.
-    this.#host.turns.run(this.#wake, count + (keyBytes >> 5));
+    this.#host.turns.run(this.#wake, eventSteps * (count + (keyBytes >> 5)), this.query.user?.owner);
   }
+}
+
+function isInRange(key: Uint8Array, range: ChannelRange): boolean {
+  const fits = range.isPrefix ? key.length >= range.key.length : key.length === range.key.length;
+  return fits && range.key.every((byte, at) => byte === key[at]);
+}
+
+/** The number of bytes by which busy channels are told apart. Each costs a pass over their messages. */
+const rangeBytesMax = 64;
+
+/** Returns a narrow range of channels that has at least a quarter of the messages' size. */
+function busiestRange(messages: readonly ChannelMessage[]): ChannelRange {
+  const bytesMin = sizeOf(messages) / 4;
+  const endOfName = 256;
+  let [inside, length] = [messages, 0];
+  for (; length < rangeBytesMax; length++) {
+    const bytesByNext = new Float64Array(endOfName + 1);
+    for (const message of inside) {
+      const next = message.key[length] ?? endOfName;
+      bytesByNext[next] = (bytesByNext[next] as number) + messageBytesOf(message);
+    }
+    const bytes = Math.max(...bytesByNext);
+    if (bytes === 0 || bytes < bytesMin) break;
+    const next = bytesByNext.indexOf(bytes);
+    inside = inside.filter(({ key }) => (key[length] ?? endOfName) === next);
+    if (next === endOfName) return { key: (inside[0] as ChannelMessage).key, isPrefix: false };
+  }
+  return { key: inside[0]?.key.slice(0, length) ?? new Uint8Array(0), isPrefix: true };
+}
+
+/** Returns the number of messages in the next page. A reader cannot resume inside a record. */
+function firstPageLength(items: readonly ReportedEvent[]): number {
+  let bytes = 0;
+  for (const [at, item] of items.entries()) {
+    if (bytes >= pageBytesUsual && !isSameRecord(item, items[at - 1])) return at;
+    bytes += sizeOf([item]);
+  }
+  return items.length;
 }
 
 /** The room for keys in a queue, for each event that it may hold. */
@@ -476,12 +546,13 @@ export function keyBytesOf(items: readonly Waiting[]): number {
   return bytes;
 }
 
-/** The readers of a channel share the list of a record's messages, so it is measured once. */
-const sizes = new WeakMap<readonly Waiting[], number>();
-
 function sizeOf(items: readonly Waiting[]): number {
-  if (!sizes.has(items)) sizes.set(items, items.length * itemBytes + keyBytesOf(items));
-  return sizes.get(items) as number;
+  return items.length * itemBytes + keyBytesOf(items);
+}
+
+/** Returns the memory that a waiting message takes. */
+export function messageBytesOf({ key, message }: ChannelMessage): number {
+  return itemBytes + key.length + message.length;
 }
 
 function isSameRecord(item: Waiting, other: Waiting | undefined): boolean {
@@ -514,57 +585,4 @@ function nameOf(event: ReportedEvent): string {
   name = `${type} ${stringOfBytes(key.subarray(0, namedBytesMax))}${digest}`;
   names.set(event, name);
   return name;
-}
-
-/** The number of events after which the node does other work: some ten milliseconds. */
-const eventsPerTurn = 2_000;
-
-/**
- * Spreads the sending of events over turns of the event loop. One record can give a thousand readers a thousand events
- * each, and the node must answer other clients meanwhile.
- */
-export class SendingTurns {
-  readonly #clock: Pick<Clock, "setTimer">;
-  /** The senders that wait, oldest first, each with the number of its events. */
-  readonly #waiting = new Map<() => void, number>();
-  /** The number of events since the last pause. */
-  #events = 0;
-
-  constructor(clock: Pick<Clock, "setTimer">) {
-    this.#clock = clock;
-  }
-
-  /**
-   * Calls `send`, which sends about `events` events: at once, or in a later turn if others have sent many. A function that
-   * is waiting already is called only once.
-   */
-  run(send: () => void, events: number): void {
-    if (this.#waiting.size > 0 || this.#events >= eventsPerTurn) return this.runLater(send, events);
-    this.#events += events;
-    send();
-  }
-
-  /** Like {@link SendingTurns.run}, but never in this turn. Without `events`, the call ends its turn. */
-  runLater(send: () => void, events: number = eventsPerTurn): void {
-    if (this.#waiting.size === 0) this.#clock.setTimer(1, () => this.#nextTurn());
-    this.#waiting.set(send, events + (this.#waiting.get(send) ?? 0));
-  }
-
-  /** Runs the senders with the least work, so that a burst for others does not delay them, and always the oldest. */
-  #nextTurn(): void {
-    const waiting = [...this.#waiting];
-    this.#waiting.clear();
-    this.#events = 0;
-    const due = new Set<() => void>();
-    for (const [send, events] of waiting.toSorted(([, left], [, right]) => left - right)) {
-      if (this.#events >= eventsPerTurn) break;
-      this.#events += events;
-      due.add(send);
-    }
-    for (const [at, [send, events]] of waiting.entries()) {
-      if (at === 0) due.add(send);
-      else if (!due.has(send)) this.runLater(send, events);
-    }
-    for (const send of due) send();
-  }
 }

@@ -28,8 +28,16 @@ export interface EventQuery {
   /** True if a reader of one key that begins now wants only later changes. */
   readonly skipsPresentValue?: boolean;
   /** The reading user. An owner gets only its share of the readers of a node, and no more than its limit. */
-  readonly user?: { readonly owner: string | undefined; readonly limits: { readonly readers?: number } } | undefined;
+  readonly user?: EventUser | undefined;
 }
+
+interface EventUser {
+  readonly owner: string | undefined;
+  readonly limits: { readonly readers?: number; readonly subscriptions?: number };
+}
+
+/** A channel, or all channels with a prefix. */
+export type ChannelRange = Pick<EventQuery, "key" | "isPrefix">;
 
 export function isOnChannels({ database }: Pick<EventQuery, "database">): boolean {
   return database === channelDatabases.plain || database === channelDatabases.sharded;
@@ -101,6 +109,8 @@ export interface EventPage {
   readonly upTo: number;
   /** In the order of their positions. */
   readonly events: readonly ReportedEvent[];
+  /** The channels whose messages are missing, in this page or in the next ones. */
+  readonly lost?: readonly ChannelRange[] | undefined;
   readonly gap: GapReason | undefined;
   /** Set in the last page of a leg. */
   readonly end?: { readonly departure: Departure | undefined } | undefined;

@@ -48,7 +48,9 @@ export class Interest {
     const audience = this.#audiences[at];
     if (audience?.watchers.delete(watcher) !== true || audience.watchers.size > 0) return;
     this.#audiences.splice(at, 1);
-    for (const other of this.#audiences) if (other.wider === audience) other.wider = audience.wider;
+    for (const other of this.#audiences.slice(at, this.#countUpTo(audience.name + endOfKey + endOfKey))) {
+      if (other.wider === audience) other.wider = audience.wider;
+    }
   }
 
   /** Returns the narrowest audience that wants the key, if any does. {@link Audience.wider} leads to the others. */

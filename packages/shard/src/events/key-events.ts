@@ -14,17 +14,19 @@ import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/samplers.ts";
 import type { RequestHandler } from "../requests/caller.ts";
 import { readNow } from "../requests/promise-caller.ts";
+import { Channels, type ChannelStart } from "./channels.ts";
 import { coversAllSlots, type EventPosition, type EventQuery, isOnChannels, type Leg } from "./event.ts";
-import { EventReader, type Followed, type ReaderHost, SendingTurns, waitingMaxOf } from "./event-reader.ts";
+import { EventReader, type Followed, type ReaderHost, waitingMaxOf } from "./event-reader.ts";
 import { EventSources } from "./event-sources.ts";
 import { type EventPeers, RemoteFeeds, unservedMsMax } from "./remote-feeds.ts";
+import { SendingTurns } from "./sending-turns.ts";
 import { allSlots, SlotPositions } from "./slot-positions.ts";
 
 /** A node that is behind may lack a split of each range of slots, and this many more. */
 const unknownRangesMax = 16;
 /** The time for which a reader waits for the last events before a split or a merge: enough to try three replicas. */
 const lastEventsMsMax = 4_000;
-/** The maximum number of readers on one node. Each has a connection. */
+/** The maximum number of readers on one node. Each has a connection, or serves the subscriptions of a user. */
 const readersMax = 1_000;
 /** The interval between checks for the present replicas, while there are readers. */
 const checkIntervalMs = 50;
@@ -62,6 +64,7 @@ interface Supply extends Pick<WatchedShards, "cluster"> {
 
 export class KeyEvents implements ReaderHost {
   readonly turns: SendingTurns;
+  readonly channels: Channels;
   readonly unsent = { bytes: 0 };
   readonly #options: KeyEventsOptions;
   readonly #readers = new Set<EventReader>();
@@ -75,6 +78,7 @@ export class KeyEvents implements ReaderHost {
   constructor(options: KeyEventsOptions) {
     this.#options = options;
     this.turns = new SendingTurns(options.clock);
+    this.channels = new Channels((query) => this.open(query), this.turns);
   }
 
   /**
@@ -86,11 +90,7 @@ export class KeyEvents implements ReaderHost {
     if (query.key.length > defaultLimits.keyBytesMax) {
       throw new QuipuError("INVALID_ARGUMENT", `a key or prefix has at most ${defaultLimits.keyBytesMax} bytes`);
     }
-    const replaced = this.#options.replaced?.();
-    if (replaced !== undefined) throw replaced;
-    const shards = this.#options.shards();
-    if (shards === undefined)
-      throw new QuipuError("NOT_READY", "this node does not serve yet; retry, or ask another node");
+    const shards = this.#servingShards();
     if (this.#readers.size >= readersMax) {
       throw new QuipuError(
         "OVERLOADED",
@@ -123,15 +123,29 @@ export class KeyEvents implements ReaderHost {
     return reader;
   }
 
+  #servingShards(): WatchedShards {
+    const replaced = this.#options.replaced?.();
+    if (replaced !== undefined) throw replaced;
+    const shards = this.#options.shards();
+    if (shards === undefined)
+      throw new QuipuError("NOT_READY", "this node does not serve yet; retry, or ask another node");
+    return shards;
+  }
+
   /**
-   * Resolves when this node has seen all that any shard has committed so far. Call it before opening a reader of messages:
-   * a replica that is behind would report old ones, which the client may have received from another node. Rejects as a
+   * Resolves when this node has seen all that any shard has committed so far, to the start for new subscriptions. A replica
+   * that is behind would report old messages, which the client may have received from another node. Rejects as a
    * linearizable read does.
    */
-  async catchUp(handler: RequestHandler): Promise<void> {
-    if (this.failpoint === "subscriber-begins-behind") return;
+  async catchUp(handler: RequestHandler): Promise<ChannelStart> {
     // The cheapest read that goes to every shard.
-    await readNow(handler, { type: "knownScripts", database: 0, hashes: [] });
+    if (this.failpoint !== "subscriber-begins-behind")
+      await readNow(handler, { type: "knownScripts", database: 0, hashes: [] });
+    const shards = this.#servingShards();
+    const { map, events } = shards;
+    const seenOf = (shard: number): number =>
+      Math.max(shards.machineOf(shard)?.appliedLsn ?? 0, events?.peers.seenOf(shard) ?? 0);
+    return { map, positions: map.shards.map(seenOf) };
   }
 
   /** Ends all readers. */

@@ -4,7 +4,7 @@
  * none, and gets those of PUBLISH in the order of their channel.
  */
 import { QuipuError } from "@quipu/core";
-import type { EventReader } from "@quipu/shard";
+import { Subscriber } from "@quipu/shard";
 import { channelDatabases, type OnceCommand } from "@quipu/state";
 import type { ClusterHost } from "../cluster/host.ts";
 import { check } from "../failure.ts";
@@ -27,6 +27,15 @@ interface Sent {
   readonly isFromScript: boolean;
   /** The number of the first message that was sent after this one was acknowledged. Infinity until then. */
   precedes: number;
+}
+
+/** A client's subscription on one node. */
+interface Listening {
+  readonly subscriber: Subscriber;
+  readonly isPrefix: boolean;
+  hasMissed: boolean;
+  /** Set once the node has confirmed the subscription. */
+  unsubscribe?: () => void;
 }
 
 export class ChannelWorkload implements MixedWorkload {
@@ -67,24 +76,33 @@ export class ChannelWorkload implements MixedWorkload {
     const heard = new Set<number>();
     while (!isOver()) {
       const host = this.#hosts[random.below(this.#hosts.length)] as ClusterHost;
-      const reader = host.isReachable && !host.isPaused ? await this.#subscribe(host, isPrefix) : undefined;
-      if (reader === undefined) await asker.pause(readUsMax);
-      else await this.#follow(host, reader, heard);
+      const listening = host.isReachable && !host.isPaused ? await this.#subscribe(host, isPrefix) : undefined;
+      if (listening === undefined) await asker.pause(readUsMax);
+      else await this.#follow(host, listening, heard);
     }
   }
 
   /** Returns undefined if the node refuses or dies. */
-  async #subscribe({ process, incarnation }: ClusterHost, isPrefix: boolean): Promise<EventReader | undefined> {
+  async #subscribe({ process, incarnation }: ClusterHost, isPrefix: boolean): Promise<Listening | undefined> {
     const handler = process?.clientHandler;
     if (process === undefined || handler === undefined) return undefined;
-    const query = { database: channelDatabases.plain, key: bytesOf(isPrefix ? prefix : `${prefix}0`), isPrefix };
-    const opening: { reader?: EventReader; error?: unknown } = {};
-    process.events
+    const { events } = process;
+    const key = bytesOf(isPrefix ? prefix : `${prefix}0`);
+    const query = { database: channelDatabases.plain, key, isPrefix, scope: bytesOf(prefix) };
+    const onMissed = (): void => void (listening.hasMissed = true);
+    const subscriber = new Subscriber({ backlogBytesMax: Infinity, onMessages: () => undefined, onMissed });
+    const listening: Listening = { subscriber, isPrefix, hasMissed: false };
+    const opening: { error?: unknown } = {};
+    events
       .catchUp(handler)
-      .then(() => (opening.reader = process.events.open(query)))
+      .then(async (start) => {
+        const subscription = events.channels.add(subscriber, query, start, undefined);
+        await events.channels.begun([subscription]);
+        listening.unsubscribe = () => events.channels.remove(subscriber, subscription);
+      })
       .catch((error: unknown) => (opening.error = error));
     while (incarnation.alive && opening.error === undefined) {
-      if (opening.reader?.hasBegun === true) return opening.reader;
+      if (listening.unsubscribe !== undefined) return listening;
       await this.#options.asker.pause(readUsMax);
     }
     if (opening.error instanceof Error && !(opening.error instanceof QuipuError)) throw opening.error;
@@ -92,28 +110,30 @@ export class ChannelWorkload implements MixedWorkload {
   }
 
   /** Reads for a while, and then until all messages have come that were acknowledged meanwhile. */
-  async #follow(host: ClusterHost, reader: EventReader, heard: Set<number>): Promise<void> {
+  async #follow(host: ClusterHost, listening: Listening, heard: Set<number>): Promise<void> {
     const { random, asker, isOver, nowUs } = this.#options;
     const { incarnation } = host;
     const first = this.#sent.length;
     const read = async (): Promise<boolean> => {
       do await asker.pause(readUsMax);
       while (incarnation.alive && host.isPaused);
-      if (!incarnation.alive || reader.endedBecause !== undefined || reader.hasGap) return false;
-      for (const { message } of reader.takeMessages()) this.#hear(Number(textOf(message)), heard);
+      if (!incarnation.alive || listening.hasMissed) return false;
+      for (const taken of listening.subscriber.take()) {
+        if (taken !== undefined) this.#hear(Number(textOf(taken[1].message)), heard);
+      }
       return true;
     };
     const patience = random.chance(1, 2) ? 5 : 100;
     while ((await read()) && !isOver() && !random.chance(1, patience));
     const isOwed = ({ channel, commits, precedes }: Sent): boolean =>
-      commits && precedes < Infinity && reader.wants({ ...reader.query, key: bytesOf(channel) });
+      commits && precedes < Infinity && (listening.isPrefix || channel === `${prefix}0`);
     const owed = this.#sent.flatMap((sent, number) => (number >= first && isOwed(sent) ? [number] : []));
     const missing = (): readonly number[] => owed.filter((number) => !heard.has(number));
     const untilUs = nowUs() + lateUsMax;
     while (missing().length > 0 && (await read())) {
       check(nowUs() < untilUs, "messages", () => `a subscriber has missed the messages ${missing().join()}`);
     }
-    if (incarnation.alive) reader.close();
+    if (incarnation.alive) listening.unsubscribe?.();
   }
 
   #hear(number: number, heard: Set<number>): void {

@@ -30,7 +30,7 @@ const planPublish =
 const publishRow = {
   syntax: "channel message",
   flags: ["pubsub", "fast"],
-  complexity: "O(N) where N is the number of subscriptions",
+  complexity: "O(N) where N is the number of receivers",
 } as const;
 
 export const channelCommands: readonly OperationCommand[] = operationRows("pubsub", [

@@ -70,6 +70,8 @@ export interface RespConnection {
   readonly transaction: TransactionState<CommandEntry>;
   readonly scripts: ConnectionScripts;
   readonly server: ServerServices;
+  /** Set from the first subscription on. */
+  subscriptions: { readonly heldBytes: number; end(): void } | undefined;
   protocol: RespVersion;
   /** The number of commands in the replica's batches. They get their replies in order. */
   pendingOrdered: number;
@@ -86,17 +88,21 @@ export interface RespConnection {
   countFor(row: CommandRow): void;
   /** Replies from the connection itself, after all pending replies. Only allowed while no read is pending. */
   replyLocally(write: (reply: RespWriter) => void): void;
-  /** Like `replyLocally`, for a message. CLIENT REPLY does not silence it. */
+  /** Like `replyLocally`, for a message or the confirmation of a subscription. CLIENT REPLY does not silence it. */
   push(write: (reply: RespWriter) => void): void;
   /** Calls `run` when the pending reads have their replies. No command starts meanwhile. For one caller at a time. */
   afterReads(run: () => void): void;
+  /** True while the socket accepts no more bytes. */
+  readonly isCongested: boolean;
+  /** Calls `run` when the socket accepts bytes again. For one caller at a time. */
+  afterDrain(run: () => void): void;
   /** Submits a plan. Returns false if that is not possible yet; try the command again after the next reply. */
   submit(plan: Plan<RespWriter>): boolean;
   /** Submits a command to the log. Only allowed while no read is pending. */
   submitCommand(command: Command, format: ReplyFormat, context?: ReplyContext): void;
   /** Submits one of several reads for a single reply, which `context` writes. */
   submitRead(plan: Plan<RespWriter>, context: ReplyContext): void;
-  /** Makes the current command wait. It is tried again after the turns of other connections. */
+  /** Lets other connections have their turns before this one continues, or tries its current command again. */
   waitForTurn(): void;
   /** Makes the current command wait. It is tried again when the node serves requests. */
   waitUntilLoaded(): void;

@@ -4,18 +4,27 @@ import type { RespWriter } from "@quipu/protocol";
 import type { RespConnection } from "./connection-interface.ts";
 import { failureText } from "./refusal.ts";
 
-/** Replies when `work` is done. Later commands of the connection wait. Only allowed while nothing is pending. */
-export function replyAfter(connection: RespConnection, work: Promise<(reply: RespWriter) => void>): void {
+/**
+ * Replies when `work` is done, with the connection's method `how`. Later commands of the connection wait. Only allowed
+ * while nothing is pending.
+ */
+export function replyAfter(
+  connection: RespConnection,
+  work: Promise<(reply: RespWriter) => void>,
+  how: "replyLocally" | "push" = "replyLocally",
+): void {
   const { transaction } = connection;
   transaction.isBlocking = true;
   connection.transactionChanged();
   // Keeps the connection open even if the client sends nothing more.
   connection.pendingOrdered += 1;
-  const finish = (write: (reply: RespWriter) => void): void => {
+  // Work that needs no I/O ends in this turn, and a pipeline of such commands would never let others in.
+  connection.waitForTurn();
+  const finish = (write: (reply: RespWriter) => void, method = how): void => {
     transaction.isBlocking = false;
     connection.transactionChanged();
     connection.pendingOrdered -= 1;
-    connection.replyLocally(write);
+    connection[method](write);
     connection.flush();
   };
   const fail = (error: unknown): void => {
@@ -23,7 +32,7 @@ export function replyAfter(connection: RespConnection, work: Promise<(reply: Res
     if (error instanceof InternalError) connection.server.logInternalError(error, connection.client);
     const text = failureText(error);
     connection.server.statistics.errorReplied(text);
-    finish((reply) => reply.error(text));
+    finish((reply) => reply.error(text), "replyLocally");
   };
   work.then(finish, fail).catch((error: unknown) => connection.abort(error));
 }

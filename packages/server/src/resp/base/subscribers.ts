@@ -1,6 +1,8 @@
 /** Counts the subscriptions of a server's clients, for PUBSUB, INFO and the reply of PUBLISH. */
 import { Budget, OutOfSteps, stringOfBytes } from "@quipu/core";
+import { Interest } from "@quipu/shard";
 import { globMatches } from "@quipu/state";
+import { literalStart } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
 
 /** By SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE. */
@@ -21,28 +23,51 @@ interface Client {
  */
 const countingStepsMax = 2_500;
 
+interface Subscribed {
+  readonly name: Uint8Array;
+  readonly clients: Set<Client>;
+}
+
+/** A pattern, with the prefix of the channels that it can match. */
+interface Pattern extends Subscribed {
+  readonly query: { readonly database: 0; readonly key: Uint8Array; readonly isPrefix: true };
+}
+
 export class Subscribers {
-  readonly #byKind: Record<SubscriptionKind, Map<string, { name: Uint8Array; clients: Set<Client> }>> = {
-    channel: new Map(),
-    pattern: new Map(),
-    sharded: new Map(),
+  readonly #byKind = {
+    channel: new Map<string, Subscribed>(),
+    pattern: new Map<string, Pattern>(),
+    sharded: new Map<string, Subscribed>(),
   };
+  readonly #patternsByPrefix = new Interest();
 
   add(client: Client, { kind, name }: SubscribedName): void {
     const text = stringOfBytes(name);
-    const clients = this.#byKind[kind].get(text)?.clients ?? new Set();
-    this.#byKind[kind].set(text, { name, clients: clients.add(client) });
+    const present = this.#byKind[kind].get(text);
+    if (present !== undefined) return void present.clients.add(client);
+    const clients = new Set<Client>().add(client);
+    if (kind !== "pattern") return void this.#byKind[kind].set(text, { name, clients });
+    const pattern: Pattern = { name, clients, query: { database: 0, key: literalStart(name), isPrefix: true } };
+    this.#byKind.pattern.set(text, pattern);
+    this.#patternsByPrefix.add(pattern);
   }
 
   delete(client: Client, { kind, name }: SubscribedName): void {
     const text = stringOfBytes(name);
-    const clients = this.#byKind[kind].get(text)?.clients;
-    if (clients?.delete(client) === true && clients.size === 0) this.#byKind[kind].delete(text);
+    const present = this.#byKind[kind].get(text);
+    if (present?.clients.delete(client) !== true || present.clients.size > 0) return;
+    this.#byKind[kind].delete(text);
+    if (kind === "pattern") this.#patternsByPrefix.delete(present as Pattern);
+  }
+
+  /** Returns the number of names that have subscribers. */
+  nameCount(kind: SubscriptionKind): number {
+    return this.#byKind[kind].size;
   }
 
   /** Returns the names that have subscribers. */
   names(kind: SubscriptionKind): readonly Uint8Array[] {
-    return Array.from(this.#byKind[kind].values(), ({ name }) => name);
+    return Array.from<Subscribed, Uint8Array>(this.#byKind[kind].values(), ({ name }) => name);
   }
 
   countOf(kind: SubscriptionKind, name: Uint8Array): number {
@@ -53,12 +78,16 @@ export class Subscribers {
   receiversOf(channel: Uint8Array, isSharded: boolean): number {
     if (isSharded) return this.countOf("sharded", channel);
     let count = this.countOf("channel", channel);
+    if (this.#patternsByPrefix.isEmpty) return count;
     const budget = new Budget(countingStepsMax);
     try {
-      for (const { name, clients } of this.#byKind.pattern.values()) {
-        let allowed = 0;
-        for (const { user } of clients) if (user?.mayRead(channel) === true) allowed++;
-        if (allowed > 0 && globMatches(name, channel, budget)) count += allowed;
+      for (let audience = this.#patternsByPrefix.of(0, channel); audience !== undefined; audience = audience.wider) {
+        for (const { name, clients } of audience.watchers as Set<Pattern>) {
+          budget.spend(1);
+          if (!globMatches(name, channel, budget)) continue;
+          for (const { user } of clients) if (user?.mayRead(channel) === true) count++;
+          budget.spend(clients.size);
+        }
       }
     } catch (error) {
       if (!(error instanceof OutOfSteps)) throw error;

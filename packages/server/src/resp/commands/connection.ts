@@ -8,7 +8,6 @@ import { commandRows } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { compatibleRedisVersion } from "../base/redis-version.ts";
 import { writeTree } from "../base/reply-tree.ts";
-import { endSubscriptions } from "./subscribe.ts";
 
 /** More frequent heartbeats would let waiting clients keep a node busy, and rarer ones are of no use. */
 const heartbeatMsMin = 100;
@@ -109,7 +108,7 @@ function hello(connection: RespConnection, args: CommandArguments, reply: RespWr
 function reset(connection: RespConnection, _: CommandArguments, reply: RespWriter): void {
   const { client } = connection;
   connection.transaction.end();
-  endSubscriptions(connection);
+  connection.subscriptions?.end();
   connection.transactionChanged();
   client.name = "";
   client.database = 0;
