@@ -66,11 +66,11 @@ test("long replies that wait for a write are limited, and arrive in order after 
 test("the commands of a transaction share its steps, and those that need none are still executed", async () => {
   const { client } = await openTestServer();
   const caller = await client();
-  for (const prefix of "bcdefg") {
+  for (const prefix of "bcdefghijklm") {
     await caller.ask(`MSET ${Array.from({ length: 5_000 }, (_, at) => `${prefix}${at} 1`).join(" ")}`);
   }
-  const replies = await caller.ask(`MULTI\r\n${"KEYS *n*o*n*e*\r\n".repeat(32)}INCR a\r\nEXEC`);
-  expect(replies).toMatch(/\*33\r\n(\*0\r\n)+(-ERR The request takes too many steps.*\r\n)+:1\r\n$/);
+  const replies = await caller.ask(`MULTI\r\n${"KEYS *n*o*n*e*\r\n".repeat(16)}INCR a\r\nEXEC`);
+  expect(replies).toMatch(/\*17\r\n(\*0\r\n)+(-ERR The request takes too many steps.*\r\n)+:1\r\n$/);
 });
 
 /** A command whose last `count` words are the same. */

@@ -98,3 +98,15 @@ describe.each([1, 4])("with %i shards", (shards) => {
     expect(replies).toEqual(independent);
   });
 });
+
+test("an idle shard answers reads by the current time, not by that of its last record", async () => {
+  const node = new MemoryNode({ shards: 1, nowMs: stopMs, requestBytesMax: 2_000, thrown: [], failpoint: undefined });
+  const ask = async (line: string): Promise<string | undefined> =>
+    (await node.send("admin", [line.split(" ")]))?.map(shown).at(-1);
+  await node.start();
+  await ask("Q.RULE SET use: MAX 1000 EVERY month");
+  await ask("Q.HOLD cart 86400000 ADD seats -1");
+  await node.sleepUntil(stopMs + downMs);
+  expect.soft(await ask("Q.INFO use:new")).toContain(String(Date.parse("2027-03-01")));
+  expect.soft(await ask("Q.HOLDS OLDER 300000")).toContain("cart");
+});

@@ -39,7 +39,8 @@ export function balanceOf(state: State, id: number): Balance {
 }
 
 /** Returns the balance of a counter that does not exist. Holds may have reserved under its name. */
-export function balanceOfMissing({ counters, logTimeMs }: State, { database, key }: KeyName): Balance {
+export function balanceOfMissing(state: State, { database, key }: KeyName, nowMs: number = state.logTimeMs): Balance {
+  const { counters } = state;
   const { minimum, maximum, namesMaximum, times } = counters.rules.find(database, key);
   const id = counters.lookup(database, key, 0, key.length);
   const { amounts } = counters.heldNames;
@@ -51,7 +52,7 @@ export function balanceOfMissing({ counters, logTimeMs }: State, { database, key
     down: id < 0 ? 0 : amounts.sum(id, minimumEnd),
     up: id < 0 ? 0 : amounts.sum(id, maximumEnd),
     holds: id < 0 ? 0 : amounts.holds(id),
-    windowEndMs: times?.at(logTimeMs).endMs ?? 0,
+    windowEndMs: times?.at(nowMs).endMs ?? 0,
   };
 }
 

@@ -31,6 +31,9 @@ import { nextTickMs, removeDueKeys } from "./end-due.ts";
 
 const namingHolds: ReadonlySet<string> = new Set(["hold", "settle", "release", "extend", "holdHead", "holdInfo"]);
 
+/** The reads that need the current time. Log time would not do, because it stops while no record is written. */
+const readsTime: ReadonlySet<ReadOperation["type"]> = new Set(["timeToLive", "readScript", "info", "holdsList"]);
+
 export abstract class MachineView {
   protected readonly state: State;
   /** Counts the lookups of {@link MachineView.read} and {@link MachineView.find}. */
@@ -320,8 +323,7 @@ export abstract class MachineView {
   read(operation: ReadOperation): OutcomeValue {
     const state = this.state;
     if (state.expiresLazily) removeDueKeys(state);
-    // Log time stops while no record is written, but the remaining time of a key does not.
-    const nowMs = operation.type === "timeToLive" || operation.type === "readScript" ? this.presentMs : state.logTimeMs;
+    const nowMs = readsTime.has(operation.type) ? this.presentMs : state.logTimeMs;
     state.budget.begin(this.stepsOfReads());
     state.unloggedRead = ++this.#reads;
     const { doubtedMs } = state;
