@@ -1,5 +1,5 @@
 /** Membership of a group: joining, replacing a member that lost its disk, promotion, manual changes. */
-import { type MemberId, memberOf } from "@quipu/consensus";
+import { type MemberId, memberOf, nodeOf } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import { bytesOf, Reading, TestCluster } from "./group-harness.ts";
 
@@ -154,6 +154,39 @@ describe("the keeper", () => {
     await cluster.start(replacement, "join");
     await cluster.until(() => votersOf(cluster, replacement).includes(replacement));
     expect(votersOf(cluster, replacement)).not.toContain(lost);
+  });
+
+  test("a new member asks again if its admission is lost with the leader", async () => {
+    const cluster = await TestCluster.open({ seed: 12 });
+    const deposed = await withRecords(cluster);
+    const fourth = memberOf(4, 0);
+    cluster.isolate(deposed);
+    await cluster.start(fourth, "join");
+    cluster.isolate(deposed, fourth);
+    const admission = cluster.group(deposed).changeMembers(cluster.initialMembers, [fourth]);
+    admission.catch(() => undefined);
+    await cluster.until(() => cluster.group(fourth).configuration.learners.includes(fourth));
+    cluster.crash(deposed);
+    const leader = await cluster.untilLeader();
+    expect(cluster.group(leader).configuration.learners).toEqual([]);
+    cluster.heal();
+    await cluster.until(() => cluster.group(leader).configuration.learners.includes(fourth), 10_000);
+  });
+
+  test("a member with a new disk asks to join although its snapshot lists the old member of its node", async () => {
+    const cluster = await TestCluster.open({ seed: 13 });
+    const leader = await withRecords(cluster);
+    const lost = cluster.follower();
+    const { log } = cluster.node(leader);
+    const start = log.replication?.startAt((await cluster.until(log.append([bytesOf("a")]))).last);
+    cluster.crash(lost);
+    const replacement = memberOf(nodeOf(lost), 5);
+    const { replication } = (await cluster.start(replacement, "join")).log;
+    cluster.isolate(replacement);
+    await cluster.until(replication?.installed(start as Uint8Array) as Promise<void>);
+    for (const member of [leader, replacement]) expect(votersOf(cluster, member)).toEqual(cluster.initialMembers);
+    cluster.heal();
+    await cluster.until(() => votersOf(cluster, leader).includes(replacement), 10_000);
   });
 
   test("a late message of a member that was replaced does not bring it back", async () => {

@@ -178,6 +178,19 @@ describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
     expect(made(cluster, two)).toEqual([1]);
   });
 
+  test("and dropped while a member still writes it to its disk is removed there, and ends no process", async () => {
+    const cluster = await TestCluster.open({ seed: 11, delayMsMax: 1 });
+    await cluster.untilLeader();
+    const { hub } = cluster.node(one);
+    const { operations } = cluster.node(two).disk;
+    hub.send(two, { type: "groupMade", group: 7, engine, members: cluster.initialMembers, learners: [] });
+    hub.send(two, { type: "groupDropped", group: 7 });
+    await cluster.forMs(100);
+    expect(cluster.node(two).disk.operations).toBeGreaterThan(operations);
+    expect(cluster.node(two).fatal).toEqual([]);
+    expect(made(cluster, two)).toEqual([1]);
+  });
+
   test("ends with the engines", async () => {
     const cluster = await TestCluster.open({ seed: 9 });
     cluster.plannedMembers = members(1, 8, 9);

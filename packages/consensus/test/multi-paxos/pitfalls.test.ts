@@ -126,6 +126,20 @@ describe("phase 2", () => {
     expect(sentOf(one.receive(2, heartbeatReply(one.view.term, beat?.number ?? 0, 0)), "accept")).toEqual([]);
   });
 
+  test.each([
+    ["arrives after the next heartbeat has left", 0],
+    ["is lost, and only that to the next one arrives", 1],
+  ])("lost slots are sent again if the answer to a heartbeat %s", (_, answered) => {
+    const one = new Lone();
+    one.lead();
+    one.receive(2, heartbeatReply(one.view.term, 1, 0));
+    one.propose("a");
+    const beats = [1, 2, 3].flatMap(() => sentOf(one.tick(), "paxosHeartbeat", 2));
+    expect(beats).toHaveLength(3);
+    const again = one.receive(2, heartbeatReply(one.view.term, beats[answered]?.number ?? 0, 0));
+    expect(sentOf(again, "accept", 2)).toMatchObject([{ entries: [{ index: 1 }] }]);
+  });
+
   test("a slow disk does not cause repetitions of received messages", () => {
     const one = new Lone();
     one.lead();

@@ -359,6 +359,19 @@ describe("the end of a log", () => {
     expect(one.view.last).toBe(2);
   });
 
+  test("after a seal the members do not change, because the change could never be committed", () => {
+    const one = new Lone();
+    one.lead();
+    one.accept(2);
+    seal(one);
+    const change = { type: "changeMembers", voters: ids(1, 2, 3), learners: ids(4) } as const;
+    one.step({ ...change, request: one.request() });
+    one.accept(2);
+    one.step({ ...change, request: one.request() });
+    expect(one.effectsOf("reply")).toHaveLength(2);
+    expect(one.view).toMatchObject({ sealedAt: 2, last: 2, configuration: { learners: [] } });
+  });
+
   test("a seal that another leader cuts off never was", () => {
     const one = new Lone();
     one.lead();
