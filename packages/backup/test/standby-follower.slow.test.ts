@@ -89,6 +89,8 @@ class Link implements FollowedCluster {
   readonly #source: FollowedCluster;
   /** The primary cluster is down, and a proxy in front of it answers. */
   isAway = false;
+  /** The log of the primary cluster has lost records. */
+  isDamaged = false;
   /** The node that is asked has no contact with its cluster: it has no new records, and no quorum. */
   isNodeCutOff = false;
   /** The delay between the last record of a `readLog` answer and its end. */
@@ -126,6 +128,7 @@ class Link implements FollowedCluster {
 
   #check(): void {
     if (this.isAway) throw new QuipuError("INVALID_ARGUMENT", "the server answered 502");
+    if (this.isDamaged) throw new QuipuError("LOG_CORRUPT", "the log lacks a batch");
   }
 }
 
@@ -327,6 +330,46 @@ describe("a standby cluster", () => {
     await cluster.add(1, "b");
     await cluster.run(2_000);
     expect(machine().stateHash()).toBe(cluster.host(2).up.shard.machine.stateHash());
+    await during(cluster, standby.close());
+  });
+
+  test("stays up while the log of the primary cluster is damaged", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    await cluster.add(1, "stock");
+    const replica = await Replica.of(cluster);
+    replica.link.isDamaged = true;
+    await cluster.add(1, "stock");
+    await cluster.run(3_000);
+    expect(await replica.ask("readAfter", get("stock"))).toBe("1");
+    replica.link.isDamaged = false;
+    expect(await replica.ask("read", get("stock"))).toBe("2");
+  });
+
+  test("waits for its first copy while the node that it asks repairs a damaged file", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    await cluster.add(1, "stock");
+    await during(cluster, cluster.host(2).up.checkpoint());
+    const { disk } = cluster.host(2);
+    const files = disk.paths().filter((path) => path.startsWith("store/") && path !== "store/shard-0");
+    expect(files).toHaveLength(1);
+    disk.flipBit(files[0] as string, 8 * 20);
+    const source = sourceOf(cluster, 2);
+    const place = placeOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) });
+    const [fatal, waits, ignore] = [[] as unknown[], [] as string[], (): void => undefined];
+    const standby = new Standby({
+      directory: { place, exists: () => false, scratchStore: () => undefined },
+      link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
+      ...{ log: { info: ignore, warn: ignore }, serve: ignore },
+      onWaiting: (what: string) => waits.push(what),
+      onFatal: (error: unknown) => fatal.push(error),
+    } as unknown as StandbyOptions);
+    standby.open();
+    await cluster.until(() => standby.follower !== undefined || fatal.length > 0);
+    expect(fatal).toEqual([]);
+    expect(waits[0]).toContain("damaged");
+    expect(standby.follower?.shards[0]?.machine.statistics.keys).toBe(1);
     await during(cluster, standby.close());
   });
 

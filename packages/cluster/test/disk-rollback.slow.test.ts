@@ -152,11 +152,15 @@ describe("a disk that was set back", () => {
     allFine(cluster);
   });
 
-  test("from a time when a service stored the log does not wait for that service", async () => {
+  test("from a time when a service stored the log does not wait for that service, and ignores its late answer", async () => {
     const service = memoryEngine();
     let isDown = false;
-    const never = new Promise<never>(() => undefined);
-    const open = (parameters: string): ReturnType<typeof service.open> => (isDown ? never : service.open(parameters));
+    const answers: (() => void)[] = [];
+    const open = async (parameters: string): ReturnType<typeof service.open> => {
+      if (!isDown) return await service.open(parameters);
+      await new Promise<void>((answer) => answers.push(answer));
+      return await service.open(await service.prepare());
+    };
     const cluster = new TestCluster(3, { engines: { service: { ...service, open } } });
     await cluster.startAll();
     const switched = async (engine: string): Promise<void> => {
@@ -184,6 +188,11 @@ describe("a disk that was set back", () => {
     await serves(cluster, 3);
     expect(cluster.host(3).member).not.toBe(before);
     expect(await cluster.read(3, "a")).toBe("1:3");
+    // Now the log of the old member finishes opening.
+    expect(answers).toHaveLength(1);
+    answers[0]?.();
+    await cluster.run(1_000);
+    expect(await cluster.add(3, "a")).toBe("1:4");
     allFine(cluster);
   });
 

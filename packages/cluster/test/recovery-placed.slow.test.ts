@@ -46,6 +46,12 @@ async function recover(
   return outcome ?? "";
 }
 
+/** Reads a key in the recovered state of a shard. Returns the error if the recovery has failed. */
+function valueIn(report: RecoveryReport | string, shard: number, key: string): unknown {
+  if (typeof report === "string") return report;
+  return report.shards[shard]?.machine.read({ type: "get", database: 0, key: new TextEncoder().encode(key) });
+}
+
 /** Runs a recovery that fails as soon as it has replaced the state of the last shard. */
 async function interruptRecovery(cluster: TestCluster, own: TestHost, other: TestHost): Promise<void> {
   const update = own.store.update.bind(own.store);
@@ -202,6 +208,54 @@ test("a recovery can be repeated after it has replaced the only copy of a moving
   await interruptRecovery(cluster, leaving, ahead);
   expect(await recover(cluster, leaving, true, behind)).toContain("lacks shard 1");
   expect(hashOf(await recover(cluster, leaving, true, ahead))).toBe(planned);
+});
+
+test("a recovery takes the newest copy of a shard, although the move that brought it there has not ended", async () => {
+  const cluster = new PlacedCluster(5, { shards: 2 });
+  await cluster.startAll();
+  const key = cluster.keyOf(1);
+  await cluster.place(1, [1, 2, 3]);
+  await cluster.untilMoved(1, [1, 2, 3]);
+  // The move from node 3 to nodes 4 and 5 never ends.
+  cluster.crash(5);
+  await cluster.run(3_000);
+  await cluster.place(1, [1, 2, 4, 5]);
+  await cluster.until(() => cluster.serving(1).includes(4));
+  await cluster.run(500);
+  cluster.crash(3);
+  await cluster.run(3_000);
+  expect(await cluster.count(4, key)).toBe("1:1");
+  expect(cluster.placement(1).isCopied).toBe(false);
+  for (const number of [1, 2, 4]) cluster.crash(number);
+  expect(valueIn(await recover(cluster, cluster.host(3), false), 1, key)).toEqual({ type: "nil" });
+  const report = await recover(cluster, cluster.host(3), false, cluster.host(4));
+  expect(valueIn(report, 1, key)).toEqual({ type: "integer", value: 1 });
+});
+
+test("a recovery stops where the node lacks the end of a segment, although it has records of the next one", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  await cluster.add(1, "before");
+  const writer = cluster.leader;
+  const behind = cluster.host((writer % 3) + 1);
+  await cluster.run(200);
+  const old = behind.up.logGroup;
+  cluster.holdFrames({ group: old?.group ?? 0, to: behind.number });
+  await cluster.add(writer, "missed");
+  await cluster.result(cluster.host(writer).up.log.reconfigure("raft"));
+  // The record of another node does not depend on the number of the missed one.
+  const other = (behind.number % 3) + 1;
+  await cluster.add(other, "after");
+  await cluster.run(200);
+  expect(behind.up.logGroup).not.toBe(old);
+  expect(behind.up.logGroup?.inspect().last).toBe(cluster.host(other).up.logGroup?.inspect().last);
+  for (const { number } of cluster.hosts) cluster.crash(number);
+  const report = await recover(cluster, behind, false);
+  expect(["before", "missed", "after"].map((key) => valueIn(report, 0, key))).toEqual([
+    { type: "integer", value: 1 },
+    { type: "nil" },
+    { type: "nil" },
+  ]);
 });
 
 test.each(["raft", "multi-paxos"])(

@@ -3,10 +3,12 @@
  */
 import { bootstrapConfiguration, type MemberId, memberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
+import { SlotSet } from "@quipu/routing";
 import { LogClock } from "@quipu/shard";
 import { ManualClock, RecordingCaller } from "@quipu/shard/testing";
-import { TestCluster } from "@quipu/simulator/testing";
+import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
+import { requestSplit } from "../src/admin/split-shard.ts";
 import { WallClocks } from "../src/controllers/wall-clocks.ts";
 
 const secondMs = 1_000;
@@ -211,4 +213,20 @@ describe("after all nodes were off for a day", () => {
   test("without a majority of equal clocks it lasts a minute", async () => {
     expect(await doubtMs([0, -hourMs, 2 * dayMs])).toBeGreaterThan(55_000);
   });
+});
+
+test("the shards of a node keep one log time, although only the one that has just started trusts a jump of the clock", async () => {
+  const cluster = new PlacedCluster(1, { shards: 1, settings: { replica: { clockProbationMs: 5_000 } } });
+  await cluster.startAll();
+  await cluster.run(6_000);
+  const { up } = cluster.host(1);
+  await cluster.result(requestSplit(up, 0, SlotSet.of([[0, 8_000]])));
+  await cluster.until(() => cluster.serving(1).length === 1);
+  cluster.clock.wallOffsetMs += hourMs;
+  for (let second = 0; second < 10; second++) {
+    await cluster.run(secondMs);
+    for (const shard of [1, 0]) await cluster.count(1, cluster.keyOf(shard));
+  }
+  const behindMs = [0, 1].map((shard) => cluster.clock.wallMs() - (up.openShards?.find(shard)?.machine.logTimeMs ?? 0));
+  expect(behindMs.map((ms) => Math.round(ms / minuteMs))).toEqual([0, 0]);
 });

@@ -216,6 +216,22 @@ test("a transaction that watches an absent key needs the whole shard, because re
   expect((part.isTied ? whole : part).value).toBe(7);
 });
 
+test("a change of rules beside a transaction on another slot hides no change", () => {
+  const feed = new Feed();
+  const log = [
+    add("b", 1),
+    // The history of "a" leaves this out, so there the transaction is prepared, and the rules wait for its end.
+    steps.bound("b", 0, 5),
+    steps.prepare(1, [steps.add("b", 9)]),
+    windowRule("q", 500, {}),
+    add("a", 7),
+  ].map((command) => logged(feed, [command], 1_000));
+  expect(feed.machine.read({ type: "get", database: 0, key: bytesOf("a") })).toEqual({ type: "integer", value: 7 });
+  const [part, whole] = [historyOf("a", false), historyOf("a", true)];
+  for (const history of [part, whole]) for (const { position, record } of log) history.apply(position, record);
+  expect((part.isTied ? whole : part).value).toBe(7);
+});
+
 test("records that are void or come twice change nothing", () => {
   const changes: KeyChange[] = [];
   const history = historyOf("a", false, changes);

@@ -75,6 +75,31 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
     expect(ends).toEqual(new Set(allOrNothing));
   });
 
+  // Otherwise a restore or a standby, which stops at one log time, could have the finish of only some shards.
+  test("all shards commit with the same time, whichever node finishes the transaction", async () => {
+    let takenOver = 0;
+    for (let steps = 1; steps <= 9; steps++) {
+      const shards = testShards(keys.length);
+      const times = new Set<number>();
+      for (const [shard, machine] of shards.machines.entries()) {
+        machine.aheadMs = shard * 100;
+        const write = machine.write.bind(machine);
+        machine.write = (caller, tag, command): void => {
+          if (command.type === "finish" && command.commit) times.add(command.decidedAtMs);
+          // The first shard is the first to get a finish, and the last to answer a node that takes over.
+          shards.clock.setTimer(30 - shard * 10, () => write(caller, tag, command));
+        };
+      }
+      await pass(begin(protocol, steps, shards), 200);
+      const isUnfinished = prepared(shards).length > 0;
+      await pass(shards, 7_000);
+      const isCommitted = values(shards) === "1,1,1";
+      expect(times.size, `after ${steps} steps`).toBe(isCommitted ? 1 : 0);
+      if (isUnfinished && isCommitted) takenOver++;
+    }
+    expect(takenOver).toBeGreaterThan(1);
+  });
+
   test.each([0, 1])("reservations also end soon if the log time of shard %i is ten minutes ahead", async (ahead) => {
     for (let steps = 1; steps <= 6; steps++) {
       const shards = testShards(keys.length);

@@ -23,6 +23,13 @@ import {
 const outcome = (value: number): object => ({ type: "integer", value });
 
 describe("a participant", () => {
+  test("whose log time is hours behind that of the coordinator prepares; a deadline that is days away is refused", () => {
+    const shard = new ShardBench();
+    const due = (hours: number) => ({ deadlineMs: deadlineMs + hours * 3_600_000 });
+    expect(shard.step(prepare(1, [add("a", 1)], due(2)))).toMatchObject({ type: "prepared" });
+    expect(shard.step(prepare(2, [add("b", 1)], due(48)))).toEqual({ type: "failed", code: "INVALID_ARGUMENT" });
+  });
+
   test("what is reserved is not there before the finish, and there once after any number of them", () => {
     const shard = new ShardBench();
     shard.run(add("a", 10));
