@@ -278,8 +278,9 @@ async function identify(
  */
 async function becomeNewMember(options: ClusterLogOptions, identity: IdentityRegister): Promise<void> {
   const { present } = identity;
-  if (options.failpoints?.cluster === "rejoin-under-old-identity") await identity.store({ ...present, state: "new" });
-  else {
+  if (options.failpoints?.cluster === "rejoin-under-old-identity") {
+    await identity.store({ ...present, state: "new", attempt: present.attempt + 1 });
+  } else {
     const generation = newGeneration(options.random, present.generation);
     await identity.store({
       ...present,

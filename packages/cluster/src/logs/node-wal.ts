@@ -41,10 +41,8 @@ export async function openWal(options: WalOptions, identity: IdentityRegister): 
   const { disk, failpoints } = options;
   const isNew = identity.present.state === "new";
   const isThere = await isUsed(disk, clusterWalDirectory);
-  if (isNew && isThere) {
-    await identity.store({ ...identity.present, attempt: identity.present.attempt + 1 });
-    await setAside(disk, clusterWalDirectory);
-  }
+  // No chain names this log: a member stores no metadata of the cluster while it is new.
+  if (isNew && isThere) await setAside(disk, clusterWalDirectory);
   if (!isNew && !isThere) return `${clusterWalDirectory}/ is gone`;
   const holder = { onSegmentBegun: (): void => undefined };
   try {
