@@ -69,6 +69,15 @@ describe("a counter under MIN 0", () => {
     expect(bench.applyAll()).toEqual(["1", "0", never]);
   });
 
+  test("a run that creates a counter and then overflows fails like single additions", () => {
+    const [folded, single] = [benchWith({ "stock:": { minimum: 0 } }), benchWith({ "stock:": { minimum: 0 } })];
+    const [key, delta] = [bytes("stock:1"), 2n ** 62n];
+    for (let times = 0; times < 2; times++) folded.builder.add(0, key, 0, key.length, delta);
+    const expected = [`${delta}`, "OVERFLOW"];
+    expect([0, 1].map(() => single.run({ type: "add", database: 0, key, delta }))).toEqual(expected);
+    expect(folded.applyAll()).toEqual(expected);
+  });
+
   test("nor by a rename, or by an entry that comes from another shard", () => {
     const bench = benchWith({ "stock:": { minimum: 0 } });
     bench.run(set("x", "-5"));

@@ -7,6 +7,7 @@ import type { RemoteShard } from "../../src/forwarding/remote-shard.ts";
 import { decodeAnswer } from "../../src/forwarding/requests.ts";
 import type { TakenBack } from "../../src/replica/taken-back.ts";
 import { RecordingCaller } from "../../src/testing/recording-caller.ts";
+import { finishStep, prepareStep } from "../prepared-steps.ts";
 import { get, text } from "../replica-world.ts";
 import { ForwardingWorld, type ForwardingWorldOptions } from "./forwarding-world.ts";
 
@@ -98,6 +99,28 @@ test("if no replica remembers an outcome, its caller hears INDOUBT, and others g
   const expected = [["1:!INDOUBT/unknown", "2:!OVERLOADED/definite"], ["1:2"]];
   expect(await afterForgetting({ remoteShardFailpoint: "forgotten-means-refused" })).not.toEqual(expected);
   expect(await afterForgetting({})).toEqual(expected);
+});
+
+test("a forgotten outcome of a command that waited for a transaction is a failure, not the command's reply", async () => {
+  await open({ forwardingLimits: { rememberedMax: 0 } });
+  const [remoteShard, caller] = [world.remoteShard(), new RecordingCaller()];
+  const deadlineMs = world.clock.wallMs() + 5_000;
+  const step = (command: Command): void =>
+    world.hosts[0]?.replica?.submit(new RecordingCaller(), 0, { type: "write", command });
+  step(prepareStep(1, deadlineMs, [{ type: "append", database: 0, key: text("a"), value: text("1") }]));
+  await world.pass(10);
+  add(remoteShard, caller, 1, "a");
+  await world.pass(100);
+  expect(caller.replies).toEqual([]);
+  // The command runs while no reply gets through.
+  world.filter = (_from, _to, message) => message.type !== "shardReply";
+  step(finishStep(1, deadlineMs));
+  await world.pass(1_500);
+  world.filter = () => true;
+  await world.pass(5_000, () => caller.replies.length === 1);
+  remoteShard.submit(caller, 2, { type: "read", operation: get("a") });
+  await world.pass(3_000, () => caller.replies.length === 2);
+  expect(caller.replies).toEqual(["1:!INDOUBT/unknown", "2:2"]);
 });
 
 test("without any host, callers hear that nothing was changed", async () => {

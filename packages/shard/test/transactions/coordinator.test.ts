@@ -175,6 +175,27 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     expect(Math.min(...decidedAtMs)).toBeGreaterThanOrEqual(Math.max(...preparedAtMs));
   });
 
+  test("no decision has an earlier time than its votes if another node's clock has advanced the log time", async () => {
+    const world = new World(protocol);
+    const { machines, clock } = world.shards;
+    const ahead = machines[2] as (typeof machines)[number];
+    ahead.aheadMs = 300;
+    ahead.tick();
+    ahead.aheadMs = 0;
+    await clock.settle();
+    const votedAtMs = ahead.machine.logTimeMs;
+    const decidedAtMs: number[] = [];
+    const write = ahead.write.bind(ahead);
+    ahead.write = (caller, tag, command): void => {
+      if (command.type === "finish") decidedAtMs.push(command.decidedAtMs);
+      write(caller, tag, command);
+    };
+    const pairs = ["a", "b", "c", "d"].map((key) => ({ key: bytes(key), value: bytes("1") }));
+    expect(await world.run({ type: "setMany", database: 0, ifNoneExists: false, pairs })).toBe("ok");
+    expect(clock.wallMs()).toBeLessThan(votedAtMs);
+    expect(decidedAtMs).toEqual([votedAtMs]);
+  });
+
   test("a refused request can be retried after a minute, and an executed one is not repeated", async () => {
     const world = new World(protocol);
     const pass = async (ms: number): Promise<void> => {
