@@ -43,6 +43,11 @@ export class Counting {
     this.#handler.submit(this.caller, this.#tag++, add);
   }
 
+  /** Counts each key once. */
+  round(): void {
+    for (let count = 0; count < this.keys.length; count++) this.go();
+  }
+
   /** True if every key was counted equally often. Otherwise this counts the next key. */
   get isWhole(): boolean {
     if (this.#tag % this.keys.length !== 0) this.go();
