@@ -36,6 +36,14 @@ const fencedOnce: Request = {
 
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
+  ...["5", "9223372036854775807"].map((amount) => ({
+    name: `an addition of ${amount} follows the release of a hold that has kept an ended grant`,
+    steps: [
+      send(`Q.GRANT a trial 100 EXPIRES ${startMs + 3_000}`, "Q.HOLD e 600000 ADD a -100"),
+      sleep(4_000),
+      multi("Q.RELEASE e", `INCRBY a ${amount}`, "INCR b"),
+    ],
+  })),
   {
     name: "both values of a key that MSET names twice are checked against its old value",
     steps: [send("SET c -5", "Q.BOUND c MIN 0", "MSET c 10 c -1 b 1", "MGET c b")],

@@ -23,11 +23,12 @@ const quipu = (server: ChildServer, ...words: string[]): ReturnType<typeof runCl
   runCli([...words, "--endpoint", server.httpUrl]);
 
 /** The words after `quipu` of the command that `quipu status` advises. */
-async function advisedWords(server: ChildServer): Promise<string[]> {
+async function advisedWords(server: ChildServer, kind = "add"): Promise<string[]> {
   await expect.poll(async () => (await quipu(server, "status")).stdout, patience).toContain("quipu shards void");
   const { code, stdout } = await quipu(server, "status");
   expect(code).toBe(1);
-  expect(stdout).toMatch(/^A bug has stopped shard 0.* at position \d+, in command \d+\/0 \(add\)/);
+  expect(stdout).toMatch(/^A bug has stopped shard 0.* at position \d+, in command \d+\/0 \(/);
+  expect(stdout).toContain(`/0 (${kind})`);
   return /quipu (shards void .*)/.exec(stdout)?.[1]?.split(" ") ?? [];
 }
 
@@ -49,6 +50,17 @@ test("a single server starts although its only shard stops in the replay, and go
   await restarted;
   await expect.poll(() => ask(server, "MGET", "b", "{b}other"), patience).toBe('["5",null]');
   expect(await ask(server, "DBSIZE")).toBe("1");
+  expect(await quipu(server, "status")).toMatchObject({ code: 0 });
+});
+
+test("a step of a transaction over shards is voided, and the other shard gives its keys back", async () => {
+  const dataDirectory = path.join(root, "step");
+  const server = await ChildServer.start({ dataDirectory, extraArguments: ["--shards", "2"], ...withBug });
+  onTestFinished(() => server.killNow());
+  expect(await ask(server, "Q.TRANSACTION", "INCR", "a", "INCR", "{b}poison")).toContain("INDOUBT");
+  const words = await advisedWords(server, 'step "decide" of a transaction: add');
+  expect(await quipu(server, ...words, "--accept-loss")).toMatchObject({ code: 0 });
+  await expect.poll(() => ask(server, "MGET", "a", "b"), patience).toBe("[null,null]");
   expect(await quipu(server, "status")).toMatchObject({ code: 0 });
 });
 

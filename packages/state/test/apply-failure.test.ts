@@ -2,10 +2,10 @@
  * Tests exceptions in apply: the error names the command, the machine stores nothing more, and voiding the command gets
  * past it.
  */
-import { lsn } from "@quipu/core";
+import { int64Max, lsn } from "@quipu/core";
 import { replyText } from "@quipu/state/testing";
 import { withVoided } from "@quipu/tables/common/record-header";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { ApplyFailure } from "../src/apply/apply-failure.ts";
 import { type KeyChange, KeyHistory } from "../src/history/key-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
@@ -76,15 +76,48 @@ test("a command that has waited for a transaction is voided in the record that l
   expect(machine.keysWithIntents).toBe(0);
 });
 
-test("a transaction that names a key one byte above the limit throws nothing", () => {
+test.each([65_536, 200_000])("a key of %i bytes throws nothing in a branch, or in a command that waits", (length) => {
   const machine = new CounterMachine();
-  const get = { type: "get", database: 0, key: new Uint8Array(65_536) } as const;
-  machine.apply(lsn(1), recordOf(1, prepare(1, [get, add("a", 1)])));
-  expect(machine.failure).toBeUndefined();
+  const get = { type: "get", database: 0, key: new Uint8Array(length) } as const;
+  const waiting = { type: "getMany", database: 0, keys: [get.key, bytesOf("a")] } as const;
+  machine.apply(lsn(1), recordOf(1, prepare(1, [get, add("a", 1)]), waiting));
+  expect(machine.hasWaiting).toBe(true);
+  machine.apply(lsn(2), recordOf(2, finish(1, true)));
+  expect([valueOf(machine, "a"), machine.keysWithIntents]).toEqual(["i:1", 0]);
 });
 
-test("a step of a transaction cannot be voided", () => {
-  const failure = failureOf([recordOf(1, prepare(1, [add("a", poison)]))]);
-  expect(failure.place).toBeUndefined();
-  expect(failure.what).toBe('command 1/0 (step "prepare" of a transaction: add)');
+test("a voided prepare reserves nothing", () => {
+  const record = recordOf(1, prepare(1, [add("a", poison)]));
+  const { place, what } = failureOf([record]);
+  expect(what).toBe('command 1/0 (step "prepare" of a transaction: add)');
+  const machine = new CounterMachine({ beforeApply });
+  machine.apply(lsn(1), withVoided(record, place === undefined ? [] : [place]));
+  expect([machine.keysWithIntents, machine.hasTransactions]).toEqual([0, false]);
+});
+
+test("a voided finish gives up the change that cannot be stored, so that the same step passes when it comes again", () => {
+  const withBrokenPromise = (): CounterMachine => {
+    const machine = new CounterMachine();
+    machine.apply(lsn(1), recordOf(1, add("a", 1), prepare(1, [add("a", 1)], { remembers: true })));
+    const { counters } = machine["state"];
+    counters.setValue(counters.find(0, bytesOf("a")), int64Max);
+    return machine;
+  };
+  const [failed, machine] = [withBrokenPromise(), withBrokenPromise()];
+  const record = recordOf(2, finish(1, true));
+  const place = { lsn: lsn(2), command: 0 };
+  expect(() => failed.apply(lsn(2), record)).toThrow("admitted past 64 bits");
+  expect(failed.failure).toMatchObject({ place, key: bytesOf("a") });
+  machine.apply(lsn(2), withVoided(record, [place]));
+  machine.apply(lsn(3), recordOf(3, finish(1, true), add("a", -1)));
+  expect([valueOf(machine, "a"), machine.keysWithIntents]).toEqual([`i:${int64Max - 1n}`, 0]);
+});
+
+test("a step that fails although it is voided is not offered for voiding again", () => {
+  const machine = new CounterMachine();
+  machine.apply(lsn(1), recordOf(1, prepare(1, [add("a", 1)])));
+  vi.spyOn(machine["state"].branches, "release").mockImplementation(() => expect.fail("a bug"));
+  const record = withVoided(recordOf(2, finish(1, true)), [{ lsn: lsn(2), command: 0 }]);
+  expect(() => machine.apply(lsn(2), record)).toThrow("a bug");
+  expect(machine.failure?.place).toBeUndefined();
 });

@@ -1,7 +1,8 @@
 /** A machine on a test bench: commands in, outcomes as plain values out. */
 import type { Lsn } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
-import { commandWaits, commandWasRun, CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
+import { commandWaits, commandWasRun, type CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
+import { checkedMachine } from "./support/checked-machine.ts";
 import type { ReadOperation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
 import { RecordBuilder } from "../src/record/record.ts";
@@ -40,7 +41,7 @@ export class Bench {
   number = 0;
   timeMs = 1_000;
 
-  constructor(options: MachineOptions = {}, machine: CounterMachine = new CounterMachine(options)) {
+  constructor(options: MachineOptions = {}, machine: CounterMachine = checkedMachine(options)) {
     this.machine = machine;
   }
 

@@ -120,7 +120,9 @@ describe("over shards", () => {
     const bench = withCredit();
     bench.run(hold("h", 9_000, { c: -60 }));
     bench.tick(1_000);
-    expect(bench.step(prepare(1, [release("h"), other]))).toMatchObject({ type: "prepared" });
+    expect(bench.step(prepare(1, [{ ...release("h"), counters: [bytes("c")] }, other]))).toMatchObject({
+      type: "prepared",
+    });
     bench.step(finish(1, true));
     expect([bench.get("c"), left(bench)]).toEqual(["100", {}]);
   });
@@ -195,7 +197,7 @@ test("a payment without an end counts once for years, and a counter that expires
 });
 
 test("work on a long list of grants costs steps", () => {
-  const bench = new ShardBench({ requestStepsMax: 10_000 });
+  const bench = new ShardBench({ requestStepsMax: 9_000 });
   for (let number = 0; number < 200; number++) bench.run(grant("c", `g${number}`, 1, 2_000));
   for (let number = 0; number < 20; number++) bench.run(hold(`h${number}`, 9_000, { c: -10 }));
   bench.tick(1_000);

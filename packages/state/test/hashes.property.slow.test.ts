@@ -12,6 +12,7 @@ import type { Command } from "../src/record/command.ts";
 import { bytesOf, tameHashes, tameRules } from "./support/arbitraries.ts";
 import { buildRecord, applyRecord, Feed, readsOfKeys, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
 import { compare, compareReads, stamped } from "./support/views.ts";
+import { checkedMachine } from "./support/checked-machine.ts";
 
 const limits = { idempotencyRefusalRetentionMs: refusalRetentionMs, expiriesPerRecordMax: 1 };
 
@@ -56,7 +57,7 @@ describe("hashes", () => {
   test("replies and reads are the model's, also while fields of deleted hashes are left", () => {
     fc.assert(
       fc.property(schedule(command), (steps) => {
-        const feed = new Feed(new CounterMachine(limits));
+        const feed = new Feed(checkedMachine(limits));
         const model = new Model(refusalRetentionMs);
         for (const { stampMs, commands } of stamped(steps)) {
           const built = buildRecord(commands, { number: ++feed.number, stampMs });

@@ -23,6 +23,7 @@ import {
   withPresentVersions,
 } from "./support/harness.ts";
 import { compare, compareReads, showAll, shown, showReads, stamped, view, withoutPositions } from "./support/views.ts";
+import { checkedMachine } from "./support/checked-machine.ts";
 
 /** Feeds a machine and the model the same records, and compares every reply; `afterRecord` may look closer. */
 function follow(steps: readonly Step[], afterRecord?: (model: Model, machine: CounterMachine) => void): void {
@@ -220,7 +221,7 @@ describe("refusals", () => {
   test("a command that answers an error has changed nothing", () => {
     fc.assert(
       fc.property(schedule(), (steps) => {
-        const machine = new CounterMachine(limits);
+        const machine = checkedMachine(limits);
         const twin = new CounterMachine(limits);
         let number = 0;
         for (const { stampMs, commands } of stamped(steps)) {

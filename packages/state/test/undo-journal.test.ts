@@ -6,12 +6,12 @@ import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { fieldName } from "@quipu/tables/common/field-name";
 import { expect, test } from "vitest";
-import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { TransactionCommand } from "../src/record/command.ts";
 import { sha1 } from "../src/scripts/sha1.ts";
 import { bytes, type Plain, plain } from "./bench.ts";
 import { add, finish, prepare, remove, set, ShardBench, workOf } from "./transactions/shard-bench.ts";
+import { checkedMachine } from "./support/checked-machine.ts";
 
 const keys = ["a", "b", "c"];
 const holdIds = ["h0", "h1", "h2", "h3", "h4", "h5"];
@@ -65,7 +65,7 @@ function operationFrom(random: SeededRandom): Operation {
     () => script(`${callsFrom(random)} error('half way')`, key, other),
     () => ({ type: "hold", ...hold, amounts, lifetimeMs: 90_000, owner: null, upTo: false, spread: null }),
     () => ({ type: "settle", ...hold, amounts: null, counters: keys.map(bytes), places: [], parts: 0 }),
-    () => ({ type: "release", ...hold, parts: 0 }),
+    () => ({ type: "release", ...hold, counters: keys.map(bytes), parts: 0 }),
   ])();
 }
 
@@ -95,7 +95,7 @@ const versions = (bench: ShardBench): Plain[] => keys.map((key) => bench.read({ 
 
 /** A machine that has loaded the state of `bench`, and is checked to be the same. */
 function reloaded(bench: ShardBench): ShardBench {
-  const machine = new CounterMachine({ ...limits, seed: bench.lsn });
+  const machine = checkedMachine({ ...limits, seed: bench.lsn });
   for (const { key, value } of bench.machine.snapshot()) machine.loadEntry(key, value);
   machine.finishLoad("snapshot");
   const { lsn, number } = bench;

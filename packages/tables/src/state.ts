@@ -44,6 +44,14 @@ export function entriesOfNew(database: number): 1 | 2 {
   return database < firstFieldDatabase ? 1 : 2;
 }
 
+/** Tests only: watches what each operation, and each step of a transaction, touches while it is applied. */
+export interface AccessChecker {
+  during<Work extends { readonly type: string }, Result>(
+    work: Work,
+    apply: (state: State, work: Work) => Result,
+  ): Result;
+}
+
 export class State implements EndContext, Meta {
   readonly limits: MachineLimits;
   readonly failpoint: CounterFailpoint | undefined;
@@ -115,6 +123,7 @@ export class State implements EndContext, Meta {
   onlySlot: number | undefined = undefined;
   /** For the history of a key: called with each settlement, which may still be rolled back. */
   onSettle: ((hold: KeyName, past: readonly PastBooking[]) => void) | undefined = undefined;
+  checker: AccessChecker | undefined = undefined;
   /** The record that is being applied, or was applied last. */
   lsn: Lsn = 0 as Lsn;
   /** Index in the record of the operation being applied; 0 before the first. */

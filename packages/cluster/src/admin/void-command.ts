@@ -158,7 +158,9 @@ async function decide(
 ): Promise<ClusterAnswer> {
   const what = `${stopped.what} of shard ${shard}${key === undefined ? "" : `, on the key ${JSON.stringify(key)}`}`;
   if (!acceptLoss) {
-    const risk = "A replica may have acknowledged it before a crash, and then its change is lost";
+    const risk = stopped.what.includes("of a transaction")
+      ? "This shard gives up that transaction, so it may take effect on some shards only, and a retry may repeat it"
+      : "A replica may have acknowledged it before a crash, and then its change is lost";
     throw refuse(`no replica can apply ${what}. ${risk}. Nothing was changed; to void it, repeat with --accept-loss`);
   }
   const [record = 0, index = 0] = command.split("/").map(Number);
@@ -190,7 +192,7 @@ function notStoppedAt(shard: number, command: string, answers: readonly ReplicaP
   const other = answers.find(({ stopped }) => stopped !== undefined)?.stopped;
   if (other === undefined) return refuse(`no replica of shard ${shard} is stopped`);
   if (other.command !== null) return refuse(`shard ${shard} has stopped at ${other.what}, not at command ${command}`);
-  const why = "Steps of transactions, splits and expiries cannot be voided, because other data relies on them";
+  const why = "Voiding cannot get past that, because other data relies on it";
   const todo = other.damage === undefined ? "install a version of Quipu that fixes the bug" : "restore a backup";
   return refuse(`shard ${shard} has stopped at ${other.what}. ${why}: ${todo}`);
 }

@@ -59,7 +59,7 @@ export interface ClusterFailpoints {
 export interface ClusterNodeSettings {
   readonly wal?: Partial<WriteAheadLogLimits>;
   readonly raft?: Partial<GroupSettings>;
-  readonly machine?: Pick<MachineOptions, "idempotencyRefusalRetentionMs" | "beforeApply">;
+  readonly machine?: Omit<MachineOptions, "seed" | "failpoint" | "featureLevelMax">;
   readonly replica?: Partial<ReplicaLimits>;
   /** The limits for commands on shards whose replicas are on other nodes. */
   readonly remoteShard?: Partial<ReplicaLimits>;

@@ -57,7 +57,8 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     const branch = branchAt(slot);
     if (operation.type === "rename") for (const other of others) branchAt(other);
     // If a split has divided the hold since the coordinator read it, the branch is not sent.
-    if (operation.type === "settle") for (const other of others) branch.slots.add(other);
+    if (operation.type === "settle" || operation.type === "release")
+      for (const other of others) branch.slots.add(other);
     if (slot < branch.slot) branch.slot = slot;
     branch.work.operations.push(operation);
     branch.work.places.push(place);

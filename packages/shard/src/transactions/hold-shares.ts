@@ -85,13 +85,19 @@ export function shareHold(operation: Variant<"hold">): Shares {
   };
 }
 
-/** Divides a release. `known` is null if there is no such hold; the shard of the id then refuses the command. */
+/**
+ * False if there is no such hold, or it was settled or released. The command then gets an impossible number of parts: if
+ * the hold is open after all, its shard refuses that too, and touches no counter that the command does not name.
+ */
+function hasCounters(known: KnownHold | null): known is KnownHold {
+  return known !== null && known.counters.length + known.parts.length > 0;
+}
+
 export function shareRelease(operation: Variant<"release">, known: KnownHold | null): Shares {
-  const parts = known?.parts ?? [];
-  return {
-    operations: [{ ...operation, parts: parts.length }, ...parts.map(({ key }) => ({ ...operation, key, parts: 0 }))],
-    reply: { type: "sum", isWrite: true },
-  };
+  const reply = { type: "sum", isWrite: true } as const;
+  if (!hasCounters(known)) return { operations: [{ ...operation, parts: slotCount }], reply };
+  const ofParts = known.parts.map(({ key, counters }) => ({ ...operation, key, counters, parts: 0 }));
+  return { operations: [{ ...operation, counters: known.counters, parts: ofParts.length }, ...ofParts], reply };
 }
 
 /**
@@ -105,9 +111,7 @@ export function shareExtend(operation: Variant<"extend">, known: KnownHold | nul
 
 export function shareSettle(operation: Variant<"settle">, known: KnownHold | null): Shares {
   const { database, key, amounts } = operation;
-  // Send no amounts and an impossible number of parts: if the hold is open after all, its shard refuses this too, and
-  // the next attempt knows the hold.
-  if (known === null || (amounts === null && !known.isOpen && known.counters.length + known.parts.length === 0)) {
+  if (!hasCounters(known)) {
     // The reply under an idempotency key outlives the hold, and may be on the shard of a counter.
     const reads = (amounts ?? []).map((amount) => ({ type: "typeOf", database, key: amount.key }) as const);
     return { operations: [{ ...operation, amounts: [], parts: slotCount }, ...reads], reply: { type: "settle" } };

@@ -24,6 +24,7 @@ import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
 import { type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
+import { claimChecker } from "@quipu/state/testing";
 import type { ObservedGroup } from "./checker.ts";
 import { NodeCopies } from "./node-copies.ts";
 import type { GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-under-test.ts";
@@ -350,7 +351,7 @@ function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
         inflightMessagesMax: swarm.messagesInFlightMax,
       },
     },
-    machine: { idempotencyRefusalRetentionMs: swarm.refusalRetentionMs },
+    machine: { idempotencyRefusalRetentionMs: swarm.refusalRetentionMs, checker: claimChecker },
     replica: { recordsInFlightMax, recordBytesTarget, queuedItemsMax },
     checkpoints: { intervalMs: swarm.checkpointIntervalMs, sliceMs: swarm.sliceMs },
     forwarding: swarm.forwardingLimits,

@@ -55,7 +55,8 @@ export function removeExpiredKey(
   const id = state.counters.find(database, bytes, start, end);
   if (id < 0) return -1;
   if (!isOverdue(state, id)) {
-    enterWindow(state, id);
+    // A key that stays only for a transaction must not take its value into the next window.
+    if (!hasEnded(state, id)) enterWindow(state, id);
     return id;
   }
   state.counters.remove(id, state.lsn, state.index + 1);

@@ -1,6 +1,7 @@
 /** Describes an exception while a record is applied. A bug or a damaged file has left a state that must not be used. */
 import { type Lsn, QuipuError } from "@quipu/core";
 import { shownKey } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
 import type { CommandPlace } from "@quipu/tables/common/resumed";
 import { eachKey } from "../operations/operations.ts";
 import { type Command, isSlotChange, operationsOf } from "../record/command.ts";
@@ -11,7 +12,16 @@ const kindsShownMax = 5;
 const keyBytesShownMax = 100;
 
 /** The work that failed: a command, or a description of the machine's own work. */
-export type FailedWork = { readonly place: CommandPlace; readonly command: Command } | string;
+export type FailedWork = FailedCommand | string;
+
+interface FailedCommand {
+  readonly place: CommandPlace;
+  readonly command: Command;
+  /** True if it has failed although it is voided. */
+  readonly isVoided: boolean;
+  /** For a step: a key that its transaction has reserved on this shard. */
+  readonly reserved: KeyName | undefined;
+}
 
 /**
  * The error for an exception while a record is applied. It names the failed command, so that an operator can void it.
@@ -22,7 +32,7 @@ export class ApplyFailure extends Error {
   readonly position: Lsn;
   /**
    * The place of the command, if it can be voided. A command that waited for a transaction is from an earlier record.
-   * Undefined for transaction steps, splits and expiries, because other shards or later commands rely on them.
+   * Undefined for splits, merges and expiries, because other shards or later commands rely on them.
    */
   readonly place: CommandPlace | undefined;
   /** A description of the failed work that contains no keys: "command 12/3 (once: add)". */
@@ -40,9 +50,9 @@ export class ApplyFailure extends Error {
     this.position = position;
     this.what = what;
     this.damage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT" ? cause.message : undefined;
-    const isVoidable = typeof work !== "string" && !isStep(work.command) && !isSlotChange(work.command);
+    const isVoidable = typeof work !== "string" && !work.isVoided && !isSlotChange(work.command);
     this.place = isVoidable ? work.place : undefined;
-    this.key = typeof work === "string" ? undefined : firstKeyOf(work.command);
+    this.key = typeof work === "string" ? undefined : firstKeyOf(work);
   }
 }
 
@@ -57,8 +67,8 @@ function kindOf(command: Command): string {
   return kinds === "" || kinds === outer ? outer : `${outer}: ${kinds}`;
 }
 
-function firstKeyOf(command: Command): Uint8Array | undefined {
-  let first: Uint8Array | undefined;
+function firstKeyOf({ command, reserved }: FailedCommand): Uint8Array | undefined {
+  let first = reserved && shownKey(reserved);
   for (const operation of operationsOf(command)) {
     eachKey(operation, (database, key) => void (first ??= shownKey({ database, key })));
   }

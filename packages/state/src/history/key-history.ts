@@ -19,7 +19,7 @@ import { holdOpen, holdSettled, type PastBooking } from "@quipu/tables/holds/hol
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
-import { eachKey, isOnDatabase, isRead, type Operation } from "../operations/operations.ts";
+import { eachKey, isOnDatabase, isRead, namesNoKey, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import {
   type Command,
@@ -740,8 +740,7 @@ function holdOf(operation: Operation): readonly HoldName[] {
 }
 
 function doesName(operation: Operation, name: KeyName): boolean {
-  // A channel may have the name of a key.
-  if (operation.type === "publish") return false;
+  if (namesNoKey(operation)) return false;
   let isNamed = false;
   eachKey(operation, (database, key) => {
     isNamed ||= database === name.database && compareBytes(key, name.key) === 0;

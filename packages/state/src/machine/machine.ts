@@ -23,7 +23,7 @@ import { Lookahead } from "@quipu/tables/counters/lookahead";
 import type { RetainedTable } from "@quipu/tables/retained/retained-table";
 import type { Admission } from "@quipu/tables/sessions/writers";
 import { noteShortages } from "@quipu/tables/common/shortage";
-import { State } from "@quipu/tables/state";
+import { type AccessChecker, State } from "@quipu/tables/state";
 import type { Waiting } from "@quipu/tables/storage/intents";
 import { encodeStepAnswer, type StepAnswer } from "@quipu/tables/transactions/answers";
 import { applyEncodedRun } from "../access/apply-run.ts";
@@ -38,14 +38,14 @@ import type { AwaitLock } from "../operations/locks.ts";
 import { applyOperation } from "../operations/operations.ts";
 import { readCommand, readStep } from "../record/codec.ts";
 import { type Command, operationsOf, type SessionCommand } from "../record/command.ts";
-import { opcodes } from "../record/opcodes.ts";
+import { isStep, opcodes } from "../record/opcodes.ts";
 import { exhaustedOfSender, readUsers } from "../record/record-users.ts";
 import { commandOf, readSent } from "../record/record.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
 import { StateScriptRunner } from "../scripts/script-runner.ts";
 import { applySplit } from "../split/apply-split.ts";
 import { SplitPreparation, StateSplit } from "../split/state-split.ts";
-import { applyStep } from "../transactions/apply-step.ts";
+import { applyStep, voidStep } from "../transactions/apply-step.ts";
 import { needsNow } from "../transactions/needs.ts";
 import { enqueue, isAddFree, mustStillWait, Stall, stallOf, stallOfRun } from "../transactions/stall.ts";
 import { CrossingWatch } from "../watch/crossing-watch.ts";
@@ -100,6 +100,8 @@ export interface MachineOptions extends Partial<MachineLimits> {
   readonly failpoint?: CounterFailpoint;
   /** Tests only: called with each command that has just been applied, so that it can throw like a bug. */
   readonly beforeApply?: (command: Command) => void;
+  /** Tests only: see `testing/claim-checker.ts`. */
+  readonly checker?: (state: State) => AccessChecker;
 }
 
 /**
@@ -129,6 +131,8 @@ export class CounterMachine extends MachineView {
   #outcome: OutcomeValue = nil;
   /** The answer to a step. It becomes an outcome only when asked for, because most replicas do not need it. */
   #answer: StepAnswer | undefined;
+  /** The step that was applied last. */
+  #step: TransactionStep | undefined;
   #preparation: SplitPreparation<CounterMachine> | undefined;
   #stateSplit: StateSplit<CounterMachine> | undefined;
   readonly #scriptRunner: StateScriptRunner;
@@ -146,10 +150,11 @@ export class CounterMachine extends MachineView {
   #holdCostBefore = 0;
 
   constructor(options: MachineOptions = {}) {
-    const { seed = 0, failpoint, beforeApply, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
+    const { seed = 0, failpoint, beforeApply, checker, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
     super(new State({ ...defaultLimits, ...limits }, seed, failpoint));
     this.#options = options;
     this.#beforeApply = beforeApply;
+    this.state.checker = checker?.(this.state);
     this.#crossings = new CrossingWatch(this.state);
     this.#scriptRunner = new StateScriptRunner(this.state);
     this.state.scripts.runner = this.#scriptRunner;
@@ -164,7 +169,8 @@ export class CounterMachine extends MachineView {
     try {
       if (this.#answer !== undefined) this.#finishWith(encodeStepAnswer(this.#answer));
     } catch (error) {
-      throw this.failed("the answer to a step of a transaction", error);
+      const place = this.state.waitQueue.running?.fields ?? { lsn: this.#appliedLsn, command: this.#commandIndex };
+      throw this.failed(this.#failedCommand(place, this.#step as TransactionStep), error);
     }
     return this.#outcome;
   }
@@ -190,11 +196,22 @@ export class CounterMachine extends MachineView {
 
   #commandFailed(place: CommandPlace, bytes: Uint8Array, cause: unknown): ApplyFailure {
     try {
-      return this.failed({ place, command: commandOf(bytes) }, cause);
+      return this.failed(this.#failedCommand(place, commandOf(bytes)), cause);
     } catch {
       // The command cannot be voided: its end is unknown, so the next commands cannot be found.
       return this.failed("a command that cannot be read", cause);
     }
+  }
+
+  #failedCommand({ lsn, command: index }: CommandPlace, command: Command): FailedWork {
+    const place = { lsn, command: index };
+    const branch = "transaction" in command ? this.state.branches.get(command.transaction) : undefined;
+    const reserved = branch?.slots.flatMap(({ reservations }) => reservations)[0];
+    return { place, command, isVoided: this.#isVoided(place), reserved };
+  }
+
+  #isVoided(place: CommandPlace): boolean {
+    return this.#header.voided.some(({ lsn, command }) => lsn === place.lsn && command === place.command);
   }
 
   get remainingCommands(): number {
@@ -316,9 +333,7 @@ export class CounterMachine extends MachineView {
   }
 
   #applyUnlessVoided(place: CommandPlace, hash: number | undefined): 0 | 1 | 2 {
-    if (this.#header.voided.some(({ lsn, command }) => lsn === place.lsn && command === place.command)) {
-      return this.#skipVoided();
-    }
+    if (this.#isVoided(place)) return this.#skipVoided();
     const { source, position, end } = this.#reader;
     const result = this.#applyEncoded(hash);
     if (result !== commandWaits) this.#beforeApply?.(commandOf(source.subarray(position, end)));
@@ -331,7 +346,9 @@ export class CounterMachine extends MachineView {
   #skipVoided(): 0 | 1 {
     const reader = this.#reader;
     if (reader.source[reader.position] !== opcodeRun) {
-      this.state.index += operationsOf(readSent(reader)).length;
+      const command = readSent(reader);
+      this.state.index += operationsOf(command).length;
+      if (isStep(command)) voidStep(this.state, command);
       return this.#finishWith(failure("INTERNAL"));
     }
     reader.u8();
@@ -368,6 +385,7 @@ export class CounterMachine extends MachineView {
     if (step !== undefined) {
       const answer = applyStep(state, step);
       if (answer instanceof Stall) return this.#wait(answer, start, step);
+      this.#step = step;
       this.#answer = answer;
       return commandHasOutcome;
     }
@@ -434,12 +452,22 @@ export class CounterMachine extends MachineView {
     } catch (error) {
       throw this.#commandFailed({ lsn, command }, bytes, error);
     }
+    const resumed: Resumed =
+      result === commandHasOutcome
+        ? { lsn, command, type: "outcome", outcome: this.outcome }
+        : { lsn, command, type: "run", run: this.run };
     waitQueue.running = undefined;
     this.state.exhausted = 0;
     waitQueue.leave(waiting);
-    return result === commandHasOutcome
-      ? { lsn, command, type: "outcome", outcome: this.outcome }
-      : { lsn, command, type: "run", run: this.run };
+    return resumed;
+  }
+
+  #mustStillWait(waiting: Waiting): boolean {
+    try {
+      return !this.#isVoided(waiting.fields) && mustStillWait(this.state, waiting);
+    } catch (error) {
+      throw this.#commandFailed(waiting.fields, waiting.fields.bytes, error);
+    }
   }
 
   /**
@@ -461,7 +489,7 @@ export class CounterMachine extends MachineView {
     const ended = waitQueue.ended.pop();
     if (ended !== undefined) return ended;
     for (let waiting = waitQueue.nextCandidate(); waiting !== undefined; waiting = waitQueue.nextCandidate()) {
-      if (waitQueue.mayRun(waiting) && !mustStillWait(this.state, waiting)) return this.#run(waiting);
+      if (waitQueue.mayRun(waiting) && !this.#mustStillWait(waiting)) return this.#run(waiting);
     }
     return undefined;
   }

@@ -18,7 +18,7 @@ const publish: WriteKind<Publish> = {
   opcode: 126,
   level: 1,
   mode: "write",
-  on: "anything",
+  on: "nothing",
   keys: oneKey,
   growsOnly: () => true,
   encoding: { ...keyFields, isSharded: codec.flag, message: codec.bytes },

@@ -94,6 +94,16 @@ export function takeAmounts(amounts: readonly Amount[], take: TakeKey): void {
   for (const { key } of amounts) take(key, "add");
 }
 
+/** The end of a hold changes what its counters have left, and may end their grants. */
+function takeHeldCounters({ holds, budget }: State, { database, key, parts }: Settle | Release, take: TakeKey): void {
+  const found = holds.lookUp(database, key);
+  // Without steps, the command will not get to the counters of a large hold.
+  if (found === undefined || found.contentBytes === 0 || (budget.isUsedUp && isLargeHold(found))) return;
+  const { amounts, spread } = found.content();
+  // Nor will it if it is refused, because it has not gone to all parts.
+  if (partsOf(spread) === parts) for (const amount of amounts) take(amount.key);
+}
+
 /**
  * Q.SETTLE: settles a hold. The result `settle` of `resultFields` | error,
  * which leaves the hold unchanged.
@@ -110,13 +120,7 @@ export const settle: WriteKind<Settle> = {
     takeAmounts(amounts ?? [], take);
     for (const counter of counters) take(counter, "add");
   },
-  impliedKeys(state, { database, key, amounts }, take) {
-    const { holds, budget } = state;
-    const found = amounts === null ? holds.lookUp(database, key) : undefined;
-    // Without steps, the command will not get to the counters of a large hold.
-    if (found === undefined || found.contentBytes === 0 || (budget.isUsedUp && isLargeHold(found))) return;
-    for (const amount of found.content().amounts) take(amount.key);
-  },
+  impliedKeys: takeHeldCounters,
   growsOnly: () => true,
   encoding: {
     ...keyFields,
@@ -152,6 +156,8 @@ export const book: WriteKind<Book> = {
 /** Releases a hold. `key` is the id of the hold. */
 export interface Release extends KeyName, LimitedToWritable, MayBeInBatch {
   readonly type: "release";
+  /** The counters of the hold, if a cross-shard transaction must put intents on them. */
+  readonly counters?: readonly Uint8Array[] | undefined;
   /** The number of parts of the hold that get the same command in the same transaction. */
   readonly parts: number;
 }
@@ -167,9 +173,13 @@ export const release: WriteKind<Release> = {
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
-  keys: oneKey,
+  keys({ key, counters = [] }, take) {
+    take(key);
+    for (const counter of counters) take(counter, "add");
+  },
+  impliedKeys: takeHeldCounters,
   growsOnly: () => true,
-  encoding: { ...keyFields, parts: codec.varint, ...writableFields },
+  encoding: { ...keyFields, counters: codec.optional(bytesList), parts: codec.varint, ...writableFields },
   apply(state, operation) {
     const { key, parts } = operation;
     const { holds } = state;

@@ -26,9 +26,10 @@ interface Kind<Operation extends { readonly type: string }> {
   readonly level: number;
   /**
    * The type that its keys must have if they exist; others get WRONG_TYPE. Default: counters and strings. "anything" is
-   * also for operations whose keys are names of holds and locks.
+   * also for operations whose keys are names of holds and locks. "nothing" is for names that stand for no stored
+   * entry: the operation leaves a key with such a name alone.
    */
-  readonly on?: KeyType | "anything" | ((operation: Operation) => KeyType | "anything");
+  readonly on?: KeyType | "anything" | "nothing" | ((operation: Operation) => KeyType | "anything");
   /**
    * The most steps that the operation spends of `state.budget`, which it does before it changes anything. Infinity
    * means all the steps of a request. Set only if the operation's length does not limit its work. Protocol servers pace

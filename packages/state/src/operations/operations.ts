@@ -132,6 +132,11 @@ export function canBeUndone(operation: Operation): boolean {
   return kind.keys !== null && (kind.mode === "read" || kind.isFinal !== true);
 }
 
+/** True if the names of the operation only give it a shard and a place in a queue, as a channel does. */
+export function namesNoKey(operation: Operation): boolean {
+  return kindOf(operation).on === "nothing";
+}
+
 /** Returns the most steps that the operation can spend. Infinity means all the steps of a request. */
 export function stepsMaxOf(operation: Operation): number {
   return kindOf(operation).stepsMax ?? 0;
@@ -213,7 +218,7 @@ export function applyOperation(state: State, operation: Operation): OutcomeValue
   }
   let outcome: OutcomeValue;
   try {
-    outcome = outcomeOf(state, operation);
+    outcome = state.checker === undefined ? outcomeOf(state, operation) : state.checker.during(operation, outcomeOf);
   } catch (error) {
     outcome = refusalOfSteps(error);
   }
@@ -254,6 +259,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
 /** True if the result of the operation depends on whether the clock in {@link State.doubtedMs} is right. */
 export function isInDoubt(state: State, operation: Operation): boolean {
   const kind = kindOf(operation);
+  if (namesNoKey(operation)) return false;
   // The keys of final operations are the names of locks, whose leases have both times.
   if (operation.database === systemDatabase || (kind.mode !== "read" && kind.isFinal === true)) return false;
   let isFound = kind.dependsOnTime?.(state, operation) === true;
@@ -296,7 +302,7 @@ function hasWrongType(state: State, operation: Operation, { on, keys, mode }: An
   const { database } = operation;
   if (keys === null || database === null || database === systemDatabase) return false;
   const type = database >= firstFieldDatabase ? "hash" : typeof on === "function" ? on(operation) : (on ?? "string");
-  if (type === "anything" || (type === "string" && collections.size === 0)) return false;
+  if (type === "anything" || type === "nothing" || (type === "string" && collections.size === 0)) return false;
   let isWrong = false;
   eachKey(operation, (of, key) => {
     if (of >= firstFieldDatabase) {
@@ -319,6 +325,7 @@ function mayOnlyGrow({ counters }: State, operation: Operation): boolean {
 
 /** Removes expired keys that the operation names or implies. Reads of whole databases remove nothing. */
 function removeOverdueOf(state: State, operation: Operation): void {
+  if (namesNoKey(operation)) return;
   // A release makes grants due in the middle of a transaction, whose reads have no right to change their counters.
   const remove = isRead(operation) ? removeExpiredKey : removeOverdueKey;
   eachKey(operation, (database, key) => remove(state, database, key));

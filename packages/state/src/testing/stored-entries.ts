@@ -142,3 +142,8 @@ export function heldUnderNames(machine: CounterMachine): readonly string[] {
   }
   return lines;
 }
+
+/** The time at which the next hold expires; Infinity if none is open. */
+export function nextHoldEndMs(machine: CounterMachine): number {
+  return machine["state"].holds.expiry.nextMs;
+}

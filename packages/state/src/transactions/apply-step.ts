@@ -3,6 +3,7 @@
  * what is left to do.
  */
 import { unreachable } from "@quipu/core";
+import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { TransactionStep } from "../record/step-commands.ts";
@@ -16,6 +17,10 @@ import { applyAttempt, applyPreCommit } from "./three-phase.ts";
 
 /** Returns a stall if the step has to wait. The answer is valid until the next command is applied. */
 export function applyStep(state: State, step: TransactionStep): StepAnswer | Stall {
+  return state.checker === undefined ? answerOf(state, step) : state.checker.during(step, answerOf);
+}
+
+function answerOf(state: State, step: TransactionStep): StepAnswer | Stall {
   if ("deadlineMs" in step && step.deadlineMs > state.logTimeMs + state.limits.transactionLifetimeMaxMs) {
     return { type: "failed", code: "INVALID_ARGUMENT" };
   }
@@ -44,6 +49,29 @@ export function applyStep(state: State, step: TransactionStep): StepAnswer | Sta
     default:
       return unreachable(step);
   }
+}
+
+/**
+ * Takes the place of a step that an operator has voided (docs/design/state-machine.md#failed-commands). If it were only
+ * skipped, recovery would send it again, and the shard would stop again. So the shard gives up its part of the
+ * transaction. It stores no change and no reply, because that code may have the bug.
+ */
+export function voidStep(state: State, step: TransactionStep): void {
+  // The other participants have to learn that the transaction is committed, and a retry that it must not run again.
+  if (step.type === "finish" && state.branches.get(step.transaction)?.state === "prepared")
+    return void applyFinish(state, step, true);
+  for (const transaction of transactionsOf(step)) {
+    const branch = state.branches.get(transaction);
+    if (branch?.state === "prepared") {
+      const { deadlineMs } = branch.head;
+      applyFinish(state, { type: "finish", transaction, deadlineMs, commit: false, decidedAtMs: 0 });
+    } else applyComplete(state, { type: "complete", transactions: [{ transaction, reply: null }] });
+  }
+}
+
+function transactionsOf(step: TransactionStep): readonly TransactionId[] {
+  if (step.type === "complete") return step.transactions.map(({ transaction }) => transaction);
+  return step.type === "forget" ? step.transactions : [step.transaction];
 }
 
 /** True if the step would begin a transaction on this shard. */

@@ -3,13 +3,14 @@
  * 1978), and answers later questions about the decision.
  */
 import type { State } from "@quipu/tables/state";
+import type { Need } from "@quipu/tables/storage/intents";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { Decision } from "@quipu/tables/transactions/decisions";
 import { removeOverdueOfAll, runOrUndo } from "../apply/apply-transaction.ts";
 import { keptOnce } from "../apply/retention.ts";
 import type { DecideCommand, ResolveCommand } from "../record/step-commands.ts";
 import { needsOfWork } from "./needs.ts";
-import { hasRoom, placedOutcomes, refusalOf, refusedAt } from "./prepare.ts";
+import { areAllNamed, hasRoom, placedOutcomes, refusalOf, refusedAt } from "./prepare.ts";
 import { replyKnown } from "./replies.ts";
 import { type Stall, stallOf } from "./stall.ts";
 
@@ -26,14 +27,15 @@ export function applyDecide(state: State, step: DecideCommand): StepAnswer | Sta
   const stall = stallOf(state, { keys: needs, everything: false });
   if (stall?.lets(step) === true) return stall;
   if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
-  const answer = stall === undefined ? commit(state, step) : ({ type: "die" } as const);
+  const answer = stall === undefined ? commit(state, step, needs) : ({ type: "die" } as const);
   // Any other answer is recorded as an abort, because the other participants may already have heard of it.
   if (answer.type !== "committed") state.decisions.add(transaction, deadlineMs, "aborted");
   return answer;
 }
 
-function commit(state: State, step: DecideCommand): StepAnswer {
+function commit(state: State, step: DecideCommand, needs: readonly Need[]): StepAnswer {
   const { transaction, deadlineMs, startedAtMs, participants, work } = step;
+  if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
   if (state.hasOverdue) removeOverdueOfAll(state, work);
   const refusal = refusalOf(state, work);
   if (refusal !== null) return refusal;

@@ -1,7 +1,7 @@
 /** Finishes a branch: its reservations become values, or are given back. Then the branch is forgotten. */
 import type { Int64 } from "@quipu/core";
 import type { KeyName } from "@quipu/tables/common/keys";
-import { integer, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
@@ -15,7 +15,8 @@ import type { CompleteCommand, FinishCommand, ForgetCommand } from "../record/st
 import { answerAgain } from "./prepare.ts";
 import { storeReply } from "./replies.ts";
 
-export function applyFinish(state: State, step: FinishCommand): StepAnswer {
+/** If the step `isVoided`, a commit loses its changes on this shard. */
+export function applyFinish(state: State, step: FinishCommand, isVoided = false): StepAnswer {
   const { transaction, commit, deadlineMs } = step;
   const branch = state.branches.get(transaction);
   if (branch === undefined) {
@@ -33,7 +34,8 @@ export function applyFinish(state: State, step: FinishCommand): StepAnswer {
   const { protocol, remembers } = branch.head;
   state.branches.beforeChange(branch);
   branch.state = commit ? "committed" : "aborted";
-  settle(state, branch, commit);
+  if (isVoided) state.branches.replaceOutcomes(branch, failure("INDOUBT"));
+  settle(state, branch, commit && !isVoided);
   branch.decidedAtMs = commit ? step.decidedAtMs : 0;
   const answer = answerAgain(branch);
   // A new coordinator of a three-phase transaction needs the branch until all participants have finished.

@@ -7,7 +7,7 @@ import { keySlot } from "@quipu/routing";
 import { keyText } from "@quipu/tables/common/keys";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { entriesOfNew, type State } from "@quipu/tables/state";
-import type { Need } from "@quipu/tables/storage/intents";
+import { mayHaveIntent, type Need } from "@quipu/tables/storage/intents";
 import type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
 import { Branch, type Reservation, type ReservedRoom } from "@quipu/tables/transactions/branch";
 import { refusalOfAdd } from "../access/apply-run.ts";
@@ -23,6 +23,7 @@ import {
   runOperations,
 } from "../apply/apply-transaction.ts";
 import { keptOnce } from "../apply/retention.ts";
+import { endHoldIfDue } from "../holds/known-hold.ts";
 import type { Add } from "../operations/counters.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
@@ -49,11 +50,13 @@ export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | S
 /** Prepares a branch whose keys are free. */
 export function vote(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
   const { work } = step;
+  // The hold was opened after the coordinator had read it.
+  if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
+  // In the trial run, the expiry of a hold would change counters that the branch has not claimed.
+  for (const need of needs) if (need.mode === "write") endHoldIfDue(state, need);
   if (state.hasOverdue) removeOverdueOfAll(state, work);
   const refusal = refusalOf(state, work);
   if (refusal !== null) return refusal;
-  // The hold was opened after the coordinator had read it.
-  if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
   if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
   const additions = additionsOf(work);
   return additions === undefined ? reserve(state, step, needs) : reserveAdditions(state, step, additions);
@@ -62,7 +65,7 @@ export function vote(state: State, step: PrepareCommand, needs: readonly Need[])
 /**
  * True if every key that the operations change without naming it is among the keys that the branch needs exclusively.
  */
-function areAllNamed(state: State, { operations }: BranchWork, needs: readonly Need[]): boolean {
+export function areAllNamed(state: State, { operations }: BranchWork, needs: readonly Need[]): boolean {
   let areNamed = true;
   let written: ReadonlySet<string> | undefined;
   for (const operation of operations) {
@@ -132,6 +135,7 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
       added.add(text);
       continue;
     }
+    if (!mayHaveIntent(need)) continue;
     const { reservations } = branch.in(slots[at] as number);
     const key = need.key.slice();
     const { entries, holds, room } = changed ?? same;

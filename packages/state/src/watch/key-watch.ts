@@ -16,7 +16,7 @@ import type { SplitCommand } from "@quipu/tables/common/split-command";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import type { State } from "@quipu/tables/state";
 import { warnedName, type Warning } from "@quipu/tables/warnings/warning-store";
-import { eachKey, isRead, type Operation } from "../operations/operations.ts";
+import { eachKey, isRead, namesNoKey, type Operation } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import { operationsOf } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";
@@ -220,7 +220,7 @@ function noteCause(causes: Map<string, ChangedBy>, name: string, next: ChangedBy
 function eachChange(operation: Operation, onChange: (name: string, changedBy: ChangedBy) => void): boolean {
   const changedBy = changeOf(operation);
   return eachKey(operation, (database, key) => {
-    if (database === systemDatabase || operation.type === "publish") return;
+    if (database === systemDatabase || namesNoKey(operation)) return;
     onChange(keyText(clientDatabaseOf(database), clientKeyOf(database, key)), changedBy);
   });
 }

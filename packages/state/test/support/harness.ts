@@ -5,11 +5,12 @@ import { effort } from "@quipu/processes/testing";
 import { featureLevelMax } from "@quipu/tables/common/feature-level";
 import type { Position } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, type RunOutcome } from "@quipu/tables/common/outcome";
-import { CounterMachine } from "../../src/machine/machine.ts";
+import type { CounterMachine } from "../../src/machine/machine.ts";
 import type { Operation, ReadOperation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";
 import { RecordBuilder } from "../../src/record/record.ts";
 import { bytesOf, keyNames, tameCommand, textOf } from "./arbitraries.ts";
+import { checkedMachine } from "./checked-machine.ts";
 
 /** So short that generated schedules pass it. The model and the machines that are compared must agree on it. */
 export const refusalRetentionMs = 20;
@@ -181,7 +182,7 @@ export class Feed {
   number = 0;
   position: Lsn = lsn(0);
 
-  constructor(machine: CounterMachine = new CounterMachine({ idempotencyRefusalRetentionMs: refusalRetentionMs })) {
+  constructor(machine: CounterMachine = checkedMachine({ idempotencyRefusalRetentionMs: refusalRetentionMs })) {
     this.machine = machine;
   }
 

@@ -9,6 +9,7 @@ import { RecordBuilder } from "../../src/record/record.ts";
 import type { TransactionStep } from "../../src/record/step-commands.ts";
 import { bytes, plain } from "../bench.ts";
 import { must } from "./rule.ts";
+import { checkedMachine } from "../support/checked-machine.ts";
 
 export interface ResumedCommand {
   readonly lsn: number;
@@ -29,12 +30,12 @@ export class TwinShard {
 
   constructor(options: MachineOptions) {
     this.#options = options;
-    this.machine = new CounterMachine(options);
+    this.machine = checkedMachine(options);
     this.#twin = new CounterMachine(options);
   }
 
   restart(): void {
-    const restored = new CounterMachine({ ...this.#options, seed: this.#lsn });
+    const restored = checkedMachine({ ...this.#options, seed: this.#lsn });
     for (const { key, value } of this.machine.snapshot()) restored.loadEntry(key, value);
     restored.finishLoad();
     this.machine = restored;

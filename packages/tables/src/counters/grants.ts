@@ -101,7 +101,7 @@ const freeStepsMax = 64;
 export class CounterGrants {
   /**
    * The time at which each counter is due: 0 if its ended grants have more than is held, and otherwise its next end. It
-   * follows from the grants and the holds, so a release changes no counter, and needs no intent on one.
+   * follows from the grants and the holds, so the expiry of a hold changes no counter, and needs no intent on one.
    */
   readonly expiry: ExpiryHeap;
   /** Called when a counter may have become due. */

@@ -9,7 +9,7 @@
 import type { Int64, Lsn } from "@quipu/core";
 import type { Database, KeyName } from "../common/keys.ts";
 import { type Age, oldestOf, type TransactionId } from "../common/transaction-id.ts";
-import { ByteTable } from "./byte-table.ts";
+import { ByteTable, tableKeyBytesMax } from "./byte-table.ts";
 
 /**
  * The mode of an intent. Transactions can share a key if their intents have the same mode, unless that is `write`.
@@ -29,6 +29,11 @@ export interface Need extends KeyName {
   readonly delta?: Int64 | undefined;
   /** The number of times that `delta` is added. Default 1. */
   readonly count?: number;
+}
+
+/** False for a name that no table can hold. Nothing can change such a key, so it needs no intent. */
+export function mayHaveIntent({ key }: KeyName): boolean {
+  return key.length <= tableKeyBytesMax;
 }
 
 /** The keys that a command needs, and how it uses them. */

@@ -1,7 +1,7 @@
 /** The branches that this shard has prepared and not forgotten, with their intents on keys. */
 import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import type { HashSum } from "../common/hash.ts";
-import { outcomeBytes } from "../common/outcome.ts";
+import { outcomeBytes, type OutcomeValue } from "../common/outcome.ts";
 import type { TransactionId } from "../common/transaction-id.ts";
 import type { CounterStore } from "../counters/counter-store.ts";
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
@@ -120,6 +120,16 @@ export class BranchStore implements EndingTable {
   addOutcome(slot: BranchSlot, outcome: PlacedOutcome): void {
     slot.outcomes.push(outcome);
     this.#byteLength += outcomeBytes(outcome.outcome);
+  }
+
+  /** Gives all operations of a prepared branch this outcome, also its additions. */
+  replaceOutcomes(branch: Branch, outcome: OutcomeValue): void {
+    for (const slot of branch.slots) {
+      this.#byteLength -= bytesOf(slot);
+      const known = [...slot.outcomes.splice(0), ...slot.reservations.filter((each) => each.mode === "add")];
+      for (const { place } of known) slot.outcomes.push({ place, outcome });
+      this.#byteLength += bytesOf(slot);
+    }
   }
 
   /** Call this before any change of the branch. */

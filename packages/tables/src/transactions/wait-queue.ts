@@ -14,6 +14,7 @@ import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { optionalAgeCodec, type TransactionId, transactionIdCodec, transactionText } from "../common/transaction-id.ts";
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import {
+  mayHaveIntent,
   type IntentMode,
   type IntentTable,
   type KeyIntents,
@@ -132,7 +133,8 @@ export class WaitQueue implements EndingTable {
     if (needs.everything) for (const intent of this.#intents.all()) join(waiting, intent, "write");
     if (needs.everything) join(waiting, everything, "write");
     else if (everything.first !== undefined) join(waiting, everything, "read");
-    for (const { database, key, mode } of needs.keys) join(waiting, this.#intents.ensure(database, key), mode);
+    for (const { database, key, mode } of needs.keys.filter(mayHaveIntent))
+      join(waiting, this.#intents.ensure(database, key), mode);
     for (const { database, key } of implied) join(waiting, this.#intents.ensure(database, key), "add");
     this.entries.expiry.set(waiting.entry, dueMs);
     this.#bytes += byteLengthOf(waiting.fields);
