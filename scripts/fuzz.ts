@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
 import { Coverage } from "../packages/server/test/fuzz/coverage.ts";
 import { differencesPage, differencesPageUrl } from "../packages/server/test/fuzz/differences-page.ts";
-import { generate } from "../packages/server/test/fuzz/generator.ts";
+import { generate, modeOf } from "../packages/server/test/fuzz/generator.ts";
 import { startRedisPeer } from "../packages/server/test/fuzz/redis-peer.ts";
 import { runScenario } from "../packages/server/test/fuzz/run.ts";
 import { report, shrink } from "../packages/server/test/fuzz/shrink.ts";
@@ -17,6 +17,7 @@ import { startWatchdog } from "../packages/server/test/fuzz/watchdog.ts";
 const usage = `npm run fuzz -- --minutes 30           fresh seeds for this long; by default one minute
 npm run fuzz -- --seed 17              one scenario
 npm run fuzz -- --seed 17 --minutes 2  the seeds from 17 on
+npm run fuzz -- --mode tight           only the seeds of one mode: usual, redis, large or tight
 npm run fuzz -- --no-shrink            prints the last commands before a failure instead of shrinking it, which is faster
 npm run fuzz -- --write-page           only writes docs/reference/differences.md`;
 
@@ -25,6 +26,7 @@ const print = (text: string): void => void process.stdout.write(`${text}\n`);
 const { values } = parseArgs({
   options: {
     seed: { type: "string" },
+    mode: { type: "string" },
     minutes: { type: "string" },
     "no-shrink": { type: "boolean" },
     "write-page": { type: "boolean" },
@@ -45,6 +47,11 @@ if (!Number.isSafeInteger(firstSeed) || firstSeed < 0 || !(minutes >= 0)) {
   print("--seed takes a whole number, and --minutes a number, both at least 0");
   process.exit(2);
 }
+const isWanted = (seed: number): boolean => values.mode === undefined || modeOf(seed) === values.mode;
+if (!Array.from({ length: 32 }, (_, seed) => seed).some(isWanted)) {
+  print("--mode takes usual, redis, large or tight");
+  process.exit(2);
+}
 
 const redis = await startRedisPeer();
 if (redis === undefined) print("redis-server 7.0 is not installed, so nothing is compared with Redis");
@@ -53,9 +60,12 @@ const coverage = new Coverage();
 const seedsByKind = new Map<string, number[]>();
 const endMs = performance.now() + minutes * 60_000;
 let seed = firstSeed;
+let scenarios = 0;
 startWatchdog(() => `a request of seed ${seed}`);
 try {
   do {
+    while (!isWanted(seed)) seed += 1;
+    scenarios += 1;
     const scenario = generate(seed);
     const failed = await runScenario(scenario, { redis, coverage });
     if (failed !== undefined) {
@@ -72,7 +82,7 @@ try {
   await redis?.stop();
 }
 
-print(`\n${seed - firstSeed} scenarios:\n${coverage.summary.join("\n")}`);
+print(`\n${scenarios} scenarios:\n${coverage.summary.join("\n")}`);
 if (minutes > 0 && coverage.missing.length > 0) print(`never happened: ${coverage.missing.join(", ")}`);
 for (const [kind, seeds] of seedsByKind)
   print(`FAILED ${seeds.length} times: ${kind} (seeds ${seeds.slice(0, 3).join(", ")})`);

@@ -19,6 +19,7 @@ test("generated commands pass all checks, and reach every command and nesting", 
   const first = generate(fresh).isLarge ? fresh + 1 : fresh;
   const goesOn = (count: number): boolean =>
     isFullEffort() ? count < effort(30) || (count < scenariosMax && coverage.missing.length > 0) : count < 1;
+  // Consecutive seeds take turns among the modes, and the coverage has events that only tight scenarios reach.
   for (let seed = first; goesOn(seed - first); seed++) {
     const scenario = generate(seed);
     const failed = await runScenario(scenario, { redis, coverage });

@@ -39,6 +39,9 @@ const events = [
   "sets of several pages in transactions over shards",
   "renames of collections over shards",
   "settlements after the end of a window",
+  "requests that meet a backlog",
+  "overflows in transactions over shards",
+  "refusals for lack of room",
 ];
 
 export class Coverage {
@@ -59,6 +62,8 @@ export class Coverage {
     if (parts.some(isFailedScript)) this.count("failed scripts");
     if (client === "shop" && reply.text.startsWith("NOPERM")) this.count("requests that a user may not send");
     if (client === "full-shop" && reply.text.startsWith("OVERLOADED")) this.count("requests past the limit of a user");
+    if (client === "admin" && parts.some((part) => part.reply.text.startsWith("OVERLOADED")))
+      this.count("refusals for lack of room");
     if (request.type === "multi" && reply.type === "_") this.count("aborted EXECs");
     const done = parts.filter(
       (part) => !isError(part.reply) && !(part.request.type === "multi" && part.reply.type === "_"),
@@ -78,6 +83,8 @@ export class Coverage {
     if (headOf(request) === "q.batch" || new Set(lines.flatMap(keysOf).map((key) => node.shardOf(key))).size < 2)
       return;
     this.count("transactions over shards");
+    if (parts.some((part) => part.reply.text.includes("would overflow")))
+      this.count("overflows in transactions over shards");
     const keys = lines.flatMap(keysOf);
     const stored = node.entries
       .flat()

@@ -22,7 +22,7 @@ import {
   treeOf,
   type Words,
 } from "./request.ts";
-import { longMembers, Values } from "./values.ts";
+import { longMembers, type Mode, Values } from "./values.ts";
 
 /** All commands and subcommands that can run. */
 export const allCommands: readonly CommandEntry[] = [...commandTable.entries()].flatMap((entry) => {
@@ -91,6 +91,12 @@ const luaNestings: readonly ((depth: number) => string)[] = [
   (depth) => `for i = 1, ${depth} do r = {r} end return r`,
 ];
 
+/** The counter and the hold that a round of a tight scenario is about. */
+interface Round {
+  readonly key: string;
+  readonly id: string;
+}
+
 class Generator {
   readonly #random: Random;
   readonly #values: Values;
@@ -104,13 +110,13 @@ class Generator {
   readonly #scripts: Script[] = [];
   readonly #repeatable: SendStep[] = [];
 
-  constructor(seed: number) {
+  constructor(seed: number, mode: Mode) {
     const random = new SeededRandom(seed);
-    const isForRedis = seed % 4 === 0;
+    const isForRedis = mode === "redis";
     this.#turn = seed * 23;
     this.#random = random;
     this.#isForRedis = isForRedis;
-    this.#values = new Values(random, isForRedis);
+    this.#values = new Values(random, mode);
     this.#all = isForRedis ? comparedCommands : allCommands;
     this.#onKeys = this.#all.filter(
       (entry) => entry.action.type === "state" && (entry.keys !== undefined || entry.group === "pubsub"),
@@ -455,6 +461,92 @@ class Generator {
     return { shards: this.#pick([2, 4]), isForRedis: false, isLarge: true, steps };
   }
 
+  /** Mostly a command on the counter or the hold of the present round, or on something else with such a name. */
+  #tightCommand({ key, id }: Round): PlainCommand {
+    if (this.#random.chance(1, 4)) return this.#onKey();
+    const values = this.#values;
+    const mostly = (name: string): string => (this.#random.chance(3, 4) ? name : this.#pick(values.counters));
+    const held = (): Words => ["ADD", mostly(key), this.#random.chance(1, 2) ? "-4" : values.amount()];
+    const lifetime = this.#pick(["15000", "80000000", "80000000", "80000000"]);
+    const ofCounter = [
+      plain("Q.GRANT", mostly(key), `p${this.#random.below(100)}`, "10", "EXPIRES", values.soon()),
+      plain("Q.RULE", "SET", mostly(key), "EVERY", "10s"),
+      plain("PEXPIREAT", mostly(key), values.soon()),
+      plain("SET", mostly(key), values.amount()),
+      plain(this.#pick(["DEL", "GET", "Q.AVAILABLE"]), mostly(key)),
+    ];
+    const ofHold = [
+      plain("Q.HOLD", mostly(id), lifetime, ...this.#several(2, held).flat()),
+      plain("Q.SETTLE", mostly(id), ...(this.#random.chance(1, 2) ? held() : [])),
+      plain("Q.EXTEND", mostly(id), lifetime),
+      plain("Q.RELEASE", mostly(id)),
+      plain("Q.RELEASE", mostly(id)),
+    ];
+    const addition = plain("INCRBY", mostly(key), values.amount());
+    const message = plain("PUBLISH", mostly(key), "1");
+    return this.#pick([addition, addition, message, this.#pick(ofCounter), this.#pick(ofHold), this.#pick(ofHold)]);
+  }
+
+  #tightRequest(round: Round): Request {
+    const commands = (): PlainCommand[] => this.#several(5, () => this.#tightCommand(round));
+    const script = (): Script => {
+      const parts = commands().filter(({ words }) => words[0]?.startsWith("Q.") === false);
+      const ending = this.#pick(["return r", "return r", "error('half way')"]);
+      return { type: "script", name: "EVAL", call: "pcall", parts, ending };
+    };
+    const dice = this.#random.below(10);
+    if (dice < 2) return this.#tightCommand(round);
+    if (dice < 4) return script();
+    if (dice === 4) return this.#nested();
+    // With a key of the first shard, the others have to prepare their work.
+    const parts: Request[] = [...commands(), ...(this.#random.chance(2, 3) ? [plain("INCR", "f")] : [])];
+    if (dice === 5) return { type: "list", words: this.#words(this.#named("q.transaction")), parts };
+    return { type: "multi", parts: dice === 6 ? parts.toSpliced(this.#random.below(3), 0, script()) : parts };
+  }
+
+  /** Keys that expire before all others. A record ends only one, so after a pause the others wait behind them. */
+  #backlog(): Step {
+    const keys = ["b", "c", "d", "a"].flatMap((tag) => [0, 1, 2, 3, 4, 5, 6].map((at) => `{${tag}}backlog${at}`));
+    return { type: "send", client: "admin", requests: keys.map((key) => plain("SET", key, "1", "PX", "400")) };
+  }
+
+  /** Rounds in which credit and quotas are held, time passes, and requests meet what has ended meanwhile. */
+  tightScenario(): Scenario {
+    const values = this.#values;
+    const name = (): string => this.#pick(values.counters);
+    const steps: Step[] = [];
+    while (steps.length < 60) {
+      const [key, id, pauseMs] = [name(), name(), this.#pick([60_000, 60_000, 4_000_000])];
+      const request = (): SendStep => this.#send(this.#several(2, () => this.#tightRequest({ key, id })));
+      const ending = this.#pick([
+        plain("Q.GRANT", key, `r${steps.length}`, "10", "EXPIRES", values.soon()),
+        plain("Q.GRANT", key, `r${steps.length}`, "10", "EXPIRES", values.soon()),
+        plain("SET", key, values.amount(), "PXAT", values.soon()),
+        plain("Q.RULE", "SET", key, "EVERY", "10s"),
+      ]);
+      const opening = [
+        // Under a rule with windows there are no grants.
+        ...(this.#random.chance(5, 6) ? [plain("Q.RULE", "DEL", key), plain("DEL", key)] : []),
+        ending,
+        plain("Q.HOLD", id, "80000000", "ADD", key, "-4"),
+      ];
+      steps.push({ type: "send", client: "admin", requests: opening });
+      if (this.#random.chance(1, 4)) steps.push(request());
+      if (this.#random.chance(1, 2)) steps.push(this.#backlog(), { ...request(), pauseMs });
+      else steps.push({ type: "sleep", ms: pauseMs });
+      values.nowMs += pauseMs;
+      steps.push(...this.#several(3, request));
+      if (this.#random.chance(2, 3)) {
+        // After an hour, the ids of the holds can be used again.
+        const requests = values.counters.map((each) => plain("Q.RELEASE", each));
+        steps.push({ type: "send", client: "admin", requests }, { type: "sleep", ms: 4_000_000 });
+        values.nowMs += 4_000_000;
+      }
+      if (this.#random.chance(1, 2)) steps.push(...this.#steps().filter(({ type }) => type !== "sleep"));
+    }
+    return { shards: this.#pick([2, 4, 4]), isForRedis: false, limits: values.tinyLimits(), steps };
+  }
+
   scenario(length: number): Scenario {
     const steps: Step[] = this.#random.chance(1, 5)
       ? [{ type: "send", client: "admin", requests: [plain("HELLO", "3")] }]
@@ -481,8 +573,15 @@ class Generator {
   }
 }
 
-/** Every fourth seed gives a scenario for Redis, and one in 32 a large one. */
+/** Every fourth seed gives a scenario for Redis, every fourth a tight one, and one in 32 a large one. */
+export function modeOf(seed: number): Mode {
+  if (seed % 2 === 0) return seed % 4 === 0 ? "redis" : "tight";
+  return seed % 32 === 31 ? "large" : "usual";
+}
+
 export function generate(seed: number): Scenario {
-  const generator = new Generator(seed);
-  return seed % 32 === 31 ? generator.largeScenario() : generator.scenario(120);
+  const mode = modeOf(seed);
+  const generator = new Generator(seed, mode);
+  if (mode === "tight") return generator.tightScenario();
+  return mode === "large" ? generator.largeScenario() : generator.scenario(120);
 }

@@ -16,8 +16,8 @@ import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { type RequestHandler, type EventReader, KeyEvents, machinesOf } from "@quipu/shard";
 import { SimulatedDisk, storeOn } from "@quipu/simulator";
-import { channelDatabases, type CounterFailpoint, type CounterMachine } from "@quipu/state";
-import { storedEntries, type StoredEntry } from "@quipu/state/testing";
+import { channelDatabases, type CounterFailpoint, type CounterMachine, type MachineLimits } from "@quipu/state";
+import { claimChecker, nextHoldEndMs, storedEntries, type StoredEntry } from "@quipu/state/testing";
 import { verifyCheckpoint } from "@quipu/store";
 import type { RedisClusterView } from "../../src/resp/base/cluster-view.ts";
 import { embeddedRespServer, type RespServer } from "../../src/resp/resp-server.ts";
@@ -122,6 +122,7 @@ export interface MemoryNodeOptions {
   /** Gets what the node throws, or logs as an error. The node stops working when it has an entry. */
   readonly thrown: unknown[];
   readonly failpoint: CounterFailpoint | undefined;
+  readonly limits?: Partial<MachineLimits> | undefined;
 }
 
 /** The parts of a node that last from a start to a crash. */
@@ -173,6 +174,11 @@ export class MemoryNode {
     });
   }
 
+  /** The time at which the next open hold expires. */
+  get nextHoldEndMs(): number {
+    return Math.min(...this.machines.map(nextHoldEndMs));
+  }
+
   /** False: the next request of the client opens a new connection, for example after CLIENT KILL. */
   isConnected(client: string): boolean {
     return this.#up.sockets.get(client)?.destroyed === false;
@@ -194,7 +200,7 @@ export class MemoryNode {
 
   /** Starts the node, or kills it and starts it again after `downMs`. */
   async start(downMs = 0, clockProbationMs = 0): Promise<void> {
-    const { shards, requestBytesMax, thrown, failpoint } = this.#options;
+    const { shards, requestBytesMax, thrown, failpoint, limits } = this.#options;
     const isFirst = this.#incarnation === undefined;
     if (!isFirst) this.#disk = this.#disk.crash("all");
     const clock = (this.#clock = new SteppedClock(this.nowMs + downMs));
@@ -206,6 +212,7 @@ export class MemoryNode {
       bootstrap: { type: "create", initialMembers: [1] },
       settings: {
         ...logSettings(requestBytesMax),
+        machine: { ...limits, checker: claimChecker },
         checkpoints: { intervalMs: 2 ** 40 },
         replica: { clockProbationMs },
       },
@@ -330,6 +337,11 @@ export class MemoryNode {
       socket.push(encode([line]));
     }
     await this.#settle();
+  }
+
+  /** Moves the clock, and runs no timer. */
+  pause(ms: number): void {
+    this.#clock.nowMs += ms;
   }
 
   /** Lets time pass. More than a few seconds pass in one jump, as for a process that was paused. */

@@ -1,5 +1,6 @@
 /** Requests as trees, so that they can be shrunk, and the words that a client sends for them. */
 import { createHash } from "node:crypto";
+import type { MachineLimits } from "@quipu/state";
 import { type CommandFlag, keyIndexes } from "@quipu/state/redis";
 import type { CommandEntry } from "../../src/resp/base/connection-interface.ts";
 import { commandTable } from "../../src/resp/commands/command-table.ts";
@@ -53,6 +54,8 @@ export type Step =
        * connections. The two others are admins on a connection that ends with the step.
        */
       readonly client: "admin" | "shop" | "full-shop" | "visitor" | "cluster-visitor";
+      /** The nodes are paused for this long, and get the requests before they have ended what is due. */
+      readonly pauseMs?: number;
     }
   | { readonly type: "sleep"; readonly ms: number }
   /** Splits the shard of the key, at the key's slot. The node with one shard only waits. */
@@ -71,6 +74,8 @@ export interface Scenario {
   readonly isForRedis: boolean;
   /** Its replies and records may reach their limits in bytes, however small the requests are. */
   readonly isLarge?: true;
+  /** The limits of the state machines, where they are not the usual ones. */
+  readonly limits?: Partial<MachineLimits>;
   readonly steps: readonly Step[];
 }
 

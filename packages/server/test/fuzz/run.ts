@@ -12,7 +12,7 @@ import {
   knownDifferences,
   redisToleranceMs,
 } from "./known-differences.ts";
-import { MemoryNode } from "./memory-node.ts";
+import { MemoryNode, type MemoryNodeOptions } from "./memory-node.ts";
 import type { RedisPeer } from "./redis-peer.ts";
 import { areEqual, isError, type Reply, shown } from "./reply.ts";
 import {
@@ -31,7 +31,7 @@ import {
   withTokens,
   type Words,
 } from "./request.ts";
-import { shopRights, startMs } from "./values.ts";
+import { hasLittleRoom, shopRights, startMs } from "./values.ts";
 
 export interface RunOptions {
   /** Undefined: the replies are not compared with those of Redis. */
@@ -114,6 +114,7 @@ class CheckedNode {
   /** The messages that the last step has published, sorted. */
   messages: readonly string[] = [];
   readonly #name: string;
+  readonly #hasLittleRoom: boolean;
   readonly #coverage: Coverage | undefined;
   /** The first reply to each request with an idempotency key. */
   readonly #firstReplies = new Map<string, { reply: Reply; untilMs: number }>();
@@ -124,18 +125,25 @@ class CheckedNode {
   /** The keys that each client watches. They are a part of its next MULTI. */
   readonly #watched = new Map<string, Words>();
 
-  constructor(name: string, node: MemoryNode, coverage?: Coverage) {
+  constructor(name: string, options: MemoryNodeOptions, coverage?: Coverage) {
     this.#name = name;
-    this.node = node;
+    this.node = new MemoryNode(options);
+    this.#hasLittleRoom = hasLittleRoom(options.limits);
     this.#coverage = coverage;
   }
 
   /** Returns one reply for each line. */
-  async send({ client, requests }: SendStep): Promise<readonly Reply[]> {
+  async send({ client, requests, pauseMs = 0 }: SendStep): Promise<readonly Reply[]> {
     const { node } = this;
     if (!node.isConnected(client))
       for (const each of [this.#databases, this.#protocols, this.#watched, this.#positioned]) each.delete(client);
     const [before, beforeMs] = [node.entries, node.nowMs];
+    if (pauseMs > 0) {
+      node.pause(pauseMs);
+      // Otherwise a read would not see the new time.
+      await this.#writeEverywhere();
+      if (node.machines.some((machine) => machine.hasMoreToEnd)) this.#coverage?.count("requests that meet a backlog");
+    }
     const linesByRequest = requests.map((request) => linesOf(request).map((words) => withTokens(words, node.tokens)));
     const lines = linesByRequest.flat();
     const mayWait = requests.some(asksToWait);
@@ -188,7 +196,7 @@ class CheckedNode {
     if (
       isError(reply) &&
       /^(INDOUBT|SERVERERROR|OVERLOADED)/.test(reply.text) &&
-      !(client === "full-shop" && reply.text.startsWith("OVERLOADED")) &&
+      !((client === "full-shop" || this.#hasLittleRoom) && reply.text.startsWith("OVERLOADED")) &&
       !["q.why", "q.batch"].includes(headOf(request))
     ) {
       throw new Failure("answered", `${this.#name}: ${shown(reply)}`);
@@ -266,10 +274,15 @@ class CheckedNode {
       throw new Failure("rights", `a user changes a foreign key on ${this.#name}`, [describeEntry(foreign)]);
   }
 
+  /** Writes a record on every shard. */
+  async #writeEverywhere(): Promise<void> {
+    await this.node.send("visitor", [["SCRIPT", "LOAD", "return 0"]]);
+  }
+
   async restart(hasCheckpoint: boolean): Promise<void> {
     const { node } = this;
-    // Some entries end only with the next record, which the start writes. This command writes one on every shard.
-    await node.send("visitor", [["SCRIPT", "LOAD", "return 0"]]);
+    // Some entries end only with the next record, which the start writes.
+    await this.#writeEverywhere();
     if (hasCheckpoint) await node.checkpoint();
     const [before, beforeMs] = [node.entries, node.nowMs];
     await node.start();
@@ -304,13 +317,14 @@ class Run {
   readonly #single: CheckedNode;
   readonly #sharded: CheckedNode;
   readonly #redis: RedisPeer | undefined;
-  /** False after a known difference has given the nodes different states. */
-  #areNodesAlike = true;
+  /** False after a known difference has given the nodes different states, and if several shards have more room. */
+  #areNodesAlike: boolean;
   #client = "admin";
   readonly #context: Context;
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
     this.#options = options;
+    this.#areNodesAlike = !hasLittleRoom(scenario.limits);
     this.#context = {
       isLarge: scenario.isLarge === true,
       hasLongFields: scenario.steps
@@ -342,11 +356,12 @@ class Run {
       requestBytesMax,
       thrown,
       failpoint: options.failpoint,
+      limits: scenario.limits,
     };
-    this.#single = new CheckedNode("one shard", new MemoryNode({ ...common, shards: 1 }));
-    const sharded = new MemoryNode({ ...common, shards: scenario.shards });
-    this.#sharded = new CheckedNode("several shards", sharded, options.coverage);
+    this.#single = new CheckedNode("one shard", { ...common, shards: 1 });
+    this.#sharded = new CheckedNode("several shards", { ...common, shards: scenario.shards }, options.coverage);
     this.transcript.push(`# quipu dev --shards ${scenario.shards}`);
+    if (scenario.limits !== undefined) this.transcript.push(`# with the limits ${JSON.stringify(scenario.limits)}`);
   }
 
   get #both(): readonly CheckedNode[] {
@@ -394,14 +409,16 @@ class Run {
   }
 
   /**
-   * Brings both nodes to the same time, at least `ms` later, at which all holds over shards that are due have ended.
+   * Brings both nodes to the same time, at least `ms` later, at which all that is due has ended, also holds over shards.
    */
   async #sleep(ms: number): Promise<void> {
     const nodes = this.#both.map(({ node }) => node);
     const isEnding = (): boolean =>
-      this.#sharded.node.machines.some((machine) => [...machine.overdueHoldParts].length > 0);
+      nodes.some(({ machines, nowMs }) =>
+        machines.some((each) => each.nextDueMs < nowMs || [...each.overdueHoldParts].length > 0),
+      );
     for (let round = 0; round === 0 || isEnding(); round++) {
-      if (round > 50) throw new Failure("shards", "a hold over shards does not end");
+      if (round > 50) throw new Failure("shards", "something that is due does not end");
       const untilMs = Math.max(...nodes.map(({ nowMs }) => nowMs)) + (round === 0 ? ms : 100);
       for (const node of nodes) await node.sleepUntil(untilMs);
     }
@@ -421,10 +438,18 @@ class Run {
       return await this.#send(step);
     await this.#send({ ...step, requests: requests.slice(0, end) });
     await this.#sleep(0);
-    await this.#sendInPieces({ ...step, requests: requests.slice(end) });
+    await this.#sendInPieces({ ...step, requests: requests.slice(end), pauseMs: 0 });
   }
 
   async #send(step: SendStep): Promise<void> {
+    const { pauseMs = 0 } = step;
+    if (pauseMs > 0) {
+      // As before a long sleep.
+      await this.#sleep(tidyingMs);
+      this.transcript.push(`# the node is paused for ${pauseMs} ms`);
+      // The amounts of an expired hold come back when a record has ended it, and each shard has records of its own.
+      this.#areNodesAlike &&= this.#single.node.nextHoldEndMs > this.#single.node.nowMs + pauseMs;
+    }
     if (step.client !== this.#client || step.client.endsWith("visitor")) this.transcript.push(`# as ${step.client}`);
     this.#client = step.client;
     if (step.requests.length > 1) this.transcript.push(`# ${step.requests.length} requests in a pipeline`);

@@ -2,8 +2,8 @@
  * Values for the arguments of commands, by the names that they have in the command table: mostly usual ones, sometimes
  * odd ones.
  */
-import type { Random } from "@quipu/core";
-import { defaultLimits } from "@quipu/state";
+import { int64Max, int64Min, type Random } from "@quipu/core";
+import { defaultLimits, type MachineLimits } from "@quipu/state";
 import type { CommandArgument } from "@quipu/state/redis";
 import { sha1Of, tokenOf, type Words } from "./request.ts";
 
@@ -35,6 +35,9 @@ const oddNumbers = [
 const oddTexts = ["", " ", "x\r\ny", "\0", "\xff\xfe", "{}", "{t", "*", "NONE", "~"];
 const amounts = words("1 1 2 3 5 10 -1 -1 -2 -5 0");
 const values = [...amounts, ...words("7 100 x abc 1.5")];
+
+/** `redis`: see `Scenario.isForRedis`. `tight`: tiny limits, numbers near the ends of 64 bits, and very few names. */
+export type Mode = "usual" | "redis" | "large" | "tight";
 
 /** The usual values, by the name of the argument. Arguments with other names get values by their type. */
 const usual: Readonly<Record<string, Words>> = {
@@ -90,12 +93,32 @@ const usual: Readonly<Record<string, Words>> = {
   "unix-time-milliseconds": [-10_000, 0, 3_000, 100_000, 10_000_000].map((ms) => `${startMs + ms}`),
 };
 
+/** The names of a tight scenario. Each may be a key, a channel, a hold and a lock. Of four shards, they are on three. */
+const pooledNames = ["a", "b", "c", "{t}a", "{t}b"];
+const amountNames = words("value expected increment decrement integer lowerbound upperbound minimum maximum");
+const roomLimits = {
+  keysMax: [2, 4, 8],
+  storedBytesMax: [8, 60, 200],
+  holdsMax: [1, 3],
+  lockPlacesMax: [1, 2],
+  sessionRepliesMax: [2],
+  waitingCommandsMax: [1],
+} as const;
+
+/** True if a limit is set that each shard has for itself, so that several shards take more than one. */
+export const hasLittleRoom = (limits: Partial<MachineLimits> = {}): boolean =>
+  Object.keys(roomLimits).some((name) => name in limits);
+
 /** The values of one scenario. It uses few of the keys, so that its commands meet. */
 export class Values {
   /** Sources of the scripts so far. */
   readonly scripts: string[] = ["return 1"];
   readonly #random: Random;
   readonly #isForRedis: boolean;
+  readonly #isTight: boolean;
+  readonly #holds: Words;
+  /** About the time that the clocks of the nodes show at the present step. */
+  nowMs: number = startMs;
   readonly counters: string[];
   readonly hashes: string[];
   readonly sortedSets: Words;
@@ -106,9 +129,18 @@ export class Values {
   readonly #hasLongWords: boolean;
   #lastNumber = 1;
 
-  constructor(random: Random, isForRedis: boolean) {
+  constructor(random: Random, mode: Mode) {
     this.#random = random;
-    this.#isForRedis = isForRedis;
+    this.#isForRedis = mode === "redis";
+    this.#isTight = mode === "tight";
+    if (this.#isTight) {
+      const names = [...new Set([0, 1, 2].map(() => this.pick(pooledNames)))];
+      this.counters = this.hashes = this.sortedSets = this.sets = this.locks = this.#holds = names;
+      this.#oddEvery = 100;
+      this.#hasLongWords = false;
+      return;
+    }
+    this.#holds = holdIds;
     this.counters = [this.pick(counterKeys), ...counterKeys.filter(() => random.chance(1, 2))];
     this.hashes = [this.pick(hashKeys), ...hashKeys.filter(() => random.chance(1, 3))];
     this.sortedSets = [this.pick(sortedSetKeys), this.pick(sortedSetKeys)];
@@ -133,6 +165,31 @@ export class Values {
     return items[this.#random.below(items.length)] as Item;
   }
 
+  /** A small amount, or one that is a few short of an end of the 64 bits. */
+  amount(): string {
+    if (this.#random.chance(1, 2)) return this.pick(amounts);
+    const short = BigInt(this.pick([0, 0, 1, 2, 5, 10]));
+    return `${this.pick([int64Max - short, int64Max - short, int64Min + short])}`;
+  }
+
+  /** A Unix time in ms that the next pauses reach. */
+  soon(): string {
+    return `${this.nowMs + this.pick([15_000, 50_000])}`;
+  }
+
+  /** Limits with which backlogs and refusals are common. */
+  tinyLimits(): Partial<MachineLimits> {
+    const some = (limits: Readonly<Record<string, readonly number[]>>): Partial<MachineLimits> =>
+      Object.fromEntries(
+        Object.entries(limits).flatMap(([name, all]) => (this.#random.chance(1, 3) ? [[name, this.pick(all)]] : [])),
+      );
+    return {
+      expiriesPerRecordMax: 1,
+      ...some({ flushedAtOnceMax: [0], membersMax: [2], hashFieldsReadMax: [1], lockWaitersMax: [1] }),
+      ...(this.#random.chance(1, 3) ? some(roomLimits) : {}),
+    };
+  }
+
   /** A word whose length is near a limit, on either side. */
   #long(bytesMax: number): string {
     return "a".repeat(bytesMax + 1 - this.pick([0, 1, 1, 2, this.#random.below(12)]));
@@ -148,6 +205,9 @@ export class Values {
     // Redis would write a reply of any length.
     if (this.#isForRedis && command.name === "hrandfield") return this.pick(words("0 1 2 10 -1 -5 x"));
     if (isOdd) return this.#odd(argument);
+    if (this.#isTight && ["channel", "prefix"].includes(name)) return this.pick(this.counters);
+    if (this.#isTight && name === "time") return this.soon();
+    if (this.#isTight && amountNames.includes(name) && this.#random.chance(2, 3)) return this.amount();
     if (command.name === "config|set") return name === "name" ? "slowlog-max-len" : "10";
     if (name === "script") return this.pick(this.scripts);
     if (name === "sha1") return sha1Of(this.pick(this.scripts));
@@ -164,7 +224,7 @@ export class Values {
     const isFirst = before.length === 1;
     if (isOdd && this.#hasLongWords && this.#random.chance(1, 3)) return this.#long(this.pick([255, 65_535]));
     if (isFirst && /^q\.(lock|renew|unlock|fence|await)$/.test(name)) return this.pick(this.locks);
-    if (isFirst && /^q\.(hold|settle|release|extend)$/.test(name)) return this.pick(holdIds);
+    if (isFirst && /^q\.(hold|settle|release|extend)$/.test(name)) return this.pick(this.#holds);
     if (group === "generic" || this.#random.chance(1, 10)) return this.pick(this.keys);
     return this.pick(this.keysOf(group));
   }
