@@ -93,7 +93,6 @@ export class Replica implements ReplicaHandler {
     this.#sharing = { isShared };
     this.#limits = { ...(isShared ? sharedReplicaLimits : defaultReplicaLimits), ...options.limits };
     this.#inFlightMaxShared = options.limits?.recordsInFlightMax ?? sharedReplicaLimits.recordsInFlightMax;
-    options.machine.stepsOfReads = this.#stepsMax;
     this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing, this.#stepsMax);
     this.#onFatal = options.onFatal;
     this.#onApplyFailure = options.onApplyFailure;
@@ -111,10 +110,7 @@ export class Replica implements ReplicaHandler {
     this.#knownLevel = new KnownLevel(options.machine, options.awaitsFeatureLevel === true);
     this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
-    options.machine.setClock(
-      () => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()),
-      () => (this.#isStarted ? this.#logClock.doubtedMs() : 0),
-    );
+    this.#serveReads();
     const { log, clock, identity, groupCommit, failpoint } = options;
     const forwardingLimits = { ...defaultForwardingLimits, ...options.forwardingLimits };
     this.remembered = new RememberedRecords(
@@ -158,6 +154,15 @@ export class Replica implements ReplicaHandler {
       tick: (claims) => this.#tick(claims),
       ...(isShared ? { shared: this.#forTicker } : {}),
     });
+  }
+
+  /** Gives the machine what reads outside the log take from the node: its time, and its budget. */
+  #serveReads(): void {
+    this.machine.stepsOfReads = this.#stepsMax;
+    this.machine.setClock(
+      () => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()),
+      () => (this.#isStarted ? this.#logClock.doubtedMs() : 0),
+    );
   }
 
   get #forTicker(): { readonly turn: number; readonly knowsTime: () => boolean } {
