@@ -146,13 +146,17 @@ export class Replica implements ReplicaHandler {
     const { appliedLsn } = options.machine;
     this.#reads = new ReadQueue(this.#applier, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
     this.#nextPosition = appliedLsn + (failpoint === "snapshot-position-off-by-one" ? 2 : 1);
-    this.#ticker = new Ticker({
-      clock,
-      machine: options.machine,
+    this.#ticker = this.#newTicker();
+  }
+
+  #newTicker(): Ticker {
+    return new Ticker({
+      clock: this.#clock,
+      machine: this.machine,
       nowMs: () => this.#logClock.nowMs(),
       dueMs: () => (this.#logClock.isAheadOfLog && !this.machine.isFrozen ? 0 : this.machine.nextDueMs),
       tick: (claims) => this.#tick(claims),
-      ...(isShared ? { shared: this.#forTicker } : {}),
+      ...(this.#sharing.isShared ? { shared: this.#forTicker } : {}),
     });
   }
 
