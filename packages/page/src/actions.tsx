@@ -44,18 +44,23 @@ export function ReleaseHold(props: ReleaseHoldProps): JSX.Element {
   return <DialogButton name="Release" title={`Release ${props.hold.id}`} dialog={<ReleaseDialog {...props} />} />;
 }
 
-function ReleaseDialog({ hold: { id, database, amounts }, commandOf: line, onDone }: ReleaseHoldProps): JSX.Element {
+function ReleaseDialog({
+  hold: { id, database, amounts, omitted },
+  commandOf: line,
+  onDone,
+}: ReleaseHoldProps): JSX.Element {
   const release = async (): Promise<string> => {
     const path = `/v1/holds/${encodeURIComponent(id)}:release?database=${database}`;
     const { counters } = await ask<{ readonly counters: number }>("POST", path);
     onDone?.();
     return counters === 1 ? "One counter has its amount back." : `${counters} counters have their amounts back.`;
   };
+  const shown = amounts.map(({ key, delta }) => `${delta.replace(/^-/, "")} of ${key}`);
   return (
     <Action name="Release" title={`Release ${id}`} command={line(["Q.RELEASE", id])} run={release}>
       <p>
-        {amounts.map(({ key, delta }) => `${delta.replace(/^-/, "")} of ${key}`).join(", ")} can be taken by others
-        again. The owner cannot book the hold any more.
+        {[...shown, ...(omitted === undefined ? [] : ["the amounts that are not shown"])].join(", ")} can be taken by
+        others again. The owner cannot book the hold any more.
       </p>
     </Action>
   );

@@ -146,7 +146,8 @@ function CounterHolds({
   readonly count: number;
   readonly overview: Partial<Overview>;
 }): JSX.Element {
-  const { oldest = [], isWhole = false } = overview.holds ?? {};
+  const { oldest = [] } = overview.holds ?? {};
+  const isWhole = overview.holds?.isWhole === true && oldest.every(({ omitted }) => omitted === undefined);
   const [found, setFound] = useState<readonly OpenHold[]>();
   const [attempt, setAttempt] = useState(0);
   const again = (): void => setAttempt((times) => times + 1);

@@ -50,6 +50,7 @@ export function HoldTable({
                   <CounterName database={hold.database} name={key} />
                 </span>
               ))}
+              {hold.omitted !== undefined && <span class="amount note">{hold.omitted} not shown</span>}
             </td>
             <td class="number" data-name="age">
               {duration(nowMs - hold.openedAtMs)}

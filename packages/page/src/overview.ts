@@ -125,6 +125,8 @@ export interface OpenHold {
   readonly openedAtMs: number;
   readonly endsAtMs: number;
   readonly amounts: readonly { readonly key: string; readonly delta: string }[];
+  /** The number of further amounts, which are left out because they are many or have long keys. */
+  readonly omitted?: number;
 }
 
 export interface HoldsSection {

@@ -148,6 +148,25 @@ test("holds are the oldest first, and the page knows whether these are all", asy
   expect(holds?.oldest).toHaveLength(200);
 });
 
+test("the sections are short, however long the keys of holds and counters are", async () => {
+  const world = await World.open();
+  const long = (text: string, length: number): string => text.padEnd(length, "\u0001");
+  await world.run(add(long("scarce", 60_000), 1), atLeast(long("scarce", 60_000), 0));
+  const amounts = [long("a", 60_000), long("b", 900)].map((name) => ({ key: key(name), delta: 1 }));
+  const more = { lifetimeMs: 600_000, owner: null, upTo: false, spread: null } as const;
+  for (let index = 0; index < 40; index++)
+    await world.run({ type: "hold", database, key: key(`job:${index}`), amounts, ...more });
+  const reader = world.overviews.open(everyone);
+  let { holds } = sections(reader);
+  for (let ticks = 0; holds?.oldest.length === 0 && ticks < 100; ticks++) {
+    world.clock.advance(1_000);
+    holds = sections(reader).holds ?? holds;
+  }
+  expect(holds?.oldest[0]).toMatchObject({ id: "job:0", amounts: [{ delta: "1" }], omitted: 1 });
+  expect(holds).toMatchObject({ open: 40, isWhole: false });
+  expect([...world.overviews.textsFor(everyone).values()].join("").length).toBeLessThan(140_000);
+});
+
 test("admins see transactions that should have ended, and only those", async () => {
   const world = await World.open();
   const transaction = { id: "1-1-1-1", protocol: "two", state: "prepared", ageMs: 3_100, remainingMs: -100 } as const;

@@ -2,7 +2,7 @@
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import { Turns } from "../src/common/turns.ts";
+import { Turns, type TurnTaker } from "../src/common/turns.ts";
 
 describe("shares", () => {
   test("a single connection gets the whole capacity, many connections get a small share each", () => {
@@ -21,7 +21,7 @@ describe("shares", () => {
     const turns = new Turns({ endOfTurn: (callback) => void rounds.push(callback) });
     const seen: number[] = [];
     for (const number of [1, 2]) {
-      const takeTurn = (): void => {
+      const takeTurn = (): undefined => {
         seen.push(number);
         turns.spend(60);
         turns.wait({ takeTurn });
@@ -32,18 +32,38 @@ describe("shares", () => {
     expect(seen).toEqual([1, 2, 1]);
   });
 
+  test("a user with one connection does not wait for all those of another, and one that has left gets no turn", () => {
+    const rounds: (() => void)[] = [];
+    const turns = new Turns({ endOfTurn: (callback) => void rounds.push(callback) });
+    const seen: string[] = [];
+    const takers = ["a1", "a2", "a3", "a4", "b1"].map((name) => {
+      const taker = { takeTurn: () => void seen.push(name) };
+      turns.wait(taker, name[0]);
+      return taker;
+    });
+    turns.leave(takers[2] as TurnTaker);
+    rounds.shift()?.();
+    expect(seen).toEqual(["a1", "b1", "a2", "a4"]);
+  });
+
+  test("many commands of less than a millisecond end a round too", () => {
+    const turns = new Turns({ endOfTurn: () => undefined });
+    for (let count = 0; count < 100; count++) turns.spend(0.5);
+    expect(turns.isOver).toBe(true);
+  });
+
   test("each connection has one turn per round, and queues behind the others for more", () => {
     const rounds: (() => void)[] = [];
     const turns = new Turns({ endOfTurn: (callback) => void rounds.push(callback) });
     const seen: string[] = [];
     const greedy = {
-      takeTurn: () => {
+      takeTurn: (): undefined => {
         seen.push("greedy");
         turns.wait(greedy);
       },
     };
     turns.wait(greedy);
-    turns.wait({ takeTurn: () => seen.push("modest") });
+    turns.wait({ takeTurn: () => void seen.push("modest") });
     for (let round = 0; round < 2; round++) rounds.shift()?.();
     expect(seen).toEqual(["greedy", "modest", "greedy"]);
     expect(rounds).toHaveLength(1);

@@ -43,7 +43,7 @@ export {
   type ReadEvent,
 } from "./events/event.ts";
 export { Interest } from "./events/interest.ts";
-export type { SendingTurns } from "./events/sending-turns.ts";
+export { SendingTurns } from "./events/sending-turns.ts";
 export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
 export { RemoteShard } from "./forwarding/remote-shard.ts";
 export { emptyTotals } from "./forwarding/remote-summary.ts";

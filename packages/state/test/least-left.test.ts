@@ -109,3 +109,10 @@ test("the oldest holds are found in slices, without those that have ended", () =
   other.machine.search(search);
   expect(search.found.map(({ openedAtMs }) => openedAtMs)).toEqual([1_000, 1_002, 1_003]);
 });
+
+test("a slice of the search for holds ends sooner if they are large", () => {
+  const bench = new Bench();
+  for (let index = 0; index < 9; index++) bench.run(hold(`cart:${index}`, 1_000_000, { ["k".repeat(60_000)]: 1 }));
+  const search = new OldestHoldsSearch(100);
+  expect([bench.machine.search(search), search.found.map(({ omitted }) => omitted)]).toEqual([true, [1, 1, 1]]);
+});

@@ -300,10 +300,13 @@ function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Blo
   const text = (count: number): string => {
     const rows = holds
       .slice(0, count)
-      .map(({ id, owner, amounts, openedAtMs, endsAtMs }) => [
+      .map(({ id, owner, amounts, omitted, openedAtMs, endsAtMs }) => [
         id,
         owner ?? "",
-        amounts.map(({ key, delta }) => `${key} ${delta}`).join(", "),
+        [
+          ...amounts.map(({ key, delta }) => `${key} ${delta}`),
+          ...(omitted === undefined ? [] : [`${omitted} not shown`]),
+        ].join(", "),
         seconds(nowMs - openedAtMs),
         seconds(endsAtMs - nowMs),
       ]);

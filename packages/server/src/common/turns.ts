@@ -1,10 +1,10 @@
 /**
  * Schedules connections fairly. A connection that sends commands faster than they are executed gets a share of each
  * round, which is smaller if there are more such connections. So a client with a single command waits a few
- * milliseconds, and not for the whole pipelines of others.
+ * milliseconds, and not for the whole pipelines of others. Requests over HTTP take the same turns. Users alternate, so
+ * that many connections get no more turns than one.
  */
 import type { Clock } from "@quipu/core";
-import { Fifo } from "./fifo.ts";
 
 /**
  * The number of commands that all connections together start before the sockets are read again: about ten milliseconds
@@ -28,7 +28,8 @@ const shareMin = 64;
 const slowMsMax = 40;
 
 export interface TurnTaker {
-  takeTurn(): void;
+  /** If the work goes on after the call, returns a promise. The round waits for it, so it must not depend on I/O. */
+  takeTurn(): Promise<void> | undefined;
 }
 
 export interface LogUser {
@@ -44,7 +45,10 @@ export class Turns {
   /** The number of commands started since the last round. */
   taken = 0;
   readonly #clock: Pick<Clock, "endOfTurn">;
-  readonly #waiting = new Fifo<TurnTaker>();
+  /** Those that wait, by the name of their user. The first of the first user is next. */
+  readonly #lanes = new Map<string | undefined, Set<TurnTaker>>();
+  /** The user under which each waits. */
+  readonly #waiting = new Map<TurnTaker, string | undefined>();
   #isScheduled = false;
   /** The time spent on slow commands since the last round. */
   #slowMs = 0;
@@ -55,7 +59,7 @@ export class Turns {
 
   /** The number of commands that a connection may start in its turn. */
   get commandsMax(): number {
-    return Math.max(shareMin, Math.min(commandsMax / (this.#waiting.length + 1), commandsMax - this.taken));
+    return Math.max(shareMin, Math.min(commandsMax / (this.#waiting.size + 1), commandsMax - this.taken));
   }
 
   /**
@@ -69,7 +73,12 @@ export class Turns {
   /** Charges the time of a command outside the fast path, which shortens the turn. */
   spend(elapsedMs: number): void {
     this.taken += Math.floor((elapsedMs * 1000) / microsecondsPerCommand);
-    if (elapsedMs >= 1) this.#slowMs += elapsedMs;
+    this.#slowMs += elapsedMs;
+  }
+
+  /** Charges the time of a request over HTTP. */
+  spendOnRequest(elapsedMs: number): void {
+    this.#slowMs += elapsedMs;
   }
 
   /** True if no connection may start a command before the next round. */
@@ -83,24 +92,48 @@ export class Turns {
     user.countedPending = pending;
   }
 
-  /** Queues a connection. It continues after those that already wait, and after new input from other sockets. */
-  wait(taker: TurnTaker): void {
-    this.#waiting.push(taker);
-    this.#schedule();
+  /** Queues a connection. It continues after those of its user that already wait, and after new input from other sockets. */
+  wait(taker: TurnTaker, user?: string): void {
+    if (this.#waiting.has(taker)) return;
+    this.#waiting.set(taker, user);
+    this.#lanes.set(user, (this.#lanes.get(user) ?? new Set<TurnTaker>()).add(taker));
+    if (!this.#isScheduled) this.#schedule();
+  }
+
+  /** Forgets a connection that waits, and with it the input that it holds. */
+  leave(taker: TurnTaker): void {
+    const user = this.#waiting.get(taker);
+    const lane = this.#lanes.get(user);
+    if (this.#waiting.delete(taker) && lane?.delete(taker) === true && lane.size === 0) this.#lanes.delete(user);
   }
 
   #schedule(): void {
-    if (this.#isScheduled) return;
     this.#isScheduled = true;
-    this.#clock.endOfTurn(() => this.#round());
+    this.#clock.endOfTurn(() => {
+      this.taken = 0;
+      this.#slowMs = 0;
+      this.#round(this.#waiting.size);
+    });
   }
 
-  #round(): void {
+  /** Gives `count` turns. Connections with more to do queue again. */
+  #round(count: number): void {
+    for (let left = count; left > 0 && !this.isOver; left--) {
+      const work = this.#takeNext()?.takeTurn();
+      if (work !== undefined) return void work.then(() => this.#round(left - 1));
+    }
     this.#isScheduled = false;
-    this.taken = 0;
-    this.#slowMs = 0;
-    // Give each connection one turn. Those with more to do queue again.
-    for (let left = this.#waiting.length; left > 0 && !this.isOver; left--) this.#waiting.shift()?.takeTurn();
-    if (this.#waiting.length > 0) this.#schedule();
+    if (this.#waiting.size > 0) this.#schedule();
+  }
+
+  #takeNext(): TurnTaker | undefined {
+    const [first] = this.#lanes;
+    if (first === undefined) return undefined;
+    const [user, lane] = first;
+    const [taker] = lane;
+    this.#lanes.delete(user);
+    this.#lanes.set(user, lane);
+    this.leave(taker as TurnTaker);
+    return taker;
   }
 }

@@ -21,11 +21,13 @@ import { z } from "zod";
 import { problemOf, problemOfFailure, sendProblem } from "../clients/http-problem.ts";
 import { CountedResponse, inTurn, refuseLaterRequests, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
+import type { Turns } from "../common/turns.ts";
 import { refusalOfBody } from "./json-limits.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
 import { version } from "../version.ts";
 import { admitClients, type HttpClients } from "./client-connections.ts";
 import { commandPath, countConnection, hasUser, identify, identifyAgain, openPaths } from "./request-user.ts";
+import { type InTurn, requestTurns } from "./request-turns.ts";
 import { refusalOfPage } from "./web-pages.ts";
 
 export type HttpApplication = FastifyInstance<
@@ -47,7 +49,7 @@ export interface ApplicationOptions {
   readonly users: Users;
   readonly log: Log;
   /** The limits for all clients of the process. */
-  readonly clients?: HttpClients;
+  readonly clients?: HttpClients & { readonly turns?: Turns };
   /**
    * Returns the host names, in lower case, from which web pages may use the server, besides those of the machine
    * itself.
@@ -98,7 +100,13 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   );
   application.addHook("onRequest", (request, reply, done) => inTurn(request.raw, reply.raw, done));
   ignoreTypeOfNothing(application);
-  readStrictly(application);
+  const inNodeTurn = requestTurns(options.clients?.turns, new NodeClock());
+  readStrictly(application, inNodeTurn);
+  application.addHook("preValidation", (request, _reply, done) => {
+    // A liveness probe costs nothing, and must not wait behind other requests without a token.
+    if (request.routeOptions.url === "/healthz") done();
+    else inNodeTurn(request, done);
+  });
   refuseForeignPages(application, options);
   authenticate(application, options, clients);
   await registerOpenApi(application, options.users);
@@ -152,19 +160,23 @@ function ignoreTypeOfNothing(application: HttpApplication): void {
  * Refuses bodies with invalid UTF-8. Lenient decoding would turn all invalid bytes into the same replacement character,
  * and so merge different keys.
  */
-function readStrictly(application: HttpApplication): void {
+function readStrictly(application: HttpApplication, inNodeTurn: InTurn): void {
   const parse = application.getDefaultJsonParser("error", "error");
   const decoder = new TextDecoder("utf-8", { fatal: true });
-  application.addContentTypeParser("application/json", { parseAs: "buffer" }, (request, body, done) => {
+  const read = (request: FastifyRequest, body: Buffer, done: (error: Error | null, parsed?: unknown) => void): void => {
     // A chunked body without any chunk.
     if (body.length === 0) return done(null, undefined);
     let text: string;
     try {
-      text = decoder.decode(body as Buffer);
+      text = decoder.decode(body);
     } catch {
       return done(new QuipuError("INVALID_ARGUMENT", "the body is not valid UTF-8"));
     }
     return void parse(request, text, (error, parsed: unknown) => done(error ?? refusalOfBody(parsed) ?? null, parsed));
+  };
+  application.addContentTypeParser<Buffer>("application/json", { parseAs: "buffer" }, (request, body, done) => {
+    if (body.length <= bodyBytesMax) read(request, body, done);
+    else inNodeTurn(request, () => read(request, body, done));
   });
 }
 

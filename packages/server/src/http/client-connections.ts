@@ -1,6 +1,7 @@
 /** Counts the connections of an HTTP server, and their memory, against the limits for all clients of the process. */
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import type { Readable } from "node:stream";
 import type { Server as TlsServer } from "node:tls";
 import { QuipuError } from "@quipu/core";
 import type { ClientMemory, MemoryHolder } from "@quipu/platform/connections/client-memory";
@@ -63,6 +64,13 @@ export function admitClients(server: Server, { memory, slots }: HttpClients, tls
   });
 }
 
+const holdsOfRequests = new WeakMap<IncomingMessage, (bytes: number) => void>();
+
+/** Reports that a route keeps up to `bytes` while it waits. They count as memory of the connection until the reply is sent. */
+export function holdForRequest(request: IncomingMessage, bytes: number): void {
+  holdsOfRequests.get(request)?.(bytes);
+}
+
 /** Counts the head, the body and the response of a request as memory of its connection. */
 function countRequest(
   request: IncomingMessage,
@@ -71,7 +79,7 @@ function countRequest(
   memory: ClientMemory,
 ): void {
   const { socket } = request;
-  let [counted, chunks] = [0, 0];
+  let [counted, chunks, held] = [0, 0, 0];
   const count = (bytes: number): void => {
     if (response.closed) return;
     counted += bytes;
@@ -79,6 +87,10 @@ function countRequest(
     memory.grew(bytes);
   };
   count(headBytesOf(request));
+  holdsOfRequests.set(request, (bytes) => {
+    count(Math.max(0, bytes - held));
+    held = Math.max(held, bytes);
+  });
   // A listener for "data" would make the body flow before its route reads it.
   const push = request.push.bind(request);
   request.push = (chunk: Uint8Array | null): boolean => {
@@ -88,6 +100,11 @@ function countRequest(
     return false;
   };
   response.once("close", () => (holder.requestBytes -= counted));
+  response.once("pipe", (stream: Readable) => {
+    holder.stream = stream;
+    // A chunk may be copied for the socket, and the next one waits in the stream.
+    stream.on("data", ({ length }: Uint8Array) => memory.grew(length + stream.readableLength));
+  });
   // The whole response is with the socket then, and stays there if the client does not read it.
   response.once("prefinish", () => memory.grew(socket.writableLength));
 }
@@ -95,6 +112,8 @@ function countRequest(
 class HttpConnection implements MemoryHolder {
   /** The memory of the requests without a reply. */
   requestBytes = 0;
+  /** The body of the latest response that is streamed. */
+  stream: Readable | undefined;
   readonly #socket: Socket;
 
   constructor(socket: Socket) {
@@ -102,7 +121,8 @@ class HttpConnection implements MemoryHolder {
   }
 
   get heldBytes(): number {
-    return connectionBytes + arrivingBytes + this.requestBytes + this.#socket.writableLength;
+    const unsent = this.#socket.writableLength + (this.stream?.readableLength ?? 0);
+    return connectionBytes + arrivingBytes + this.requestBytes + unsent;
   }
 
   evict(): void {

@@ -22,6 +22,7 @@ import {
 import { historyReply } from "../history/history-document.ts";
 import { askHistory } from "../history/history-reader.ts";
 import { ruleLines } from "../resp/commands/rules.ts";
+import { holdForRequest } from "./client-connections.ts";
 import {
   type Changed,
   commandRoute,
@@ -38,6 +39,7 @@ import {
 } from "./counter-commands.ts";
 import { requireReading, userOf } from "./request-user.ts";
 import {
+  type Call,
   changeHeaders,
   database,
   databaseQuery,
@@ -461,7 +463,7 @@ export const counterRoutes: readonly Route[] = [
     summary: "List the counters whose keys begin with a prefix, or contain a text, in no order",
     querystring: listQuery,
     reply: listReply,
-    handle: ({ query, handler }) => readPage(handler, query),
+    handle: readPage,
   }),
   route({
     method: "POST",
@@ -657,8 +659,22 @@ async function readAmounts(
 /** The maximum number of scans for one page, so that a request ends soon even if few keys match. */
 const scansMax = 16;
 
-async function readPage(handler: RequestHandler, query: ListQuery): Promise<z.infer<typeof listReply>> {
+/** A page needs no further scan once its keys have this size. */
+const pageKeyBytesMax = 1024 * 1024;
+
+async function readPage({
+  handler,
+  query,
+  request,
+  nextTurn,
+}: Call<unknown, ListQuery>): Promise<z.infer<typeof listReply>> {
   const { keys, cursor } = await scanKeys(handler, query);
+  holdForRequest(
+    request.raw,
+    keys.reduce((sum, { length }) => sum + length, 0),
+  );
+  // A thousand reads take no steps, so nothing else keeps those of many pages out of one turn.
+  await nextTurn();
   const counters = await Promise.all(keys.map((key) => readListed(handler, query.database, key)));
   return { counters: counters.filter((counter) => counter !== undefined), cursor };
 }
@@ -673,15 +689,19 @@ export async function scanKeys(
   const pattern = wanted === "*" ? null : encodeText(wanted);
   const keys: Uint8Array[] = [];
   let next = Number(cursor ?? 0);
-  let checked = 0;
-  for (let scans = 0; scans < scansMax && keys.length < limit; scans++) {
+  let [checked, keyBytes] = [0, 0];
+  for (let scans = 0; scans < scansMax && keys.length < limit && keyBytes < pageKeyBytesMax; scans++) {
     // Estimate how many keys to scan from the share that has matched so far.
     const count = Math.min(scanCountMax, Math.ceil(((limit - keys.length) * (checked + 1)) / (keys.length + 1)));
     checked += count;
     const { outcome } = await readNow(handler, { type: "scan", database, cursor: next, count, pattern, ...kind });
     const { cursor: end, keys: found } = fieldsOf("scan", outcome);
     if (end?.type !== "integer" || found?.type !== "array") throw unexpected(outcome);
-    for (const item of found.items) if (item.type === "bytes") keys.push(item.value);
+    for (const item of found.items) {
+      if (item.type !== "bytes") continue;
+      keys.push(item.value);
+      keyBytes += item.value.length;
+    }
     next = Number(end.value);
     if (next === 0) break;
   }

@@ -80,22 +80,28 @@ export function registerEvents(application: HttpApplication, { events, users, cl
       await reader.begun();
       let taken: readonly ReadEvent[] = [];
       let sent = 0;
-      reader.onEvents = sendEvents(reply, clock, {
-        // Tell the client at once that it is connected, and at which position.
-        first: () => `retry: ${retryMs}\n${reader.hasGap ? "" : idOf(reader.position)}\n`,
-        take() {
-          check();
-          if (sent === taken.length) [taken, sent] = [reader.take(eventsAtOnce), 0];
-          let text = "";
-          while (sent < taken.length && text.length < pieceLength) text += eventText(taken[sent++] as ReadEvent);
-          if (taken.length > 0) return text;
-          if (reader.endedBecause !== undefined) throw reader.endedBecause;
-          return undefined;
+      reader.onEvents = sendEvents(
+        reply,
+        { clock, turns: events.turns },
+        {
+          owner: userOf(request).owner,
+          takeSteps: 0,
+          // Tell the client at once that it is connected, and at which position.
+          first: () => `retry: ${retryMs}\n${reader.hasGap ? "" : idOf(reader.position)}\n`,
+          take() {
+            check();
+            if (sent === taken.length) [taken, sent] = [reader.take(eventsAtOnce), 0];
+            let text = "";
+            while (sent < taken.length && text.length < pieceLength) text += eventText(taken[sent++] as ReadEvent);
+            if (taken.length > 0) return text;
+            if (reader.endedBecause !== undefined) throw reader.endedBecause;
+            return undefined;
+          },
+          heartbeat: () => `${idOf(reader.position)}\n`,
+          heartbeatMs,
+          close: () => reader.close(),
         },
-        heartbeat: () => `${idOf(reader.position)}\n`,
-        heartbeatMs,
-        close: () => reader.close(),
-      });
+      );
       return reply;
     },
   });

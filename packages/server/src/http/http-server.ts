@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net";
 import type { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
-import type { WatchedShards } from "@quipu/shard";
+import { SendingTurns, type WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
 import { codeOf } from "../clients/http-problem.ts";
 import { Overviews } from "../page/overviews.ts";
@@ -87,7 +87,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
       errorCount: () => metrics.errorCount,
       history,
     });
-    registerOverview(application, { overviews, users, clock });
+    registerOverview(application, { overviews, users, clock, turns: events?.turns ?? new SendingTurns(clock) });
     addRoutes(application, options, "node", [dayRoute(overviews.day)]);
     addRoutes(application, options, "counters", [curveRoute(overviews.day)]);
   }

@@ -1,5 +1,5 @@
 /** The data of a node's web page. `GET /v1/overview` streams the overview, and each change of it, as server-sent events. */
-import { type Clock, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import type { Overview } from "@quipu/page";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
@@ -10,12 +10,15 @@ import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
 import { readCounter } from "./counters.ts";
-import { sendEvents, streamSchema } from "./event-stream.ts";
+import { sendEvents, streamSchema, type StreamServices } from "./event-stream.ts";
 import { presentUser, userOf } from "./request-user.ts";
 import { database, keyParameters, type Route, route } from "./route.ts";
 
 /** The interval of heartbeats on an idle stream, so that the page notices when the node is gone. */
 const heartbeatMs = 5_000;
+
+/** The steps for finding the sections of one page that have changed. */
+const takeSteps = 2_500;
 
 const sectionNames = [
   "user",
@@ -38,13 +41,15 @@ const stream = streamSchema(
   "Server-sent events: user, health, cluster, backup, counters, holds, transactions, day, counter; each with a JSON document. end: the stream ends",
 );
 
-export interface OverviewOptions {
+export interface OverviewOptions extends StreamServices {
   readonly overviews: Overviews;
   readonly users: Users;
-  readonly clock: Pick<Clock, "setTimer">;
 }
 
-export function registerOverview(application: HttpApplication, { overviews, users, clock }: OverviewOptions): void {
+export function registerOverview(
+  application: HttpApplication,
+  { overviews, users, ...services }: OverviewOptions,
+): void {
   application.route({
     method: "GET",
     url: "/v1/overview",
@@ -63,7 +68,9 @@ export function registerOverview(application: HttpApplication, { overviews, user
         userOf(request),
         counter === undefined ? undefined : counterName(request.query.database, counter),
       );
-      reader.onNews = sendEvents(reply, clock, {
+      reader.onNews = sendEvents(reply, services, {
+        owner: userOf(request).owner,
+        takeSteps,
         take() {
           if (reader.endedBecause !== undefined) throw reader.endedBecause;
           // Look up the user each time, because rights can change while the page is open.

@@ -15,6 +15,7 @@ import type { HistoryReader } from "../history/history-reader.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { ApplicationOptions, HttpApplication } from "./application.ts";
 import { measureReply } from "./json-limits.ts";
+import { requestTurns } from "./request-turns.ts";
 import { handlerOf } from "./request-user.ts";
 
 /** The parts of a node that routes use. */
@@ -49,6 +50,8 @@ export interface Call<Params = unknown, Query = unknown, Body = unknown> {
   readonly handler: RequestHandler;
   readonly node: RouteServices;
   readonly clock: Clock;
+  /** Resolves in the request's next turn, and never if the client leaves. Await it before much work that follows a read. */
+  readonly nextTurn: () => Promise<void>;
   readonly request: FastifyRequest;
   readonly reply: FastifyReply;
 }
@@ -100,6 +103,7 @@ export function addRoutes(
   routes: readonly Route[],
 ): void {
   const clock = new NodeClock();
+  const inTurn = requestTurns(node.clients?.turns, clock);
   for (const { method, url, bodyLimit, reply: success, otherReplies, handle, ...schema } of routes) {
     const response = { ...(success === undefined ? {} : { 200: success }), ...otherReplies, ...problems };
     application.route({
@@ -108,7 +112,8 @@ export function addRoutes(
       handler: async (request, reply) => {
         const { params, query, body } = request;
         const [headers, handler] = [request.headers as ChangeHeaders, handlerOf(request, node.replica)];
-        const result = await handle({ params, query, body, headers, handler, node, clock, request, reply });
+        const nextTurn = (): Promise<void> => new Promise((resolve) => inTurn(request, resolve));
+        const result = await handle({ params, query, body, headers, handler, node, clock, nextTurn, request, reply });
         measureReply(result);
         return reply.send(result);
       },

@@ -259,6 +259,9 @@ export function registerStatus(
   metrics: Metrics,
   watched: (() => WatchedShards | undefined) | undefined,
 ): void {
+  // Requests that wait together share the answer. Otherwise all would compute it in one turn.
+  let hashed: Promise<NodeStatus> | undefined;
+  let text: Promise<string> | undefined;
   application.get(
     "/healthz",
     { schema: { summary: "The process answers", operationId: "health", tags: ["node"], response: { 200: okSchema } } },
@@ -292,10 +295,13 @@ export function registerStatus(
         response: { 200: nodeStatusSchema, ...problems },
       },
     },
-    () => hashAhead(watched?.()).then(() => status(true)),
+    () =>
+      (hashed ??= hashAhead(watched?.())
+        .then(() => status(true))
+        .finally(() => (hashed = undefined))),
   );
   application.get("/metrics", { schema: { hide: true } }, async (_request, reply) =>
-    reply.type(metrics.contentType).send(await metrics.text()),
+    reply.type(metrics.contentType).send(await (text ??= metrics.text().finally(() => (text = undefined)))),
   );
 }
 

@@ -8,6 +8,7 @@ import { type OutcomeValue, slotOfCursor } from "@quipu/state";
 import { z } from "zod";
 import { fieldsOf, integerText, itemsOf, numberOf, unexpected } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";
+import { holdForRequest } from "./client-connections.ts";
 import { encodeText } from "./counter-commands.ts";
 import { userOf } from "./request-user.ts";
 import { type Call, database, type Frozen, int64Text, type Route, route } from "./route.ts";
@@ -16,6 +17,9 @@ import { type Call, database, type Frozen, int64Text, type Route, route } from "
 const scanKeys = 500;
 /** The pause between two scans. All summaries of a node take turns, so many delay other clients no more than one. */
 const pauseMs = 1;
+
+/** The number of keys and prefixes in the lists of a summary. */
+const listedMax = 250;
 
 const summaryQuery = z.strictObject({
   database,
@@ -106,7 +110,10 @@ async function summarize(
   const builder = new SummaryBuilder(prefix, separator);
   const scan = { type: "scan", of: "balance", database, pattern, count: Math.min(scanKeys, query.count) } as const;
   let next = Number(query.cursor ?? 0) || (slot ?? 0);
+  let [keysLength, longestLength] = [0, 0];
   for (let checked = 0; checked < query.count && !request.socket.destroyed; checked += scan.count) {
+    // The lists may have long keys, at two bytes for a character, and wait for many turns.
+    holdForRequest(request.raw, 2 * Math.min(keysLength, listedMax * longestLength));
     await waitForTurn();
     // The user's own handler would need a pass for each of its prefixes. Here each key is checked instead.
     const { outcome } = await readNow(node.replica, { ...scan, cursor: next });
@@ -114,7 +121,10 @@ async function summarize(
     if (cursor === undefined || keys === undefined) throw unexpected(outcome);
     for (const item of itemsOf(keys)) {
       const row = readableBalance(item, user);
-      if (row !== undefined) builder.add(row);
+      if (row === undefined) continue;
+      builder.add(row);
+      keysLength += row.key.length;
+      longestLength = Math.max(longestLength, row.key.length);
     }
     next = numberOf(cursor);
     if (next === 0 || slotOfCursor(next) > (slot ?? slotCount))

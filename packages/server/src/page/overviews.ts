@@ -351,6 +351,12 @@ const rowsMax = 12;
 const foundMax = 100;
 /** The number of holds to find. It is high so that users can look for the holds of one owner. */
 const holdsMax = 200;
+/** The number of amounts that are shown of one hold. */
+const amountsMax = 16;
+/** The length of the list of holds as JSON, which is enough for 200 usual ones. */
+const holdsLengthMax = 128 * 1024;
+/** Busy counters with longer keys are left out, as scarce ones are. */
+const keyBytesMax = 1_024;
 /** The time limit of one slice for all searches together. The next slice continues where they stopped. */
 const sliceMsMax = 4;
 /** A search that nobody has asked for in this time is dropped. Open pages ask every second. */
@@ -419,7 +425,9 @@ class Survey {
     const found = this.#find(this.#scarce, kind, () => new LeastLeftSearch(foundMax, isWanted));
     const rows = (list: readonly LeftOfCounter[]): readonly ScarceCounter[] =>
       list.flatMap(scarceCounter).slice(0, rowsMax);
-    const busiest = (watched?.busiestKeys?.(foundMax) ?? []).filter(({ key }) => mayRead(key));
+    const busiest = (watched?.busiestKeys?.(foundMax) ?? []).filter(
+      ({ key }) => key.length <= keyBytesMax && mayRead(key),
+    );
     return {
       busiest: busiest.flatMap((each) => (watched === undefined ? [] : busyCounter(watched, each))).slice(0, rowsMax),
       scarce: found === undefined ? null : rows(found.scarce),
@@ -439,7 +447,12 @@ class Survey {
     if (search === undefined) return { open, oldest: [], isWhole: false };
     // Some shards may have no replica on this node.
     const hasAllShards = machinesOf(handler).length === summaries.length;
-    return { open, oldest: wholeHolds(search.found), isWhole: hasAllShards && search.found.length < holdsMax };
+    const all = wholeHolds(search.found);
+    let length = 0;
+    const oldest = all.filter(
+      (hold) => length <= holdsLengthMax && (length += JSON.stringify(hold).length) <= holdsLengthMax,
+    );
+    return { open, oldest, isWhole: hasAllShards && search.found.length < holdsMax && oldest.length === all.length };
   }
 }
 
@@ -451,12 +464,15 @@ const mayReadAll = (user: User): boolean => user.mayRead(new Uint8Array(0));
  */
 function wholeHolds(found: readonly OldHold[]): readonly OpenHold[] {
   const holds = new Map<string, OpenHold>();
-  for (const { database, description } of found) {
-    const hold = openHold(database, description);
-    const name = `${database}:${hold.id}`;
+  for (const part of found) {
+    const hold = openHold(part.database, part.description);
+    const name = `${hold.database}:${hold.id}`;
     const known = holds.get(name);
     const endsAtMs = Math.max(hold.endsAtMs, known?.endsAtMs ?? 0);
-    holds.set(name, known === undefined ? hold : { ...known, endsAtMs, amounts: [...known.amounts, ...hold.amounts] });
+    const all = [...(known?.amounts ?? []), ...hold.amounts];
+    const amounts = all.slice(0, amountsMax);
+    const omitted = part.omitted + (known?.omitted ?? 0) + all.length - amounts.length;
+    holds.set(name, { ...(known ?? hold), endsAtMs, amounts, ...(omitted > 0 ? { omitted } : {}) });
   }
   return [...holds.values()];
 }

@@ -449,7 +449,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     if (this.#isBlocked && !this.#waitsForTurn) this.#run();
   }
 
-  takeTurn(): void {
+  takeTurn(): undefined {
     this.#waitsForTurn = false;
     this.resume();
   }
@@ -517,6 +517,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #closed(): void {
     this.client.isClosed = true;
     this.#cancelHeartbeat?.();
+    this.server.turns.leave(this);
     this.server.users.connections.assign(this.#socket, undefined);
     if (this.server.scriptQueue.leave(this)) {
       this.pendingOrdered -= 1;
@@ -558,7 +559,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       if (isBlocked && !this.transaction.isListening && !this.#waitsUntilLoaded) this.#socket.pause();
       else this.#socket.resume();
     }
-    if (this.#waitsForTurn) this.server.turns.wait(this);
+    if (this.#waitsForTurn) this.server.turns.wait(this, this.client.user?.name);
     this.#closeIfAnswered();
   }
 

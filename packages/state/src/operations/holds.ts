@@ -389,9 +389,10 @@ export const holdsList: ReadKind<HoldsList> = {
   },
   evaluate(state, operation, bytesMax, nowMs) {
     const items: OutcomeValue[] = [];
+    const { counter } = operation;
     let bytesLeft = bytesMax;
     for (const id of oldest(state, operation, nowMs)) {
-      const item = describeHold(state, id, operation.counter);
+      const item = describeHold(state, id, (key) => counter === null || compareBytes(key, counter) === 0);
       const size = outcomeBytes(item);
       state.budget.spend(size >> 2);
       bytesLeft -= size;
@@ -465,12 +466,10 @@ function isWanted({ owner, amounts }: HoldContent, operation: HoldsList): boolea
   return counter === null || amounts.some(({ key }) => compareBytes(key, counter) === 0);
 }
 
-/** Returns the item of the reply for one hold. If `counter` is set, only its amount is shown. */
-export function describeHold({ holds }: State, id: number, counter: Uint8Array | null = null): OutcomeValue {
+/** Returns the item of the reply for one hold. It has the amounts of the counters that `isShown` accepts. */
+export function describeHold({ holds }: State, id: number, isShown: (key: Uint8Array) => boolean): OutcomeValue {
   const { owner, amounts: all, spread } = holds.content(id);
-  const amounts = all
-    .filter(({ key }) => counter === null || compareBytes(key, counter) === 0)
-    .sort((left, right) => compareBytes(left.key, right.key));
+  const amounts = all.filter(({ key }) => isShown(key)).sort((left, right) => compareBytes(left.key, right.key));
   const items = resultItems("listedHold", {
     id: bytes(spread?.type === "part" ? spread.primary.slice() : holds.name(id)),
     owner: owner === null ? nil : bytes(owner.slice()),

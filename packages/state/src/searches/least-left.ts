@@ -21,6 +21,8 @@ export interface LeftOfCounter extends KeyName {
 
 /** Entries in one slice: about a millisecond. */
 const sliceEntries = 2_000;
+/** Counters with longer keys are left out, so that a slice is short and the lists are small. */
+const keyBytesMax = 1_024;
 
 export class LeastLeftSearch {
   /** The counters with something left, the least first. Full stocks come last, or free seats would hide all others. */
@@ -59,6 +61,7 @@ export class LeastLeftSearch {
   #take(state: State, id: number): void {
     const { counters } = state;
     if (counters.bound(id, minimumEnd) === null && counters.bound(id, maximumEnd) === null) return;
+    if (counters.keyLength(id) > keyBytesMax) return;
     const balance = balanceOf(state, id);
     const end = usedEnd(balance);
     const left = amountAvailable(balance);

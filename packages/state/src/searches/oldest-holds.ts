@@ -12,10 +12,17 @@ export interface OldHold {
   readonly openedAtMs: number;
   /** The hold as in the reply of Q.HOLDS. A hold with counters on several shards comes in parts with the same id. */
   readonly description: OutcomeValue;
+  /** The number of amounts that the description leaves out, because they are many or have long keys. */
+  readonly omitted: number;
 }
 
 /** Entries in one slice: about a millisecond. */
 const sliceEntries = 10_000;
+/** Reading this many bytes of a hold takes as long as checking an entry. */
+const bytesPerEntry = 16;
+/** The total size of the keys in the description of a hold. An amount counts `amountBytes` besides its key. */
+const describedBytesMax = 1_024;
+const amountBytes = 32;
 
 export class OldestHoldsSearch {
   /** The holds found, the oldest first. */
@@ -33,9 +40,10 @@ export class OldestHoldsSearch {
   /** Checks the next slice. Returns false when it has seen all holds. */
   scan(state: State): boolean {
     const { holds } = state;
-    const end = Math.min(this.#id + sliceEntries, holds.idLimit);
-    for (; this.#id < end; this.#id++) {
-      if (holds.isOpen(this.#id) && holds.endsAtMs(this.#id) > state.logTimeMs) this.#take(state, this.#id);
+    for (let left = sliceEntries; left > 0 && this.#id < holds.idLimit; this.#id++, left--) {
+      if (!this.#isCandidate(state, this.#id)) continue;
+      left -= Math.floor(holds.contentBytes(this.#id) / bytesPerEntry);
+      this.#take(state, this.#id);
     }
     return this.#id < holds.idLimit;
   }
@@ -45,15 +53,24 @@ export class OldestHoldsSearch {
     this.#id = 0;
   }
 
+  #isCandidate({ holds, logTimeMs }: State, id: number): boolean {
+    if (!holds.isOpen(id) || holds.endsAtMs(id) <= logTimeMs || holds.isImported(id)) return false;
+    return holds.openedAtMs(id) < (this.found[this.#countMax - 1]?.openedAtMs ?? Infinity);
+  }
+
   #take(state: State, id: number): void {
     const openedAtMs = state.holds.openedAtMs(id);
-    const last = this.found.at(-1);
-    if (this.found.length >= this.#countMax && last !== undefined && openedAtMs >= last.openedAtMs) return;
-    if (state.holds.isImported(id)) return;
     if (this.#isWanted !== undefined && !keysOf(state, id).every(this.#isWanted)) return;
     // Holds are often in the order of their age.
     const at = this.found.findLastIndex((each) => each.openedAtMs <= openedAtMs) + 1;
-    this.found.splice(at, 0, { database: state.holds.database(id), openedAtMs, description: describeHold(state, id) });
+    let [bytesLeft, omitted] = [describedBytesMax, 0];
+    const description = describeHold(state, id, ({ length }) => {
+      const fits = amountBytes + length <= bytesLeft;
+      if (fits) bytesLeft -= amountBytes + length;
+      else omitted++;
+      return fits;
+    });
+    this.found.splice(at, 0, { database: state.holds.database(id), openedAtMs, description, omitted });
     if (this.found.length > this.#countMax) this.found.pop();
   }
 }
