@@ -1,5 +1,6 @@
 /** The log of whole nodes: switches that fail, segments that stay, what holds back a trim, and a disk that fails. */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
+import { SimulatedDisk } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { addMany, allFine, settings, trimAll } from "./power-failures.ts";
@@ -117,6 +118,32 @@ describe("the group of a switch that has failed", () => {
     allFine(cluster);
     expect(await cluster.add(3, "a")).toBe("1:1");
   });
+});
+
+test("a starting node takes part in a switch while its slow disk still reads the metadata group", async () => {
+  const cluster = new TestCluster(3);
+  // This keeps the group from being trimmed, so that it has entries to read.
+  cluster.holdFrames({ log: "metadata", type: "checkpointed" });
+  await cluster.startAll();
+  cluster.crash(3);
+  await cluster.run(2_000);
+  const host = cluster.host(3);
+  let isSlow = false;
+  const waiting: (() => void)[] = [];
+  const complete = (action: () => void): void => (isSlow ? void waiting.push(action) : queueMicrotask(action));
+  host.disk = host.disk.cloneLike(new SimulatedDisk({ random: new SeededRandom(1), complete }));
+  // The first read after the node has begun to listen is that of the metadata group.
+  host.disk.fault = ({ type }) => void (isSlow = type === "read" && host.onFrame !== undefined && waiting.length === 0);
+  const running = new Set<number>();
+  const start = cluster.start(3, false, { observeGroup: (group) => running.add(group) });
+  await cluster.run(3_000);
+  expect(await cluster.result(switchAt(cluster, 1))).toBe("switched");
+  await cluster.run(2_000);
+  expect([...running]).toEqual([3]);
+  allFine(cluster);
+  waiting[0]?.();
+  await cluster.result(start);
+  expect(await cluster.add(3, "a")).toBe("1:1");
 });
 
 test("a node whose write-ahead log has failed leads nothing", async () => {
