@@ -113,7 +113,8 @@ class Generator {
   constructor(seed: number, mode: Mode) {
     const random = new SeededRandom(seed);
     const isForRedis = mode === "redis";
-    this.#turn = seed * 23;
+    // Every second seed is a usual one, and every fourth is for Redis.
+    this.#turn = Math.floor(seed / (isForRedis ? 4 : 2)) * 23;
     this.#random = random;
     this.#isForRedis = isForRedis;
     this.#values = new Values(random, mode);
