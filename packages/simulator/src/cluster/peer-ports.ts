@@ -48,13 +48,16 @@ interface Link {
   problem: string | undefined;
 }
 
+type PortScheduler = Pick<Scheduler, "nowUs" | "schedule">;
+type PortNetwork = Pick<SimulatedNetwork, "port" | "controlDelaysUs" | "isCutBetween">;
+
 /** All peer ports of a cluster. */
 export class PeerPorts {
-  readonly scheduler: Scheduler;
-  readonly network: SimulatedNetwork;
+  readonly scheduler: PortScheduler;
+  readonly network: PortNetwork;
   #ports: readonly PeerPort[] = [];
 
-  constructor(scheduler: Scheduler, network: SimulatedNetwork) {
+  constructor(scheduler: PortScheduler, network: PortNetwork) {
     this.scheduler = scheduler;
     this.network = network;
   }

@@ -80,7 +80,7 @@ export class TestCluster {
     const node = new ClusterNode({
       disk: host.disk,
       store: host.store,
-      ...(this.isAlone ? {} : { network: this.#network(host) }),
+      ...(this.isAlone ? {} : { network: this.network(host) }),
       clock: this.clock,
       random: new SeededRandom(this.#seed++),
       cluster: 7,
@@ -210,7 +210,7 @@ export class TestCluster {
     return this.hosts.find((host) => !host.isCut && leads(host))?.number ?? 0;
   }
 
-  #network(host: TestHost): Network {
+  protected network(host: TestHost): Network {
     const incarnation = {};
     return {
       listen: (member, onFrame, onDown) => {

@@ -1,0 +1,178 @@
+/**
+ * A test cluster whose nodes have their control plane, as in a server: they bootstrap and join by themselves, take the
+ * requests of operators, and keep links only to registered nodes. Host 1 is named n1, and so on. The planner is off.
+ */
+import { type ClusterNodeOptions, type ClusterRequest, ControlPlane } from "@quipu/cluster";
+import { membersOf, nodeOf } from "@quipu/consensus";
+import { type Network, QuipuError, SeededRandom } from "@quipu/core";
+import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
+import type { ProcessIncarnation } from "../scheduler.ts";
+import { clockOfProcess } from "./clocks.ts";
+import { PlacedCluster } from "./placed-cluster.ts";
+
+const nowhere = { host: "0.0.0.0", port: 0 };
+const endpoints = { resp: nowhere, http: nowhere, cluster: nowhere };
+const usage = { busyPercent: 0, memoryMebibytes: 100, memoryMebibytesMax: 1_024 };
+
+export class OperatedCluster extends PlacedCluster {
+  /** What the nodes have said that they wait for, oldest first. */
+  readonly waits: string[] = [];
+  /** The addresses in `--join` of the nodes that start from now on, as host numbers. */
+  joinsThrough: readonly number[] = [1];
+  readonly #initialMembers: readonly number[];
+  readonly #processes = new Map<number, { readonly control: ControlPlane; readonly incarnation: ProcessIncarnation }>();
+  readonly #ports: PeerPorts;
+  #starts = 0;
+
+  constructor(hosts: number, options: Partial<ClusterNodeOptions> = {}, initialMembers: number = hosts) {
+    super(hosts, { shards: 2, ...options }, initialMembers);
+    this.#initialMembers = this.hosts.slice(0, initialMembers).map(({ number }) => number);
+    const { clock } = this;
+    this.#ports = new PeerPorts(
+      {
+        get nowUs() {
+          return clock.monotonicMs() * 1_000;
+        },
+        schedule: (delayUs, incarnation, action) =>
+          clockOfProcess(clock, incarnation ?? { alive: true }).setTimer(delayUs / 1_000, action),
+      },
+      {
+        port: (node, _incarnation, _beforeSend, linked) => this.#linkedNetwork(node, linked),
+        controlDelaysUs: (from, to) => (this.#isCut(from, to) ? [] : [1_000]),
+        isCutBetween: (from, to) => this.#isCut(from, to),
+      },
+    );
+  }
+
+  /** Starts a node, and resolves when it serves. Hosts have to join in their order, so that host 4 becomes node 4. */
+  override start(number: number): Promise<void> {
+    const started = this.#start(number);
+    started.catch(() => undefined);
+    return started;
+  }
+
+  /** Starts the initial members, and waits until they serve and know each other. */
+  override async startAll(): Promise<void> {
+    await this.result(Promise.all(this.#initialMembers.map((number) => this.start(number))));
+    await this.until(() => this.#initialMembers.every((number) => this.host(number).up.topology?.registry));
+  }
+
+  override crash(number: number): void {
+    this.#end(number);
+    super.crash(number);
+  }
+
+  override async stop(number: number): Promise<void> {
+    this.#processes.get(number)?.control.close();
+    await super.stop(number);
+    this.#end(number);
+  }
+
+  /** Sends an operator's request to a node. Resolves to the text of the answer, or to the error as `CODE: message`. */
+  async request(through: number, request: ClusterRequest): Promise<string> {
+    const control = this.#processes.get(through)?.control;
+    if (control === undefined) throw new Error(`node ${through} is down`);
+    try {
+      return (await control.operate(request)).text;
+    } catch (error) {
+      if (error instanceof QuipuError) return `${error.code}: ${error.message}`;
+      throw error;
+    }
+  }
+
+  /** Like {@link request}, and runs the cluster until the answer has come. */
+  operate(through: number, request: ClusterRequest): Promise<string | undefined> {
+    return this.result(this.request(through, request));
+  }
+
+  /** Returns the nodes that vote in a log, and those that only follow it, as node `number` knows them. */
+  members(log: number | "metadata", number = 1): { voters: readonly number[]; all: readonly number[] } {
+    const configuration = this.#groupOf(log, number)?.configuration;
+    const [voters, all] = configuration === undefined ? [[], []] : [configuration.voters, membersOf(configuration)];
+    return { voters: voters.map(nodeOf).toSorted((a, b) => a - b), all: all.map(nodeOf).toSorted((a, b) => a - b) };
+  }
+
+  leads(log: number | "metadata", number: number): boolean {
+    return this.#groupOf(log, number)?.leadership.role === "leader";
+  }
+
+  /** Makes a voter the leader of a log, as an election might. */
+  async elect(log: number | "metadata", number: number): Promise<void> {
+    for (let attempt = 0; attempt < 20 && !this.leads(log, number); attempt++) {
+      this.#groupOf(log, number)?.transferLeadership(this.host(number).up.member);
+      await this.run(50);
+    }
+    await this.until(() => this.leads(log, number), 1_000);
+  }
+
+  #groupOf(log: number | "metadata", number: number) {
+    const { node } = this.host(number);
+    return log === "metadata" ? node?.metadataGroup : node?.openShards && node.logOf(log).group;
+  }
+
+  async #start(number: number): Promise<void> {
+    const host = this.host(number);
+    const incarnation = { alive: true };
+    const clock = clockOfProcess(this.clock, incarnation);
+    const isInitial = this.#initialMembers.includes(number);
+    const control = new ControlPlane({
+      cluster: {
+        listen: addressOf(number),
+        name: nameOf(number),
+        peers: new Map(isInitial ? this.#initialMembers.map((each) => [nameOf(each), addressOf(each)]) : []),
+        join: isInitial ? [] : this.joinsThrough.map(addressOf),
+        advertise: undefined,
+        labels: [],
+      },
+      clock,
+      random: new SeededRandom(1_000 + this.#starts++),
+      // The control plane logs an error only for a bug.
+      log: { info: () => undefined, warn: () => undefined, error: (fields) => void host.fatal.push(fields) },
+      machine: {
+        openLinks: (options) =>
+          Promise.resolve(this.#ports.open({ node: number, incarnation, beforeSend: () => undefined }, options)),
+        ownHosts: () => [],
+        measure: () => usage,
+      },
+      node: () => host.node,
+      shards: undefined,
+      paces: { reportMs: 500, planner: { listenMs: Infinity } },
+      version: "test",
+      isExternalLog: false,
+      hasLostFiles: () => false,
+      onWaiting: (text) => this.waits.push(text),
+      onFatal: (error) => host.fatal.push(error),
+    });
+    this.#processes.set(number, { control, incarnation });
+    await control.startMode.begin(host.disk);
+    control.start();
+    control.announce(endpoints, false);
+    await super.start(number, false, { ...(await control.enter(host.disk, host.store)), clock });
+    control.announce(endpoints, true);
+  }
+
+  #end(number: number): void {
+    const process = this.#processes.get(number);
+    if (process !== undefined) process.incarnation.alive = false;
+    this.#processes.delete(number);
+    this.#ports.changed();
+  }
+
+  #isCut(from: number, to: number): boolean {
+    return this.host(from).isCut || this.host(to).isCut;
+  }
+
+  /** Returns the network of a node, restricted to the nodes to which it has a link. */
+  #linkedNetwork(number: number, linked: ReadonlySet<number>): Network {
+    const network = this.network(this.host(number));
+    const isLinked = (member: number): boolean =>
+      this.hosts.some((host) => host.member === member && linked.has(host.number));
+    return {
+      ...network,
+      peers: () => network.peers().filter(isLinked),
+      send: (to, frame) => {
+        if (isLinked(to)) network.send(to, frame);
+      },
+    };
+  }
+}
