@@ -174,9 +174,8 @@ export class ReplicaController {
     return chain.groupsNamed.every((number) => {
       if (number < settled.group) return true;
       const view = groups.group(number)?.inspect();
-      // The group is not open here yet. Wait if the log is about to continue in it with this node as an initial member.
-      if (view === undefined) return number === settled.group || !chain.initialMembersOf(number).includes(member);
-      if (!membersOf(view.configuration).includes(member)) return true;
+      // `confirmRemoval` checks the initial members of a group that is not open here yet.
+      if (view === undefined || !membersOf(view.configuration).includes(member)) return true;
       return number === settled.group && view.configurationIndex <= settled.index;
     });
   }

@@ -232,11 +232,6 @@ export class ShardChain {
     return this.#chain === undefined ? [] : groupsOf(this.#chain);
   }
 
-  /** Returns the initial members of a group in the chain. */
-  initialMembersOf(group: number): readonly MemberId[] {
-    return this.#chain === undefined ? [] : initialMembersIn(this.#chain, group);
-  }
-
   /**
    * True if the prepared segment `next` is still usable: it was not abandoned, and none of its initial members has been
    * dropped from the cluster or the placement since. The other nodes refuse a removed one, so it could not vote.
