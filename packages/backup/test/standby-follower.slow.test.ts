@@ -1,7 +1,7 @@
 /** A standby follows a primary cluster, answers reads, and is promoted from its stored data. */
 import { ClusterHandler, requestSplit } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom, sleep } from "@quipu/core";
-import { SlotSet } from "@quipu/routing";
+import { keySlot, SlotSet } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { placeOn, SimulatedDisk, storeOn } from "@quipu/simulator";
@@ -569,4 +569,37 @@ describe("what a standby cluster has stored", () => {
     await during(cluster, replica.follower.finish());
     await expectAll(replica);
   });
+});
+
+test("while the primary cluster doubts the time, its standby does not answer by the old one", async () => {
+  const cluster = new PlacedCluster(3);
+  await cluster.startAll();
+  const [key, caller] = [bytes("lease"), new RecordingCaller()];
+  const set = { type: "set", database: 0, key, value: key, condition: "always", returnPrevious: false } as const;
+  const command = { ...set, expiry: { type: "in", ms: 3_600_000 } } as const;
+  const submit = (node: number): void =>
+    cluster
+      .host(node)
+      .up.shards.handler(cluster.host(node).up.shards.map.shardOf(keySlot(key)))
+      .submit(caller, 1, { type: "write", command });
+  submit(1);
+  await cluster.until(() => caller.replies.length > 0);
+  const standby = await Replica.of(cluster);
+  expect(await standby.ask("read", get("lease"))).toContain("lease");
+  await during(cluster, standby.follower.stop());
+  for (const { number } of cluster.hosts) cluster.crash(number);
+  const { clock } = cluster;
+  for (const { number } of cluster.hosts) {
+    // No two clocks agree, so none is confirmed.
+    const own = {
+      monotonicMs: () => clock.monotonicMs(),
+      wallMs: () => clock.wallMs() + 7_200_000 + number * 5_000,
+      setTimer: (delayMs: number, callback: () => void) => clock.setTimer(delayMs, callback),
+      endOfTurn: (callback: () => void) => clock.endOfTurn(callback),
+    };
+    void cluster.start(number, false, { clock: own });
+  }
+  await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
+  const restarted = await Replica.on(standby.stored, cluster);
+  expect(await restarted.ask("read", get("lease"))).toContain("OVERLOADED");
 });

@@ -228,7 +228,7 @@ export async function takeLock(ports: LockPorts, name: string, options: LockOpti
     ended.abort(progress.isQueued ? waitIsOver : new QuipuError("CONNECTION_LOST", text));
   };
   signal?.addEventListener("abort", abort, { once: true });
-  const cancelTimer = waitMs > 0 ? ports.clock.setTimer(waitMs + answerMs, timeOut) : undefined;
+  const cancelTimer = options.waitMs === undefined ? undefined : ports.clock.setTimer(waitMs + answerMs, timeOut);
   try {
     return await new Promise((resolve, reject) => {
       ended.signal.addEventListener("abort", () =>

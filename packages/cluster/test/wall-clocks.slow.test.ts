@@ -216,14 +216,16 @@ describe("after all nodes were off for a day", () => {
 });
 
 test("the shards of a node keep one log time, although only the one that has just started trusts a jump of the clock", async () => {
-  const cluster = new PlacedCluster(1, { shards: 1, settings: { replica: { clockProbationMs: 5_000 } } });
+  const cluster = new PlacedCluster(1, { shards: 1, settings: { replica: { clockProbationMs: 10_000 } } });
   await cluster.startAll();
   await cluster.run(6_000);
   const { up } = cluster.host(1);
   await cluster.result(requestSplit(up, 0, SlotSet.of([[0, 8_000]])));
   await cluster.until(() => cluster.serving(1).length === 1);
+  // Now the clock of the parent has settled, and that of the child has not.
+  await cluster.run(6_000);
   cluster.clock.wallOffsetMs += hourMs;
-  for (let second = 0; second < 10; second++) {
+  for (let second = 0; second < 15; second++) {
     await cluster.run(secondMs);
     for (const shard of [1, 0]) await cluster.count(1, cluster.keyOf(shard));
   }

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
-import { BootTime } from "../src/runtime/boot-time.ts";
+import { BootTime, hasRunEvenly } from "../src/runtime/boot-time.ts";
 
 const hourMs = 3_600_000;
 
@@ -19,4 +19,14 @@ test.each([
   clock.advance(8 * hourMs);
   const later = new BootTime(directory, clock, uptimeMs);
   expect(later.confirms(clock.wallMs() + wrongMs - clock.monotonicMs())).toBe(isConfirmed);
+});
+
+test("a process that has run for a minute confirms a clock that was not set meanwhile", () => {
+  const clock = new ManualClock();
+  const startedAtMs = clock.wallMs() - clock.monotonicMs();
+  expect(hasRunEvenly(clock, startedAtMs)).toBe(false);
+  clock.advance(hourMs);
+  expect(hasRunEvenly(clock, startedAtMs)).toBe(true);
+  clock.wallOffsetMs += hourMs;
+  expect(hasRunEvenly(clock, startedAtMs)).toBe(false);
 });

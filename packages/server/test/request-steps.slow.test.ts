@@ -25,7 +25,7 @@ async function start(name: string, flags: object): Promise<(...words: readonly s
 /** Takes about three million steps, and little time. */
 const burn = "local s = ('x'):rep(1e6) for i = 1, 95 do s:len() end";
 const adding = `${burn} return redis.call('INCR', KEYS[1])`;
-const raised = { "request-steps": 5_000_000 };
+const raised = { "request-steps": 4_000_000 };
 
 test.each([1, 4])("with %i shards, a replay after a crash keeps the budget of each request", async (shards) => {
   const [low, high, again] = ["low", "high", "again"].map((name) => `${name}-${shards}`) as [string, string, string];
@@ -60,6 +60,6 @@ test("by default, a limiter can sum up and remove 20,000 permits that have ended
 });
 
 test("the setting has a ceiling, also for an embedded node", async () => {
-  await expect(start("above", { "request-steps": 5_000_001 })).rejects.toThrow("request-steps");
-  await expect(open({ memory: true, requestSteps: 5_000_001 })).rejects.toThrow("requestSteps is an integer from");
+  await expect(start("above", { "request-steps": 4_000_001 })).rejects.toThrow("request-steps");
+  await expect(open({ memory: true, requestSteps: 4_000_001 })).rejects.toThrow("requestSteps is an integer from");
 });

@@ -98,8 +98,10 @@ test("lock() keeps waitMs, whether the server falls silent before or after the c
   await clock.pass(1_000);
   powerOff();
   const after = outcomeOf(client.lock("job", { waitMs: 2_000 }));
+  const atOnce = outcomeOf(client.lock("job", { waitMs: 0 }));
   await clock.pass(3_001);
-  expect([before.value, after.value]).toMatchObject([null, { code: "CONNECTION_LOST" }]);
+  const lost = { code: "CONNECTION_LOST" };
+  expect([before.value, after.value, atOnce.value]).toMatchObject([null, lost, lost]);
 });
 
 test("a lock that is granted after its caller has given up is released", async () => {

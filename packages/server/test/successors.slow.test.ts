@@ -78,6 +78,18 @@ test("after a planned switchover, nobody reads or watches the old cluster", slow
   expect(await stale.ask("MGET", "a", "b")).toEqual(["100", "100"]);
 });
 
+test("a planned switchover keeps the locks, and a standby follows the setting for steps", slow, async () => {
+  const old = await start();
+  expect(await ask(portOf(old), "Q.LOCK job 600000")).toBe("1");
+  const next = await start({ "standby-of": httpOf(old), "request-steps": 4_000_000 });
+  const costly = "local s = ('x'):rep(1e6) for i = 1, 95 do s:len() end return 7";
+  expect.soft(await RawConnection.askOnce(portOf(next), "EVAL_RO", costly, "1", "a").catch(String)).toBe(7);
+  await askCluster(httpOf(next), { type: "promoteStandby", force: true }, {});
+  await expect.poll(() => ask(portOf(next), "SET b 1"), patience).toBe('"OK"');
+  expect(await ask(portOf(next), "Q.LOCK job 1000")).toBe("null");
+  expect(await ask(portOf(next), "Q.FENCE job 1 INCR a")).toBe("1");
+});
+
 test("after a failover, only a client that accepts a loss keeps using the standby", slow, async () => {
   const old = await start();
   const next = await standbyOf(old);

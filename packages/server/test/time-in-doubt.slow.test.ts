@@ -25,6 +25,7 @@ const before = [
 ];
 
 const dependent = [
+  "Q.RULE SET use: MAX 800 EVERY month",
   "INCRBY use:new 1000",
   "INCRBY use:old 500",
   "GET use:old",
@@ -48,6 +49,8 @@ const dependent = [
   "Q.RULE SET b EVERY day",
   "MULTI;INCR a;INCR b;INCR use:multi;EXEC",
   "MULTI;INCR a;INCR b;EXPIRE b 10;Q.ONCE multi EXEC",
+  "MULTI;INCR b;EVAL redis.call('TIME') 1 a;Q.ONCE one-slot EXEC",
+  "MULTI;INCR b;EVAL redis.call('TIME') 2 a b;Q.ONCE two-slots EXEC",
   "Q.ONCE both Q.TRANSACTION ADD a 1 ADD b 1 ADD use:both 1",
   "Q.TRANSACTION PROTOCOL 3PC ADD a 1 ADD b 1 ADD use:three 1",
   "EVAL redis.call('INCR',KEYS[1])return(redis.pcall('TIME')) 1 a",
@@ -89,6 +92,14 @@ describe.each([1, 4])("with %i shards", (shards) => {
     for (const each of [node, trusting.node]) await each.sleepUntil(laterMs);
     for (const line of [...dependent, "MGET a b use:new"])
       expect.soft(await ask(line), line).toBe(await trusting.ask(line));
+  });
+
+  test("a hold that is opened meanwhile is not as old as the last stop", async () => {
+    const { node, ask } = await restarted(minuteMs);
+    await ask("Q.HOLD fresh 3600000 ADD a -1");
+    await node.sleepUntil(node.nowMs + 2 * minuteMs);
+    expect(await ask("Q.HOLDS OLDER 60000")).toContain("fresh");
+    expect(await ask("Q.HOLDS OLDER 300000")).toBe("[]");
   });
 
   test("everything else goes on", async () => {

@@ -238,11 +238,38 @@ test("a shard follows another shard of its node that has trusted a clock", () =>
   const clock = new ManualClock();
   const options = { clock, latest: { logTimeMs: 0 } };
   const settled = LogClock.of(options, 0, minuteMs);
-  run(clock, settled, 2 * minuteMs);
+  run(clock, settled, 30 * secondMs);
   const started = LogClock.of(options, settled.nowMs(), minuteMs);
+  run(clock, settled, 40 * secondMs);
   clock.wallOffsetMs += hourMs;
   run(clock, started, 2 * minuteMs);
   expect(started.nowMs() - settled.nowMs()).toBeGreaterThan(hourMs / 2);
   started.publish(started.nowMs());
   expect(settled.nowMs()).toBe(started.nowMs());
+});
+
+test("the clock of a new shard does not trust a wall clock that the node's other shards have ignored", () => {
+  const clock = new ManualClock();
+  const options = { clock, latest: { logTimeMs: 0 } };
+  const parent = LogClock.of(options, 0, minuteMs);
+  run(clock, parent, 2 * minuteMs);
+  clock.wallOffsetMs += 24 * hourMs;
+  const child = LogClock.of(options, parent.nowMs(), minuteMs);
+  expect(child.clockMs()).toBe(0);
+  run(clock, child, 2 * minuteMs);
+  expect(child.nowMs() - parent.nowMs()).toBeLessThan(minuteMs);
+});
+
+test("small steps of a time server after a start raise no doubt, and do not prolong one", () => {
+  const clock = new ManualClock();
+  const [fresh, afterANight] = [0, clock.wallMs() - 8 * hourMs].map(
+    (floorMs) => new LogClock(clock, floorMs, minuteMs),
+  );
+  for (let second = 1; second <= 90; second++) {
+    if (second % 20 === 0) clock.wallOffsetMs += 2 * secondMs;
+    clock.advance(secondMs);
+    afterANight?.nowMs();
+    expect(fresh?.doubtedMs({ nextDueMs: Infinity })).toBe(0);
+  }
+  expect(afterANight?.doubtedMs({ nextDueMs: Infinity })).toBe(0);
 });

@@ -41,7 +41,8 @@ test("after a costly record, scripts get a record and a turn each, until they ar
   await turnsOf(made, "write", 10, cheap);
   const before = made.log.records.length;
   await turnsOf(made, "write", 128, cheap);
-  expect(made.log.records.length - before).toBe(2);
+  // With two million steps for each request, a record has room for 32.
+  expect(made.log.records.length - before).toBe(4);
 });
 
 test("costly reads that waited together are made in several turns", async () => {

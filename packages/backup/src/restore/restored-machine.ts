@@ -116,7 +116,9 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
     if (options.failpoint !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
-    if (options.keepsLocks !== true) machine.forgetLocks(options.later?.token, options.nowMs);
+    // After a planned switchover, the holders still run, and no token has been issued that the copy lacks.
+    if (options.keepsLocks !== true && options.isComplete !== true)
+      machine.forgetLocks(options.later?.token, options.nowMs);
     if (shard === 0) writer.write([addAncestor(machine, backup.description.cluster, options.isComplete === true)]);
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
     if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);

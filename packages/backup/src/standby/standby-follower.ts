@@ -67,6 +67,8 @@ export interface StandbyFollowerOptions {
   readonly random: Random;
   /** Returns the error for clients that try to write. */
   readonly readOnly: () => QuipuError;
+  /** Returns the setting for the steps of a read, or undefined for the default. */
+  readonly stepsMax?: (() => number | undefined) | undefined;
   /** Called after a split, with the request handler that clients must use from then on. */
   readonly onHandler: (handler: RequestHandler) => void;
   /** Called with the error each time the primary cluster cannot be reached, and with `undefined` when it answers. */
@@ -267,6 +269,7 @@ export class StandbyFollower implements ShardSet {
       const { replaced } = this;
       if (replaced !== undefined) throw replaced;
     };
+    machine.stepsOfReads = () => this.#options.stepsMax?.() ?? machine.limits.requestStepsMax;
     const followed = new StandbyShard({ shard, machine, clock, catchUp, readOnly });
     this.#shards.set(shard, followed);
     this.#upToDateMs.set(shard, upToDateMs);
@@ -665,6 +668,11 @@ class StandbyShard implements ReplicaHandler {
     this.shard = shard;
     this.machine = machine;
     this.changedMs = machine.logTimeMs;
+    // As long as the primary cluster doubts the time, so does its copy.
+    machine.setClock(
+      () => 0,
+      () => machine.doubtedMs,
+    );
     const tail = async (): Promise<{ readonly tail: Lsn }> => {
       await catchUp();
       return { tail: lsn(machine.appliedLsn + 1) };

@@ -51,7 +51,7 @@ export interface NoticeOptions {
   readonly monitor?: ControllerMonitor | undefined;
 }
 
-export interface StandbyOptions extends NoticeOptions, Pick<StandbyFollowerOptions, "failpoint"> {
+export interface StandbyOptions extends NoticeOptions, Pick<StandbyFollowerOptions, "failpoint" | "stepsMax"> {
   /** Called with the handler that clients must use from now on. */
   readonly serve: (handler: RequestHandler) => void;
   /** Called with a description of what the standby waits for, while it cannot copy the state. */
@@ -180,6 +180,7 @@ export class Standby {
       ...{ source: spool.forFollower(cluster), sink: this.#files.sink(cluster), clock, random },
       ...{ monitor, failpoint, store: directory.scratchStore() },
       readOnly: () => this.readOnly(),
+      stepsMax: this.#options.stepsMax,
       onHandler: serve,
       onAway: (error) => this.#reportUnreachable(error),
       onStopped: (error) => {

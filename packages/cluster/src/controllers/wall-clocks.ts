@@ -61,11 +61,11 @@ export class WallClocks implements VotersClocks {
     return Math.min(Math.max(currentOffsetMs, lower), upper);
   }
 
-  agreeOn(offsetMs: number, ownOffsetMs: number): boolean {
+  agreeOn(ownOffsetMs: number): boolean {
     const { member } = this.#options.hub;
     const agreeing = this.#voters.filter((voter) => {
       const shownMs = voter === member ? ownOffsetMs : this.#heard.get(voter)?.offsetMs;
-      return shownMs !== undefined && Math.abs(shownMs - offsetMs) <= clocksAgreeMsMax;
+      return shownMs !== undefined && Math.abs(shownMs - ownOffsetMs) <= clocksAgreeMsMax;
     });
     return agreeing.length > Math.max(1, this.#voters.length / 2);
   }

@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { uptime } from "node:os";
 import path from "node:path";
 import type { Clock } from "@quipu/core";
-import { Controller, type ControllerMonitor } from "@quipu/shard";
+import { Controller, type ControllerMonitor, defaultReplicaLimits } from "@quipu/shard";
 
 /** The largest error of a clock that counts as right. Some systems report the uptime in whole seconds. */
 const toleranceMs = 5_000;
@@ -56,6 +56,14 @@ export class BootTime {
       { name: "boot time", intervalMs: checkIntervalMs, reconcile },
     );
   }
+}
+
+/** True if this process has lived for a whole probation, and the wall clock has not been set since `startedAtMs`. */
+export function hasRunEvenly(clock: Clock, startedAtMs: number = performance.timeOrigin): boolean {
+  const ageMs = clock.monotonicMs();
+  return (
+    ageMs >= defaultReplicaLimits.clockProbationMs && Math.abs(clock.wallMs() - ageMs - startedAtMs) <= toleranceMs
+  );
 }
 
 function read(file: string): number {

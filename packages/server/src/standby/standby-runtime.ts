@@ -30,6 +30,7 @@ import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import { type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
 import path from "node:path";
+import { hasRunEvenly } from "../runtime/boot-time.ts";
 
 const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
 
@@ -137,6 +138,7 @@ class StandbyRuntime implements NodeRuntime {
       ...parts,
       serve: (handler) => start.serve(handler),
       onWaiting: (what) => (start.waitingFor = what),
+      stepsMax: () => options.gate?.stepsMax,
       notReady: () => start.refusal(),
       openNode: () => this.#openPromoted({ ...options, closers }),
       onFatal: (error) => (start.hasServed ? options.onFatal(error) : start.fail(error)),
@@ -149,7 +151,10 @@ class StandbyRuntime implements NodeRuntime {
   }
 
   async #openPromoted(options: RuntimeOptions): Promise<RequestHandler> {
-    const runtime = await openClusterRuntime(options);
+    // The copy is as old as the loss of the primary cluster, but this process has watched the clock all along.
+    const { configuration, ports } = options;
+    const trustClock = configuration.trustClock || hasRunEvenly(ports.clock);
+    const runtime = await openClusterRuntime({ ...options, configuration: { ...configuration, trustClock } });
     this.#promoted = runtime;
     if (this.#announced !== undefined) runtime.announce(this.#announced.endpoints, this.#announced.isReady);
     await runtime.serving;

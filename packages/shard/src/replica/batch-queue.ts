@@ -3,7 +3,6 @@
  * for room in flight, and spare ones. Counts the waiting items and bytes, so that the replica can refuse in time.
  */
 import { invariant } from "@quipu/core";
-import { defaultLimits } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { Batch, type LogSharing } from "./batch.ts";
 
@@ -12,9 +11,11 @@ const spareBatchesMax = 8;
 
 /**
  * The maximum cost of a record, in requests that may use their whole budget of steps: about the number of clients of a
- * busy server. If the budget is above its default, a record has fewer, so that it cannot take longer.
+ * busy server.
  */
 const recordCostMax = 64;
+/** The most steps of all requests of a record together. So a larger budget does not lengthen the worst pause. */
+const recordStepsMax = 64_000_000;
 /** A record is applied without a pause, so it should take about this many steps. */
 const recordStepsTarget = 500_000;
 
@@ -98,7 +99,7 @@ export class BatchQueue {
   }
 
   get #costMaxOfBudget(): number {
-    return (recordCostMax * defaultLimits.requestStepsMax) / this.#stepsMax();
+    return recordStepsMax / this.#stepsMax();
   }
 
   /**

@@ -85,14 +85,16 @@ export interface VotersClocks {
    * this node's wall clock.
    */
   medianOffsetMs(presentMs: number, ownMs: number): number;
-  /** True if the clocks of a majority show `offsetMs`. A single voter confirms nothing. */
-  agreeOn(offsetMs: number, ownMs: number): boolean;
+  /** True if the clocks of a majority agree with this node's wall clock. A single voter confirms nothing. */
+  agreeOn(ownMs: number): boolean;
 }
 
 /** What a node knows of the time. Its replicas share one such object. */
 export interface NodeTime {
   /** The highest log time of any of the replicas. Each of them raises it. */
   logTimeMs: number;
+  /** The time of the clocks that have settled, as an offset from the monotonic clock. Those of later replicas begin there. */
+  settledOffsetMs?: number;
   /** Returns true if the machine's uptime confirms a wall clock with this offset from the monotonic clock. */
   readonly isConfirmedByUptime?: ((wallOffsetMs: number) => boolean) | undefined;
 }
@@ -190,6 +192,13 @@ export class LogClock {
     const { clock, timeSource = clock, votersClocks, failpoint } = options;
     const logClock = new LogClock(timeSource, floorMs, probationMs, votersClocks, failpoint === "wall-clock-believed");
     logClock.#latest = options.latest ?? logClock.#latest;
+    const { settledOffsetMs } = logClock.#latest;
+    // A split or a move is no start: it must not make the node trust a wall clock that was set in the meantime.
+    if (settledOffsetMs !== undefined) {
+      const monotonicMs = timeSource.monotonicMs();
+      logClock.#hasSettled = true;
+      logClock.#jumpTo(Math.max(floorMs, settledOffsetMs + monotonicMs), monotonicMs);
+    }
     return logClock;
   }
 
@@ -209,13 +218,13 @@ export class LogClock {
 
   /**
    * Returns a time that may have come although the log lacks it, or 0: a wall clock that is not trusted yet, or the time
-   * just after a jump.
+   * just after a jump, if anything is due by then.
    */
-  doubtedMs(): number {
+  doubtedMs(machine: { readonly nextDueMs: number }): number {
     if (this.#hasSettled && this.#jumpedToMs === 0) return 0;
     const [nowMs, clockMs] = [this.nowMs(), this.clockMs()];
     if (clockMs > nowMs + clocksAgreeMsMax) return clockMs;
-    return this.#jumpedToMs === 0 ? 0 : nowMs;
+    return this.#jumpedToMs !== 0 && machine.nextDueMs <= nowMs ? nowMs : 0;
   }
 
   /**
@@ -259,12 +268,6 @@ export class LogClock {
     // With an even number of clocks, the earlier of the two middle ones counts.
     this.#medianOffsetMs = offsets[(offsets.length - 1) >>> 1] as number;
     this.#isOutvoted = Math.abs(this.#wallOffsetMs - this.#medianOffsetMs) > aheadAtStartMsMax;
-    // Even a clock that is only seconds off raises no doubt if a majority has the cluster's time.
-    const clusterMs = this.#cluster?.offsetMs;
-    if (clusterMs === undefined || Math.abs(this.#wallOffsetMs - clusterMs) <= clocksAgreeMsMax) return;
-    if (this.#voters?.agreeOn(clusterMs, this.#wallOffsetMs) !== true) return;
-    this.#medianOffsetMs = clusterMs;
-    this.#isOutvoted = true;
   }
 
   /**
@@ -288,7 +291,8 @@ export class LogClock {
     const monotonicMs = this.#clock.monotonicMs();
     const elapsedMs = monotonicMs - this.#lastMonotonicMs;
     if (elapsedMs >= 1000) this.#follow(monotonicMs, elapsedMs);
-    if (!this.#hasSettled && this.#isConfirmed) this.#jumpTo(this.#wallOffsetMs + monotonicMs, monotonicMs);
+    if (!this.#hasSettled) this.#trustIfSafe(monotonicMs);
+    else this.#latest.settledOffsetMs = this.#offsetMs;
     const ownMs = this.#offsetMs + monotonicMs;
     let nowMs = Math.floor(this.#cluster === undefined ? ownMs : this.#agreed(ownMs, monotonicMs));
     // Another shard has trusted a clock that this one has not. Backups and transactions need one time for all shards.
@@ -343,12 +347,18 @@ export class LogClock {
     return { aheadMs, believedInMs: this.#hasSettled || this.#isOutvoted ? null : leftMs };
   }
 
-  /** True if the wall clock is ahead of our time and the cluster's, and is known to be right. */
-  get #isConfirmed(): boolean {
+  /** Takes over a wall clock that is ahead and has not settled, if it is confirmed or too near to do much harm. */
+  #trustIfSafe(monotonicMs: number): void {
     const wallMs = this.#wallOffsetMs;
-    if (wallMs - Math.max(this.#offsetMs, this.#cluster?.offsetMs ?? -Infinity) <= clocksAgreeMsMax) return false;
-    if (!this.#wasSet && this.#voters?.agreeOn(wallMs, wallMs) === true) return true;
-    return this.#cluster === undefined && this.#latest.isConfirmedByUptime?.(wallMs) === true;
+    const aheadMs = wallMs - (this.#cluster?.offsetMs ?? this.#offsetMs);
+    const isNear = aheadMs <= aheadAtStartMsMax;
+    // Where the cluster has a time, our own does not move it.
+    if (isNear && this.#cluster !== undefined) this.#offsetMs = Math.max(this.#offsetMs, wallMs);
+    if (aheadMs <= clocksAgreeMsMax) return;
+    const isConfirmed =
+      (!this.#wasSet && this.#voters?.agreeOn(wallMs) === true) ||
+      (this.#cluster === undefined && (isNear || this.#latest.isConfirmedByUptime?.(wallMs) === true));
+    if (isConfirmed) this.#jumpTo(wallMs + monotonicMs, monotonicMs);
   }
 
   /** Returns our own time if the cluster's time agrees with it, otherwise the cluster's. Never below log time. */
@@ -373,7 +383,9 @@ export class LogClock {
     const gainedMs = wallMs - monotonicMs - this.#wallOffsetMs;
     this.#wallOffsetMs = wallMs - monotonicMs;
     this.#lastMonotonicMs = monotonicMs;
-    if (Math.abs(gainedMs) > disagreementMsMax + elapsedMs / evenDivisor) {
+    // Time servers make small steps, above all after a boot. They must not prolong the probation.
+    const stepMsMax = this.#hasSettled ? disagreementMsMax : aheadAtStartMsMax;
+    if (Math.abs(gainedMs) > stepMsMax + elapsedMs / evenDivisor) {
       this.#evenSinceMs = monotonicMs;
       this.#wasSet = true;
     }

@@ -165,7 +165,7 @@ export class Replica implements ReplicaHandler {
     this.machine.stepsOfReads = this.#stepsMax;
     this.machine.setClock(
       () => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()),
-      () => (this.#isStarted ? this.#logClock.doubtedMs() : 0),
+      () => (this.#isStarted ? this.#logClock.doubtedMs(this.machine) : 0),
     );
   }
 

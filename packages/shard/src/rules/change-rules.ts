@@ -67,15 +67,17 @@ export async function changeRules(
     if (dryRun) return changed !== own;
     const { outcome } = await submit(port.replica, { type: "adoptRules", database: systemDatabase, list: next });
     if (outcome.type === "integer" && outcome.value === 0) continue;
-    if (isTimeInDoubt(outcome)) {
-      const why = "the server does not trust its clock yet, so it changes no windows";
-      throw new QuipuError("OVERLOADED", `${why}; retry within a minute`);
-    }
+    if (isTimeInDoubt(outcome)) throw timeInDoubt();
     if (outcome.type === "error") throw new QuipuError(outcome.code, "the first shard did not take the rules; retry");
     await finish(port);
     return true;
   }
   throw new QuipuError("OVERLOADED", "others are changing the rules at the same time; retry");
+}
+
+function timeInDoubt(): QuipuError {
+  const why = "this change depends on the time, and the server does not trust its clock yet";
+  return new QuipuError("OVERLOADED", `${why}; retry within a minute`);
 }
 
 /** Reads the rules of all databases, linearizably. */
@@ -116,6 +118,8 @@ async function refuseOutside(port: RulesPort, database: number, present: RuleLis
   const searches = await searchEveryShard(port, { type: "breaches", database, present, next });
   const count = searches.reduce((sum, search) => sum + search.count, 0);
   if (count === 0) return;
+  // The counters may belong to a window that has ended.
+  if (machinesOf(port.replica).some((machine) => machine.isTimeInDoubt)) throw timeInDoubt();
   const examples = firstBreaches(searches.flatMap((search) => search.examples));
   const names = examples.map(({ key, type, value, held: [down, up], expires, hasGrants }) => {
     const about = [type !== "string" ? type : typeof value === "object" ? "text" : String(value)];

@@ -12,7 +12,7 @@
  * what it has learned. The keys stay reserved, so the first wrong assumption is then correct.
  */
 import type { ErrorCode } from "@quipu/core";
-import type { Operation, ScriptOperation } from "@quipu/state";
+import { isTimeInDoubt, type Operation, type ScriptOperation } from "@quipu/state";
 import type { AttemptFailure, Votes } from "./attempt.ts";
 import { hasSameShares, type Probed } from "./command-shares.ts";
 import { type Assumption, type FlatTransaction, nothingAssumed } from "./flat-transaction.ts";
@@ -117,7 +117,8 @@ function reviseScript(
   if (refusal !== undefined) return [nothingAssumed, { ...refusal, type: "refused", place }];
   const run = scripts.run(call, assumption.run, own);
   if (run === undefined) return [nothingAssumed, { type: "again", because: "conflict" }];
-  if (isAll && run.reply.type === "error") return [nothingAssumed, { ...run.reply, type: "refused", place }];
+  if (run.reply.type === "error" && (isAll || isTimeInDoubt(run.reply)))
+    return [nothingAssumed, { ...run.reply, type: "refused", place }];
   return run === assumption.run ? [assumption, undefined] : [{ run, ...nothingAssumed }, wrongAssumption];
 }
 

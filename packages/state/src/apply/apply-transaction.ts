@@ -104,12 +104,16 @@ export function removeOverdueOfAll(
   }
 }
 
+type BranchOrTransaction = Pick<TransactionCommand, "watches" | "conditions" | "operations" | "atomicity">;
+
 /** True if any part depends on a time in doubt. Even a MULTI is then refused as a whole, so that a retry is safe. */
 export function isWorkInDoubt(
   state: State,
-  { watches, conditions, operations }: Pick<TransactionCommand, "watches" | "conditions" | "operations">,
+  { watches, conditions, operations, atomicity }: BranchOrTransaction,
 ): boolean {
   if (state.doubtedMs === 0) return false;
+  // Only running a script shows if it needs the time, and by then a MULTI cannot take back its other commands.
+  if (atomicity === "each" && operations.some(({ type }) => type === "runScript" || type === "readScript")) return true;
   const names = [...watches, ...conditions.filter(({ type }) => type !== "locked")];
   return names.some((name) => isKeyInDoubt(state, name)) || operations.some((each) => isInDoubt(state, each));
 }

@@ -69,7 +69,9 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   const held = amounts.map((amount, at) => marked(state, amount, ids[at] as number));
   const { spread } = operation;
   const user = ownerPrefix(operation.user);
-  holds.add(database, name, { owner, user, amounts: held, spread, openedAtMs: state.logTimeMs, end, fingerprint }, ids);
+  // By the clock, like its end. Otherwise it would soon look as old as the last stop, and be swept away as abandoned.
+  const openedAtMs = state.doubtedMs || state.logTimeMs;
+  holds.add(database, name, { owner, user, amounts: held, spread, openedAtMs, end, fingerprint }, ids);
   return outcome;
 }
 

@@ -372,6 +372,11 @@ export abstract class MachineView {
     this.#doubtedMs = doubtedMs;
   }
 
+  /** The untrusted clock of the last record, or 0. */
+  get doubtedMs(): number {
+    return this.state.doubtedMs;
+  }
+
   /** True if {@link MachineView.read} may refuse a read because of the time. Do not use `find` then. */
   get isTimeInDoubt(): boolean {
     return this.#doubtedMs() !== 0;

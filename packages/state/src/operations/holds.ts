@@ -444,7 +444,7 @@ function oldestCandidates(state: State, operation: HoldsList, nowMs: number, mos
       compareBytes(holds.name(left), holds.name(right)),
   );
   // Most holds are younger than all candidates, and cost only this comparison.
-  let latestMs = nowMs - olderMs;
+  let latestMs = olderMs === 0 ? Infinity : nowMs - olderMs;
   for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
     if (holds.openedAtMs(id) > latestMs || !holds.isOpen(id) || !mayBeWanted(id)) continue;
     if (holds.database(id) !== database || holds.endsAtMs(id) <= state.logTimeMs || holds.isImported(id)) continue;

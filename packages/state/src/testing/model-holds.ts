@@ -1,6 +1,7 @@
 /** A naive model of the commands on holds. */
 import { int64Max, int64Min } from "@quipu/core";
 import type { Operation } from "../operations/operations.ts";
+import { hasDoubt } from "./model-doubt.ts";
 import { integerAfterEnds } from "./model-grants.ts";
 import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf } from "./model-held.ts";
 import { isOutside, ruled } from "./model-rules.ts";
@@ -162,7 +163,7 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
     id,
     request,
     owner: owner === null ? undefined : textOf(owner),
-    openedAtMs: state.logTimeMs,
+    openedAtMs: hasDoubt(state) ? state.clockMs : state.logTimeMs,
     ...endOf(state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs),
     state: "open",
     amounts: held,
@@ -359,7 +360,7 @@ export function listHolds(state: ModelState, operation: Variant<"holdsList">): E
       each.state === "open" &&
       // A part may still wait for its primary.
       each.endsAtMs > state.logTimeMs &&
-      state.logTimeMs - each.openedAtMs >= olderMs &&
+      (olderMs === 0 || state.logTimeMs - each.openedAtMs >= olderMs) &&
       (owner === null || each.owner === textOf(owner)) &&
       (counter === null || each.amounts.some((amount) => amount.key === textOf(counter))),
   );

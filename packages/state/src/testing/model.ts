@@ -14,7 +14,7 @@ import type {
   TransactionCommand,
 } from "../record/command.ts";
 import type { Condition, TransactionStep } from "../record/step-commands.ts";
-import { isFirstExpiry, isInDoubt, isKeyInDoubt, timeInDoubt } from "./model-doubt.ts";
+import { hasDoubt, isFirstExpiry, isInDoubt, isKeyInDoubt, timeInDoubt } from "./model-doubt.ts";
 import { endGrants, endGrantsOf } from "./model-grants.ts";
 import { endHolds } from "./model-holds.ts";
 import { endLocks, isLockedBy } from "./model-locks.ts";
@@ -174,6 +174,8 @@ export class Model {
     const names = [...watches, ...conditions.filter(({ type }) => type !== "locked")];
     if (names.some(({ database, key }) => isKeyInDoubt(state, database, textOf(key)))) return timeInDoubt;
     if (operations.some((operation) => isInDoubt(state, operation))) return timeInDoubt;
+    const hasScript = operations.some(({ type }) => type === "runScript" || type === "readScript");
+    if (hasDoubt(state) && atomicity === "each" && hasScript) return timeInDoubt;
     const intact = watches.every(
       ({ database, key, version }) => this.state.version(database, textOf(key)) === `${version.lsn}-${version.index}`,
     );

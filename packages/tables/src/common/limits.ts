@@ -165,9 +165,9 @@ export const defaultLimits: MachineLimits = {
 
 /**
  * The range of the setting for {@link MachineLimits.requestStepsMax}. The lowest value serves the node's own requests. The
- * highest takes at most about half a second, which is less than an election timeout.
+ * highest takes at most about 400 ms, which is less than an election timeout.
  */
-export const requestStepsRange = { min: 100_000, max: 5_000_000 } as const;
+export const requestStepsRange = { min: 100_000, max: 4_000_000 } as const;
 
 /** The limits of grants. */
 export const grantLimits = {
