@@ -60,7 +60,9 @@ test.each([
   turns.spend(100);
   const wait = vi.spyOn(turns, "wait");
   const replies = [1, 2, 3].map(() =>
-    application.inject({ ...request, headers: { "content-type": "application/json" } }).then(),
+    application
+      .inject({ ...request, headers: { "content-type": "application/json" } })
+      .then(({ statusCode }) => statusCode),
   );
   await until(() => wait.mock.calls.length === 3);
   expect((await application.inject("/healthz")).statusCode).toBe(200);

@@ -121,6 +121,6 @@ test("a pipeline of subscriptions lets other connections in", async () => {
   const listener = await Listener.open(server, "SUBSCRIBE a");
   listener.push(many(100, (number) => `SUBSCRIBE ${number}\r\n`).join(""));
   const counts = new Set<number>();
-  while (!listener.tail.endsWith(":101\r\n")) counts.add(await new Promise(setImmediate).then(() => listener.bytes));
+  while (!counts.has(101)) counts.add(await new Promise(setImmediate).then(() => subscriptionsOf(server)));
   expect(counts.size).toBeGreaterThan(25);
 });
