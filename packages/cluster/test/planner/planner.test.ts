@@ -206,6 +206,9 @@ describe("a node that is away", () => {
     expect(planCluster(cluster.picture).steps).toMatchObject([
       { type: "place", shard: 1, nodes: expect.not.arrayContaining([3]) },
     ]);
+    // Nor if too few other nodes can keep the shard.
+    for (const node of [4, 5]) cluster.node(node).isDraining = true;
+    expect(planCluster(cluster.picture).steps.filter(({ type }) => type === "place")).toEqual([]);
   });
 
   test("and has left the cluster is not waited for, also where no other one can replace it", () => {
@@ -216,6 +219,15 @@ describe("a node that is away", () => {
     expect(planCluster(cluster.picture).steps).toMatchObject([
       { type: "place", shard: 1, nodes: [1, 2], expectedNodes: [1, 2, 3] },
     ]);
+  });
+
+  test("and has left the cluster is not waited for while the only node that could replace it is away", () => {
+    const cluster = new ToyCluster(4, 2);
+    pin(cluster, 1, 2, 4);
+    cluster.lose(3, 0);
+    cluster.lose(4, 0);
+    cluster.nodes.pop();
+    expect(planCluster(cluster.picture).steps).toMatchObject([{ type: "place", shard: 1, nodes: [1, 2] }]);
   });
 
   test("with most others: nothing is done, neither in the cluster nor in a shard without a majority", () => {
