@@ -384,7 +384,9 @@ export class Chaos {
     // Until every log has a time, a node cannot tell that its clock is wrong.
     if (random.chance(1, 3) && logTimeMs() > 0) {
       host.met("wall clock days off for a moment");
-      return host.wall.stray(random.chance(2, 3) ? strayMs : -strayMs, random.below(strayUsMax));
+      // Each machine has an error of its own. A majority whose clocks agree to the second is trusted, by design.
+      const byMs = strayMs + host.node * 600_000;
+      return host.wall.stray(random.chance(2, 3) ? byMs : -byMs, random.below(strayUsMax));
     }
     const byMs = wallJumpsMs[random.below(wallJumpsMs.length)] as number;
     host.met(byMs < 0 ? "wall clock set back" : "wall clock set forward");
