@@ -415,7 +415,7 @@ class Run {
     const nodes = this.#both.map(({ node }) => node);
     const isEnding = (): boolean =>
       nodes.some(({ machines, nowMs }) =>
-        machines.some((each) => each.nextDueMs < nowMs || [...each.overdueHoldParts].length > 0),
+        machines.some((each) => each.nextDueMs <= nowMs || [...each.overdueHoldParts].length > 0),
       );
     for (let round = 0; round === 0 || isEnding(); round++) {
       if (round > 50) throw new Failure("shards", "something that is due does not end");

@@ -1,6 +1,6 @@
 /** Models the refusals while the writer's clock is more than a second ahead of log time, and not trusted. */
 import type { Operation } from "../operations/operations.ts";
-import { openHoldsOn } from "./model-held.ts";
+import { openHoldsOn, partCount } from "./model-held.ts";
 import type { ModelState } from "./model-state.ts";
 import { error, type Expected } from "./replies.ts";
 import { hashOf, keysOf, textOf } from "./text.ts";
@@ -24,11 +24,12 @@ export function isKeyInDoubt(state: ModelState, database: number, key: string): 
 export function isInDoubt(state: ModelState, operation: Operation): boolean {
   const { database, type } = operation;
   if (!hasDoubt(state) || database === null) return false;
-  if (["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"].includes(type)) return false;
+  if (["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings", "publish"].includes(type)) return false;
   const keys = keysOf(operation).map(textOf);
-  if (operation.type === "settle" && operation.amounts === null) {
+  if (operation.type === "settle" || operation.type === "release") {
     const hold = state.holds.get(`${database}/${textOf(operation.key)}`);
-    if (hold?.state === "open" || hold?.state === "expired") keys.push(...hold.amounts.map(({ key }) => key));
+    const hasAmounts = hold?.state === "open" || hold?.state === "expired";
+    if (hasAmounts && partCount(hold) === operation.parts) keys.push(...hold.amounts.map(({ key }) => key));
   }
   return keys.some((key) => isKeyInDoubt(state, database, key)) || dependsOnTime(state, operation);
 }

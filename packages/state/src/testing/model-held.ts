@@ -106,3 +106,7 @@ export function partsOf(hold: ModelHold): readonly ModelHold[] {
     })),
   ];
 }
+
+export function partCount({ spread }: ModelHold): number {
+  return spread?.type === "primary" ? spread.parts.length : 0;
+}

@@ -3,7 +3,7 @@ import { int64Max, int64Min } from "@quipu/core";
 import type { Operation } from "../operations/operations.ts";
 import { hasDoubt } from "./model-doubt.ts";
 import { integerAfterEnds } from "./model-grants.ts";
-import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf } from "./model-held.ts";
+import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf, partCount } from "./model-held.ts";
 import { isOutside, ruled } from "./model-rules.ts";
 import { refusedValue } from "./model-refusals.ts";
 import { type Counter, fits, type ModelState, spent } from "./model-state.ts";
@@ -81,10 +81,6 @@ function isGone(state: ModelState, database: number, { key, born }: ModelHold["a
 function endedWindow(state: ModelState, hold: ModelHold, amount: ModelHold["amounts"][number]): number | undefined {
   const ends = [amount.windowEndMs, state.windowEndMs(hold.database, amount.key, hold.openedAtMs)];
   return ends.find((endMs) => endMs !== undefined && endMs <= state.logTimeMs);
-}
-
-function partCount({ spread }: ModelHold): number {
-  return spread?.type === "primary" ? spread.parts.length : 0;
 }
 
 function hasSeveralSlots(hold: ModelHold): boolean {
