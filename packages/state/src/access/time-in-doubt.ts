@@ -35,7 +35,8 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
   const id = counters.lookup(database, key, 0, key.length);
   if (id >= 0 && counters.held.nextEndMs(id) <= doubtedMs) return true;
   if (id >= 0 && counters.isPresent(id)) {
-    if (counters.grants.isDue(id, doubtedMs) || isEndInDoubt(state, expiresAt(state, id))) return true;
+    const isGrantDue = counters.grants.has(id) && counters.grants.isDue(id, doubtedMs);
+    if (isGrantDue || isEndInDoubt(state, expiresAt(state, id))) return true;
     // An expired key that is still in the table would be created again, in the current window.
     if (counters.expiresAt(id) > logTimeMs) return false;
   }
