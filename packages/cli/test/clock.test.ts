@@ -42,7 +42,7 @@ test("`quipu status` explains the clock difference and what to do", () => {
   expect(clockText({ clockOffsetMs: 0, clockAheadMs: 0, clockBelievedInMs: null })).toBeUndefined();
   expect(clockText({ clockOffsetMs: nightMs, clockAheadMs: nightMs, clockBelievedInMs: 41_200 })).toBe(
     "this machine's clock is 8 h 0 min ahead of the time by which keys expire; " +
-      "it is believed in 42 s if it runs evenly, or at once after a start with --trust-clock",
+      "it is believed in 42 s if it runs evenly, or at once after a start with --trust-clock. Until then, commands whose result depends on it are refused",
   );
   expect(clockText({ clockOffsetMs: 90_000, clockAheadMs: 90_000, clockBelievedInMs: null })).toBe(
     "this machine's clock is 1 min 30 s ahead of the time by which keys expire: " +

@@ -41,6 +41,7 @@ test("by default, the server listens on the fixed ports of this machine only", (
     clusterPort: 7382,
     allowFlush: false,
     maxClients: 10_000,
+    requestSteps: 2_000_000,
     tlsOptional: false,
     requireClientCertificates: false,
     changeSettings: [],

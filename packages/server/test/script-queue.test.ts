@@ -41,7 +41,7 @@ test("long scripts get a record each, also behind short ones that have opened th
   const node = await started();
   const counts = additionsByRecord(node);
   await node.send("admin", times(400, short));
-  expect(Math.max(...counts)).toBe(64);
+  expect(Math.max(...counts)).toBe(32);
   const before = counts.length;
   const replies = await node.send("admin", [...times(8, long), ["GET", "n"]]);
   expect(counts.slice(before)).toEqual(times(8, long).map(() => 1));
