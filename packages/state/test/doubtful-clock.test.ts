@@ -184,3 +184,15 @@ test("the clock stands behind the commands, and goes with them", () => {
   expect(readRecordId(record.subarray(0, recordHeaderBytes))).toBeUndefined();
   expect(readRecordId(withoutCommands(record))).toMatchObject({ ...id, stampMs: 1_000, clockMs: 0 });
 });
+
+test("a refusal in doubt does not depend on which flushed keys a replica has swept", () => {
+  const replies = [0, 10_000].map((flushedAtOnceMax) => {
+    const other = new DoubtfulBench({ flushedAtOnceMax });
+    other.run({ type: "add", database: 0, key, delta: 1 });
+    other.run(expire(dayMs));
+    other.run({ type: "flush", database: 0 });
+    other.clockMs = other.timeMs + 3 * dayMs;
+    return other.run({ type: "keys", database: 0, pattern: bytes("*") });
+  });
+  expect(replies[0]).toEqual(replies[1]);
+});

@@ -7,6 +7,7 @@ import { type ExpiryChange, systemDatabase } from "@quipu/tables/common/codec-fi
 import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { listGrants } from "@quipu/tables/counters/grants";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 
@@ -33,13 +34,14 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
   if (database === systemDatabase) return false;
   if (database >= firstFieldDatabase && isKeyInDoubt(state, hashNameOf(name))) return true;
   const id = counters.lookup(database, key, 0, key.length);
-  if (id >= 0 && counters.held.nextEndMs(id) <= doubtedMs) return true;
   if (id >= 0 && counters.isPresent(id)) {
-    const isGrantDue = counters.grants.has(id) && counters.grants.isDue(id, doubtedMs);
-    if (isGrantDue || isEndInDoubt(state, expiresAt(state, id))) return true;
+    if (counters.held.nextEndMs(id) <= doubtedMs || isEndInDoubt(state, expiresAt(state, id))) return true;
+    // The time at which a counter is due may belong to a spent grant, and may differ between replicas.
+    const grants = counters.grants.isDue(id, doubtedMs) ? listGrants(counters.grants.get(id)) : [];
+    if (grants.some(({ hasEnded, endsAtMs }) => !hasEnded && endsAtMs <= doubtedMs)) return true;
     // An expired key that is still in the table would be created again, in the current window.
     if (counters.expiresAt(id) > logTimeMs) return false;
-  }
+  } else if (id >= 0 && counters.heldNames.amounts.nextEndMs(id) <= doubtedMs) return true;
   return isEndInDoubt(state, counters.rules.find(database, key).times?.at(logTimeMs).endMs ?? 0);
 }
 
@@ -54,7 +56,10 @@ export function isExpiryInDoubt(state: State, { expiry }: { readonly expiry: Exp
   return expiry.type === "in" ? expiry.ms > 0 : expiry.type === "at" && isEndInDoubt(state, expiry.ms);
 }
 
-/** True if any key has ended by the clock, so that a listing of keys would differ. */
-export function isAnyKeyInDoubt({ counters: { expiry }, doubtedMs }: State): boolean {
-  return expiry.nextMs <= doubtedMs;
+/**
+ * True if any key may have ended by the clock, so that a listing of keys would differ. In the log it is always true:
+ * the heap of expiries has flushed keys until a replica sweeps them, so it must not decide an outcome.
+ */
+export function isAnyKeyInDoubt({ counters: { expiry }, doubtedMs, unloggedRead }: State): boolean {
+  return unloggedRead === 0 || expiry.nextMs <= doubtedMs;
 }

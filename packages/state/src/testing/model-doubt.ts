@@ -53,8 +53,7 @@ function dependsOnTime(state: ModelState, operation: Operation): boolean {
   if (type === "grant") return isBetween(operation.endsAtMs);
   if (type === "timeToLive")
     return !operation.absolute && state.get(operation.database, textOf(operation.key))?.expiresAtMs !== undefined;
-  if (type === "keys" || type === "scan" || type === "randomKey")
-    return [...state.counters.values()].some(({ expiresAtMs }) => isBetween(expiresAtMs ?? null));
+  if (type === "keys" || type === "scan" || type === "randomKey") return true;
   if (type === "hold" || type === "settle" || type === "release" || type === "extend" || type === "holdInfo")
     return open.some(
       ([name, { endsAtMs }]) => endsAtMs <= clockMs && name === `${operation.database}/${textOf(operation.key)}`,
