@@ -122,3 +122,9 @@ test("after a voided finish, a retry learns which changes are in doubt, and repe
   expect(await transfer(server)).toBe("0:[!INDOUBT 1]");
   expect(await server.send(add("b"))).toBe("0:2");
 });
+
+test("after a voided complete, a retry does not run again", async () => {
+  const server = await afterVoiding("complete");
+  expect(await transfer(server)).toContain("INDOUBT");
+  expect(await server.send(add("b"))).toBe("0:2");
+});

@@ -273,3 +273,13 @@ test("small steps of a time server after a start raise no doubt, and do not prol
   }
   expect(afterANight?.doubtedMs({ nextDueMs: Infinity })).toBe(0);
 });
+
+test("a clock that is less than a minute ahead for a moment after the start ends no lease", () => {
+  const clock = new ManualClock();
+  const logClock = new LogClock(clock, 0, minuteMs);
+  run(clock, logClock, 20 * secondMs);
+  clock.wallOffsetMs += 55 * secondMs;
+  run(clock, logClock, 2 * secondMs);
+  clock.wallOffsetMs -= 55 * secondMs;
+  expect(logClock.nowMs() - clock.wallMs()).toBeLessThan(secondMs);
+});

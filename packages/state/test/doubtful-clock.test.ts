@@ -3,6 +3,7 @@ import { beforeEach, describe, expect, test } from "vitest";
 import { firstFeatureLevel } from "@quipu/tables/common/feature-level";
 import { readRecordId, recordHeaderBytes, withoutCommands } from "@quipu/tables/common/record-header";
 import type { Command } from "../src/record/command.ts";
+import { HoldSearch } from "../src/searches/hold-search.ts";
 import { bytes, type Plain } from "./bench.ts";
 import { hold, release, settle } from "./support/hold-commands.ts";
 import { awaitLock, lock } from "./support/lock-commands.ts";
@@ -195,4 +196,13 @@ test("a refusal in doubt does not depend on which flushed keys a replica has swe
     return other.run({ type: "keys", database: 0, pattern: bytes("*") });
   });
   expect(replies[0]).toEqual(replies[1]);
+});
+
+test("the holds of a user are found, even if they were opened under a wrong clock", () => {
+  bench.run(hold("cart", 60_000, { k: 1 }));
+  bench.clockMs = 0;
+  bench.tick(1);
+  const search = new HoldSearch([bytes("")], bench.timeMs);
+  bench.machine.search(search);
+  expect(search.found).toHaveLength(1);
 });

@@ -291,8 +291,7 @@ export class LogClock {
     const monotonicMs = this.#clock.monotonicMs();
     const elapsedMs = monotonicMs - this.#lastMonotonicMs;
     if (elapsedMs >= 1000) this.#follow(monotonicMs, elapsedMs);
-    if (!this.#hasSettled) this.#trustIfSafe(monotonicMs);
-    else this.#latest.settledOffsetMs = this.#offsetMs;
+    if (!this.#hasSettled && this.#isConfirmed) this.#jumpTo(this.#wallOffsetMs + monotonicMs, monotonicMs);
     const ownMs = this.#offsetMs + monotonicMs;
     let nowMs = Math.floor(this.#cluster === undefined ? ownMs : this.#agreed(ownMs, monotonicMs));
     // Another shard has trusted a clock that this one has not. Backups and transactions need one time for all shards.
@@ -300,6 +299,7 @@ export class LogClock {
       nowMs = this.#latest.logTimeMs;
       this.#jumpTo(nowMs, monotonicMs);
     }
+    if (this.#hasSettled) this.#latest.settledOffsetMs = nowMs - monotonicMs;
     this.#lastStampMs = Math.max(this.#lastStampMs, nowMs);
     return this.#lastStampMs;
   }
@@ -309,7 +309,9 @@ export class LogClock {
    * our clock is outvoted, it is the median of the clocks.
    */
   clockMs(): number {
-    if (this.#hasSettled) return this.#clockIfSetBack();
+    // A small lead raises no doubt: log time approaches it slowly, as in a process that has run for long.
+    const isNear = !this.#isOutvoted && this.#leadMs >= 0 && this.#leadMs <= aheadAtStartMsMax;
+    if (this.#hasSettled || isNear) return this.#clockIfSetBack();
     const shownMs = this.#isOutvoted ? this.#medianOffsetMs : this.#wallOffsetMs;
     const presentMs = this.#isOutvoted ? (this.#cluster?.offsetMs ?? this.#offsetMs) : this.#offsetMs;
     const isTogether = Math.abs(shownMs - presentMs) <= disagreementMsMax;
@@ -344,21 +346,22 @@ export class LogClock {
     const { aheadMs } = this;
     if (aheadMs <= disagreementMsMax) return undefined;
     const leftMs = Math.max(0, Math.ceil(this.#evenSinceMs + this.#probationMs - this.#clock.monotonicMs()));
-    return { aheadMs, believedInMs: this.#hasSettled || this.#isOutvoted ? null : leftMs };
+    return {
+      aheadMs,
+      believedInMs: this.#hasSettled || this.#isOutvoted || aheadMs <= aheadAtStartMsMax ? null : leftMs,
+    };
   }
 
-  /** Takes over a wall clock that is ahead and has not settled, if it is confirmed or too near to do much harm. */
-  #trustIfSafe(monotonicMs: number): void {
-    const wallMs = this.#wallOffsetMs;
-    const aheadMs = wallMs - (this.#cluster?.offsetMs ?? this.#offsetMs);
-    const isNear = aheadMs <= aheadAtStartMsMax;
-    // Where the cluster has a time, our own does not move it.
-    if (isNear && this.#cluster !== undefined) this.#offsetMs = Math.max(this.#offsetMs, wallMs);
-    if (aheadMs <= clocksAgreeMsMax) return;
-    const isConfirmed =
-      (!this.#wasSet && this.#voters?.agreeOn(wallMs) === true) ||
-      (this.#cluster === undefined && (isNear || this.#latest.isConfirmedByUptime?.(wallMs) === true));
-    if (isConfirmed) this.#jumpTo(wallMs + monotonicMs, monotonicMs);
+  /** The time by which the wall clock was ahead at the last check: of the cluster's time, or else of our own. */
+  get #leadMs(): number {
+    return this.#wallOffsetMs - (this.#cluster?.offsetMs ?? this.#offsetMs);
+  }
+
+  /** True if the wall clock is ahead, and known to be right. */
+  get #isConfirmed(): boolean {
+    if (this.#leadMs <= clocksAgreeMsMax) return false;
+    if (!this.#wasSet && this.#voters?.agreeOn(this.#wallOffsetMs) === true) return true;
+    return this.#cluster === undefined && this.#latest.isConfirmedByUptime?.(this.#wallOffsetMs) === true;
   }
 
   /** Returns our own time if the cluster's time agrees with it, otherwise the cluster's. Never below log time. */
@@ -404,7 +407,10 @@ export class LogClock {
       this.#offsetMs += Math.max(aheadMs, -elapsedMs / slewDivisor);
     } else if (this.#agrees(wallMs, monotonicMs)) this.#offsetMs = this.#wallOffsetMs;
     else if (!this.#hasSettled) {
-      if (isProven && !this.#isOutvoted) this.#jumpTo(wallMs, monotonicMs);
+      if (!isProven || this.#isOutvoted) return;
+      if (this.#leadMs > aheadAtStartMsMax) return this.#jumpTo(wallMs, monotonicMs);
+      this.#offsetMs = this.#cluster?.offsetMs ?? this.#offsetMs;
+      this.#hasSettled = true;
     } else {
       // If the clock was just set, count only the time since that was noticed.
       this.#offsetMs += Math.min(aheadMs, this.#sleptMs() + Math.min(elapsedMs, evenMs) / slewDivisor);

@@ -31,8 +31,9 @@ export class HoldSearch {
     const end = Math.min(this.#id + sliceEntries, holds.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
-      if (!holds.isOpen(id) || holds.isPart(id) || holds.openedAtMs(id) > this.#untilMs || holds.isImported(id))
-        continue;
+      if (!holds.isOpen(id) || holds.isPart(id) || holds.isImported(id)) continue;
+      // A hold from the future was opened under a clock that has turned out to be wrong.
+      if (holds.openedAtMs(id) > this.#untilMs && holds.openedAtMs(id) <= state.clockMs) continue;
       const key = holds.name(id);
       if (!this.#prefixes.some((prefix) => beginsWith(key, prefix))) continue;
       // A hold with counters outside the prefixes was opened by an admin.

@@ -3,6 +3,7 @@
  * what is left to do.
  */
 import { unreachable } from "@quipu/core";
+import { failure } from "@quipu/tables/common/outcome";
 import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
@@ -54,7 +55,8 @@ function answerOf(state: State, step: TransactionStep): StepAnswer | Stall {
 /**
  * Takes the place of a step that an operator has voided (docs/design/state-machine.md#failed-commands). If it were only
  * skipped, recovery would send it again, and the shard would stop again. So the shard gives up its part of the
- * transaction. It stores no change and no reply, because that code may have the bug.
+ * transaction. It stores no change, because that code may have the bug. If the transaction is committed, its retries get
+ * INDOUBT, so that none runs again.
  */
 export function voidStep(state: State, step: TransactionStep): void {
   // The other participants have to learn that the transaction is committed, and a retry that it must not run again.
@@ -65,7 +67,7 @@ export function voidStep(state: State, step: TransactionStep): void {
     if (branch?.state === "prepared") {
       const { deadlineMs } = branch.head;
       applyFinish(state, { type: "finish", transaction, deadlineMs, commit: false, decidedAtMs: 0 });
-    } else applyComplete(state, { type: "complete", transactions: [{ transaction, reply: null }] });
+    } else applyComplete(state, { type: "complete", transactions: [{ transaction, reply: failure("INDOUBT") }] });
   }
 }
 
