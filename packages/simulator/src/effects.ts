@@ -36,6 +36,7 @@ export type Effect =
   | "published snapshot installed"
   | "lost batches refused"
   | "rules changed"
+  | "rule refused for a counter"
   | "addition refused by a rule"
   | "transaction over shards"
   | "transfer made"

@@ -119,6 +119,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "published snapshot installed": ({ isExternalLog, losesBatches }) => isExternalLog && !losesBatches,
   "lost batches refused": ({ losesBatches }) => losesBatches,
   "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),
+  "rule refused for a counter": runs("quotas"),
   "addition refused by a rule": runs("quotas"),
   "transaction over shards": hasShards,
   "transfer made": runs("bank"),

@@ -22,9 +22,10 @@ import {
 import { invariant, QuipuError, sleep } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
-import { type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
+import { type RequestHandler, KeyEvents, type ReplicaHandler, type RulesPort, WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { claimChecker } from "@quipu/state/testing";
+import { keepRules } from "quipudb/rules/keep-rules";
 import type { ObservedGroup } from "./checker.ts";
 import { NodeCopies } from "./node-copies.ts";
 import type { GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-under-test.ts";
@@ -42,6 +43,8 @@ export class WholeNode implements NodeUnderTest {
   #opened: ClusterHandler | undefined;
   readonly events: KeyEvents;
   clientPort: NodeUnderTest["clientPort"];
+  rulesPort: RulesPort | undefined;
+  #stopKeepingRules: (() => void) | undefined;
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
   #copies: NodeCopies | undefined;
   readonly #gate = new WriteGate();
@@ -126,7 +129,7 @@ export class WholeNode implements NodeUnderTest {
     });
     await this.#node.start();
     const onHandler = (handler: RequestHandler): void => this.clientPort?.serve(handler);
-    this.#opened = new ClusterHandler({
+    const opened = new ClusterHandler({
       node: this.#node,
       clock,
       random,
@@ -135,6 +138,15 @@ export class WholeNode implements NodeUnderTest {
       onHandler,
       ...gated,
     });
+    this.#opened = opened;
+    this.rulesPort = {
+      clock,
+      // The first split replaces the handler.
+      get replica() {
+        return opened.handler;
+      },
+    };
+    if (swarm.workloads.includes("quotas")) this.#stopKeepingRules = keepRules(this.rulesPort);
     this.#copies = new NodeCopies(this.#options, this, gate, () => this.#leads(0));
     control.announce(endpoints, true);
   }
@@ -184,6 +196,7 @@ export class WholeNode implements NodeUnderTest {
     this.#control.announce(endpoints, false);
     if (this.clientPort !== undefined) await this.clientPort.close();
     this.#control.close();
+    this.#stopKeepingRules?.();
     void this.#capacity?.close();
     this.#opened?.transactions?.close();
     await this.#copies?.close();

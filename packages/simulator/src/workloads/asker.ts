@@ -3,7 +3,7 @@
  * key and is retried at any node until its outcome is known.
  */
 import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
-import type { Caller, HandlerRequest } from "@quipu/shard";
+import type { Caller, HandlerRequest, RulesPort } from "@quipu/shard";
 import {
   type Command,
   eachKey,
@@ -191,13 +191,67 @@ export class Asker {
 
   /** Sends requests together, once, on one connection to a random node. Checks that the replies keep their order. */
   async pipeline(requests: readonly HandlerRequest[], sender?: string): Promise<readonly Answer[]> {
+    return await this.#atAnyNode((host) => this.#send(host, requests, sender));
+  }
+
+  /** Runs a command of an operator once, on a random node. If it fails, returns the error after a pause. */
+  async administer(command: (port: RulesPort) => Promise<unknown>): Promise<QuipuError | undefined> {
+    const { guard, effects } = this.#options;
+    const error = await this.#atAnyNode(
+      (host) =>
+        new Promise<QuipuError | undefined>((resolve) => {
+          const settle = (result?: QuipuError): void => {
+            stopWaiting();
+            resolve(result);
+          };
+          const fail = (thrown: unknown): void => {
+            if (thrown instanceof QuipuError && !(thrown instanceof InternalError)) settle(thrown);
+            else guard(() => check(false, "threw", () => describe(thrown)));
+          };
+          const stopWaiting = this.#connect(host, settle, () => {
+            const port = host.process?.rulesPort;
+            if (port === undefined) settle(new QuipuError("SHUTTING_DOWN", "it does not serve"));
+            else command(port).then(() => settle(), fail);
+          });
+        }),
+    );
+    if (error?.message.includes("does not trust its clock") === true) effects.count("refused for a time in doubt");
+    if (error !== undefined) await this.pause(error.code === "OVERLOADED" ? shortageRetryUsMax : retryUsMax);
+    return error;
+  }
+
+  async #atAnyNode<Result>(action: (host: ClusterHost) => Promise<Result>): Promise<Result> {
     const { random, hosts } = this.#options;
     for (;;) {
       const serving = hosts.filter(({ isReachable }) => isReachable);
       const host = serving[random.below(Math.max(1, serving.length))];
-      if (host !== undefined) return await this.#send(host, requests, sender);
+      if (host !== undefined) return await action(host);
       await this.pause(retryUsMax);
     }
+  }
+
+  /**
+   * Calls `arrive` when a request reaches the node, and `fail` if the node dies or takes too long. Returns a function
+   * that ends the wait.
+   */
+  #connect(host: ClusterHost, fail: (error: QuipuError) => void, arrive: () => void): () => void {
+    const { scheduler, random, swarm, wanted, afterGo } = this.#options;
+    const { incarnation } = host;
+    const timeoutUs = wanted() === "new" ? swarm.timeoutUs : Math.max(swarm.timeoutUs, healedTimeoutUs);
+    const cancel = scheduler.schedule(timeoutUs, undefined, () => {
+      host.met("client timeout");
+      fail(new QuipuError("CONNECTION_LOST", "no answer"));
+    });
+    const waiting = this.#waiting.get(incarnation) ?? new Set();
+    this.#waiting.set(incarnation, waiting.add(fail));
+    scheduler.schedule(random.below(latencyUsMax), incarnation, () => {
+      arrive();
+      afterGo(host);
+    });
+    return () => {
+      cancel();
+      this.#waiting.get(incarnation)?.delete(fail);
+    };
   }
 
   #send(
@@ -205,9 +259,7 @@ export class Asker {
     requests: readonly HandlerRequest[],
     sender: string | undefined,
   ): Promise<readonly Answer[]> {
-    const { scheduler, random, swarm, wanted, afterGo, guard } = this.#options;
-    const { incarnation } = host;
-    const timeoutUs = wanted() === "new" ? swarm.timeoutUs : Math.max(swarm.timeoutUs, healedTimeoutUs);
+    const { guard } = this.#options;
     return new Promise((resolve) => {
       const answers: Answer[] = [];
       const settle = (answer: Answer, tag: number): void => {
@@ -218,26 +270,17 @@ export class Asker {
           check(tag === answers.length, "reply-order", () => `reply ${tag} comes in place of ${answers.length}`),
         );
         if (answers.push(answer) < requests.length) return;
-        cancel();
-        this.#waiting.get(incarnation)?.delete(failRest);
+        stopWaiting();
         resolve(answers);
       };
       const failRest = (error: QuipuError): void => {
         while (answers.length < requests.length) settle(error, answers.length);
       };
-      const giveUp = (): void => {
-        host.met("client timeout");
-        failRest(new QuipuError("CONNECTION_LOST", "no answer"));
-      };
-      const cancel = scheduler.schedule(timeoutUs, undefined, giveUp);
-      const waiting = this.#waiting.get(incarnation) ?? new Set();
-      this.#waiting.set(incarnation, waiting.add(failRest));
-      scheduler.schedule(random.below(latencyUsMax), incarnation, () => {
+      const stopWaiting = this.#connect(host, failRest, () => {
         const handler = host.process?.clientHandler;
         const caller = new CallbackCaller(settle, sender);
         if (handler === undefined) failRest(new QuipuError("SHUTTING_DOWN", "it does not serve"));
         else for (const [tag, request] of requests.entries()) handler.submit(caller, tag, request);
-        afterGo(host);
       });
     });
   }

@@ -1,10 +1,12 @@
 /**
  * Clients add to counters on all shards whose maximum comes from a rule, and an operator raises that maximum now and
  * then. No counter may pass the highest maximum so far, and no addition may be refused below the one that every shard
- * has.
+ * has. A maximum below a counter must be refused.
  */
-import { QuipuError } from "@quipu/core";
-import type { Operation, Rule } from "@quipu/state";
+import type { QuipuError } from "@quipu/core";
+import { decodeUtf8 } from "@quipu/protocol";
+import { changeRules } from "@quipu/shard";
+import type { Rule } from "@quipu/state";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 import { Tally } from "./tallies.ts";
@@ -12,51 +14,73 @@ import { type MixedWorkload, named, numberOf, type ReadState, transaction, type 
 
 const prefix = "quota ";
 const quotasCount = 3;
-const retryUsMax = 50_000;
 
 export class QuotaWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #otherRules: readonly Rule[];
   readonly #quotas = Array.from({ length: quotasCount }, (_, number) => new Tally(`${prefix}${number}`));
-  /** The version of the rules that was sent last; `#adoptedVersion` is on every shard. Version n sets the maximum n. */
-  #sentVersion = 0;
-  #adoptedVersion = 0;
+  /** Counters that exist before the rule that gives them a window. */
+  readonly #olderKeys: readonly string[];
+  /** The highest maximum that was asked for; `#adoptedMaximum` is on every shard. */
+  #sentMaximum = 0;
+  #adoptedMaximum = 0;
   #requests = 0;
 
   constructor(options: WorkloadOptions, otherRules: readonly Rule[]) {
     this.#otherRules = otherRules;
     this.#options = options;
+    this.#olderKeys = otherRules
+      .filter(({ window }) => window !== undefined)
+      .flatMap((rule) => [0, 1, 2].map((number) => `${decodeUtf8(rule.prefix)}older ${number}`));
   }
 
-  open(): Promise<void> {
-    return this.#raise();
+  async open(): Promise<void> {
+    const { asker } = this.#options;
+    await Promise.all(this.#olderKeys.map((key) => asker.askUntilKnown(key, { type: "add", ...named(key), delta: 1 })));
+    await this.#raise();
   }
 
   step(): Promise<void> {
-    const mayRaise = this.#sentVersion === this.#adoptedVersion;
-    return mayRaise && this.#options.random.chance(1, 4) ? this.#raise() : this.#add();
+    const { random } = this.#options;
+    if (random.chance(1, 6)) return this.#lower();
+    const mayRaise = this.#sentMaximum === this.#adoptedMaximum;
+    return mayRaise && random.chance(1, 4) ? this.#raise() : this.#add();
+  }
+
+  finish(): Promise<void> {
+    return this.#lower();
   }
 
   /** Raises the maximum by one. */
   async #raise(): Promise<void> {
-    const version = ++this.#sentVersion;
-    const list = { version, rules: [{ database: 0, prefix: bytesOf(prefix), maximum: version }, ...this.#otherRules] };
-    await this.#sendToAll({ type: "adoptRules", database: null, list });
-    // No counter is older than the first rules, so all have their windows.
-    if (version === 1 && this.#otherRules.length > 0)
-      await this.#sendToAll({ type: "settleWindows", database: null, version });
-    this.#adoptedVersion = version;
+    const maximum = ++this.#sentMaximum;
+    // An attempt that the operator has given up may still be running, and must not lower the maximum later.
+    const refusal = await this.#change((rules) => (maximumOf(rules) >= maximum ? rules : this.#rulesWith(maximum)));
+    check(refusal === undefined, "reply-differs", () => `a maximum of ${maximum} was refused: ${refusal?.message}`);
+    this.#adoptedMaximum = maximum;
     this.#options.effects.count("rules changed");
   }
 
-  /** Like a server, it sends the operation again if a shard was split meanwhile. */
-  async #sendToAll(operation: Operation): Promise<void> {
-    const { asker, effects } = this.#options;
+  /** Asks for a maximum that a counter has passed. The search must find that counter, on whichever shard and node it is. */
+  async #lower(): Promise<void> {
+    const value = Math.max(...this.#quotas.map(({ acknowledged }) => acknowledged));
+    if (value === 0) return await this.#add();
+    const refusal = await this.#change(() => this.#rulesWith(value - 1));
+    check(refusal !== undefined, "bounds", () => `a maximum of ${value - 1} was accepted, but a quota is at ${value}`);
+    this.#options.effects.count("rule refused for a counter");
+  }
+
+  #rulesWith(maximum: number): readonly Rule[] {
+    return [{ database: 0, prefix: bytesOf(prefix), maximum }, ...this.#otherRules];
+  }
+
+  /** Tries a change at one node after another, until it is complete. Returns the error if counters would break it. */
+  async #change(change: (rules: readonly Rule[]) => readonly Rule[]): Promise<QuipuError | undefined> {
     for (;;) {
-      const splits = effects.get("shard split");
-      const answer = await asker.ask(operation);
-      if (!(answer instanceof QuipuError) && answer.type !== "error" && effects.get("shard split") === splits) return;
-      await asker.pause(retryUsMax);
+      const error = await this.#options.asker.administer((port) =>
+        changeRules(port, { database: 0, change, force: false }),
+      );
+      if (error === undefined || error.code === "BOUND_EXCLUDES_VALUE") return error;
     }
   }
 
@@ -64,18 +88,18 @@ export class QuotaWorkload implements MixedWorkload {
   async #add(): Promise<void> {
     const { asker, random, effects } = this.#options;
     const quotas = [...new Set([0, 1].map(() => this.#quotas[random.below(quotasCount)] as Tally))];
-    const maximum = this.#adoptedVersion;
+    const maximum = this.#adoptedMaximum;
     for (const quota of quotas) quota.begun += 1;
     const additions = quotas.map(({ key }) => ({ type: "add", ...named(key), delta: 1 }) as const);
     const outcome = await asker.askUntilKnown(`quota${this.#requests++}`, transaction("all", additions));
     if (outcome.type === "array") {
       for (const [at, quota] of quotas.entries()) {
         quota.raisedTo(numberOf(outcome.items[at]));
-        const isWithin = quota.acknowledged <= this.#sentVersion;
+        const isWithin = quota.acknowledged <= this.#sentMaximum;
         check(
           isWithin,
           "bounds",
-          () => `${quota.key} took ${quota.acknowledged}; its rule allows ${this.#sentVersion}`,
+          () => `${quota.key} took ${quota.acknowledged}; its rule allows ${this.#sentMaximum}`,
         );
       }
       return;
@@ -92,5 +116,13 @@ export class QuotaWorkload implements MixedWorkload {
 
   checkState(read: ReadState): void {
     for (const quota of this.#quotas) quota.checkState(read);
+    for (const key of this.#olderKeys) {
+      const left = numberOf(read({ type: "timeToLive", ...named(key), unit: "ms", absolute: false }));
+      check(left !== -1, "expiry", () => `${key} is older than its rule, and never got its window`);
+    }
   }
+}
+
+function maximumOf(rules: readonly Rule[]): number {
+  return Number(rules.find((rule) => decodeUtf8(rule.prefix) === prefix)?.maximum ?? 0);
 }
