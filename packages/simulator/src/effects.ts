@@ -28,6 +28,8 @@ export type Effect =
   | "restored across a merge"
   | "history read across a merge"
   | "scanned across a merge"
+  | "keys listed in a MULTI"
+  | "database flushed in a MULTI"
   | "standby followed a merge"
   | "recovered across a merge"
   | "standby switched over"
