@@ -63,7 +63,7 @@ export type {
 export { ClusterNode, type ClusterNodeStatus, type ClusterView } from "./node/cluster-node.ts";
 export { isMoving, place, type Placement, replicaNodes } from "./topology/placement.ts";
 export { type PlannerInput, systemShard } from "./planner/planner-input.ts";
-export { defaultPlannerSettings } from "./planner/planner-settings.ts";
+export { defaultPlannerSettings, type PlannerSettings } from "./planner/planner-settings.ts";
 export { planCluster } from "./planner/planner.ts";
 export { upperPart } from "./planner/splits.ts";
 export type { PlannerStep } from "./planner/draft.ts";

@@ -13,6 +13,8 @@ export type Effect =
   | "shards merged"
   | "shard moved"
   | "planner changed a placement"
+  | "planner split a shard"
+  | "planner merged shards"
   | "node left the cluster"
   | "log switched"
   | "state files merged"

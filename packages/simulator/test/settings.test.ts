@@ -25,6 +25,8 @@ test("every two features meet in some seed, except that a service loses batches 
     "shards merged / lost batches refused",
     "shard moved / lost batches refused",
     "planner changed a placement / lost batches refused",
+    "planner split a shard / lost batches refused",
+    "planner merged shards / lost batches refused",
     "node left the cluster / lost batches refused",
     "log switched / lost batches refused",
     "archive complete / lost batches refused",

@@ -39,6 +39,8 @@ export class ChainCheckers {
   isMerging = false;
   readonly #options: ChainCheckersOptions;
   readonly #chains: ChainChecker[];
+  /** The shards that the planner has split off. */
+  readonly #planned = new Set<number>();
 
   constructor(options: ChainCheckersOptions) {
     this.#options = options;
@@ -67,10 +69,20 @@ export class ChainCheckers {
     if (segments > 0 && chain.segments.length > segments) this.#options.effects.count("log switched");
   }
 
-  #mapStored({ merges = [], merged = [] }: StoredMap): void {
+  #mapStored({ merges = [], merged = [], past = [] }: StoredMap): void {
+    for (const { child, isPlanned } of past) {
+      if (isPlanned !== true || this.#planned.has(child)) continue;
+      this.#planned.add(child);
+      this.#options.effects.count("planner split a shard");
+    }
     if (!this.isMerging && merges.length > 0) this.#options.effects.count("merge announced");
     this.isMerging = merges.length > 0;
-    for (const { source } of merged) this.placements.end(source);
+    for (const { source } of merged) {
+      // Operators do not end the planner's shards (chaos.ts).
+      if (this.#planned.has(source) && !this.placements.hasEnded(source))
+        this.#options.effects.count("planner merged shards");
+      this.placements.end(source);
+    }
   }
 
   /** The chains of the shards that no merge has ended. */

@@ -437,6 +437,8 @@ export class Chaos {
   /** Splits a random range of slots, or a single slot, off a random shard. */
   #split(host: ClusterHost): void {
     const { random, swarm, shards, progress } = this.#options;
+    // Operators would leave no room for a split by the planner, so it goes first.
+    if (swarm.plansShards && shards() === swarm.shards) return;
     if (progress() < (splitsAfter[shards() - swarm.shards] ?? Infinity)) return;
     const shard = random.below(shards());
     const ranges = host.process?.slotsOf(shard)?.ranges ?? [];
@@ -454,13 +456,15 @@ export class Chaos {
   }
 
   #merge(host: ClusterHost): void {
-    const { random, shards, progress } = this.#options;
+    const { random, swarm, shards, progress } = this.#options;
     const present = Array.from({ length: shards() }, (_, shard) => shard).filter(
       (shard) => shard === 0 || (host.process?.slotsOf(shard)?.size ?? 0) > 0,
     );
     const [one, other] = shuffled(present, random);
     if (one === undefined || other === undefined || progress() < mergesAfter * (shards() - present.length)) return;
     const [shard, into] = one === 0 ? [other, one] : [one, other];
+    // A new shard may be the planner's, which merges it by itself.
+    if (swarm.plansShards && shard >= swarm.shards) return;
     host.operate("merge of shards", { type: "mergeShards", shard, into });
   }
 

@@ -20,6 +20,7 @@ const setSeed = 0x5e75;
 const channelSeed = 0xc4a9;
 const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
+const plannerSeed = 0x91a2;
 const externalLogSeed = 0xe871;
 
 /** A transaction over shards may have several copies of a set in one record. */
@@ -70,6 +71,12 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     forwardingLimits: [{ rememberedMax: 0 }, { appendingBytesMax: 60 }][later.below(6)] ?? {},
     shortages: later.chance(1, 3) && others.workloads.length > 0 ? 1 + later.below(2) : 0,
   };
+  // Only a cluster that shrinks makes the planner merge, so most of those have it.
+  const plansShards =
+    fixed.plansShards ??
+    (new SeededRandom((seed ^ plannerSeed) >>> 0).chance(features.grows ? 3 : 1, 4) &&
+      features.placements > 0 &&
+      fixed.plans !== false);
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };
   const swarm = {
@@ -77,6 +84,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     ...(features.workloads.length > 0 ? drawMixed(random, drawn, features) : { shards: 1 }),
     ...(features.placements > 0 ? drawPlacedSwarm(split()) : {}),
     ...(features.grows ? drawGrowingSwarm(split()) : {}),
+    ...(plansShards ? { plans: true, plansShards } : {}),
     ...(features.losesBatches ? losingSwarm : {}),
     // A restore replays the log with the limits of a real server, so the node must have had the same.
     ...((fixed.archives ?? archives) ? { refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs } : {}),

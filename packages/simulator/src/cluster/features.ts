@@ -47,12 +47,12 @@ export function drawFeatures(
   const needsMix =
     (fixed.shards ?? 1) > 1 ||
     (fixed.splits ?? 0) + (fixed.merges ?? 0) + (fixed.placements ?? 0) > 0 ||
-    [fixed.grows, fixed.backsUp, fixed.archives, fixed.isFollowed].includes(true);
+    [fixed.grows, fixed.plansShards, fixed.backsUp, fixed.archives, fixed.isFollowed].includes(true);
   const isMixed = fixed.workloads === undefined ? needsMix || percent(isAlone ? 35 : 70) : fixed.workloads.length > 0;
   const mayMove = isMixed && !isAlone && fixed.shards !== 1 && fixed.losesBatches !== true;
   // Moves choose their own number of nodes.
   const grows = fixed.grows ?? (mayMove && (fixed.nodes ?? fixed.placements) === undefined && percent(10));
-  const moves = grows || (mayMove && fixed.nodes === undefined && percent(25));
+  const moves = grows || fixed.plansShards === true || (mayMove && fixed.nodes === undefined && percent(25));
   const placements = fixed.placements ?? (moves ? pick(300, 1_000, 3_000) : 0);
   const backsUp = fixed.backsUp ?? (isMixed && percent(30));
   const isFollowed = fixed.isFollowed ?? (isMixed && percent(25));
@@ -95,6 +95,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "shards merged": hasMerges,
   "shard moved": ({ placements }) => placements > 0,
   "planner changed a placement": ({ plans }) => plans,
+  "planner split a shard": ({ plansShards }) => plansShards,
+  "planner merged shards": ({ plansShards, grows }) => plansShards && grows,
   "node left the cluster": ({ grows }) => grows,
   // At lower rates, most runs end before a switch is requested.
   "log switched": ({ switches }) => switches >= 500,

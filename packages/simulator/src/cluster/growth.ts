@@ -36,6 +36,8 @@ const farewellUsMax = 1_000_000;
  * remove nodes anyway.
  */
 const timeoutShare = 1 / 3;
+/** The virtual time until which the last node to leave waits for a split by the planner. */
+const splitUsMax = 30_000_000;
 
 export class Growth {
   readonly #options: GrowthOptions;
@@ -78,10 +80,17 @@ export class Growth {
     if (this.isOver) return;
     const isPatient = scheduler.nowUs - sinceUs < swarm.chaosMsMax * 1000 * timeoutShare;
     if (this.#leaving === undefined && (standing.isFull(hosts) || !isPatient)) this.#choose();
-    const [next] = this.#leaving ?? [];
+    const [next] = this.#awaitsSplit() ? [] : (this.#leaving ?? []);
     // The cluster does not know a node that has not joined yet.
     if (next?.member !== undefined && this.#asked === undefined) guard(() => this.#ask(next));
     scheduler.schedule(lookEveryUs, undefined, () => this.#look(sinceUs));
+  }
+
+  /** True while the last node stays for the planner, which splits nothing in a cluster of three. */
+  #awaitsSplit(): boolean {
+    const { swarm, effects, scheduler } = this.#options;
+    const isDue = swarm.plansShards && effects.get("planner split a shard") === 0;
+    return isDue && this.#leaving?.length === 1 && scheduler.nowUs < splitUsMax;
   }
 
   #choose(): void {

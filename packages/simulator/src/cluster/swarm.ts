@@ -151,6 +151,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly deliveryDelayUsMax: number;
   /** True if the cluster's planner also moves shards. */
   readonly plans: boolean;
+  /** True if the planner also splits shards, and merges them again when the cluster has shrunk. Needs `plans`. */
+  readonly plansShards: boolean;
   /**
    * True if nodes join during the run, and the same number leave permanently. Clients continue until then ({@link
    * Growth}).
@@ -250,7 +252,7 @@ export type Features = Pick<
 >;
 
 /** Settings with all features off: clients only count, on one shard. */
-export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
+export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards"> = {
   workloads: [],
   placements: 0,
   splits: 0,
@@ -263,6 +265,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans"> = {
   recovers: false,
   isExternalLog: false,
   plans: false,
+  plansShards: false,
   grows: false,
   losesBatches: false,
   changesRules: false,

@@ -15,6 +15,7 @@ import {
   ControlPlane,
   defaultPlannerSettings,
   openExternalLogDirectory,
+  type PlannerSettings,
   type ServiceMember,
   slotsByLeader,
   watchedShards,
@@ -63,7 +64,7 @@ export class WholeNode implements NodeUnderTest {
       machine: { openLinks, ownHosts: () => [], measure: () => usage },
       node: () => this.#node,
       shards: swarm.shards,
-      plannerSettings,
+      plannerSettings: plannerSettingsOf(swarm),
       paces: pacesOf(swarm),
       version: "simulated",
       isExternalLog: swarm.isExternalLog,
@@ -319,12 +320,16 @@ export class WholeNode implements NodeUnderTest {
   }
 }
 
-const plannerSettings = {
-  ...defaultPlannerSettings,
-  ...{ lostMs: 2_000, healthyMs: 200, moveCooldownMs: 500, leaderCooldownMs: 300 },
-  // Only operators split shards: a simulated node has room for few groups.
-  shardsPerNodeMax: 0,
-};
+/** Returns thresholds that are low enough for the few keys and commands of a run. */
+function plannerSettingsOf({ plansShards, shards, nodes }: ClusterSwarm): PlannerSettings {
+  return {
+    ...defaultPlannerSettings,
+    ...{ lostMs: 2_000, healthyMs: 200, moveCooldownMs: 500, leaderCooldownMs: 300, mergeCalmMs: 500 },
+    ...{ splitBytesMin: 1, splitCommandsMin: 5 },
+    // About two more shards: a simulated node has room for few groups.
+    shardsPerNodeMax: plansShards ? (shards + 2) / Math.min(nodes, 6) : 0,
+  };
+}
 
 /** Returns waits that are short enough for nodes to join, and for the planner to act, during the faults. */
 function pacesOf({ plans, placements, nodes, initialMembers }: ClusterSwarm): ControlPaces {

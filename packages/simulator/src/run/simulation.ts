@@ -127,7 +127,7 @@ export class ClusterSimulation {
     this.#chains = new ChainCheckers({
       shards,
       effects: this.#effects,
-      isSplitting: this.#swarm.splits > 0,
+      isSplitting: this.#swarm.splits > 0 || this.#swarm.plansShards,
       onShard: () => this.#histories.push(this.#makeRecords()),
       checkerOf: (group) => this.#groupCheckers.get(group),
       stateUpTo: (member, shard) => this.#hostOf(member)?.stores.stateUpTo(member, shard) ?? 0,
