@@ -43,6 +43,7 @@ export type Effect =
   | "rule refused for a counter"
   | "addition refused by a rule"
   | "transaction over shards"
+  | "operator resolved a transaction"
   | "transfer made"
   | "hold settled"
   | "hold outlived its grant"

@@ -21,6 +21,7 @@ const channelSeed = 0xc4a9;
 const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
 const plannerSeed = 0x91a2;
+const resolutionSeed = 0x2e501;
 const externalLogSeed = 0xe871;
 
 /** A transaction over shards may have several copies of a set in one record. */
@@ -51,6 +52,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     standbyLoadMs: new SeededRandom((seed ^ standbyLoadSeed) >>> 0).chance(1, 2) ? 1_100 : 0,
     portsRefuse: new SeededRandom((seed ^ refusalSeed) >>> 0).chance(1, 2),
     merges: new SeededRandom((seed ^ mergeSeed) >>> 0).chance(2, 5) && mayArchive ? 5_000 : 0,
+    resolvesTransactions: new SeededRandom((seed ^ resolutionSeed) >>> 0).chance(1, 4) && others.workloads.length > 0,
     separatesHashes: later.chance(9, 10),
     disturbsBootstrap: later.chance(1, 4),
     adminRequests: later.chance(1, 3) ? 2_000 : 0,

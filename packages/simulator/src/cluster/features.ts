@@ -39,6 +39,7 @@ export function drawFeatures(
   | "merges"
   | "disturbsBootstrap"
   | "adminRequests"
+  | "resolvesTransactions"
   | "shortages"
 > {
   const percent = (chance: number): boolean => random.chance(chance, 100);
@@ -126,6 +127,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "rule refused for a counter": runs("quotas"),
   "addition refused by a rule": runs("quotas"),
   "transaction over shards": hasShards,
+  "operator resolved a transaction": (swarm) => swarm.resolvesTransactions && swarm.shards > 1,
   "transfer made": runs("bank"),
   "hold settled": runs("sale"),
   "hold outlived its grant": runs("budgets"),

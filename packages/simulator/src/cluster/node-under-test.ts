@@ -5,7 +5,7 @@ import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { SlotRange, SlotSet } from "@quipu/routing";
-import type { KeyEvents, ReplicaHandler, RequestHandler, RulesPort } from "@quipu/shard";
+import type { Coordinator, KeyEvents, ReplicaHandler, RequestHandler, RulesPort } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import type { ArchiveAccess } from "./archive-place.ts";
@@ -27,8 +27,8 @@ export interface NodeUnderTest {
   readonly handler: ReplicaHandler | undefined;
   /** The handler of client requests. Undefined until the node serves. */
   readonly clientHandler: RequestHandler | undefined;
-  /** What a change of rules needs. Undefined until the node serves. */
-  readonly rulesPort: RulesPort | undefined;
+  /** Undefined until the node serves. */
+  readonly adminPort: AdminPort | undefined;
   /** The RESP server, once a client has connected. The node gives it each new handler, and closes it when it stops. */
   clientPort: { serve(handler: RequestHandler): void; close(): Promise<void> } | undefined;
   /** The events for clients that watch keys. Each incarnation has its own. */
@@ -97,4 +97,10 @@ export interface IncarnationOptions {
   readonly recovered: (shard: number) => void;
   /** Called when the node finds that replicas differ. */
   readonly diverged: (text: string) => void;
+}
+
+/** The parts of a node with which a server changes rules and resolves transactions. */
+export interface AdminPort extends RulesPort {
+  /** Undefined while there is only one shard. */
+  readonly transactions: Coordinator | undefined;
 }

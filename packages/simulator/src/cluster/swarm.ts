@@ -153,6 +153,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly plans: boolean;
   /** True if the planner also splits shards, and merges them again when the cluster has shrunk. Needs `plans`. */
   readonly plansShards: boolean;
+  /** True if an operator ends transactions over shards before their deadline. */
+  readonly resolvesTransactions: boolean;
   /**
    * True if nodes join during the run, and the same number leave permanently. Clients continue until then ({@link
    * Growth}).
@@ -248,6 +250,7 @@ export type Features = Pick<
   | "forwardingLimits"
   | "disturbsBootstrap"
   | "adminRequests"
+  | "resolvesTransactions"
   | "shortages"
 >;
 
@@ -266,6 +269,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards"> 
   isExternalLog: false,
   plans: false,
   plansShards: false,
+  resolvesTransactions: false,
   grows: false,
   losesBatches: false,
   changesRules: false,

@@ -23,13 +23,13 @@ import {
 import { invariant, QuipuError, sleep } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
-import { type RequestHandler, KeyEvents, type ReplicaHandler, type RulesPort, WriteGate } from "@quipu/shard";
+import { type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { claimChecker } from "@quipu/state/testing";
 import { keepRules } from "quipudb/rules/keep-rules";
 import type { ObservedGroup } from "./checker.ts";
 import { NodeCopies } from "./node-copies.ts";
-import type { GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-under-test.ts";
+import type { AdminPort, GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-under-test.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
 /** Simulated clients call the request handler, so they need no addresses. */
@@ -44,7 +44,7 @@ export class WholeNode implements NodeUnderTest {
   #opened: ClusterHandler | undefined;
   readonly events: KeyEvents;
   clientPort: NodeUnderTest["clientPort"];
-  rulesPort: RulesPort | undefined;
+  adminPort: AdminPort | undefined;
   #stopKeepingRules: (() => void) | undefined;
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
   #copies: NodeCopies | undefined;
@@ -140,14 +140,17 @@ export class WholeNode implements NodeUnderTest {
       ...gated,
     });
     this.#opened = opened;
-    this.rulesPort = {
+    this.adminPort = {
       clock,
       // The first split replaces the handler.
       get replica() {
         return opened.handler;
       },
+      get transactions() {
+        return opened.transactions;
+      },
     };
-    if (swarm.workloads.includes("quotas")) this.#stopKeepingRules = keepRules(this.rulesPort);
+    if (swarm.workloads.includes("quotas")) this.#stopKeepingRules = keepRules(this.adminPort);
     this.#copies = new NodeCopies(this.#options, this, gate, () => this.#leads(0));
     control.announce(endpoints, true);
   }

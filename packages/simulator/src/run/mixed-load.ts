@@ -37,6 +37,7 @@ const eventsMax = 40_000;
 /** In runs with shortages, the longest wait for a turn. Otherwise all clients would soon wait for room, and do nothing. */
 const turnUsMax = 3_000_000;
 const eventReaders = 2;
+const resolveUsMax = 60_000;
 
 const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load: LoadOptions) => MixedWorkload>> = {
   bank: (options, { swarm }) => new BankWorkload(options, swarm.accounts, swarm.workloads.includes("scripts")),
@@ -116,6 +117,7 @@ export class MixedLoad implements Load {
       for (let reader = 0; reader < eventReaders; reader++)
         this.#run("events", () => workload.follow(hosts, swarm.merges > 0));
     }
+    if (swarm.resolvesTransactions) this.#run("operator", () => this.#resolveTransactions());
     for (let client = 0; client < swarm.clients; client++) this.#run("client", () => this.#client());
   }
 
@@ -152,6 +154,19 @@ export class MixedLoad implements Load {
         await (swarm.shortages > 0 ? Promise.race([step, this.#asker.pause(turnUsMax)]) : step);
       }
       await this.#asker.pause(2 * swarm.thinkUs);
+    }
+  }
+
+  /** Ends the oldest transaction that some node knows, again and again. Its coordinator is usually still at work. */
+  async #resolveTransactions(): Promise<void> {
+    while (!this.#isOver()) {
+      await this.#asker.administer(async ({ transactions }) => {
+        const [oldest] = transactions?.list(1) ?? [];
+        if (transactions === undefined || oldest === undefined) return;
+        await transactions.resolve(oldest.id);
+        if (oldest.state === "prepared") this.#options.effects.count("operator resolved a transaction");
+      });
+      await this.#asker.pause(resolveUsMax);
     }
   }
 

@@ -3,7 +3,7 @@
  * key and is retried at any node until its outcome is known.
  */
 import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
-import type { Caller, HandlerRequest, RulesPort } from "@quipu/shard";
+import type { Caller, HandlerRequest } from "@quipu/shard";
 import {
   type Command,
   eachKey,
@@ -19,6 +19,7 @@ import {
 import { describe } from "../cluster/error-text.ts";
 import type { ClusterHost } from "../cluster/host.ts";
 import type { ClusterFailpointSet } from "../cluster/failpoint-set.ts";
+import type { AdminPort } from "../cluster/node-under-test.ts";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
@@ -195,7 +196,7 @@ export class Asker {
   }
 
   /** Runs a command of an operator once, on a random node. If it fails, returns the error after a pause. */
-  async administer(command: (port: RulesPort) => Promise<unknown>): Promise<QuipuError | undefined> {
+  async administer(command: (port: AdminPort) => Promise<unknown>): Promise<QuipuError | undefined> {
     const { guard, effects } = this.#options;
     const error = await this.#atAnyNode(
       (host) =>
@@ -209,7 +210,7 @@ export class Asker {
             else guard(() => check(false, "threw", () => describe(thrown)));
           };
           const stopWaiting = this.#connect(host, settle, () => {
-            const port = host.process?.rulesPort;
+            const port = host.process?.adminPort;
             if (port === undefined) settle(new QuipuError("SHUTTING_DOWN", "it does not serve"));
             else command(port).then(() => settle(), fail);
           });
