@@ -47,8 +47,10 @@ export class QuotaWorkload implements MixedWorkload {
     return mayRaise && random.chance(1, 4) ? this.#raise() : this.#add();
   }
 
-  finish(): Promise<void> {
-    return this.#lower();
+  /** Fills a quota, if the faults have left no time for that. */
+  async finish(): Promise<void> {
+    while (this.#options.effects.get("addition refused by a rule") === 0) await this.#add();
+    await this.#lower();
   }
 
   /** Raises the maximum by one. */

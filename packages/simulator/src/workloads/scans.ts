@@ -15,6 +15,8 @@ const database = 9;
 const flushedDatabase = 10;
 const keys = Array.from({ length: 12 }, (_, number) => `scanned ${number}`).sort();
 const scansAtOnce = 4;
+/** Faults let few flushes through, so some follow the healing. */
+const lastFlushes = 3;
 
 interface OpenScan {
   readonly cursor: number;
@@ -48,6 +50,7 @@ export class ScanWorkload implements MixedWorkload {
   }
 
   async finish(): Promise<void> {
+    for (let turn = 0; turn < lastFlushes; turn++) await this.#writeAndFlush();
     while (this.#paused.length > 0) await Promise.all(this.#paused.splice(0).map((scan) => this.#nextPage(scan)));
   }
 
@@ -72,7 +75,6 @@ export class ScanWorkload implements MixedWorkload {
     expectReply("RANDOMKEY", chosen, (reply) => keys.includes(nameIn(reply)));
     if (first === undefined || second === undefined) return;
     if (isOverShards && listed !== undefined) effects.count("keys listed in a MULTI");
-    if (!random.chance(1, 2)) return;
     const list = { type: "keys", database: flushedDatabase, pattern: bytesOf("*") } as const;
     const [flushed, left] = await this.#multi([{ type: "flush", database: flushedDatabase }, list]);
     if (flushed === undefined) return;
