@@ -10,6 +10,7 @@ const mebibyte = 1024 * 1024;
 class Holder implements MemoryHolder {
   heldBytes: number;
   isEvicted = false;
+  userName: string | undefined;
 
   constructor(heldBytes: number) {
     this.heldBytes = heldBytes;
@@ -29,6 +30,14 @@ describe("the budget", () => {
     await Promise.resolve();
     expect(holders.map(({ isEvicted }) => isEvicted)).toEqual([false, true, false, false]);
     expect([memory.evictions, memory.usedBytes]).toEqual([1, 650]);
+  });
+
+  test("disconnects the largest client of the user who holds the most", async () => {
+    const memory = new ClientMemory(1_000);
+    const holders = [300, 150, 200, 160, 100, 100].map((bytes) => new Holder(bytes));
+    for (const [at, holder] of holders.entries()) memory.add(Object.assign(holder, { userName: at === 0 ? "b" : "a" }));
+    await Promise.resolve();
+    expect(holders.filter(({ isEvicted }) => isEvicted)).toEqual([holders[2]]);
   });
 
   test("memory that was released does not count", async () => {

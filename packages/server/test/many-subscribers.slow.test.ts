@@ -1,9 +1,11 @@
 /** Many subscriptions, bursts and costly patterns take bounded memory, and leave turns to other clients. */
 import { Duplex } from "node:stream";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
-import { openTestServer, type TestServer } from "@quipu/testkit/fixtures/resp-server";
+import { afterTest, openTestServer, type TestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { expect, test, vi } from "vitest";
+import { Connection } from "../src/resp/connection.ts";
+import { User } from "../src/users/rights.ts";
 
 /** A client without a TCP connection, whose server has to wait until it has read each write. */
 class Listener extends Duplex {
@@ -12,9 +14,9 @@ class Listener extends Duplex {
   bytes = 0;
   isReading = true;
 
-  static async open({ server }: TestServer, command: string, confirmation = ":1\r\n"): Promise<Listener> {
+  static async open({ server }: TestServer, command: string, confirmation = ":1\r\n", user?: User): Promise<Listener> {
     const listener = new Listener();
-    server.accept(listener);
+    server.accept(listener, user);
     listener.push(`${command}\r\n`);
     await until(() => listener.tail.endsWith(confirmation));
     listener.bytes = 0;
@@ -40,6 +42,7 @@ class Listener extends Duplex {
 const many = <Item>(count: number, itemOf: (index: number) => Item): Item[] =>
   Array.from({ length: count }, (_, index) => itemOf(index));
 const subscriptionsOf = ({ events }: TestServer): number => events.channels.count;
+const userOf = (name: string): User => new User(name, { read: [], write: [`${name}:`], isAdmin: false }, "hash");
 const burst = `EVAL "local m = string.rep('x', 65000) for i = 1, 10 do redis.call('publish', KEYS[1], m) end" 1`;
 
 test("a burst closes no subscriber that reads, and those that do not read share its memory", async () => {
@@ -92,7 +95,11 @@ test("a node takes 100,000 subscriptions, and the work for a message does not de
   expect(await publisher.ask("PUBSUB CHANNELS *99999")).toBe("*1\r\n$5\r\n99999\r\n");
   expect(server.server.memory.usedBytes).toBeGreaterThan(100_000_000);
   subscriber.destroy();
-  await until(() => server.events.readers === 0);
+  counts.clear();
+  while (!counts.has(0)) counts.add(await new Promise(setImmediate).then(() => subscriptionsOf(server)));
+  // So has the end of the subscriptions.
+  expect(counts.size).toBeGreaterThan(20);
+  expect(server.events.readers).toBe(0);
 });
 
 test("the patterns of all subscribers share one budget for each turn", async () => {
@@ -123,4 +130,112 @@ test("a pipeline of subscriptions lets other connections in", async () => {
   const counts = new Set<number>();
   while (!counts.has(101)) counts.add(await new Promise(setImmediate).then(() => subscriptionsOf(server)));
   expect(counts.size).toBeGreaterThan(25);
+});
+
+test("a message waits only for the reads that are pending in its turn", async () => {
+  const server = await openTestServer();
+  const listener = await Listener.open(server, "HELLO 3\r\nSUBSCRIBE a");
+  const [afterReads, write] = [vi.spyOn(Connection.prototype, "afterReads"), vi.spyOn(listener, "_write")];
+  let isBusy = true;
+  afterTest(() => (isBusy = false));
+  afterTest(() => afterReads.mockRestore());
+  const useUpTurn = (): void => {
+    server.events.turns.spend(Infinity);
+    if (isBusy) server.events.turns.resume(useUpTurn, "other");
+  };
+  useUpTurn();
+  server.setTailKnown(false);
+  server.tails.hold();
+  listener.push("GET k\r\n");
+  await until(() => server.tails.waiting > 0);
+  await (await server.client()).ask("PUBLISH a news");
+  await until(() => afterReads.mock.calls.length > 0);
+  listener.push("GET k\r\n");
+  await new Promise(setImmediate);
+  // Only the first read gets its reply.
+  server.tails.release();
+  server.tails.hold();
+  await until(() => listener.tail.endsWith("news\r\n"));
+  expect(write.mock.calls.map(([bytes]) => bytes).join("")).toMatch(/^_\r\n>3\r\n/);
+});
+
+test("PUBLISH counts a pattern, whatever patterns users have who may not read the channel", async () => {
+  const server = await openTestServer();
+  const costly = many(40, (number) => `*${"[^z]".repeat(8)}z${number}`);
+  await Listener.open(server, `PSUBSCRIBE ${costly.join(" ")}`, ":40\r\n", userOf("a"));
+  await Listener.open(server, "PSUBSCRIBE *:done", ":1\r\n", userOf("b"));
+  expect(await (await server.client()).ask("PUBLISH b:orders:12345678:done news")).toBe(":1\r\n");
+});
+
+test("subscribers that do not read get no larger subscriber of another user evicted", async () => {
+  const memory = new ClientMemory(6_000_000);
+  const server = await openTestServer({ clients: { memory } });
+  const names = many(1_500, (number) => `b:${number}`);
+  const large = await Listener.open(server, `SUBSCRIBE ${names.join(" ")}`, ":1500\r\n", userOf("b"));
+  const publisher = await server.client();
+  for (let number = 0; number < 8; number++) {
+    (await Listener.open(server, `SUBSCRIBE a:${number}`, ":1\r\n", userOf("a"))).isReading = false;
+    await publisher.ask(`${burst} a:${number}`);
+  }
+  await until(() => memory.evictions > 0);
+  expect([large.destroyed, server.events.channels.countOf("b")]).toEqual([false, 1_500]);
+});
+
+test("the subscriptions of many connections share one budget for each turn, in which patterns cost more", async () => {
+  const server = await openTestServer();
+  const listeners = await Promise.all(many(20, () => Listener.open(server, "SUBSCRIBE a")));
+  const command = `PSUBSCRIBE ${many(300, (number) => `${number}:*`).join(" ")}\r\n`;
+  const add = vi.spyOn(server.events.channels, "add");
+  for (const listener of listeners) listener.push(command);
+  let most = 0;
+  for (let before = 0; before < 6_000; before = add.mock.calls.length) {
+    await new Promise(setImmediate);
+    most = Math.max(most, add.mock.calls.length - before);
+  }
+  expect(most).toBeLessThan(2_000);
+});
+
+test("messages that lack the end of a pattern are no part of its backlog", async () => {
+  const server = await openTestServer({ limits: { outputBytesMax: 300_000 } });
+  const patterns = many(100, (number) => `b:*:room${number}`);
+  const listener = await Listener.open(server, `PSUBSCRIBE ${patterns.join(" ")}`, ":100\r\n");
+  const publisher = await server.client();
+  await publisher.ask(`${burst} b:other:channel`);
+  await publisher.ask("PUBLISH b:chat:room7 news");
+  await until(() => listener.destroyed || listener.bytes > 0);
+  expect([listener.destroyed, listener.tail]).toEqual([false, expect.stringContaining("b:*:room7\r\n")]);
+});
+
+test.each(["*c", "a?c", "ab[xc", "ab[c]", "a*\\c", "abc", "abc*"])(
+  "the pattern %s gets the messages of abc",
+  async (pattern) => {
+    const server = await openTestServer();
+    const listener = await Listener.open(server, `PSUBSCRIBE ${pattern}`);
+    expect(await (await server.client()).ask("PUBLISH abc news")).toBe(":1\r\n");
+    await until(() => listener.tail.endsWith("news\r\n"));
+  },
+);
+
+test("a burst does not delay the subscriber of another channel", async () => {
+  const server = await openTestServer();
+  const listeners = await Promise.all(many(100, () => Listener.open(server, "SUBSCRIBE a")));
+  const bystander = await Listener.open(server, "SUBSCRIBE b");
+  const script = "for i = 1, 1000 do redis.call('publish', 'a', 'm') end redis.call('publish', 'b', 'm')";
+  const done = (await server.client()).ask(`EVAL "${script}" 1 a`);
+  while (bystander.bytes === 0) await new Promise(setImmediate);
+  expect(listeners.filter(({ bytes }) => bytes > 0).length).toBeLessThan(40);
+  await done;
+});
+
+test("a notification does not wait for the whole backlog of messages", async () => {
+  const server = await openTestServer();
+  const listener = await Listener.open(server, "SUBSCRIBE a __keyspace@0__:k", ":2\r\n");
+  const [publisher, write] = [await server.client(), vi.spyOn(listener, "_write")];
+  listener.cork();
+  await publisher.ask(`EVAL "for i = 1, 1000 do redis.call('publish', 'a', string.rep('x', 500)) end" 1 a`);
+  await publisher.ask("SET k 1");
+  listener.uncork();
+  const text = (): string => write.mock.calls.map(([bytes]) => bytes).join("");
+  await until(() => text().includes("__keyspace"));
+  expect(text().indexOf("__keyspace")).toBeLessThan(250_000);
 });

@@ -5,8 +5,8 @@
  *
  * Connections report how many bytes came in and went out. The sum is an upper bound of what they hold, and costs one
  * addition to maintain. Only when it reaches the budget does the server ask all connections for the real number. If
- * they really hold too much, it disconnects the largest ones until the rest fits (as Redis does with
- * `maxmemory-clients`), so well-behaved clients notice nothing.
+ * they really hold too much, it disconnects the largest connection of the user who holds the most, until the rest fits.
+ * So well-behaved clients notice nothing.
  */
 import { getHeapStatistics } from "node:v8";
 import { machineMemoryBytes } from "../process/machine.ts";
@@ -14,6 +14,8 @@ import { machineMemoryBytes } from "../process/machine.ts";
 export interface MemoryHolder {
   /** The number of bytes that the connection holds now. */
   readonly heldBytes: number;
+  /** The user for whom it holds them. All holders without one count as one user. */
+  readonly userName?: string | undefined;
   /** Disconnects the client. Its memory no longer counts. */
   evict(): void;
 }
@@ -96,9 +98,21 @@ export class ClientMemory {
 
   #evict(): void {
     const bySize = [...this.#holders].map((holder) => ({ holder, heldBytes: holder.heldBytes }));
-    bySize.sort((left, right) => right.heldBytes - left.heldBytes);
-    for (const { holder, heldBytes } of bySize) {
-      if (this.#usedBytesMax <= this.bytesMax * (1 - freeAfterEviction)) return;
+    bySize.sort((left, right) => left.heldBytes - right.heldBytes);
+    const byUser = new Map<string | undefined, { readonly own: typeof bySize; bytes: number }>();
+    for (const each of bySize) {
+      const user = byUser.get(each.holder.userName) ?? { own: [], bytes: 0 };
+      byUser.set(each.holder.userName, user);
+      user.own.push(each);
+      user.bytes += each.heldBytes;
+    }
+    const users = [...byUser.values()];
+    while (this.#usedBytesMax > this.bytesMax * (1 - freeAfterEviction)) {
+      const user = users.reduce((most, other) => (other.bytes > most.bytes ? other : most));
+      const largest = user.own.pop();
+      if (largest === undefined) return;
+      const { holder, heldBytes } = largest;
+      user.bytes -= heldBytes;
       this.#holders.delete(holder);
       this.#usedBytesMax -= heldBytes;
       this.evictions += 1;

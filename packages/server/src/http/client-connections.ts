@@ -30,9 +30,16 @@ export const plainTextRefusal: string = wholeResponse(
   problemOf(new QuipuError("INVALID_ARGUMENT", "this port requires TLS: use https://")),
 );
 
+const holders = new WeakMap<Socket, HttpConnection>();
+
+/** Counts the memory of a connection as this user's from now on. */
+export function holdForUser(socket: Socket, userName: string): void {
+  const holder = holders.get(socket);
+  if (holder !== undefined) holder.userName = userName;
+}
+
 /** Applies the client limits to a server. If `tls` is set, connections begin with a TLS handshake. */
 export function admitClients(server: Server, { memory, slots }: HttpClients, tls: ClientTls | undefined): void {
-  const holders = new WeakMap<Socket, HttpConnection>();
   const refusal = wholeResponse(
     problemOf(new QuipuError("OVERLOADED", `there are ${slots.max} clients, which is the limit`)),
   );
@@ -112,6 +119,7 @@ function countRequest(
 class HttpConnection implements MemoryHolder {
   /** The memory of the requests without a reply. */
   requestBytes = 0;
+  userName: string | undefined;
   /** The body of the latest response that is streamed. */
   stream: Readable | undefined;
   readonly #socket: Socket;

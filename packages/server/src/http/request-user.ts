@@ -11,6 +11,7 @@ import { everyone, type User } from "../users/rights.ts";
 import { tooManyConnections } from "../users/user-connections.ts";
 import type { Users } from "../users/users.ts";
 import { bearerToken } from "./bearer-token.ts";
+import { holdForUser } from "./client-connections.ts";
 import { tracedHandler } from "./traces.ts";
 
 /** The paths that need no token, since probes and browsers that read the documentation have none. */
@@ -105,6 +106,7 @@ export function countConnection(
   clientsMax: number,
 ): QuipuError | undefined {
   const [user, { socket }] = [usersOfRequests.get(request), request];
+  if (user !== undefined) holdForUser(socket, user.name);
   if (user?.tokenHash === undefined || socket.destroyed) return undefined;
   if (!connections.hasRoom(socket, user, clientsMax)) {
     void reply.header("connection", "close");

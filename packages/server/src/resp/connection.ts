@@ -355,6 +355,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   // MemoryHolder
 
+  get userName(): string | undefined {
+    return this.client.user?.name;
+  }
+
   get heldBytes(): number {
     const words = this.#heldWords === undefined ? 0 : heldBytesOf(this.#heldWords);
     const input = this.#parser.heldBytes + this.#backlogBytes + words;

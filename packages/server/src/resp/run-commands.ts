@@ -33,7 +33,7 @@ export function runCommands(
     const parser = new RespReplyParser(limits);
     let size = 0;
     // All replies are in memory before the client gets them.
-    const holder = { heldBytes: 0, evict: (): void => void socket.destroy() };
+    const holder = { heldBytes: 0, userName: user?.name, evict: (): void => void socket.destroy() };
     const socket = new InProcessSocket({
       opened: () => undefined,
       received(bytes) {

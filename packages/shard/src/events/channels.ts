@@ -4,8 +4,8 @@
  *   EventReader → Source → Topic → Subscriber
  *
  * A source is one reader of all channels with a prefix, which all subscriptions of a user below that prefix share. A topic
- * is a channel, or the channels with a prefix. The subscribers of a topic share its messages in batches. So a message costs a
- * lookup and the work of its receivers, however many subscriptions there are.
+ * is a channel, or the channels with a prefix and a suffix. The subscribers of a topic share its messages in batches. So a
+ * message costs a lookup and the work of its receivers, however many subscriptions there are.
  */
 import { QuipuError, stringOfBytes } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
@@ -19,8 +19,10 @@ import type { SendingTurns } from "./sending-turns.ts";
 const subscriptionsMax = 200_000;
 /** A subscription to a prefix counts as this many, because it may have to look at every message. */
 const prefixWeight = 20;
-/** The number of messages, counted once for each of their topics, that are handed to subscribers at a time. */
+/** The number of messages, counted once for each lookup of a topic, that are handed to subscribers at a time. */
 const waveMessagesMax = 2_000;
+/** Only this much of a suffix is compared, which limits the lookups for a message. */
+const suffixBytesMax = 16;
 /** The memory of a subscriber's place in a batch. */
 const parcelBytes = 64;
 
@@ -35,6 +37,8 @@ export interface ChannelStart {
 export interface ChannelQuery extends Pick<EventQuery, "database" | "key" | "isPrefix" | "user"> {
   /** A prefix of `key`, below which the user may read all channels. */
   readonly scope: Uint8Array;
+  /** With `isPrefix`: the subscriber needs only the channels that end with this. It may get others too. */
+  readonly suffix?: Uint8Array | undefined;
 }
 
 export interface Subscription<Tag = unknown> {
@@ -64,12 +68,21 @@ interface Source {
   /** Resolves when no later message can be missed. */
   readonly begun: Promise<void>;
   readonly channels: Map<string, Topic>;
-  readonly prefixes: Map<string, Topic>;
+  readonly prefixes: Map<string, Prefix>;
   readonly byPrefix: Interest;
+}
+
+/** The topics with one prefix. */
+interface Prefix {
+  readonly query: EventQuery;
+  readonly bySuffix: Map<string, Topic>;
+  /** The lengths of the suffixes, including those that have gone. */
+  readonly lengths: Set<number>;
 }
 
 interface Topic {
   readonly name: string;
+  readonly suffix: string;
   readonly source: Source;
   readonly query: EventQuery;
   /** The lists are replaced and never changed, because parcels refer to them. */
@@ -114,12 +127,23 @@ export class Subscriber<Tag = unknown> {
   #last: Parcel | undefined;
   #parcels = 0;
   #backlogBytes = 0;
+  #backlogLength = 0;
   /** The backlog by account. There are several only if the client has changed its user. */
   readonly #owed = new Map<Account, number>();
   #isClosed = false;
 
   constructor(options: SubscriberOptions) {
     this.#options = options;
+  }
+
+  /** The size of the messages that wait. */
+  get backlogBytes(): number {
+    return this.#backlogBytes;
+  }
+
+  /** The number of messages that wait, counted once for each subscription. */
+  get backlogLength(): number {
+    return this.#backlogLength;
   }
 
   /** This subscriber's part of the memory of waiting messages. The parts of all subscribers add up to that memory. */
@@ -164,7 +188,7 @@ export class Subscriber<Tag = unknown> {
     if (this.#last === undefined) this.#first = parcel;
     else this.#last.next = parcel;
     this.#last = parcel;
-    this.#count(batch, 1);
+    this.#count(parcel, 1);
     if (this.#isClosed) this.close();
     else if (this.#backlogBytes > this.#options.backlogBytesMax) this.miss(undefined);
     else this.#options.onMessages(parcelBytes + batch.bytes / batch.holders);
@@ -176,14 +200,16 @@ export class Subscriber<Tag = unknown> {
     this.#options.onMissed(error);
   }
 
-  #release({ batch, next }: Parcel): void {
+  #release(parcel: Parcel): void {
+    const { batch, next } = parcel;
     this.#first = next;
     if (next === undefined) this.#last = undefined;
-    this.#count(batch, -1);
+    this.#count(parcel, -1);
     if (--batch.holders === 0) batch.account.heldBytes -= batch.bytes;
   }
 
-  #count({ account, bytes }: Batch, sign: 1 | -1): void {
+  #count({ batch: { account, bytes, messages }, subscriptions }: Parcel, sign: 1 | -1): void {
+    this.#backlogLength += sign * messages.length * subscriptions.length;
     this.#parcels += sign;
     this.#backlogBytes += sign * bytes;
     account.owedBytes += sign * bytes;
@@ -231,21 +257,14 @@ export class Channels {
    * {@link Channels.begun} has resolved. Throws OVERLOADED, and as {@link KeyEvents.open}.
    */
   add<Tag>(subscriber: Subscriber<Tag>, query: ChannelQuery, start: ChannelStart, tag: Tag): Subscription<Tag> {
-    const { database, key, isPrefix, user } = query;
+    const { user } = query;
     const [owner, weight] = [user?.owner, weightOf(query)];
     if (!this.hasRoomFor(owner, user?.limits.subscriptions, weight)) {
       const who = owner === undefined ? `this node has ${this.#count}` : `user ${owner} has ${this.countOf(owner)}`;
       const text = `${who} subscriptions, where a pattern counts as ${prefixWeight}, and may have no more; end some, or ask another node`;
       throw new QuipuError("OVERLOADED", text);
     }
-    const source = this.#sourceOf(query);
-    const [topics, name] = [isPrefix ? source.prefixes : source.channels, stringOfBytes(key)];
-    let topic = topics.get(name);
-    if (topic === undefined) {
-      topic = { name, source, query: { database, key, isPrefix }, subscribers: new Map() };
-      topics.set(name, topic);
-      if (isPrefix) source.byPrefix.add(topic);
-    }
+    const topic = topicOf(this.#sourceOf(query), query);
     const subscription = { tag, topic, start, isRemoved: false };
     topic.subscribers.set(subscriber, topic.subscribers.get(subscriber)?.concat(subscription) ?? [subscription]);
     this.#count += weight;
@@ -269,8 +288,12 @@ export class Channels {
     if (others.length > 0) subscribers.set(subscriber, others);
     else subscribers.delete(subscriber);
     if (subscribers.size > 0) return;
-    (query.isPrefix ? source.prefixes : source.channels).delete(topic.name);
-    if (query.isPrefix) source.byPrefix.delete(topic);
+    const prefix = query.isPrefix ? source.prefixes.get(topic.name) : undefined;
+    if (prefix === undefined) source.channels.delete(topic.name);
+    else if (prefix.bySuffix.delete(topic.suffix) && prefix.bySuffix.size === 0) {
+      source.prefixes.delete(topic.name);
+      source.byPrefix.delete(prefix);
+    }
     if (source.channels.size + source.prefixes.size === 0) this.#close(source);
   }
 
@@ -336,7 +359,8 @@ export class Channels {
 
   #lose({ channels, prefixes }: Source, { key, isPrefix }: ChannelRange, error: QuipuError | undefined): void {
     const lost = stringOfBytes(key);
-    const topics = [...(isPrefix ? channels.values() : [channels.get(lost) ?? []].flat()), ...prefixes.values()];
+    const topics = [...(isPrefix ? channels.values() : [channels.get(lost) ?? []].flat())];
+    for (const { bySuffix } of prefixes.values()) topics.push(...bySuffix.values());
     this.#turns.spend(topics.length);
     for (const { name, query, subscribers } of topics) {
       const isHit = (isPrefix ? name.startsWith(lost) : name === lost) || (query.isPrefix && lost.startsWith(name));
@@ -348,11 +372,14 @@ export class Channels {
   #handOut(account: Account): void {
     const batches = new Map<Topic, Batch>();
     const wave = this.#waves++;
-    let rank = 0;
-    for (let count = 0; account.handed < account.taken.length && Math.max(count, rank) < waveMessagesMax; count++) {
+    let [rank, lookups] = [0, 0];
+    while (account.handed < account.taken.length && lookups < waveMessagesMax) {
       const [source, message] = account.taken[account.handed++] as readonly [Source, ChannelMessage];
-      this.#turns.spend(5 + (message.key.length >> 3));
-      for (const topic of topicsOf(source, message)) {
+      const topics = topicsOf(source, message);
+      lookups += topics.length;
+      this.#turns.spend(4 + topics.length + (message.key.length >> 3));
+      for (const topic of topics) {
+        if (topic === undefined) continue;
         const batch = batches.get(topic) ?? { account, wave, messages: [], bytes: 0, holders: 0 };
         batches.set(topic, batch);
         batch.messages.push([rank++, message]);
@@ -378,13 +405,33 @@ function weightOf({ isPrefix }: Pick<EventQuery, "isPrefix">): number {
   return isPrefix ? prefixWeight : 1;
 }
 
-/** Returns the topic of the message's channel, and then those of its prefixes. */
-function topicsOf({ channels, byPrefix }: Source, { database, key }: ChannelMessage): readonly Topic[] {
-  const exact = channels.get(stringOfBytes(key));
-  const topics = exact === undefined ? [] : [exact];
+/** Returns the topic of a query, which it adds to the source if it is new. */
+function topicOf(source: Source, { database, key, isPrefix, suffix: end }: ChannelQuery): Topic {
+  const [name, query] = [stringOfBytes(key), { database, key, isPrefix }];
+  const suffix = end === undefined ? "" : stringOfBytes(end.subarray(-suffixBytesMax));
+  let [topics, id] = [source.channels, name];
+  if (isPrefix) {
+    const prefix: Prefix = source.prefixes.get(name) ?? { query, bySuffix: new Map(), lengths: new Set() };
+    source.prefixes.set(name, prefix);
+    source.byPrefix.add(prefix);
+    prefix.lengths.add(suffix.length);
+    [topics, id] = [prefix.bySuffix, suffix];
+  }
+  const topic = topics.get(id) ?? { name, suffix, source, query, subscribers: new Map() };
+  topics.set(id, topic);
+  return topic;
+}
+
+/** Returns the topic of the message's channel, and then those of its prefixes. A lookup in vain gives undefined. */
+function topicsOf({ channels, byPrefix }: Source, { database, key }: ChannelMessage): readonly (Topic | undefined)[] {
+  const name = stringOfBytes(key);
+  const topics = [channels.get(name)];
   if (byPrefix.isEmpty) return topics;
   for (let audience = byPrefix.of(database, key); audience !== undefined; audience = audience.wider) {
-    for (const topic of audience.watchers) topics.push(topic as Topic);
+    for (const { bySuffix, lengths } of audience.watchers as Set<Prefix>) {
+      for (const length of lengths)
+        if (length <= name.length) topics.push(bySuffix.get(name.slice(name.length - length)));
+    }
   }
   return topics;
 }

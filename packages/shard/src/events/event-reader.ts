@@ -199,6 +199,10 @@ export class EventReader {
     return page;
   }
 
+  get backlogLength(): number {
+    return this.#queue.length;
+  }
+
   get hasQueued(): boolean {
     return this.#queue.length + this.#lost.length > 0 || this.hasGap;
   }

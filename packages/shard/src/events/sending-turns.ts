@@ -31,10 +31,10 @@ export class SendingTurns {
 
   /**
    * Calls `send`, which causes about `steps` besides those that it spends itself: at once, or in a later turn if others have
-   * done much. A function that is waiting already is called only once.
+   * done much. A function that is waiting already is called only once. `isLong` is for a sender that will spend much itself.
    */
-  run(send: () => void, steps: number, owner?: string): void {
-    if (this.#isScheduled || this.isOver) return this.#wait(send, steps, owner, steps >= longStepsMin);
+  run(send: () => void, steps: number, owner?: string, isLong: boolean = steps >= longStepsMin): void {
+    if (this.#isScheduled || this.isOver) return this.#wait(send, steps, owner, isLong);
     this.#steps += callSteps + steps;
     send();
   }

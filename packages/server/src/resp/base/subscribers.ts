@@ -2,7 +2,6 @@
 import { Budget, OutOfSteps, stringOfBytes } from "@quipu/core";
 import { Interest } from "@quipu/shard";
 import { globMatches } from "@quipu/state";
-import { literalStart } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
 
 /** By SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE. */
@@ -13,8 +12,11 @@ export interface SubscribedName {
   readonly name: Uint8Array;
 }
 
-interface Client {
-  readonly user: User | undefined;
+/** A subscription of one client. */
+export interface Counted extends SubscribedName {
+  readonly client: { readonly user: User | undefined };
+  /** For a pattern, the prefixes of the channels that it can match and that its user may read. None is inside another. */
+  readonly prefixes: readonly Uint8Array[];
 }
 
 /**
@@ -25,39 +27,60 @@ const countingStepsMax = 2_500;
 
 interface Subscribed {
   readonly name: Uint8Array;
-  readonly clients: Set<Client>;
+  readonly subscriptions: Set<Counted>;
 }
 
-/** A pattern, with the prefix of the channels that it can match. */
+/** A pattern, with one of its prefixes. So a channel costs no steps for the patterns of users who may not read it. */
 interface Pattern extends Subscribed {
   readonly query: { readonly database: 0; readonly key: Uint8Array; readonly isPrefix: true };
+}
+
+function patternId(prefix: Uint8Array, pattern: string): string {
+  return `${prefix.length} ${stringOfBytes(prefix)}${pattern}`;
 }
 
 export class Subscribers {
   readonly #byKind = {
     channel: new Map<string, Subscribed>(),
-    pattern: new Map<string, Pattern>(),
+    pattern: new Map<string, Subscribed>(),
     sharded: new Map<string, Subscribed>(),
   };
+  readonly #patterns = new Map<string, Pattern>();
   readonly #patternsByPrefix = new Interest();
 
-  add(client: Client, { kind, name }: SubscribedName): void {
+  add(subscription: Counted): void {
+    const { kind, name, prefixes } = subscription;
     const text = stringOfBytes(name);
-    const present = this.#byKind[kind].get(text);
-    if (present !== undefined) return void present.clients.add(client);
-    const clients = new Set<Client>().add(client);
-    if (kind !== "pattern") return void this.#byKind[kind].set(text, { name, clients });
-    const pattern: Pattern = { name, clients, query: { database: 0, key: literalStart(name), isPrefix: true } };
-    this.#byKind.pattern.set(text, pattern);
-    this.#patternsByPrefix.add(pattern);
+    const subscribed = this.#byKind[kind].get(text) ?? { name, subscriptions: new Set() };
+    this.#byKind[kind].set(text, subscribed);
+    subscribed.subscriptions.add(subscription);
+    for (const key of prefixes) {
+      const id = patternId(key, text);
+      const pattern: Pattern = this.#patterns.get(id) ?? {
+        name,
+        subscriptions: new Set(),
+        query: { database: 0, key, isPrefix: true },
+      };
+      if (pattern.subscriptions.add(subscription).size > 1) continue;
+      this.#patterns.set(id, pattern);
+      this.#patternsByPrefix.add(pattern);
+    }
   }
 
-  delete(client: Client, { kind, name }: SubscribedName): void {
+  /** Does nothing if the subscription was not added. */
+  delete(subscription: Counted): void {
+    const { kind, name, prefixes } = subscription;
     const text = stringOfBytes(name);
-    const present = this.#byKind[kind].get(text);
-    if (present?.clients.delete(client) !== true || present.clients.size > 0) return;
-    this.#byKind[kind].delete(text);
-    if (kind === "pattern") this.#patternsByPrefix.delete(present as Pattern);
+    const subscribed = this.#byKind[kind].get(text);
+    if (subscribed?.subscriptions.delete(subscription) !== true) return;
+    if (subscribed.subscriptions.size === 0) this.#byKind[kind].delete(text);
+    for (const key of prefixes) {
+      const id = patternId(key, text);
+      const pattern = this.#patterns.get(id);
+      if (pattern?.subscriptions.delete(subscription) !== true || pattern.subscriptions.size > 0) continue;
+      this.#patterns.delete(id);
+      this.#patternsByPrefix.delete(pattern);
+    }
   }
 
   /** Returns the number of names that have subscribers. */
@@ -71,7 +94,7 @@ export class Subscribers {
   }
 
   countOf(kind: SubscriptionKind, name: Uint8Array): number {
-    return this.#byKind[kind].get(stringOfBytes(name))?.clients.size ?? 0;
+    return this.#byKind[kind].get(stringOfBytes(name))?.subscriptions.size ?? 0;
   }
 
   /** Returns the number of subscriptions that get a message on this channel. */
@@ -82,11 +105,11 @@ export class Subscribers {
     const budget = new Budget(countingStepsMax);
     try {
       for (let audience = this.#patternsByPrefix.of(0, channel); audience !== undefined; audience = audience.wider) {
-        for (const { name, clients } of audience.watchers as Set<Pattern>) {
+        for (const { name, subscriptions } of audience.watchers as Set<Pattern>) {
           budget.spend(1);
           if (!globMatches(name, channel, budget)) continue;
-          for (const { user } of clients) if (user?.mayRead(channel) === true) count++;
-          budget.spend(clients.size);
+          for (const { client } of subscriptions) if (client.user?.mayRead(channel) === true) count++;
+          budget.spend(subscriptions.size);
         }
       }
     } catch (error) {

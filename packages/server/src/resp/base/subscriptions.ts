@@ -20,7 +20,7 @@ import { databaseCount } from "../../common/limits.ts";
 import { keyText, literalStart } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
 import type { RespConnection } from "./connection-interface.ts";
-import type { SubscribedName, SubscriptionKind } from "./subscribers.ts";
+import type { Counted, SubscribedName, SubscriptionKind } from "./subscribers.ts";
 import { heldBytesOf } from "./transaction-state.ts";
 
 /** The letter before the words "subscribe", "unsubscribe" and "message". */
@@ -28,13 +28,19 @@ export const letters: Readonly<Record<SubscriptionKind, string>> = { channel: ""
 
 /** The memory of a subscription, besides the copies of its name and the positions at which it began. */
 const subscriptionBytes = 1_200;
-/** The steps for opening a subscription, and again for adding it. */
+/** The steps for opening, adding or ending a subscription to a channel, and for a pattern or a reader besides. */
 const subscribingSteps = 30;
-/** The number of events taken from a reader at once, before the next reader has its turn. */
+const patternSteps = 100;
+const readerSteps = 300;
+/** The number of subscriptions that end together with their connection. The rest end in later turns. */
+const endedAtOnce = 32;
+/** The number of events or messages taken at once, before the next reader has its turn. */
 const eventsAtOnce = 100;
 /** A connection sends until it has written this much, or taken this many steps. Then others go first. */
 const sliceBytesMax = 32 * 1024;
 const sliceStepsMax = 10_000;
+/** A connection whose backlog takes more steps than this waits apart from those with a few messages. */
+const shortBacklogStepsMax = 500;
 /** The steps for looking at a message, for one write to a socket, and the bytes that a step copies. */
 const messageSteps = 10;
 const writeSteps = 200;
@@ -45,12 +51,14 @@ const bytesPerStep = 100;
  */
 const matchStepsMax = 400_000;
 
-interface Subscription extends SubscribedName {
+interface Subscription extends Counted {
   readonly id: string;
+  readonly subscriber: Subscriber<Subscription>;
   readonly heldBytes: number;
   /** The readers of the keys whose notifications it covers. */
   readers: readonly EventReader[];
   channels: readonly ChannelSubscription[];
+  prefixes: readonly Uint8Array[];
 }
 
 /** A message that a subscription may cover. */
@@ -129,6 +137,7 @@ export class Subscriptions {
         const id = idOf(name, kind);
         ids.push(id);
         if (!this.#all.has(id) && !opened.has(id)) this.#open(opened, id, { name, kind }, start);
+        return stepsOf(opened.get(id));
       });
       const all = [...opened.values()];
       const readers = all.flatMap((each) => each.readers).map((reader) => reader.begun());
@@ -138,10 +147,11 @@ export class Subscriptions {
         const subscription = opened.get(id);
         if (subscription !== undefined && opened.delete(id)) this.#add(subscription);
         counts.push(this.countFor(kind));
+        return stepsOf(subscription);
       });
       return counts;
     } catch (error) {
-      for (const subscription of opened.values()) this.#release(subscription);
+      await this.#inTurns([...opened.values()], (subscription) => this.#release(subscription));
       this.confirmed();
       throw error;
     } finally {
@@ -157,15 +167,30 @@ export class Subscriptions {
     else this.#schedule();
   }
 
-  /** Visits the items, with pauses if there are many: clients that reconnect name all their channels in one command. */
-  async #inTurns<Item>(items: readonly Item[], visit: (item: Item) => void): Promise<void> {
+  /**
+   * Visits the items in the node's turns for sending: clients that reconnect name all their channels in one command, and
+   * many do so at once. `visit` returns its steps.
+   */
+  #inTurns<Item>(items: readonly Item[], visit: (item: Item) => number): Promise<void> {
     const { turns } = this.#events;
-    const sliceLength = Math.floor(sliceStepsMax / subscribingSteps);
     const owner = this.#connection.client.user?.owner;
-    for (let first = 0; first < items.length; first += sliceLength) {
-      if (first > 0) await new Promise<void>((resolve) => turns.run(resolve, sliceStepsMax, owner));
-      for (const item of items.slice(first, first + sliceLength)) visit(item);
-    }
+    return new Promise((resolve, reject) => {
+      let next = 0;
+      const visitSlice = (): void => {
+        let steps = 0;
+        try {
+          while (next < items.length && steps < sliceStepsMax) steps += visit(items[next++] as Item);
+        } catch (error) {
+          return reject(error as Error);
+        } finally {
+          turns.spend(steps);
+        }
+        if (next < items.length) turns.resume(visitSlice, owner);
+        else resolve();
+      };
+      if (items.length === 0) resolve();
+      else turns.run(visitSlice, 0, owner, items.length * subscribingSteps > shortBacklogStepsMax);
+    });
   }
 
   /** One read serves all commands that had arrived before it began. */
@@ -184,54 +209,79 @@ export class Subscriptions {
   }
 
   #open(opened: Map<string, Subscription>, id: string, { name, kind }: SubscribedName, start?: ChannelStart): void {
-    const { user } = this.#connection.client;
+    const [{ client }, subscriber] = [this.#connection, this.#subscriber];
+    const { user } = client;
     if (user === undefined) throw new QuipuError("NOT_PERMITTED", "the user was removed");
     const { keys, channels } = queriesOf({ name, kind }, user);
     const heldBytes = subscriptionBytes + 4 * name.length + 8 * (start?.positions.length ?? 0);
-    const subscription: Subscription = { id, name, kind, heldBytes, readers: none, channels: none };
+    const subscription: Subscription = {
+      id,
+      name,
+      kind,
+      client,
+      subscriber,
+      heldBytes,
+      readers: none,
+      channels: none,
+      prefixes: none,
+    };
     opened.set(id, subscription);
     this.#hold(heldBytes);
     for (const query of keys) subscription.readers = subscription.readers.concat(this.#events.open({ ...query, user }));
     if (start === undefined) return;
+    if (kind === "pattern") subscription.prefixes = channels.map(({ key }) => key);
     for (const query of channels) {
-      const added = this.#events.channels.add(this.#subscriber, query, start, subscription);
+      const added = this.#events.channels.add(subscriber, query, start, subscription);
       subscription.channels = subscription.channels.concat(added);
     }
   }
 
   #add(subscription: Subscription): void {
-    const { server, client, transaction } = this.#connection;
+    const { server, transaction } = this.#connection;
     for (const reader of subscription.readers) reader.onEvents = () => this.#onEvents(reader);
     if (subscription.readers.length > 0) this.#notified.add(subscription);
     this.#all.set(subscription.id, subscription);
-    server.subscribers.add(client, subscription);
+    server.subscribers.add(subscription);
     transaction.subscriptions[subscription.kind] += 1;
   }
 
   delete(name: Uint8Array, kind: SubscriptionKind): void {
     const subscription = this.#all.get(idOf(name, kind));
-    if (subscription !== undefined) this.#delete(subscription);
-  }
-
-  #delete(subscription: Subscription): void {
-    const { server, client, transaction } = this.#connection;
+    if (subscription === undefined) return;
     this.#all.delete(subscription.id);
     this.#notified.delete(subscription);
     this.#release(subscription);
-    server.subscribers.delete(client, subscription);
-    transaction.subscriptions[subscription.kind] -= 1;
+    this.#connection.transaction.subscriptions[kind] -= 1;
     this.#changed();
   }
 
-  #release({ readers, channels, heldBytes }: Subscription): void {
+  /** Returns the steps that it took. */
+  #release(subscription: Subscription): number {
+    const { readers, channels, subscriber, heldBytes } = subscription;
     for (const reader of readers) reader.close();
-    for (const each of channels) this.#events.channels.remove(this.#subscriber, each);
+    for (const each of channels) this.#events.channels.remove(subscriber, each);
+    this.#connection.server.subscribers.delete(subscription);
     this.#heldBytes -= heldBytes;
+    return stepsOf(subscription);
   }
 
-  /** Ends all subscriptions. */
+  /** Ends all subscriptions. No message follows, but the node may count some of them for a few more turns. */
   end(): void {
-    for (const subscription of this.#all.values()) this.#delete(subscription);
+    const all = [...this.#all.values()];
+    this.#all.clear();
+    // Closing a reader may call this method again.
+    const notified = [...this.#notified];
+    this.#notified.clear();
+    for (const subscription of notified) {
+      for (const reader of subscription.readers) reader.close();
+      subscription.readers = none;
+    }
+    if (all.length > 0) {
+      Object.assign(this.#connection.transaction.subscriptions, { channel: 0, pattern: 0, sharded: 0 });
+      this.#changed();
+    }
+    for (const subscription of all.splice(0, endedAtOnce)) this.#release(subscription);
+    this.#inTurns(all, (each) => this.#release(each)).catch((error: unknown) => this.#connection.abort(error));
     this.#round = undefined;
     this.#subscriber.close();
     // A client that has left may still have subscriptions on their way, which belong to the closed subscriber.
@@ -270,12 +320,29 @@ export class Subscriptions {
     void Promise.resolve().then(this.#sendInTurn);
   }
 
-  readonly #sendInTurn = (): void => this.#events.turns.run(this.#send, 0, this.#connection.client.user?.owner);
+  /** About the steps for sending all that waits. */
+  get #backlogSteps(): number {
+    let length = this.#subscriber.backlogLength;
+    for (const { readers } of this.#notified) for (const reader of readers) length += reader.backlogLength;
+    return length * messageSteps + this.#subscriber.backlogBytes / bytesPerStep;
+  }
+
+  readonly #sendInTurn = (): void => {
+    const isLong = this.#backlogSteps > shortBacklogStepsMax;
+    this.#events.turns.run(isLong ? this.#send : this.#sendFew, 0, this.#connection.client.user?.owner, isLong);
+  };
+
+  /** A burst may have come while the connection waited among those with a few messages. */
+  readonly #sendFew = (): void => (this.#backlogSteps > shortBacklogStepsMax ? this.#sendInTurn() : this.#send());
 
   readonly #send = (): void => {
     const connection = this.#connection;
     // A message must not overtake a read that may still return an older value: clients clear caches by messages.
-    if (connection.pendingReads > 0) return connection.afterReads(this.#sendInTurn);
+    if (connection.pendingReads > 0) {
+      // This turn pays for the slice. While the connection waited for another turn, new reads would begin.
+      this.#events.turns.spend(Math.min(this.#backlogSteps, sliceStepsMax));
+      return connection.afterReads(this.#send);
+    }
     // The messages wait here, where all subscribers share them, and not as copies in the socket.
     if (connection.isCongested) return connection.afterDrain(this.#sendInTurn);
     try {
@@ -313,10 +380,16 @@ export class Subscriptions {
   /** Takes messages and notifications until none waits. Yields undefined for work that has found nothing to send. */
   *#candidates(): Generator<Candidate | undefined, void> {
     const mayRead = (key: Uint8Array): boolean => this.#connection.client.user?.mayRead(key) === true;
-    for (let seen = -1; seen !== this.#wakes;) {
+    let messages: ReturnType<Subscriber<Subscription>["take"]> | undefined;
+    for (let seen = -1; seen !== this.#wakes || messages !== undefined;) {
       seen = this.#wakes;
-      for (const taken of this.#subscriber.take()) {
-        yield taken !== undefined && mayRead(taken[1].key) ? [taken[0], taken[1].key, taken[1].message] : undefined;
+      messages ??= this.#subscriber.take();
+      // Messages get at least as much of a round as the look at every reader.
+      for (let left = eventsAtOnce + this.#notified.size; left > 0 && messages !== undefined; left--) {
+        const { done, value } = messages.next();
+        if (done === true) messages = undefined;
+        else
+          yield value !== undefined && mayRead(value[1].key) ? [value[0], value[1].key, value[1].message] : undefined;
       }
       for (const subscription of this.#notified) {
         for (const reader of subscription.readers) {
@@ -353,6 +426,26 @@ function idOf(name: Uint8Array, kind: SubscriptionKind): string {
   return `${kind} ${stringOfBytes(name)}`;
 }
 
+/** Returns the steps for opening, adding or ending a subscription, or for a name that needs none. */
+function stepsOf(subscription: Subscription | undefined): number {
+  if (subscription === undefined) return subscribingSteps;
+  const { name, prefixes, readers } = subscription;
+  return (
+    subscribingSteps +
+    (name.length >> 3) +
+    prefixes.length * (patternSteps + name.length) +
+    readers.length * readerSteps
+  );
+}
+
+/** Returns bytes with which every match of the pattern ends. */
+function literalEnd(pattern: Uint8Array): Uint8Array {
+  const text = stringOfBytes(pattern);
+  // A class may be open until the end of the pattern.
+  if (text.includes("[")) return pattern.subarray(0, 0);
+  return pattern.subarray(1 + Math.max(...["*", "?", "\\"].map((special) => text.lastIndexOf(special))));
+}
+
 function startsWith(bytes: Uint8Array, start: Uint8Array): boolean {
   return bytes.length >= start.length && start.every((byte, at) => byte === bytes[at]);
 }
@@ -368,10 +461,11 @@ function queriesOf(
   const keys = kind === "sharded" || !(isPrefix || isNotification) ? none : notifiedKeys(start, isPrefix);
   if (keys.length > 0 && isNotification) return { keys, channels: none };
   const database = kind === "sharded" ? channelDatabases.sharded : channelDatabases.plain;
+  const suffix = isPrefix ? literalEnd(name) : undefined;
   // Only the user's own prefixes are watched, so that the messages of other users cannot fill a queue.
   const channels = scopesOf(user).flatMap((scope) => {
     const key = startsWith(start, scope) ? start : isPrefix && startsWith(scope, start) ? scope : undefined;
-    return key === undefined ? [] : [{ database, key, isPrefix, scope, user }];
+    return key === undefined ? [] : [{ database, key, isPrefix, suffix, scope, user }];
   });
   if (keys.length + channels.length === 0) {
     throw new QuipuError("NOT_PERMITTED", `user ${user.name} may not subscribe to ${keyText(name)}`);
@@ -395,11 +489,15 @@ function scopesOf(user: User): readonly Uint8Array[] {
 // The keyspace notifications of Redis: `SUBSCRIBE __keyspace@0__:stock:7` and `PSUBSCRIBE __keyevent@0__:*`. They are
 // Quipu's events (docs/design/interfaces.md#events) in Redis' format.
 
-const keyspaceOf = (database: number): Uint8Array => encodeUtf8(`__keyspace@${database}__:`);
-const keyeventOf = (database: number): Uint8Array => encodeUtf8(`__keyevent@${database}__:`);
+const notificationStart = encodeUtf8("__key");
+const keyspaces = Array.from({ length: databaseCount }, (_, database) => encodeUtf8(`__keyspace@${database}__:`));
+const keyevents = Array.from({ length: databaseCount }, (_, database) => encodeUtf8(`__keyevent@${database}__:`));
+const keyspaceOf = (database: number): Uint8Array => keyspaces[database] as Uint8Array;
+const keyeventOf = (database: number): Uint8Array => keyevents[database] as Uint8Array;
 
 /** Returns the keys whose notifications go to the channel `start`, or with `isPrefix` to one that begins so. */
 function notifiedKeys(start: Uint8Array, isPrefix: boolean): readonly EventQuery[] {
+  if (!startsWith(start, notificationStart) && !startsWith(notificationStart, start)) return none;
   return Array.from({ length: databaseCount }, (_, database) => {
     const [keyspace, keyevent] = [keyspaceOf(database), keyeventOf(database)];
     const query = { database, includesOperations: true, skipsPresentValue: true };
