@@ -37,7 +37,7 @@ export function shareClients(
   const { maxClients, clientMemoryMebibytes } = configuration;
   const clientsMax = possibleClients(maxClients, configuration, log);
   const memory = new ClientMemory(clientMemoryMebibytes && clientMemoryMebibytes * 1024 * 1024);
-  const text = "clients used too much memory (--client-memory-mebibytes): disconnected the one that used most";
+  const text = "clients used too much memory (--client-memory-mebibytes): disconnected one of the user who held most";
   const eviction = new RareWarning(log, clock, text);
   memory.onEviction = (heldBytes) =>
     eviction.warn({ heldBytes, bytesMax: memory.bytesMax, evictions: memory.evictions });

@@ -137,7 +137,7 @@ class SettingTable {
     defaultText: "a quarter of the memory",
     argument: "MIB",
     isShared: true,
-    help: "memory for all clients together: unfinished commands, open MULTIs, WATCH lists, unread replies. Above it, the server disconnects the client that uses most",
+    help: "memory for all clients together: unfinished commands, open MULTIs, WATCH lists, unread replies. Above it, the server disconnects the largest client of the user who holds most",
     details:
       "Redis does the same with `maxmemory-clients`. The memory is the lowest of: memory of the machine, limit of the container, heap limit of Node.js.",
   };

@@ -223,7 +223,7 @@ const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", 
     syntax: "ON | OFF",
     flags: adminFlags,
     since: "7.0.0",
-    summary: "Accepted without effect: if memory runs out, the client that uses most is disconnected",
+    summary: "Accepted without effect: if memory runs out, the user who holds most loses its largest client",
     run: setNoEvict,
   },
   {
