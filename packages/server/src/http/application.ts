@@ -230,7 +230,12 @@ async function registerOpenApi(application: HttpApplication, users: Users): Prom
     },
     transformObject: jsonSchemaTransformObject,
   });
-  application.get("/openapi.json", { schema: { hide: true } }, () => application.swagger());
+  // Anybody may ask for it, and encoding it takes milliseconds.
+  let encoded: Buffer | undefined;
+  application.get("/openapi.json", { schema: { hide: true } }, (_request, reply) => {
+    encoded ??= Buffer.from(JSON.stringify(application.swagger()));
+    return reply.type("application/json; charset=utf-8").send(encoded);
+  });
   application.get("/docs", { schema: { hide: true } }, ({ protocol, host }, reply) => {
     // The type does not know the OpenAPI version and the forms of schemas, which the routes decide.
     const document = application.swagger() as unknown as OpenApiDocument;
