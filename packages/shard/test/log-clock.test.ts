@@ -276,7 +276,8 @@ test("small steps of a time server after a start raise no doubt, and do not prol
 
 test("a clock that is less than a minute ahead for a moment after the start ends no lease", () => {
   const clock = new ManualClock();
-  const logClock = new LogClock(clock, 0, minuteMs);
+  const allAgree = { medianOffsetMs: (_: number, ownMs: number) => ownMs, agreeOn: () => true };
+  const logClock = new LogClock(clock, 0, minuteMs, allAgree);
   run(clock, logClock, 20 * secondMs);
   clock.wallOffsetMs += 55 * secondMs;
   run(clock, logClock, 2 * secondMs);

@@ -357,9 +357,12 @@ export class LogClock {
     return this.#wallOffsetMs - (this.#cluster?.offsetMs ?? this.#offsetMs);
   }
 
-  /** True if the wall clock is ahead, and known to be right. */
+  /**
+   * True if the wall clock is far ahead, and known to be right. A small lead raises no doubt, so the deadlines that were
+   * set meanwhile would not survive a jump.
+   */
   get #isConfirmed(): boolean {
-    if (this.#leadMs <= clocksAgreeMsMax) return false;
+    if (this.#leadMs <= aheadAtStartMsMax) return false;
     if (!this.#wasSet && this.#voters?.agreeOn(this.#wallOffsetMs) === true) return true;
     return this.#cluster === undefined && this.#latest.isConfirmedByUptime?.(this.#wallOffsetMs) === true;
   }

@@ -3,6 +3,7 @@
  * in slices, outside the log.
  */
 import type { KeyName } from "@quipu/tables/common/keys";
+import { clocksAgreeMsMax } from "@quipu/tables/common/limits";
 import { beginsWith } from "@quipu/tables/common/store-key";
 import type { State } from "@quipu/tables/state";
 import { mayChangeAll } from "../holds/commands.ts";
@@ -29,11 +30,12 @@ export class HoldSearch {
   scan(state: State): boolean {
     const { holds } = state;
     const end = Math.min(this.#id + sliceEntries, holds.idLimit);
+    const futureMs = Math.max(state.clockMs, this.#untilMs) + clocksAgreeMsMax;
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
       if (!holds.isOpen(id) || holds.isPart(id) || holds.isImported(id)) continue;
       // A hold from the future was opened under a clock that has turned out to be wrong.
-      if (holds.openedAtMs(id) > this.#untilMs && holds.openedAtMs(id) <= state.clockMs) continue;
+      if (holds.openedAtMs(id) > this.#untilMs && holds.openedAtMs(id) <= futureMs) continue;
       const key = holds.name(id);
       if (!this.#prefixes.some((prefix) => beginsWith(key, prefix))) continue;
       // A hold with counters outside the prefixes was opened by an admin.
