@@ -17,7 +17,7 @@ import {
   rulesMax,
   systemDatabase,
 } from "@quipu/state";
-import { machinesOf, type RequestHandler } from "../requests/caller.ts";
+import { machinesOf, type RequestHandler, summariesOf } from "../requests/caller.ts";
 import { readNow, submit } from "../requests/promise-caller.ts";
 import { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "../requests/shard-search.ts";
 
@@ -106,10 +106,12 @@ async function searchEveryShard(port: RulesPort, search: ShardSearch): Promise<r
   };
   for (;;) {
     const epoch = await presentEpoch();
-    const here = machinesOf(port.replica).map((machine) => searchHere(port, machine, search));
-    const results = [...(await Promise.all(here)), ...(await searchElsewhere(port.replica, search))];
+    // All searches begin at one moment, so that none misses a shard that moves to this node.
+    const here = Promise.all(machinesOf(port.replica).map((machine) => searchHere(port, machine, search)));
+    const shards = summariesOf(port.replica).length;
+    const results = (await Promise.all([here, searchElsewhere(port.replica, search)])).flat();
     // After a split or a merge, counters may have left a shard before the search reached them.
-    if ((await presentEpoch()) === epoch) return results;
+    if ((await presentEpoch()) === epoch && results.length === shards) return results;
   }
 }
 
@@ -173,23 +175,22 @@ export interface RulesPort {
  * do this at the same time.
  */
 export async function finishRules(port: RulesPort): Promise<void> {
+  const { replica } = port;
+  /** The newest version that all shards are known to have. */
+  let adopted = 0;
   for (;;) {
-    const epoch = port.replica.mapEpoch;
-    const machines = machinesOf(port.replica);
-    const list = missingRules(machines);
+    const machines = machinesOf(replica);
+    const shards = summariesOf(replica).length;
+    // This node cannot see the rules of shards that have no replica here.
+    const newest = shards > machines.length ? machines[0]?.rules.list : undefined;
+    const list = missingRules(machines) ?? (newest !== undefined && newest.version > adopted ? newest : undefined);
     if (list === undefined) return;
     const { version } = list;
-    if (machines.length > 1) await submitToAll(port.replica, { type: "adoptRules", database: null, list });
-    const unsettled = machines.filter(({ rules }) => !rules.areWindowsSettled && rules.list.version === version);
-    for (const machine of unsettled) await searchHere(port, machine, { type: "windows" });
-    if (unsettled.length === 0) continue;
-    // Search the shards that have replicas only on other nodes, because all shards are settled together.
-    await searchElsewhere(port.replica, { type: "windows" });
-    // Every shard answers this read, even one that has just been split off.
-    await readNow(port.replica, { type: "databaseSize", database: 0 });
-    // After a split or a merge, counters may have left a shard before the search reached them.
-    if (port.replica.mapEpoch !== epoch) continue;
-    await submitToAll(port.replica, { type: "settleWindows", database: null, version });
+    if (shards > 1) await submitToAll(replica, { type: "adoptRules", database: null, list });
+    adopted = version;
+    if (!machinesOf(replica).some(({ rules }) => !rules.areWindowsSettled && rules.list.version === version)) continue;
+    await searchEveryShard(port, { type: "windows" });
+    await submitToAll(replica, { type: "settleWindows", database: null, version });
   }
 }
 
