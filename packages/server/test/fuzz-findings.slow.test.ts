@@ -377,6 +377,15 @@ test("a transaction whose steps run out between two parts of a command is refuse
   expect(await lastReply([["EXISTS", "b"]])).toBe("0");
 });
 
+test.each([1, 4])("RENAME checks both keys for ONLYUP before it looks for grants (%i shards)", async (shards) => {
+  const lastReply = await startShards(shards);
+  await lastReply([`Q.GRANT a trial 5 EXPIRES ${startMs + 60_000}`.split(" "), ["Q.RULE", "SET", "b", "ONLYUP"]]);
+  expect(await lastReply([["RENAME", "a", "c"]])).toMatch(/^-WRONGTYPE/);
+  expect(await lastReply([["RENAME", "missing", "a"]])).toMatch(/^-WRONGTYPE/);
+  expect(await lastReply([["RENAME", "a", "b"]])).toMatch(/^-ONLYUP/);
+  expect(await lastReply([["RENAME", "b", "a"]])).toMatch(/^-ONLYUP/);
+});
+
 test("amounts in the slot of their hold's id do not count as parts", async () => {
   const lastReply = await startShards(4);
   const amounts = Array.from({ length: 128 }, (_, at) => ["ADD", `{a}${at}`, "1"]).flat();

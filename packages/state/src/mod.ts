@@ -35,6 +35,7 @@ export {
   firstFieldDatabase,
   writeFieldKey,
 } from "@quipu/tables/common/field-name";
+export { refusalOfRenamedKeys } from "./operations/rename.ts";
 export { decodeMoved } from "./access/moved-collection.ts";
 export { collectionValue } from "@quipu/tables/common/counter-entry";
 export { type Database, type KeyName, keyText, type Position } from "@quipu/tables/common/keys";

@@ -6,7 +6,7 @@
  * outcomes of the first time, and so the same reply.
  */
 import { stringOfBytes, unreachable } from "@quipu/core";
-import type { Operation, OutcomeValue } from "@quipu/state";
+import { type Operation, type OutcomeValue, refusalOfRenamedKeys } from "@quipu/state";
 import { bytesOf, itemsOf, numberOf } from "./outcome-parts.ts";
 
 /** The way in which the outcomes of a command's operations become its reply. */
@@ -71,12 +71,11 @@ function firstRefusal(outcomes: readonly (OutcomeValue | undefined)[], code?: Re
   return outcomes.find((each): each is Refusal => each?.type === "error" && (code ?? each.code) === each.code);
 }
 
-/** Returns the error that the probes of a RENAME have found, if any. An absent target is no error. */
+/** Returns the error that the probes of a RENAME have found, if any. */
 export function refusalOfRename([source, target, description]: readonly (OutcomeValue | undefined)[]):
   | Refusal
   | undefined {
-  const refusal = refusalByKind([source, target]) ?? firstRefusal([target], "KEY_TOO_LARGE");
-  return refusal ?? (source?.type === "error" ? { type: "error", code: "NOT_FOUND" } : firstRefusal([description]));
+  return refusalOfRenamedKeys(source, target) ?? firstRefusal([description]);
 }
 
 /**

@@ -83,6 +83,39 @@ function writeMoved(state: State, target: KeyName, { value, expiresAtMs, collect
   counters.setExpiry(id, expiryOfNew(state, id, expiresAtMs));
 }
 
+/** Returns the error if this key cannot be renamed, whatever the other key is. */
+function refusalOfKey(state: State, database: number, key: Uint8Array): OutcomeValue | undefined {
+  const { counters } = state;
+  if (counters.rules.hasOnlyUp && counters.rules.inherited(database, key).onlyUp) return failure("ONLY_UP");
+  const tooLarge = state.refusalOfLength(key);
+  if (tooLarge !== null) return failure(tooLarge);
+  const id = counters.find(database, key);
+  if (id < 0) return failure("NOT_FOUND");
+  // The ids of grants belong to the key, so a payment could be granted again under a new one.
+  if (!counters.grants.has(id)) return undefined;
+  return failure("WRONG_TYPE", { type: "grant", key: counters.key(id), problem: "rename" });
+}
+
+type Refusal = Extract<OutcomeValue, { readonly type: "error" }>;
+
+/**
+ * Chooses the error of a RENAME, on one shard and on several. `source` and `target` are the outcomes of renaming each key
+ * to itself. An absent target is no error, and a source whose name is too long is absent.
+ */
+export function refusalOfRenamedKeys(
+  source: OutcomeValue | undefined,
+  target: OutcomeValue | undefined,
+): Refusal | undefined {
+  const first = (code: Refusal["code"], ...outcomes: readonly (OutcomeValue | undefined)[]): Refusal | undefined =>
+    outcomes.find((each): each is Refusal => each?.type === "error" && each.code === code);
+  return (
+    first("ONLY_UP", source, target) ??
+    first("KEY_TOO_LARGE", target) ??
+    first("WRONG_TYPE", source, target) ??
+    (source?.type === "error" ? { type: "error", code: "NOT_FOUND" } : undefined)
+  );
+}
+
 /** Only a collection costs steps. Not Infinity, so that a counter is still renamed in a request that has none left. */
 const stepsMax = 1_000_000;
 
@@ -106,18 +139,15 @@ export const rename: WriteKind<Rename> = {
     take(key);
     take(target);
   },
+  // It checks ONLYUP itself, together with the other reasons to refuse a key.
+  growsOnly: () => true,
   encoding: { ...keyFields, target: codec.bytes, ifAbsent: codec.flag },
   apply(state, { database, key, target, ifAbsent }) {
     const { counters } = state;
-    const tooLarge = state.refusalOfLength(target);
-    if (tooLarge !== null) return failure(tooLarge);
+    const ofKeys = refusalOfRenamedKeys(refusalOfKey(state, database, key), refusalOfKey(state, database, target));
+    if (ofKeys !== undefined) return ofKeys;
     const source = counters.find(database, key);
     const replaced = counters.find(database, target);
-    // The ids of grants belong to the key, so a payment could be granted again under a new one.
-    const granted = [source, replaced].find((id) => id >= 0 && counters.grants.has(id));
-    if (granted !== undefined)
-      return failure("WRONG_TYPE", { type: "grant", key: counters.key(granted), problem: "rename" });
-    if (source < 0) return failure("NOT_FOUND");
     if (compareBytes(key, target) === 0) return ifAbsent ? zero : ok;
     const moved = readMoved(state, { database, key }, source);
     if (moved === undefined) return tooLargeToMove;
