@@ -386,6 +386,38 @@ test.each([1, 4])("RENAME checks both keys for ONLYUP before it looks for grants
   expect(await lastReply([["RENAME", "b", "a"]])).toMatch(/^-ONLYUP/);
 });
 
+describe.each([1, 4])("a hold that has expired while the server was down (%i shards)", (shards) => {
+  test.each([
+    { lines: ["Q.RELEASE b"], reply: "0" },
+    { lines: ["MULTI", "INCR d", "Q.RELEASE b", "EXEC"], reply: "[1, 0]" },
+    // The amount counts for the present window, because the hold has not outlasted the one that admitted it.
+    { lines: ["Q.ONCE 1 Q.SETTLE b"], reply: '["LATE", 3, 9]' },
+    { lines: ["MULTI", "INCR d", "Q.SETTLE b", "EXEC"], reply: '[1, ["LATE", 3, 9]]' },
+  ])("has expired in all its parts: $reply", async ({ lines, reply }) => {
+    const node = await startNode(shards);
+    const lastReply = async (...all: readonly string[]): Promise<string | undefined> =>
+      (
+        await node.send(
+          "admin",
+          all.map((line) => line.split(" ")),
+        )
+      )
+        ?.map(shown)
+        .at(-1);
+    await lastReply("Q.RULE SET a MAX 5 EVERY hour", "SET c 10", "Q.HOLD b 60000 ADD a 3 ADD c -1");
+    await node.start(3_600_000);
+    expect(await lastReply(...lines)).toBe(reply);
+    expect(await lastReply("Q.HOLDS")).toBe("[]");
+  });
+});
+
+test.each([1, 4])("a release finds that its hold has expired since the last record (%i shards)", async (shards) => {
+  const node = await startNode(shards);
+  await node.send("admin", ["Q.HOLD b 60000 ADD a 3 ADD c -1".split(" ")]);
+  node.pause(61_000);
+  expect((await node.send("admin", [["Q.RELEASE", "b"]]))?.map(shown)).toEqual(["0"]);
+});
+
 test("amounts in the slot of their hold's id do not count as parts", async () => {
   const lastReply = await startShards(4);
   const amounts = Array.from({ length: 128 }, (_, at) => ["ADD", `{a}${at}`, "1"]).flat();

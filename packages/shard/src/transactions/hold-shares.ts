@@ -93,11 +93,17 @@ function hasCounters(known: KnownHold | null): known is KnownHold {
   return known !== null && known.counters.length + known.parts.length > 0;
 }
 
+/** The primary entry decides whether a hold has expired. Its parts may still be open, so each share says so. */
+function expiryOf({ isOpen, parts }: KnownHold): true | undefined {
+  return isOpen || parts.length === 0 ? undefined : true;
+}
+
 export function shareRelease(operation: Variant<"release">, known: KnownHold | null): Shares {
   const reply = { type: "sum", isWrite: true } as const;
   if (!hasCounters(known)) return { operations: [{ ...operation, parts: slotCount }], reply };
-  const ofParts = known.parts.map(({ key, counters }) => ({ ...operation, key, counters, parts: 0 }));
-  return { operations: [{ ...operation, counters: known.counters, parts: ofParts.length }, ...ofParts], reply };
+  const share = { ...operation, hasExpired: expiryOf(known) };
+  const ofParts = known.parts.map(({ key, counters }) => ({ ...share, key, counters, parts: 0 }));
+  return { operations: [{ ...share, counters: known.counters, parts: ofParts.length }, ...ofParts], reply };
 }
 
 /**
@@ -132,6 +138,7 @@ export function shareSettle(operation: Variant<"settle">, known: KnownHold | nul
       places: booked?.map(({ place }) => place) ?? share.places,
       counters: share.counters,
       parts: share === own ? parts.length : 0,
+      hasExpired: expiryOf(known),
     };
   });
   const others = (placed ?? []).filter(({ name }) => !held.has(name));

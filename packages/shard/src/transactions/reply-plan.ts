@@ -5,7 +5,7 @@
  * A plan needs nothing but the outcomes. A client that repeats a request under an idempotency key gets the stored
  * outcomes of the first time, and so the same reply.
  */
-import { stringOfBytes, unreachable } from "@quipu/core";
+import { unreachable } from "@quipu/core";
 import { type Operation, type OutcomeValue, refusalOfRenamedKeys } from "@quipu/state";
 import { bytesOf, itemsOf, numberOf } from "./outcome-parts.ts";
 
@@ -154,8 +154,8 @@ function inOrder(places: readonly (readonly number[])[], own: readonly OutcomeVa
 
 /**
  * Builds the reply to Q.SETTLE. Each entry of the hold has answered [SETTLED or LATE, place, value, place, value, …,
- * past bookings]. If one was late, the whole hold is. Integers are outcomes of amounts that the hold did not name; they
- * take the remaining places.
+ * past bookings], all with the same word. Integers are outcomes of amounts that the hold did not name; they take
+ * the remaining places.
  */
 function settled(own: readonly OutcomeValue[]): OutcomeValue {
   const values: OutcomeValue[] = [];
@@ -163,7 +163,7 @@ function settled(own: readonly OutcomeValue[]): OutcomeValue {
   let state = nil;
   for (const [first, ...items] of own.map(itemsOf)) {
     if (first?.type !== "bytes") continue;
-    if (state === nil || stringOfBytes(first.value) === "LATE") state = first;
+    if (state === nil) state = first;
     let at = 0;
     for (; items[at]?.type === "integer"; at += 2) values[numberOf(items[at])] = items[at + 1] as OutcomeValue;
     past.push(...items.slice(at));

@@ -212,7 +212,7 @@ export class Request {
 
   /**
    * Reads the head of a hold. The first attempt saves a round by using the local replica, if it knows the hold. If a
-   * split has divided the hold since, its shard refuses that attempt.
+   * split has divided the hold since, or it has expired, its shard refuses that attempt.
    */
   async #headOf(command: HoldCommand): Promise<OutcomeValue | undefined> {
     const { steps } = this.#options;
@@ -324,7 +324,7 @@ export class Request {
       case "unchanged":
         return await this.#refuse(attemptFailure.reply);
       case "refused": {
-        // The hold was created, or a transaction has put intents on its counters, after the coordinator read it.
+        // Since the coordinator read the hold, it was created or has expired, or a transaction has reserved its counters.
         if (attemptFailure.code === "CONFLICT") return false;
         if (!this.#isJoint && this.#mayHideOther(attemptFailure)) {
           this.#isJoint = true;

@@ -4,7 +4,7 @@ import { bytesList } from "@quipu/tables/common/codec-fields";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { beginsWith } from "@quipu/tables/common/store-key";
 import type { Amount, FoundHold, SharedRequest, Spread } from "@quipu/tables/holds/hold";
-import type { MayBeInBatch } from "./known-hold.ts";
+import type { MayBeInBatch, MayHaveExpired } from "./known-hold.ts";
 
 /** Opens a hold. `key` is the id of the hold. */
 export interface Hold extends KeyName {
@@ -22,7 +22,7 @@ export interface Hold extends KeyName {
 }
 
 /** Settles a hold. `key` is the id of the hold. */
-export interface Settle extends KeyName, LimitedToWritable, MayBeInBatch {
+export interface Settle extends KeyName, LimitedToWritable, MayBeInBatch, MayHaveExpired {
   readonly type: "settle";
   /**
    * The amounts to add; each counter appears once, and the rest of the hold is released. Null means exactly the held
@@ -38,6 +38,8 @@ export interface Settle extends KeyName, LimitedToWritable, MayBeInBatch {
   /** The number of parts of the hold that get the same command in the same transaction. */
   readonly parts: number;
 }
+
+export const expiryFields: codec.Fields<MayHaveExpired> = { hasExpired: codec.optional(codec.constant<true>(true)) };
 
 export interface LimitedToWritable {
   /** Prefixes of the keys that the user may change. Undefined if the user may change all keys. */

@@ -5,21 +5,49 @@ import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/ou
 import {
   type FoundHold,
   type HeldAmount,
+  holdExpired,
   holdReleased,
   holdSettled,
   partMark,
   partsOf,
+  type Spread,
 } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
+
+export interface MayHaveExpired {
+  /**
+   * Set in all shares of a command if the coordinator has found the primary entry expired. The primary entry checks
+   * that ({@link isAsAssumed}), and a part that has not heard of it yet expires first.
+   */
+  readonly hasExpired?: true | undefined;
+}
 
 /**
  * Finds a hold that is about to change, open or ended. First ends it if it is due, which can be left over if many holds
  * expired at once. Throws OutOfSteps.
  */
-export function findHold(state: State, name: KeyName): FoundHold | undefined {
-  const id = state.counters.grants.mayCostSteps ? state.holds.find(name.database, name.key) : -1;
-  if (id >= 0) state.budget.spend(state.holds.grantStepsOf(id));
-  return state.holds.lookUp(name.database, name.key, endHoldIfDue(state, name));
+export function findHold(state: State, name: KeyName & MayHaveExpired): FoundHold | undefined {
+  const { holds } = state;
+  const { mayCostSteps } = state.counters.grants;
+  const id = mayCostSteps || name.hasExpired ? holds.find(name.database, name.key) : -1;
+  if (id >= 0 && mayCostSteps) state.budget.spend(holds.grantStepsOf(id));
+  if (id >= 0 && name.hasExpired && holds.isOpen(id) && holds.isPart(id)) expirePart(state, id, state.clockMs);
+  return holds.lookUp(name.database, name.key, endHoldIfDue(state, name));
+}
+
+/** Ends an open part whose primary entry has expired. */
+export function expirePart({ holds }: State, id: number, atMs: number): void {
+  holds.giveBack(id, holds.content(id).amounts);
+  holds.close(id, holdExpired, atMs);
+}
+
+/** True if the command goes to all parts of the hold, and tells them correctly whether it has expired. */
+export function isAsAssumed(
+  { state }: FoundHold,
+  spread: Spread | null,
+  { parts, hasExpired }: MayHaveExpired & { readonly parts: number },
+): boolean {
+  return partsOf(spread) === parts && (parts === 0 || (state === holdExpired) === (hasExpired === true));
 }
 
 /** The content size in bytes up to which a hold costs no steps. Holds with a few counters are below it. */
@@ -87,7 +115,7 @@ export function idOf(name: Uint8Array): Uint8Array {
 
 const closingBrace = 0x7d;
 
-/** Returns the error for a hold with parts on other shards that did not get this command. */
+/** Returns the error for a hold with parts on other shards that did not get this command in the right form. */
 export function spreadHold(name: Uint8Array): OutcomeValue {
   return failure("CONFLICT", { type: "spreadHold", id: idOf(name) });
 }

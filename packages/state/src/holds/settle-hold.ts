@@ -13,7 +13,6 @@ import {
   holdExpired,
   holdOpen,
   holdSettled,
-  partsOf,
   type PastBooking,
   sharesOfHold,
 } from "@quipu/tables/holds/hold";
@@ -31,6 +30,7 @@ import {
   findHold,
   forbiddenHold,
   goneCounter,
+  isAsAssumed,
   isTooWideForBatch,
   spendOnHold,
   spreadHold,
@@ -59,7 +59,7 @@ interface SettledHold {
 const [settledWord, lateWord] = [textOutcome("SETTLED"), textOutcome("LATE")];
 
 export function settleHold(state: State, operation: Settle): OutcomeValue {
-  const { database, key: name, amounts, parts, places } = operation;
+  const { database, key: name, amounts, places } = operation;
   const { holds, limits } = state;
   if (amounts !== null && (amounts.length > limits.holdCountersMax || !areDistinct(amounts)))
     return failure("INVALID_ARGUMENT");
@@ -71,7 +71,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   if (!mayChangeAll(hold, operation)) return forbiddenHold(name);
   const { amounts: held, spread } = hold.content();
   if (isTooWideForBatch(hold, operation)) return failure("CROSS_SLOT");
-  if (partsOf(spread) !== parts) return spreadHold(name);
+  if (!isAsAssumed(hold, spread, operation)) return spreadHold(name);
   const wanted = amounts ?? held;
   const found = held.map((amount) => holds.counterOf(database, amount));
   if (before === holdOpen) holds.giveBack(id, held, found);

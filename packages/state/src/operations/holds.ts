@@ -42,16 +42,26 @@ import type { HoldStore } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
 import { isHoldInDoubt } from "../access/time-in-doubt.ts";
 import { FirstOf } from "../common/first-of.ts";
-import { type Hold, type LimitedToWritable, mayChangeAll, type Settle, writableFields } from "../holds/commands.ts";
+import {
+  expiryFields,
+  type Hold,
+  type LimitedToWritable,
+  mayChangeAll,
+  type Settle,
+  writableFields,
+} from "../holds/commands.ts";
 import {
   endedHold,
+  expirePart,
   findHold,
   forbiddenHold,
   holdStepsMax,
   howEnded,
+  isAsAssumed,
   isLargeHold,
   isTooWideForBatch,
   type MayBeInBatch,
+  type MayHaveExpired,
   spendOnHold,
   spreadHold,
   unknownHold,
@@ -128,6 +138,7 @@ export const settle: WriteKind<Settle> = {
     counters: bytesList,
     places: indexesCodec,
     parts: codec.varint,
+    ...expiryFields,
     ...writableFields,
   },
   apply: settleHold,
@@ -154,7 +165,7 @@ export const book: WriteKind<Book> = {
 };
 
 /** Releases a hold. `key` is the id of the hold. */
-export interface Release extends KeyName, LimitedToWritable, MayBeInBatch {
+export interface Release extends KeyName, LimitedToWritable, MayBeInBatch, MayHaveExpired {
   readonly type: "release";
   /** The counters of the hold, if a cross-shard transaction must put intents on them. */
   readonly counters?: readonly Uint8Array[] | undefined;
@@ -179,9 +190,15 @@ export const release: WriteKind<Release> = {
   },
   impliedKeys: takeHeldCounters,
   growsOnly: () => true,
-  encoding: { ...keyFields, counters: codec.optional(bytesList), parts: codec.varint, ...writableFields },
+  encoding: {
+    ...keyFields,
+    counters: codec.optional(bytesList),
+    parts: codec.varint,
+    ...expiryFields,
+    ...writableFields,
+  },
   apply(state, operation) {
-    const { key, parts } = operation;
+    const { key } = operation;
     const { holds } = state;
     const found = findHold(state, operation);
     if (found === undefined) return unknownHold(key);
@@ -191,7 +208,7 @@ export const release: WriteKind<Release> = {
     if (!mayChangeAll(found, operation)) return forbiddenHold(key);
     const { amounts, spread } = found.content();
     if (isTooWideForBatch(found, operation)) return failure("CROSS_SLOT");
-    if (partsOf(spread) !== parts) return spreadHold(key);
+    if (!isAsAssumed(found, spread, operation)) return spreadHold(key);
     // A counter that was removed meanwhile gets nothing back.
     const count = isOpen ? holds.giveBack(found.id, amounts) : 0;
     holds.finish(operation, found, holdReleased, state.clockMs);
@@ -266,10 +283,7 @@ export const followPrimary: WriteKind<FollowPrimary> = {
     if (id < 0 || holds.state(id) !== holdOpen) return ok;
     if (!holds.isPart(id)) return failure("INVALID_ARGUMENT");
     if (isOpen) holds.extend(id, endAt(endsAtMs));
-    else {
-      holds.giveBack(id, holds.content(id).amounts);
-      holds.close(id, holdExpired, Math.min(endsAtMs, state.clockMs));
-    }
+    else expirePart(state, id, Math.min(endsAtMs, state.clockMs));
     return ok;
   },
 };

@@ -181,15 +181,15 @@ function atMost(state: ModelState, database: number, key: string, wanted: bigint
 }
 
 export function settle(state: ModelState, operation: Variant<"settle">): Expected {
-  const { database, key, amounts, parts, places } = operation;
+  const { database, key, amounts, places } = operation;
   if (amounts !== null && !isDistinct(amounts)) return error("INVALID_ARGUMENT");
   const name = `${database}/${textOf(key)}`;
-  const known = state.holds.get(name);
+  const known = holdToEnd(state, name, operation);
   if (known === undefined) return error("NO_HOLD");
   if (known.state === "settled" || known.state === "released") return ended(known);
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
-  if (partCount(known) !== parts) return error("CONFLICT");
+  if (isMisjudged(known, operation)) return error("CONFLICT");
   state.holds.set(name, { ...known, state: "settled" }); // From here on, its amounts are available again.
   const booked = amounts?.map((amount) => ({ key: textOf(amount.key), delta: BigInt(amount.delta) })) ?? known.amounts;
   const changes: (() => void)[] = [];
@@ -277,6 +277,23 @@ function isForbidden(hold: ModelHold, { writable }: Pick<Variant<"settle">, "wri
   return writable !== undefined && !keys.every((key) => writable.some((prefix) => key.startsWith(textOf(prefix))));
 }
 
+/** An open part expires when a command says that its primary entry has. */
+function holdToEnd(
+  state: ModelState,
+  name: string,
+  { hasExpired }: Variant<"settle" | "release">,
+): ModelHold | undefined {
+  const known = state.holds.get(name);
+  if (hasExpired && known?.state === "open" && known.spread?.type === "part")
+    state.holds.set(name, { ...closed(known, "expired", state), endsAtMs: state.clockMs });
+  return state.holds.get(name);
+}
+
+/** True if the command misses parts of the hold, or misleads them about its expiry. */
+function isMisjudged(hold: ModelHold, { parts, hasExpired }: Variant<"settle" | "release">): boolean {
+  return partCount(hold) !== parts || (parts > 0 && hold.state !== (hasExpired ? "expired" : "open"));
+}
+
 /** The open hold, or the error of a command that needs one. */
 function openHold(state: ModelState, name: string): ModelHold | Expected {
   const known = state.holds.get(name);
@@ -285,14 +302,14 @@ function openHold(state: ModelState, name: string): ModelHold | Expected {
 }
 
 export function release(state: ModelState, operation: Variant<"release">): Expected {
-  const { database, key, parts } = operation;
+  const { database, key } = operation;
   const name = `${database}/${textOf(key)}`;
-  const known = state.holds.get(name);
+  const known = holdToEnd(state, name, operation);
   if (known === undefined) return error("NO_HOLD");
   if (known.state !== "open" && known.state !== "expired") return ended(known);
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
-  if (partCount(known) !== parts) return error("CONFLICT");
+  if (isMisjudged(known, operation)) return error("CONFLICT");
   state.holds.set(name, closed(known, "released", state));
   if (known.state === "expired") return integer(0);
   return integer(known.amounts.filter((amount) => !isGone(state, database, amount)).length);
