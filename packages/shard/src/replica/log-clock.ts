@@ -93,6 +93,8 @@ export interface VotersClocks {
 export interface NodeTime {
   /** The highest log time of any of the replicas. Each of them raises it. */
   logTimeMs: number;
+  /** True if a replica has read that time while it started, so that it may be the time of the last stop. */
+  isFromStart?: boolean;
   /** The time of the clocks that have settled, as an offset from the monotonic clock. Those of later replicas begin there. */
   settledOffsetMs?: number;
   /** Returns true if the machine's uptime confirms a wall clock with this offset from the monotonic clock. */
@@ -203,8 +205,11 @@ export class LogClock {
   }
 
   /** Tells the clocks of the node's other replicas that this log has reached `logTimeMs`. */
-  publish(logTimeMs: number): void {
-    this.#latest.logTimeMs = Math.max(this.#latest.logTimeMs, logTimeMs);
+  publish(logTimeMs: number, isStarted: boolean = true): void {
+    if (logTimeMs > this.#latest.logTimeMs) {
+      this.#latest.logTimeMs = logTimeMs;
+      this.#latest.isFromStart = !isStarted;
+    }
     // The other nodes may have overruled the jump.
     if (this.#jumpedToMs !== 0 && logTimeMs + clocksAgreeMsMax >= Math.min(this.#jumpedToMs, this.nowMs())) {
       this.#jumpedToMs = 0;
@@ -296,12 +301,23 @@ export class LogClock {
     let nowMs = Math.floor(this.#cluster === undefined ? ownMs : this.#agreed(ownMs, monotonicMs));
     // Another shard has trusted a clock that this one has not. Backups and transactions need one time for all shards.
     if (this.#latest.logTimeMs > nowMs + shardsApartMsMax) {
-      nowMs = this.#latest.logTimeMs;
+      nowMs = this.#timeOfOtherShards(monotonicMs);
       this.#jumpTo(nowMs, monotonicMs);
     }
     if (this.#hasSettled) this.#latest.settledOffsetMs = nowMs - monotonicMs;
     this.#lastStampMs = Math.max(this.#lastStampMs, nowMs);
     return this.#lastStampMs;
+  }
+
+  /**
+   * Returns the time of the shard that is furthest ahead. If it has stopped only just before this start, it trusts the wall
+   * clock, but its log does not show that yet. Its old time would raise no doubt here, and then be followed by a jump.
+   */
+  #timeOfOtherShards(monotonicMs: number): number {
+    const { logTimeMs, isFromStart } = this.#latest;
+    const wallMs = Math.floor(this.#wallOffsetMs + monotonicMs);
+    const isBelieved = isFromStart === true && !this.#hasSettled && wallMs - logTimeMs <= aheadAtStartMsMax;
+    return isBelieved ? Math.max(wallMs, logTimeMs) : logTimeMs;
   }
 
   /**

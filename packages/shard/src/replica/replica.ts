@@ -376,7 +376,7 @@ export class Replica implements ReplicaHandler {
         break;
       }
       if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(this.machine.logTimeMs);
-      this.#logClock.publish(this.machine.logTimeMs);
+      this.#logClock.publish(this.machine.logTimeMs, this.#isStarted);
       this.#reads.advance(this.#nextPosition);
       if (this.#sharing.isShared) this.#batcher.closeLater(); // Later, so that all submissions of this turn leave together.
       else this.#batcher.closeBatches();
