@@ -4,6 +4,7 @@ import fc from "fast-check";
 import { type Expected, Model, replyText } from "@quipu/state/testing";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import type { Rule, RuleList } from "@quipu/tables/rules/rule";
+import { RuleSet, rulesInForce } from "@quipu/tables/rules/rule-set";
 import { dateOf, dayNumber, type Window, WindowTimes } from "@quipu/tables/rules/window";
 import { describe, expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
@@ -238,6 +239,31 @@ describe("a change of windows neither skips a reset nor gives the limit twice", 
       expected,
       expected,
     ]);
+  });
+
+  test.each([
+    ["east, where the month has already ended", tokyo, "01-31T18", "02-01T00 02-28T15"],
+    ["west, just after the reset", newYork, "02-01T02", "03-01T05 04-01T05"],
+    ["not if a whole window lies in between", newYork, "03-01T02", "03-01T05 04-01T05"],
+  ])("if a rule is deleted and set again: %s", (_, window, at, expected) => {
+    let bench = new ShardBench();
+    change(bench, "01-02T00", { "use:": month });
+    bench.run(add("use:old", 100));
+    change(bench, "01-20T00", {});
+    change(bench, "01-21T00", { other: month });
+    bench = bench.restored();
+    bench.run(add("use:between", 1));
+    expect(bench.machine.expiresAtMsOf({ database: 0, key: bytes("use:between") })).toBe(Infinity);
+    change(bench, at, { "use:": window });
+    expect([resets(bench, "use:old"), resets(bench, "use:new")]).toEqual([expected, expected]);
+  });
+
+  test("a deleted rule leaves nothing behind once its windows are forgotten", () => {
+    const old = new RuleSet({ version: 1, rules: [{ database: 0, prefix: bytes("use:"), window: month }] });
+    const none = new RuleSet({ version: 2, rules: [] });
+    const deleted = rulesInForce(old, none, time("2027-01-20T00:00Z"));
+    expect([deleted.list.rules.length, deleted.hasWindows]).toEqual([1, false]);
+    expect(rulesInForce(deleted, none, time("2027-02-20T00:00Z")).list.rules).toEqual([]);
   });
 
   test("for a key with a billing day", () => {

@@ -128,10 +128,10 @@ export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
 
 /**
  * Returns the rules in force when `next` replaces `old` at `nowMs`: their windows remember the ones that they replace.
- * A deleted rule leaves an entry for that purpose, as long as the list has room.
+ * A deleted rule leaves an entry for that purpose, also if no other windows take over, as long as the list has room.
  */
 export function rulesInForce(old: RuleSet, next: RuleSet, nowMs: number): RuleSet {
-  if (!old.hasWindows || !next.hasWindows) return next;
+  if (!old.list.rules.some(({ window }) => window)) return next;
   const listed = new Set(next.list.rules);
   const all = [...listed, ...old.list.rules.map(({ database, prefix }): Rule => ({ database, prefix }))];
   all.sort((left, right) => left.database - right.database || compareBytes(left.prefix, right.prefix));
@@ -141,13 +141,14 @@ export function rulesInForce(old: RuleSet, next: RuleSet, nowMs: number): RuleSe
   for (const rule of all) {
     const { database, prefix } = rule;
     shorter.length = shorter.findLastIndex((each) => each.database === database && beginsWith(prefix, each.prefix)) + 1;
-    const window = replaceWindow(old.ruleFor(database, prefix).window, next.ruleFor(database, prefix).window, nowMs);
+    const remembered = old.ruleFor(database, prefix).sources.window?.window ?? null;
+    const window = replaceWindow(remembered, next.ruleFor(database, prefix).window, nowMs);
     const inherits = rule.window === undefined && haveSameChanges(window, shorter.at(-1)?.window ?? null);
     if (!listed.has(rule) && (inherits || room-- <= 0)) continue;
     rules.push(inherits ? rule : { ...rule, window });
     shorter.push({ database, prefix, window });
   }
-  const hasChanges = rules.some(({ window }) => window?.previous !== undefined);
+  const hasChanges = rules.some(({ window }) => (window?.previous ?? window?.forgottenAtMs) !== undefined);
   return hasChanges ? new RuleSet({ version: next.list.version, rules }) : next;
 }
 
@@ -165,7 +166,7 @@ function entriesOf(rules: readonly Rule[], effective: EffectiveRule[]): readonly
 }
 
 function resolve(rule: Rule, shorter: EffectiveRule): EffectiveRule {
-  const { window } = rule;
+  const window = rule.window?.forgottenAtMs === undefined ? rule.window : null;
   const own = Object.keys(noRule).filter((name) => rule[name as keyof RuleProperties] !== undefined);
   return {
     minimum: rule.minimum === undefined ? shorter.minimum : rule.minimum,

@@ -33,6 +33,11 @@ export interface Window {
   readonly knownUntilMs: number;
   /** The windows that these have replaced, and the log time of that change. Set by {@link replaceWindow}. */
   readonly previous?: { readonly window: Window; readonly untilMs: number };
+  /**
+   * Set by {@link replaceWindow} if the rule was deleted. Such windows end no counter, but new ones that come before
+   * this time replace them as if they were still in force.
+   */
+  readonly forgottenAtMs?: number;
 }
 
 const dayMs = 86_400_000;
@@ -43,6 +48,8 @@ const unitMs = { ms: 1, day: dayMs, month: 31 * dayMs } as const;
 const changesMax = 4;
 /** A change is remembered for this many windows. The one in which it happens is shorter than two. */
 const rememberedWindows = 3;
+/** Marks the unit of windows that were deleted. */
+const deletedFlag = 0x80;
 const zoneBytesMax = 64;
 /** The most offsets of a window: two changes a year for a century. */
 const offsetsMax = 200;
@@ -139,10 +146,20 @@ function guess({ unit, count, anchorMs, offsets }: Window, timeMs: number): numb
   return Math.floor((monthsOf(dateAt(timeMs)) - monthsOf(dateAt(anchorMs))) / count);
 }
 
-/** Returns the windows of keys that had `old`, and whose rule says `next` from `nowMs` on. */
+/**
+ * Returns the windows of keys that had `old`, and whose rule says `next` from `nowMs` on. If that is null, the old
+ * windows are remembered for the length of one, and at least until the current one ends.
+ */
 export function replaceWindow(old: Window | null, next: Window | null, nowMs: number): Window | null {
-  if (old === null || next === null) return next;
-  const previous = isSameWindow(old, next) ? old.previous : { window: old, untilMs: Math.min(nowMs, timeMsMax) };
+  if (old === null) return next;
+  const { forgottenAtMs, ...window } = old;
+  if (forgottenAtMs !== undefined && forgottenAtMs <= nowMs) return next;
+  const untilMs = Math.min(nowMs, timeMsMax);
+  if (next === null) {
+    if (forgottenAtMs !== undefined) return old;
+    return { ...old, forgottenAtMs: Math.max(untilMs + lengthMsOf(old), spanAt(old, untilMs).endMs) };
+  }
+  const previous = isSameWindow(old, next) ? old.previous : { window, untilMs };
   return previous === undefined ? next : withRecentChanges({ ...next, previous }, nowMs, changesMax);
 }
 
@@ -155,7 +172,8 @@ function withRecentChanges({ previous, ...window }: Window, nowMs: number, most:
 
 /** True if two windows are the same, and remember the same changes. */
 export function haveSameChanges(left: Window | null, right: Window | null): boolean {
-  if (!isSameWindow(left, right) || left?.previous?.untilMs !== right?.previous?.untilMs) return false;
+  if (!isSameWindow(left, right) || left?.forgottenAtMs !== right?.forgottenAtMs) return false;
+  if (left?.previous?.untilMs !== right?.previous?.untilMs) return false;
   return left?.previous === undefined || haveSameChanges(left.previous.window, right?.previous?.window ?? null);
 }
 
@@ -201,8 +219,10 @@ export function isSameWindow(left: Window | null, right: Window | null): boolean
 }
 
 export function writeWindow(writer: ByteWriter, window: Window | null): void {
-  writer.u8(window === null ? units.length : units.indexOf(window.unit));
+  const flag = window?.forgottenAtMs === undefined ? 0 : deletedFlag;
+  writer.u8(window === null ? units.length : units.indexOf(window.unit) | flag);
   if (window === null) return;
+  if (window.forgottenAtMs !== undefined) writer.varint(window.forgottenAtMs);
   writer.varint(window.count);
   writer.int64(window.anchorMs);
   writer.bytesWithLength(Uint8Array.from(window.zone, (character) => character.charCodeAt(0)));
@@ -221,8 +241,9 @@ export function readWindow(reader: ByteReader, changes: number = 0): Window | nu
   const tag = reader.u8();
   if (tag === units.length) return null;
   if (changes > changesMax) throw new DecodeError(`a window with more than ${changesMax} changes`);
-  const unit = units[tag];
+  const unit = units[tag & ~deletedFlag];
   if (unit === undefined) throw new DecodeError(`unit ${tag} of a window`);
+  const deleted = tag >= deletedFlag && { forgottenAtMs: reader.varint() };
   const count = reader.varint();
   const anchorMs = reader.safeInteger();
   const zone = String.fromCharCode(...reader.bytes().subarray(0, zoneBytesMax));
@@ -245,7 +266,7 @@ export function readWindow(reader: ByteReader, changes: number = 0): Window | nu
     throw new DecodeError("a window that cannot be counted");
   const window = readWindow(reader, changes + 1);
   const previous = window && { previous: { window, untilMs: Math.min(reader.varint(), timeMsMax) } };
-  return { unit, count, anchorMs, zone, offsets, knownUntilMs, ...previous };
+  return { unit, count, anchorMs, zone, offsets, knownUntilMs, ...previous, ...deleted };
 }
 
 export function encodeWindow(window: Window): Uint8Array {
