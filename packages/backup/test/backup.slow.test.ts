@@ -53,6 +53,29 @@ describe("a backup", () => {
   });
 });
 
+test("after a restore, a quota whose window has ended is refused until the clock is trusted, and then begins anew", async () => {
+  const cluster = new TestCluster(1);
+  await cluster.startAll();
+  const offsets = [{ fromMs: 0, offsetMs: 0 }];
+  const window = { unit: "day", count: 1, anchorMs: 0, zone: "UTC", offsets, knownUntilMs: 0 } as const;
+  const list = { version: 1, rules: [{ database: 0, prefix: bytes("stock"), maximum: 10, window }] };
+  await ask(cluster, cluster.host(1).up, { type: "adoptRules", database: null, list });
+  expect(await ask(cluster, cluster.host(1).up, once("first", 9))).toBe("9");
+  const [backup, other] = [await backUp(cluster, 1), new TestCluster(1)];
+  other.clock.nowMs = cluster.clock.nowMs + 3 * dayMs;
+  other.isAlone = true;
+  await restoreInto(other, backup);
+  const { up } = other.host(1);
+  expect(await other.read(1, "stock")).toBe("1:!OVERLOADED");
+  expect(await ask(other, up, once("second", 7))).toBe("!OVERLOADED");
+  expect(await ask(other, up, once("first", 9))).toBe("9");
+  expect(await ask(other, up, { type: "add", database: 0, key: bytes("plain"), delta: 1 })).toBe("1");
+  other.clock.advance(61_000);
+  await other.run(2_000);
+  expect(await ask(other, up, once("second", 7))).toBe("7");
+  expect(await other.read(1, "stock")).toBe("1:7");
+});
+
 test("a restore with an ONLYUP rule has the shard in memory only once at a time", async () => {
   const cluster = new TestCluster(1);
   await cluster.startAll();

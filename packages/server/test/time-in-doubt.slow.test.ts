@@ -70,15 +70,29 @@ const independent = {
   "Q.RULE SET stock: MIN 0": "+OK",
 };
 
+// The user `shop` may write keys that begin with `a`, `h`, `job` or `cart`, and read those that begin with `b`.
+const beforeShop = ["Q.RULE SET a:use: MAX 1000 EVERY month", "SET b:short 5 EX 60", "SET a 1"];
+
+const dependentOfShop = [
+  "INCR a:use:new",
+  "GET b:short",
+  "KEYS b:*",
+  "Q.ONCE retry INCRBY a:use:once 7",
+  "Q.HOLD job 60000 ADD a:use:job 5",
+  "MULTI;INCR a;INCR h;GET b:short;Q.ONCE multi EXEC",
+  "Q.ONCE both Q.TRANSACTION ADD a 1 ADD h 1 ADD a:use:both 1",
+  "Q.ONCE script EVAL return(redis.call('INCR',KEYS[2])) 2 h a:use:script",
+];
+
 describe.each([1, 4])("with %i shards", (shards) => {
-  async function restarted(probationMs: number) {
+  async function restarted(probationMs: number, setup = before) {
     const node = new MemoryNode({ shards, nowMs: stopMs, requestBytesMax: 2_000, thrown: [], failpoint: undefined });
-    const ask = async (text: string): Promise<string | undefined> => {
+    const ask = async (text: string, user: "admin" | "shop" = "admin"): Promise<string | undefined> => {
       const lines = text.split(";").map((line) => line.split(" "));
-      return (await node.send("admin", lines))?.map(shown).at(-1);
+      return (await node.send(user, lines))?.map(shown).at(-1);
     };
     await node.start();
-    for (const line of before) expect(await ask(line), line).not.toMatch(/^-/);
+    for (const line of setup) expect(await ask(line), line).not.toMatch(/^-/);
     await node.start(downMs, probationMs);
     return { node, ask };
   }
@@ -92,6 +106,36 @@ describe.each([1, 4])("with %i shards", (shards) => {
     for (const each of [node, trusting.node]) await each.sleepUntil(laterMs);
     for (const line of [...dependent, "MGET a b use:new"])
       expect.soft(await ask(line), line).toBe(await trusting.ask(line));
+  });
+
+  test("the same holds for a user with prefixes, who learns nothing about the keys of others", async () => {
+    const setup = [...before, ...beforeShop];
+    const [{ node, ask }, trusting] = [await restarted(minuteMs, setup), await restarted(0, setup)];
+    for (const line of dependentOfShop) expect.soft(await ask(line, "shop"), line).toContain(refused);
+    for (const line of ["GET short", "INCR use:old", "Q.TRANSACTION ADD a 1 ADD use:old 1"])
+      expect.soft(await ask(line, "shop"), line).toMatch(/^-NOPERM/);
+    for (const each of [ask, trusting.ask]) expect(await each("Q.TRANSACTION ADD a 1 ADD h 1", "shop")).toBe("[2, 1]");
+    for (const each of [node, trusting.node]) await each.sleepUntil(stopMs + downMs + 2 * minuteMs);
+    for (const line of [...dependentOfShop, "MGET a h"]) {
+      const reply = await ask(line, "shop");
+      expect.soft(reply, line).not.toMatch(/^-/);
+      expect.soft(reply, line).toBe(await trusting.ask(line, "shop"));
+    }
+  });
+
+  test("a transaction is refused whole, whichever of its shards is in doubt, and blocks no key", async () => {
+    const { node, ask } = await restarted(minuteMs);
+    expect(node.shardOf("a") !== node.shardOf("b")).toBe(shards > 1);
+    await ask("MSET {a}n 0 {b}n 0");
+    for (const protocol of ["2PC", "3PC"]) {
+      for (const tag of ["{a}", "{b}"]) {
+        for (const part of [`ADD use:${tag} 1`, `GET use:${tag}`]) {
+          const line = `Q.TRANSACTION PROTOCOL ${protocol} ADD {a}n 1 ${part} ADD {b}n 1`;
+          expect.soft(await ask(line), line).toContain(refused);
+        }
+      }
+    }
+    expect(await ask("Q.TRANSACTION ADD {a}n 1 ADD {b}n 1")).toBe("[1, 1]");
   });
 
   test("a hold that is opened meanwhile is not as old as the last stop", async () => {

@@ -168,6 +168,22 @@ describe("after all nodes of a cluster were down", () => {
     if (!isBelieved) expect(logClock.clockMs()).toBe(floorMs + 8 * hourMs + clock.monotonicMs());
     expect(logClock.isClockHeard).toBe(!isBelieved);
   });
+
+  test("an outvoted clock ends its doubt after two minutes, even if the log never gets the others' time", () => {
+    const clock = new ManualClock();
+    clock.wallOffsetMs = floorMs + 56 * hourMs;
+    const logClock = new LogClock(clock, floorMs, minuteMs);
+    const othersMs = (): number => floorMs + 8 * hourMs + clock.monotonicMs();
+    for (const node of [2, 3]) logClock.heard(node, othersMs());
+    logClock.observe(floorMs + 1);
+    run(clock, logClock, 119 * secondMs);
+    expect(logClock.doubtedMs({ nextDueMs: 0 })).toBe(othersMs());
+    run(clock, logClock, secondMs);
+    expect([logClock.doubtedMs({ nextDueMs: 0 }), logClock.clockMs(), logClock.isClockHeard]).toEqual([0, 0, false]);
+    // It has not come to trust its own clock either.
+    run(clock, logClock, 5 * minuteMs);
+    expect(logClock.nowMs()).toBeLessThan(floorMs + 8 * minuteMs);
+  });
 });
 
 describe("in a cluster whose log has no records for two seconds", () => {
