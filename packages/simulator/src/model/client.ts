@@ -4,7 +4,7 @@
  */
 import { type Int64, InternalError, lsn as toLsn, type QuipuError, type Random } from "@quipu/core";
 import type { Caller, ReplicaHandler } from "@quipu/shard";
-import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/state";
+import { type Command, type CounterMachine, isTimeInDoubt, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import { check } from "../failure.ts";
 import { commandText, outcomeText } from "../text.ts";
 import type { Trace } from "../trace.ts";
@@ -89,7 +89,7 @@ class Connection implements Caller {
   }
 
   deliver(tag: number, outcome: OutcomeValue): void {
-    this.#client.answered(this, tag, () => outcomeText(outcome));
+    this.#client.answered(this, tag, () => outcomeText(outcome), isTimeInDoubt(outcome));
   }
 
   fail(tag: number, error: QuipuError): void {
@@ -297,14 +297,11 @@ export class SimulatedClient {
   }
 
   #readAt(machine: CounterMachine, sinceLsn: number, operation: ReadOperation): void {
-    const reply = outcomeText(machine.read(operation));
+    const outcome = machine.read(operation);
+    const reply = outcomeText(outcome);
     this.#options.trace.add(`  ${this.#options.name} ${commandText(operation)} -> ${reply}`);
-    if (!this.#isRefusedInDoubt(machine, reply)) this.#checker.read(machine.appliedLsn, sinceLsn, operation, reply);
-  }
-
-  /** True if a read was refused, and the node's clock or that of a record, for a read in the log, gives a reason. */
-  #isRefusedInDoubt(machine: CounterMachine, reply: string): boolean {
-    return reply === "e:OVERLOADED" && (machine.isTimeInDoubt || this.#options.history.model.hasMetDoubt);
+    if (isTimeInDoubt(outcome)) this.#checker.refusedInDoubt(machine.appliedLsn, operation, machine.isTimeInDoubt);
+    else this.#checker.read(machine.appliedLsn, sinceLsn, operation, reply);
   }
 
   #register(pending: Partial<Pending> & Pick<Pending, "kind" | "text">): number {
@@ -332,8 +329,8 @@ export class SimulatedClient {
 
   // Callbacks of connections
 
-  answered(from: Connection, tag: number, reply: () => string): void {
-    if (from === this.#connection) this.#options.guard(() => this.#answered(tag, reply()));
+  answered(from: Connection, tag: number, reply: () => string, isInDoubt: boolean = false): void {
+    if (from === this.#connection) this.#options.guard(() => this.#answered(tag, reply(), isInDoubt));
   }
 
   localReplied(from: Connection, tag: number): void {
@@ -367,7 +364,7 @@ export class SimulatedClient {
     if (kind === "write" && error.outcome === "definite") this.#options.ledger.refused(text, tally, repeatable?.intent);
   }
 
-  #answered(tag: number, reply: string): void {
+  #answered(tag: number, reply: string, isInDoubt: boolean): void {
     const { name, trace, ledger, workload } = this.#options;
     const pending = this.#take(tag);
     const { kind, text, tally, repeatable, operation, sinceLsn, boundKey } = pending;
@@ -384,14 +381,16 @@ export class SimulatedClient {
       return;
     }
     check(operation !== undefined, "reply-order", () => `${name} #${tag} is a local reply and was answered ${reply}`);
-    if (this.#isRefusedInDoubt(handler.machine, reply))
+    const { appliedLsn } = handler.machine;
+    if (isInDoubt) {
+      this.#checker.refusedInDoubt(kind === "readInOrder" ? lsn : appliedLsn, operation, handler.machine.isTimeInDoubt);
       return this.#options.observer?.failed(this.#observed(pending), "definite");
+    }
     if (kind === "readInOrder") {
       this.#checker.readInOrder(lsn, operation, reply);
       this.#options.observer?.answered(this.#observed(pending), reply, undefined);
       return;
     }
-    const { appliedLsn } = handler.machine;
     this.#checker.read(appliedLsn, sinceLsn, operation, reply);
     if (kind === "readAfter") return;
     this.#options.observer?.answered(this.#observed(pending), reply, this.#options.history.endOf(appliedLsn));

@@ -2,8 +2,9 @@
  * The naive model of the state machine, whose replies are the ones that clients must get. It also keeps the value of
  * every counter after each step of the log, so that a read can be checked at any place.
  */
-import type { Command } from "@quipu/state";
-import { Model, replyText, type Value, valueReply } from "@quipu/state/testing";
+import { type Command, firstFieldDatabase } from "@quipu/state";
+import { counterName, hashOf, Model, replyText, type Value, valueReply } from "@quipu/state/testing";
+import { bytesOf, counterNamed, textOf } from "../text.ts";
 
 export interface NaiveHeader {
   readonly node: number;
@@ -24,14 +25,17 @@ export interface Place {
 
 interface Version extends Place {
   readonly value: Value | undefined;
+  readonly expires: boolean;
 }
 
 export class NaiveModel {
-  /** True once a record had a clock that was ahead of log time, and not trusted. */
-  hasMetDoubt = false;
   readonly #model: Model;
   /** The versions of each counter in log order, by its name (`database/key`). */
   readonly #versions = new Map<string, Version[]>();
+  /** The last record in which a hold on a counter was open, by the counter's name. */
+  readonly #heldUntil = new Map<string, number>();
+  /** The records whose clock was ahead of log time, and not trusted. */
+  readonly #recordsInDoubt = new Set<number>();
   #place: Place = { lsn: 0, step: 0 };
 
   constructor(refusalRetentionMs: number) {
@@ -54,7 +58,7 @@ export class NaiveModel {
     if (!this.#model.admits(header)) return false;
     this.#place = { lsn, step: 0 };
     this.#model.beginRecord({ lsn, ...header });
-    this.hasMetDoubt ||= header.clockMs > this.logTimeMs;
+    if (header.clockMs > this.logTimeMs) this.#recordsInDoubt.add(lsn);
     this.#keepVersions();
     return true;
   }
@@ -79,6 +83,24 @@ export class NaiveModel {
     return value === undefined ? "nil" : replyText(valueReply(value));
   }
 
+  isRecordInDoubt(lsn: number): boolean {
+    return this.#recordsInDoubt.has(lsn);
+  }
+
+  /** True if the counter, or the hash of which it is a field, has an expiry, a hold or a window in record `lsn`. */
+  mayDependOnTime(name: string, lsn: number): boolean {
+    const versions = this.#versions.get(name) ?? [];
+    const { database, key } = counterNamed(name);
+    const hash = database >= firstFieldDatabase && hashOf(database, textOf(key));
+    if (hash && this.mayDependOnTime(counterName(hash.database, bytesOf(hash.key)), lsn)) return true;
+    return (
+      versions.findLast((version) => version.lsn < lsn)?.expires === true ||
+      versions.some((version) => version.lsn === lsn && version.expires) ||
+      (this.#heldUntil.get(name) ?? -1) >= lsn ||
+      this.#model.state.windowEndMs(database, textOf(key)) !== undefined
+    );
+  }
+
   /** Steps of record `lsn`, above `afterStep`, that changed the counter, in order. */
   stepsWithin(name: string, lsn: number, afterStep: number): readonly number[] {
     const versions = this.#versions.get(name) ?? [];
@@ -86,9 +108,14 @@ export class NaiveModel {
   }
 
   #keepVersions(): void {
-    const { changed, counters } = this.#model.state;
+    const { changed, counters, holds } = this.#model.state;
+    for (const { state, database, amounts } of holds.values()) {
+      if (state !== "open") continue;
+      for (const { key } of amounts) this.#heldUntil.set(counterName(database, bytesOf(key)), this.#place.lsn);
+    }
     for (const name of changed) {
-      const version = { ...this.#place, value: counters.get(name)?.value };
+      const counter = counters.get(name);
+      const version = { ...this.#place, value: counter?.value, expires: counter?.expiresAtMs !== undefined };
       const versions = this.#versions.get(name);
       if (versions === undefined) this.#versions.set(name, [version]);
       else versions.push(version);

@@ -78,6 +78,18 @@ export class ReplyChecker {
     this.#bounds(key, reply);
   }
 
+  /**
+   * Checks a read that was refused in or after record `lsn` because the time is in doubt. The reason is the clock of the
+   * node, or that of the record.
+   */
+  refusedInDoubt(lsn: number, operation: ReadOperation, isNodeInDoubt: boolean): void {
+    const key = keyOf(operation);
+    const { model } = this.#history;
+    const text = (why: string) => () => `${key} was refused at ${lsn} for a time in doubt, though ${why}`;
+    check(isNodeInDoubt || model.isRecordInDoubt(lsn), "read-differs", text("no clock was ahead"));
+    check(model.mayDependOnTime(key, lsn), "read-differs", text("it does not depend on the time"));
+  }
+
   #moveTo(lsn: number): void {
     if (lsn === this.#lsn) return;
     check(lsn > this.#lsn, "reply-order", () => `a reply from record ${lsn} after one from ${this.#lsn}`);
