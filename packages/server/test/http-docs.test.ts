@@ -1,7 +1,7 @@
 /** `/docs`, and the names in `/metrics`, which people and tools read without knowing Quipu. */
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "../src/embedded/memory-replica.ts";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { Metrics } from "../src/metrics/metrics.ts";
 
 describe("/docs", () => {
@@ -68,6 +68,15 @@ describe("/docs", () => {
     }
     await application.close();
   });
+});
+
+test("/openapi.json is encoded only once", async () => {
+  const { application } = await testApplication(await memoryReplica());
+  const { body } = await application.inject("/openapi.json");
+  const swagger = vi.spyOn(application, "swagger");
+  expect((await application.inject("/openapi.json")).body).toBe(body);
+  expect(swagger).not.toHaveBeenCalled();
+  await application.close();
 });
 
 test("/metrics follows the naming rules: suffixes match types, and each metric has a help text", async () => {
