@@ -167,6 +167,15 @@ test("PUBLISH counts a pattern, whatever patterns users have who may not read th
   expect(await (await server.client()).ask("PUBLISH b:orders:12345678:done news")).toBe(":1\r\n");
 });
 
+test("PUBLISH counts a pattern, whatever patterns other readers of the channel have", async () => {
+  const server = await openTestServer();
+  const costly = many(40, (number) => `b:*${"[^z]".repeat(8)}z${number}`);
+  const reader = new User("a", { read: ["b:"], write: [], isAdmin: false }, "hash");
+  await Listener.open(server, `PSUBSCRIBE ${costly.join(" ")}`, ":40\r\n", reader);
+  await Listener.open(server, "PSUBSCRIBE b:*:done", ":1\r\n", userOf("b"));
+  expect(await (await server.client()).ask("PUBLISH b:orders:12345678:done news")).toBe(":1\r\n");
+});
+
 test("subscribers that do not read get no larger subscriber of another user evicted", async () => {
   const memory = new ClientMemory(6_000_000);
   const server = await openTestServer({ clients: { memory } });
@@ -195,18 +204,46 @@ test("the subscriptions of many connections share one budget for each turn, in w
   expect(most).toBeLessThan(2_000);
 });
 
-test("messages that lack the end of a pattern are no part of its backlog", async () => {
-  const server = await openTestServer({ limits: { outputBytesMax: 300_000 } });
-  const patterns = many(100, (number) => `b:*:room${number}`);
-  const listener = await Listener.open(server, `PSUBSCRIBE ${patterns.join(" ")}`, ":100\r\n");
-  const publisher = await server.client();
-  await publisher.ask(`${burst} b:other:channel`);
-  await publisher.ask("PUBLISH b:chat:room7 news");
-  await until(() => listener.destroyed || listener.bytes > 0);
-  expect([listener.destroyed, listener.tail]).toEqual([false, expect.stringContaining("b:*:room7\r\n")]);
+test.each(["b:*:room#", "b:*:room#:*", "b:[a-z]*:room#:?*"])(
+  "messages that lack the text of the patterns %s are no part of their backlog",
+  async (form) => {
+    const server = await openTestServer({ limits: { outputBytesMax: 300_000 } });
+    const patterns = many(100, (number) => form.replace("#", `${number}`));
+    const listener = await Listener.open(server, `PSUBSCRIBE ${patterns.join(" ")}`, ":100\r\n");
+    const publisher = await server.client();
+    await publisher.ask(`${burst} b:other:room:channel`);
+    await publisher.ask("PUBLISH b:chat:room7:room7 news");
+    await until(() => listener.destroyed || listener.bytes > 0);
+    expect([listener.destroyed, listener.tail]).toEqual([false, expect.stringContaining(`${patterns[7]}\r\n`)]);
+  },
+);
+
+test("a message with the text that many patterns share is not matched against each of them", async () => {
+  const server = await openTestServer();
+  const patterns = many(1_000, (number) => `b:*:room${number}:*:the-latest-messages-of-the-day`);
+  const listener = await Listener.open(server, `PSUBSCRIBE ${patterns.join(" ")}`, ":1000\r\n");
+  const spend = vi.spyOn(server.events.turns, "spend");
+  await (await server.client()).ask("PUBLISH b:chat:room7:x:the-latest-messages-of-the-day news");
+  await until(() => listener.tail.endsWith("news\r\n"));
+  expect(spend.mock.calls.reduce((sum, [steps]) => sum + steps, 0)).toBeLessThan(1_000);
 });
 
-test.each(["*c", "a?c", "ab[xc", "ab[c]", "a*\\c", "abc", "abc*"])(
+test.each([
+  ["UNSUBSCRIBE", ":0\r\n"],
+  ["RESET", "+RESET\r\n"],
+])("%s of many channels leaves turns to others, and is answered when none is counted", async (command, reply) => {
+  const server = await openTestServer();
+  const commands = many(4, (part) => `SUBSCRIBE ${many(5_000, (number) => part * 5_000 + number).join(" ")}`);
+  const listener = await Listener.open(server, commands.join("\r\n"), ":20000\r\n");
+  listener.push(`${command}\r\n`);
+  const counts = new Set<number>();
+  while (!listener.tail.endsWith(reply))
+    counts.add(await new Promise(setImmediate).then(() => subscriptionsOf(server)));
+  expect(subscriptionsOf(server)).toBe(0);
+  expect(counts.size).toBeGreaterThan(4);
+});
+
+test.each(["*c", "a?c", "ab[xc", "ab[c]", "a*\\c", "abc", "abc*", "*b*", "*a*b*c", "a[\\]b]c", "[A-]a]bc", "a[^]c"])(
   "the pattern %s gets the messages of abc",
   async (pattern) => {
     const server = await openTestServer();

@@ -105,3 +105,15 @@ test("in RESP2, a client with subscriptions may send only few commands", async (
   expect(replies).toContain("-ERR Can't execute 'get': only (P|S)SUBSCRIBE");
   expect(replies.endsWith("\r\n*2\r\n$4\r\npong\r\n$0\r\n\r\n+RESET\r\n$-1\r\n")).toBe(true);
 });
+
+test("a pattern for all databases takes one reader, and gets the changes of each", async () => {
+  const { client, events } = await openTestServer();
+  const [subscriber, writer] = [await client(), await client()];
+  subscriber.lines(`PSUBSCRIBE ${Array.from({ length: 100 }, (_, number) => `*:${number}`).join(" ")}`, "PING ready");
+  expect(await subscriber.takeThrough("ready\r\n")).toContain(":100\r\n");
+  // The patterns share one more for channels.
+  expect(events.readers).toBe(101);
+  writer.lines("SET 7 1", "SELECT 15", "SET 7 1");
+  const text = await subscriber.takeThrough("__keyspace@15__:7\r\n");
+  expect(text.match(/__keyspace@.*/g)).toEqual(["__keyspace@0__:7", "__keyspace@15__:7"]);
+});

@@ -36,6 +36,7 @@ export { EventService } from "./events/event-service.ts";
 export { EventSources } from "./events/event-sources.ts";
 export { EventReader } from "./events/event-reader.ts";
 export {
+  allDatabases,
   type ChangeEvent,
   type ChannelMessage,
   type EventQuery,

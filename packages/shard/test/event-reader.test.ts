@@ -62,6 +62,14 @@ test("a reader that is slow gets the last change of each key, in order", () => {
   expect(taken(reader)).toEqual(["a=1001 0:1001"]);
 });
 
+test("a slow reader of all databases keeps the last change of a key in each of them", () => {
+  const reader = opened();
+  for (let position = 11; position <= 100; position++) {
+    reader.changed(0, lsn(position), [{ ...eventOf(0, position, "a"), database: position === 11 ? 1 : 0 }]);
+  }
+  expect(reader.take(1)).toMatchObject([{ event: { database: 1 } }]);
+});
+
 test("if too many keys have changed, a slow reader gets a gap, and then later changes", () => {
   const reader = opened();
   for (let position = 1; position <= waitingMax + 1; position++) change(reader, position, `key ${position}`);

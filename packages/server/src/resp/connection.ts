@@ -379,7 +379,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#backlogBytes = 0;
     this.#heldWords = undefined;
     this.transaction.end();
-    this.subscriptions?.end();
+    void this.subscriptions?.end();
     this.#socket.removeAllListeners("data");
     if (mayAnswer) refuseConnection(this.#socket, why);
     else this.#socket.destroy();

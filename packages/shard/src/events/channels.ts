@@ -4,8 +4,9 @@
  *   EventReader → Source → Topic → Subscriber
  *
  * A source is one reader of all channels with a prefix, which all subscriptions of a user below that prefix share. A topic
- * is a channel, or the channels with a prefix and a suffix. The subscribers of a topic share its messages in batches. So a
- * message costs a lookup and the work of its receivers, however many subscriptions there are.
+ * is a channel, or the channels with a prefix that contain a fragment: a piece of a pattern's literal text. The subscribers
+ * of a topic share its messages in batches. So a message costs a lookup and the work of its receivers, however many
+ * subscriptions there are.
  */
 import { QuipuError, stringOfBytes } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
@@ -19,10 +20,12 @@ import type { SendingTurns } from "./sending-turns.ts";
 const subscriptionsMax = 200_000;
 /** A subscription to a prefix counts as this many, because it may have to look at every message. */
 const prefixWeight = 20;
-/** The number of messages, counted once for each lookup of a topic, that are handed to subscribers at a time. */
+/** The number of messages that are handed to subscribers at a time. Many topics or lookups make one count as several. */
 const waveMessagesMax = 2_000;
-/** Only this much of a suffix is compared, which limits the lookups for a message. */
-const suffixBytesMax = 16;
+/** The length of the longest fragment, which limits the lookups for each byte of a channel. */
+const fragmentLengthMax = 16;
+/** A character above all bytes. It follows the name of a channel, so that a fragment can ask for the end. */
+const endOfName = "\u0100";
 /** The memory of a subscriber's place in a batch. */
 const parcelBytes = 64;
 
@@ -37,13 +40,18 @@ export interface ChannelStart {
 export interface ChannelQuery extends Pick<EventQuery, "database" | "key" | "isPrefix" | "user"> {
   /** A prefix of `key`, below which the user may read all channels. */
   readonly scope: Uint8Array;
-  /** With `isPrefix`: the subscriber needs only the channels that end with this. It may get others too. */
-  readonly suffix?: Uint8Array | undefined;
+  /**
+   * With `isPrefix`: the subscriber needs only the channels that contain all of these bytes, and end with the last. It may
+   * get others too.
+   */
+  readonly literals?: readonly string[] | undefined;
 }
 
 export interface Subscription<Tag = unknown> {
   readonly tag: Tag;
   readonly topic: Topic;
+  /** Equal for subscriptions with the same literals. */
+  readonly pattern: string;
   readonly start: ChannelStart;
   isRemoved: boolean;
 }
@@ -70,19 +78,21 @@ interface Source {
   readonly channels: Map<string, Topic>;
   readonly prefixes: Map<string, Prefix>;
   readonly byPrefix: Interest;
+  /** Counts the topics by each beginning of their fragments. */
+  readonly fragmentStarts: Map<string, number>;
 }
 
 /** The topics with one prefix. */
 interface Prefix {
   readonly query: EventQuery;
-  readonly bySuffix: Map<string, Topic>;
-  /** The lengths of the suffixes, including those that have gone. */
-  readonly lengths: Set<number>;
+  readonly byFragment: Map<string, Topic>;
 }
 
 interface Topic {
   readonly name: string;
-  readonly suffix: string;
+  readonly fragment: string;
+  /** Counts the subscriptions by {@link Subscription.pattern}. */
+  readonly patterns: Map<string, number>;
   readonly source: Source;
   readonly query: EventQuery;
   /** The lists are replaced and never changed, because parcels refer to them. */
@@ -264,8 +274,10 @@ export class Channels {
       const text = `${who} subscriptions, where a pattern counts as ${prefixWeight}, and may have no more; end some, or ask another node`;
       throw new QuipuError("OVERLOADED", text);
     }
-    const topic = topicOf(this.#sourceOf(query), query);
-    const subscription = { tag, topic, start, isRemoved: false };
+    const pattern = query.literals?.join(endOfName) ?? "";
+    const topic = topicOf(this.#sourceOf(query), query, pattern);
+    const subscription = { tag, topic, pattern, start, isRemoved: false };
+    if (query.isPrefix) addCount(topic.patterns, pattern, 1);
     topic.subscribers.set(subscriber, topic.subscribers.get(subscriber)?.concat(subscription) ?? [subscription]);
     this.#count += weight;
     this.#owned.add(owner, weight, 0);
@@ -284,13 +296,15 @@ export class Channels {
     const { source, query, subscribers } = topic;
     this.#count -= weightOf(query);
     this.#owned.add(source.account.owner, -weightOf(query), 0);
+    if (query.isPrefix) addCount(topic.patterns, subscription.pattern, -1);
     const others = subscribers.get(subscriber)?.filter((other) => other !== subscription) ?? [];
     if (others.length > 0) subscribers.set(subscriber, others);
     else subscribers.delete(subscriber);
     if (subscribers.size > 0) return;
     const prefix = query.isPrefix ? source.prefixes.get(topic.name) : undefined;
+    countFragment(topic, -1);
     if (prefix === undefined) source.channels.delete(topic.name);
-    else if (prefix.bySuffix.delete(topic.suffix) && prefix.bySuffix.size === 0) {
+    else if (prefix.byFragment.delete(topic.fragment) && prefix.byFragment.size === 0) {
       source.prefixes.delete(topic.name);
       source.byPrefix.delete(prefix);
     }
@@ -307,7 +321,16 @@ export class Channels {
       reader.onEvents = () => this.#schedule(account);
       this.#schedule(account);
     });
-    const source = { name, account, reader, begun, channels: new Map(), prefixes: new Map(), byPrefix: new Interest() };
+    const source = {
+      name,
+      account,
+      reader,
+      begun,
+      channels: new Map(),
+      prefixes: new Map(),
+      byPrefix: new Interest(),
+      fragmentStarts: new Map(),
+    };
     // The callers of `begun` get the error.
     begun.catch(() => this.#close(source));
     this.#accounts.set(owner, account);
@@ -360,7 +383,7 @@ export class Channels {
   #lose({ channels, prefixes }: Source, { key, isPrefix }: ChannelRange, error: QuipuError | undefined): void {
     const lost = stringOfBytes(key);
     const topics = [...(isPrefix ? channels.values() : [channels.get(lost) ?? []].flat())];
-    for (const { bySuffix } of prefixes.values()) topics.push(...bySuffix.values());
+    for (const { byFragment } of prefixes.values()) topics.push(...byFragment.values());
     this.#turns.spend(topics.length);
     for (const { name, query, subscribers } of topics) {
       const isHit = (isPrefix ? name.startsWith(lost) : name === lost) || (query.isPrefix && lost.startsWith(name));
@@ -372,14 +395,13 @@ export class Channels {
   #handOut(account: Account): void {
     const batches = new Map<Topic, Batch>();
     const wave = this.#waves++;
-    let [rank, lookups] = [0, 0];
-    while (account.handed < account.taken.length && lookups < waveMessagesMax) {
+    let [rank, counted] = [0, 0];
+    while (account.handed < account.taken.length && counted < waveMessagesMax) {
       const [source, message] = account.taken[account.handed++] as readonly [Source, ChannelMessage];
-      const topics = topicsOf(source, message);
-      lookups += topics.length;
-      this.#turns.spend(4 + topics.length + (message.key.length >> 3));
+      const { topics, steps } = topicsOf(source, message);
+      counted += 1 + topics.length + (steps >> 4);
+      this.#turns.spend(4 + steps + (message.key.length >> 3));
       for (const topic of topics) {
-        if (topic === undefined) continue;
         const batch = batches.get(topic) ?? { account, wave, messages: [], bytes: 0, holders: 0 };
         batches.set(topic, batch);
         batch.messages.push([rank++, message]);
@@ -405,33 +427,87 @@ function weightOf({ isPrefix }: Pick<EventQuery, "isPrefix">): number {
   return isPrefix ? prefixWeight : 1;
 }
 
+function addCount(counts: Map<string, number>, name: string, change: 1 | -1): void {
+  const count = (counts.get(name) ?? 0) + change;
+  if (count === 0) counts.delete(name);
+  else counts.set(name, count);
+}
+
+function countFragment({ source, fragment }: Topic, change: 1 | -1): void {
+  for (let end = 1; end <= fragment.length; end++) addCount(source.fragmentStarts, fragment.slice(0, end), change);
+}
+
 /** Returns the topic of a query, which it adds to the source if it is new. */
-function topicOf(source: Source, { database, key, isPrefix, suffix: end }: ChannelQuery): Topic {
+function topicOf(source: Source, { database, key, isPrefix, literals = [] }: ChannelQuery, pattern: string): Topic {
   const [name, query] = [stringOfBytes(key), { database, key, isPrefix }];
-  const suffix = end === undefined ? "" : stringOfBytes(end.subarray(-suffixBytesMax));
-  let [topics, id] = [source.channels, name];
+  let [topics, fragment] = [source.channels, ""];
   if (isPrefix) {
-    const prefix: Prefix = source.prefixes.get(name) ?? { query, bySuffix: new Map(), lengths: new Set() };
+    const prefix: Prefix = source.prefixes.get(name) ?? { query, byFragment: new Map() };
     source.prefixes.set(name, prefix);
     source.byPrefix.add(prefix);
-    prefix.lengths.add(suffix.length);
-    [topics, id] = [prefix.bySuffix, suffix];
+    [topics, fragment] = [prefix.byFragment, rarestFragment(prefix, literals, pattern)];
   }
-  const topic = topics.get(id) ?? { name, suffix, source, query, subscribers: new Map() };
+  const id = isPrefix ? fragment : name;
+  const present = topics.get(id);
+  if (present !== undefined) return present;
+  const topic = { name, fragment, source, query, patterns: isPrefix ? new Map() : noPatterns, subscribers: new Map() };
   topics.set(id, topic);
+  countFragment(topic, 1);
   return topic;
 }
 
-/** Returns the topic of the message's channel, and then those of its prefixes. A lookup in vain gives undefined. */
-function topicsOf({ channels, byPrefix }: Source, { database, key }: ChannelMessage): readonly (Topic | undefined)[] {
-  const name = stringOfBytes(key);
-  const topics = [channels.get(name)];
-  if (byPrefix.isEmpty) return topics;
-  for (let audience = byPrefix.of(database, key); audience !== undefined; audience = audience.wider) {
-    for (const { bySuffix, lengths } of audience.watchers as Set<Prefix>) {
-      for (const length of lengths)
-        if (length <= name.length) topics.push(bySuffix.get(name.slice(name.length - length)));
+/** Shared by the topics of single channels, and always empty. */
+const noPatterns = new Map<string, number>();
+
+/**
+ * Returns the fragment that the pattern shares with the fewest others, or "" if it has no literals. What many patterns
+ * have in common is likely to be in many channels. Among equals, the longest is the best.
+ */
+function rarestFragment({ byFragment }: Prefix, literals: readonly string[], pattern: string): string {
+  const fragments: string[] = [];
+  for (const [at, literal] of literals.entries()) {
+    const text = at === literals.length - 1 && literal !== "" ? literal + endOfName : literal;
+    for (let end = text.length; end > 0; end -= fragmentLengthMax) {
+      const start = Math.max(0, end - fragmentLengthMax);
+      fragments.push(text.slice(start, start + fragmentLengthMax));
     }
   }
-  return topics;
+  const othersOf = (fragment: string): number => {
+    const patterns = byFragment.get(fragment)?.patterns ?? noPatterns;
+    return patterns.has(pattern) ? -1 : patterns.size;
+  };
+  return fragments.sort((left, right) => othersOf(left) - othersOf(right) || right.length - left.length)[0] ?? "";
+}
+
+/** Returns the topic of the message's channel, and then those of its prefixes, with the steps for finding them. */
+function topicsOf(
+  { channels, byPrefix, fragmentStarts }: Source,
+  { database, key }: ChannelMessage,
+): { readonly topics: readonly Topic[]; readonly steps: number } {
+  const name = stringOfBytes(key);
+  const own = channels.get(name);
+  const topics = own === undefined ? [] : [own];
+  let audience = byPrefix.isEmpty ? undefined : byPrefix.of(database, key);
+  let steps = 1;
+  if (audience === undefined) return { topics, steps };
+  const [text, found] = [name + endOfName, new Set([""])];
+  for (let start = 0; fragmentStarts.size > 0 && start < name.length; start++) {
+    for (let end = start + 1; end <= text.length; end++, steps++) {
+      const part = text.slice(start, end);
+      if (!fragmentStarts.has(part)) break;
+      found.add(part);
+    }
+  }
+  // A single byte is looked up faster than a step.
+  steps += fragmentStarts.size > 0 ? name.length >> 2 : 0;
+  for (; audience !== undefined; audience = audience.wider) {
+    for (const { byFragment } of audience.watchers as Set<Prefix>) {
+      for (const fragment of found.size < byFragment.size ? found : byFragment.keys()) {
+        const topic = byFragment.get(fragment);
+        if (topic !== undefined && found.has(fragment)) topics.push(topic);
+        steps++;
+      }
+    }
+  }
+  return { topics, steps };
 }

@@ -12,12 +12,14 @@ import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { digestOf, type KeyName } from "@quipu/state";
 import type { EventFailpoint } from "../common/failpoint.ts";
 import {
+  allDatabases,
   type ChannelMessage,
   type ChannelRange,
   coversAllSlots,
   type EventPage,
   type EventQuery,
   type GapReason,
+  isInAllDatabases,
   isOnChannels,
   type Leg,
   positionsText,
@@ -261,6 +263,7 @@ export class EventReader {
 
   /** True if the key is one of those that this reader follows. */
   wants({ database, key }: KeyName): boolean {
+    if (this.query.database === allDatabases) return isInAllDatabases(database);
     return database === this.query.database && isInRange(key, this.query);
   }
 
@@ -584,9 +587,9 @@ const namedBytesMax = 1_024;
 function nameOf(event: ReportedEvent): string {
   let name = names.get(event);
   if (name !== undefined) return name;
-  const { type, key } = event;
+  const { type, database, key } = event;
   const digest = key.length > namedBytesMax ? JSON.stringify(digestOf(key)) : "";
-  name = `${type} ${stringOfBytes(key.subarray(0, namedBytesMax))}${digest}`;
+  name = `${type} ${database} ${stringOfBytes(key.subarray(0, namedBytesMax))}${digest}`;
   names.set(event, name);
   return name;
 }

@@ -4,6 +4,7 @@ import type { SlotSet } from "@quipu/routing";
 import {
   type ChangedBy,
   channelDatabases,
+  systemDatabase,
   type WatchedChange,
   type WatchedMessage,
   warnedName,
@@ -12,8 +13,15 @@ import {
 } from "@quipu/state";
 import { SlotPositions, type SlotRun } from "./slot-positions.ts";
 
+/** The database of a query for all keys of all databases that clients can select. Its prefix must be empty. */
+export const allDatabases = 253;
+
+export function isInAllDatabases(database: number): boolean {
+  return database < systemDatabase;
+}
+
 export interface EventQuery {
-  /** One of the {@link channelDatabases} for a reader of messages. */
+  /** One of the {@link channelDatabases} for a reader of messages. May be {@link allDatabases}. */
   readonly database: number;
   /** The key, or the prefix of the keys. */
   readonly key: Uint8Array;

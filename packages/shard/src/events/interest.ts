@@ -3,7 +3,7 @@
  * is a binary search among the audiences, so its cost does not depend on the number of readers.
  */
 import { stringOfBytes } from "@quipu/core";
-import type { EventQuery } from "./event.ts";
+import { allDatabases, type EventQuery, isInAllDatabases } from "./event.ts";
 
 /** A reader, or another node that has one. */
 export interface Watcher {
@@ -103,7 +103,11 @@ export class Interest {
 const endOfKey = "\u0100";
 
 function nameOf({ database, key, isPrefix }: EventQuery): string {
-  return String.fromCharCode(database) + stringOfBytes(key) + (isPrefix ? "" : endOfKey);
+  // The name of all databases is a prefix of the names in each of them.
+  const start = isInAllDatabases(database)
+    ? String.fromCharCode(allDatabases, database)
+    : String.fromCharCode(database);
+  return start + stringOfBytes(key) + (isPrefix ? "" : endOfKey);
 }
 
 /** Returns a text that is equal for queries with the same events. */

@@ -71,7 +71,7 @@ export interface RespConnection {
   readonly scripts: ConnectionScripts;
   readonly server: ServerServices;
   /** Set from the first subscription on. */
-  subscriptions: { readonly heldBytes: number; end(): void } | undefined;
+  subscriptions: { readonly heldBytes: number; end(): Promise<void> } | undefined;
   protocol: RespVersion;
   /** The number of commands in the replica's batches. They get their replies in order. */
   pendingOrdered: number;

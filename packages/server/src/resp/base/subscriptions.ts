@@ -5,6 +5,7 @@
 import { Budget, OutOfSteps, QuipuError, stringOfBytes } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import {
+  allDatabases,
   type ChangeEvent,
   type ChannelQuery,
   type ChannelStart,
@@ -28,6 +29,8 @@ export const letters: Readonly<Record<SubscriptionKind, string>> = { channel: ""
 
 /** The memory of a subscription, besides the copies of its name and the positions at which it began. */
 const subscriptionBytes = 1_200;
+/** The memory of a pattern in the index of channels, for each of its prefixes. */
+const indexBytes = 1_200;
 /** The steps for opening, adding or ending a subscription to a channel, and for a pattern or a reader besides. */
 const subscribingSteps = 30;
 const patternSteps = 100;
@@ -91,7 +94,7 @@ export class Subscriptions {
     this.#subscriber = this.#newSubscriber();
     connection.onLeave(() => {
       this.#hasLeft = true;
-      this.end();
+      void this.end();
     });
   }
 
@@ -159,11 +162,11 @@ export class Subscriptions {
     }
   }
 
-  /** Starts the messages of new subscriptions. */
+  /** Lets messages follow the confirmations of a command. */
   confirmed(): void {
     this.#isConfirming = false;
     this.#changed();
-    if (this.#hasLeft) this.end();
+    if (this.#hasLeft) void this.end();
     else this.#schedule();
   }
 
@@ -213,12 +216,17 @@ export class Subscriptions {
     const { user } = client;
     if (user === undefined) throw new QuipuError("NOT_PERMITTED", "the user was removed");
     const { keys, channels } = queriesOf({ name, kind }, user);
-    const heldBytes = subscriptionBytes + 4 * name.length + 8 * (start?.positions.length ?? 0);
+    const heldBytes =
+      subscriptionBytes +
+      4 * name.length +
+      (kind === "pattern" ? channels.length * indexBytes : 0) +
+      8 * (start?.positions.length ?? 0);
     const subscription: Subscription = {
       id,
       name,
       kind,
       client,
+      owner: user.owner,
       subscriber,
       heldBytes,
       readers: none,
@@ -245,14 +253,30 @@ export class Subscriptions {
     transaction.subscriptions[subscription.kind] += 1;
   }
 
-  delete(name: Uint8Array, kind: SubscriptionKind): void {
-    const subscription = this.#all.get(idOf(name, kind));
-    if (subscription === undefined) return;
+  /**
+   * Unsubscribes from the names, and resolves to the number for the confirmation of each. Messages wait for
+   * {@link Subscriptions.confirmed}.
+   */
+  async delete(names: readonly Uint8Array[], kind: SubscriptionKind): Promise<readonly number[]> {
+    const namesBytes = heldBytesOf(names);
+    const counts: number[] = [];
+    this.#hold(namesBytes);
+    this.#isConfirming = true;
+    await this.#inTurns(names, (name) => {
+      const subscription = this.#all.get(idOf(name, kind));
+      if (subscription !== undefined) this.#delete(subscription);
+      counts.push(this.countFor(kind));
+      return stepsOf(subscription);
+    });
+    this.#heldBytes -= namesBytes;
+    return counts;
+  }
+
+  #delete(subscription: Subscription): void {
     this.#all.delete(subscription.id);
     this.#notified.delete(subscription);
     this.#release(subscription);
-    this.#connection.transaction.subscriptions[kind] -= 1;
-    this.#changed();
+    this.#connection.transaction.subscriptions[subscription.kind] -= 1;
   }
 
   /** Returns the steps that it took. */
@@ -265,8 +289,8 @@ export class Subscriptions {
     return stepsOf(subscription);
   }
 
-  /** Ends all subscriptions. No message follows, but the node may count some of them for a few more turns. */
-  end(): void {
+  /** Ends all subscriptions. No message follows. Resolves when the node counts none of them any more. */
+  end(): Promise<void> {
     const all = [...this.#all.values()];
     this.#all.clear();
     // Closing a reader may call this method again.
@@ -281,11 +305,12 @@ export class Subscriptions {
       this.#changed();
     }
     for (const subscription of all.splice(0, endedAtOnce)) this.#release(subscription);
-    this.#inTurns(all, (each) => this.#release(each)).catch((error: unknown) => this.#connection.abort(error));
+    const released = this.#inTurns(all, (each) => this.#release(each));
     this.#round = undefined;
     this.#subscriber.close();
     // A client that has left may still have subscriptions on their way, which belong to the closed subscriber.
     if (!this.#hasLeft) this.#subscriber = this.#newSubscriber();
+    return released.catch((error: unknown) => this.#connection.abort(error));
   }
 
   #changed(): void {
@@ -299,7 +324,7 @@ export class Subscriptions {
    */
   #disconnect(error: QuipuError | undefined): void {
     this.#hasLeft = true;
-    this.end();
+    void this.end();
     if (error !== undefined) return this.#connection.closeWhenAnswered();
     this.#connection.server.statistics.slowReadersDisconnected += 1;
     this.#connection.destroy();
@@ -438,12 +463,14 @@ function stepsOf(subscription: Subscription | undefined): number {
   );
 }
 
-/** Returns bytes with which every match of the pattern ends. */
-function literalEnd(pattern: Uint8Array): Uint8Array {
-  const text = stringOfBytes(pattern);
-  // A class may be open until the end of the pattern.
-  if (text.includes("[")) return pattern.subarray(0, 0);
-  return pattern.subarray(1 + Math.max(...["*", "?", "\\"].map((special) => text.lastIndexOf(special))));
+/** An escaped byte, or else a wildcard or a class, as {@link globMatches} reads them. */
+const specialToken = /\\(.)|[*?]|\[\^?(?:\\.|[^\]]-.|[^\]])*\]?/gs;
+const noByte = "\u0100";
+
+/** Returns the bytes that follow each wildcard of the pattern, or all if it has none. Every match ends with the last. */
+function literalsOf(pattern: Uint8Array): readonly string[] {
+  const text = stringOfBytes(pattern).replace(specialToken, (_, escaped?: string) => escaped ?? noByte);
+  return text.slice(text.indexOf(noByte) + 1).split(noByte);
 }
 
 function startsWith(bytes: Uint8Array, start: Uint8Array): boolean {
@@ -461,11 +488,11 @@ function queriesOf(
   const keys = kind === "sharded" || !(isPrefix || isNotification) ? none : notifiedKeys(start, isPrefix);
   if (keys.length > 0 && isNotification) return { keys, channels: none };
   const database = kind === "sharded" ? channelDatabases.sharded : channelDatabases.plain;
-  const suffix = isPrefix ? literalEnd(name) : undefined;
+  const literals = isPrefix ? literalsOf(name) : undefined;
   // Only the user's own prefixes are watched, so that the messages of other users cannot fill a queue.
   const channels = scopesOf(user).flatMap((scope) => {
     const key = startsWith(start, scope) ? start : isPrefix && startsWith(scope, start) ? scope : undefined;
-    return key === undefined ? [] : [{ database, key, isPrefix, suffix, scope, user }];
+    return key === undefined ? [] : [{ database, key, isPrefix, literals, scope, user }];
   });
   if (keys.length + channels.length === 0) {
     throw new QuipuError("NOT_PERMITTED", `user ${user.name} may not subscribe to ${keyText(name)}`);
@@ -498,13 +525,15 @@ const keyeventOf = (database: number): Uint8Array => keyevents[database] as Uint
 /** Returns the keys whose notifications go to the channel `start`, or with `isPrefix` to one that begins so. */
 function notifiedKeys(start: Uint8Array, isPrefix: boolean): readonly EventQuery[] {
   if (!startsWith(start, notificationStart) && !startsWith(notificationStart, start)) return none;
-  return Array.from({ length: databaseCount }, (_, database) => {
+  const queries = Array.from({ length: databaseCount }, (_, database) => {
     const [keyspace, keyevent] = [keyspaceOf(database), keyeventOf(database)];
     const query = { database, includesOperations: true, skipsPresentValue: true };
     if (startsWith(start, keyspace)) return [{ ...query, key: start.slice(keyspace.length), isPrefix }];
     const isWider = isPrefix && (startsWith(keyspace, start) || startsWith(keyevent, start));
     return isWider || startsWith(start, keyevent) ? [{ ...query, key: new Uint8Array(0), isPrefix: true }] : [];
   }).flat();
+  // A name that leaves the database open leaves the key open too.
+  return queries.length < databaseCount ? queries : [{ ...(queries[0] as EventQuery), database: allDatabases }];
 }
 
 /** Returns the channel and the message of each notification of a change. */

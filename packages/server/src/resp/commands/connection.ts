@@ -6,6 +6,7 @@ import { everyone } from "../../users/rights.ts";
 import { tooManyConnections } from "../../users/user-connections.ts";
 import { commandRows } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
+import { replyAfter } from "../base/deferred-reply.ts";
 import { compatibleRedisVersion } from "../base/redis-version.ts";
 import { writeTree } from "../base/reply-tree.ts";
 
@@ -108,7 +109,6 @@ function hello(connection: RespConnection, args: CommandArguments, reply: RespWr
 function reset(connection: RespConnection, _: CommandArguments, reply: RespWriter): void {
   const { client } = connection;
   connection.transaction.end();
-  connection.subscriptions?.end();
   connection.transactionChanged();
   client.name = "";
   client.database = 0;
@@ -195,7 +195,14 @@ export const connectionCommands: readonly CommandEntry[] = commandRows({ group: 
       run(connection, args) {
         // RESET turns replies on again, starting with its own.
         if (connection.replyMode === "off") connection.setReplyMode("on");
-        connection.replyLocally((reply) => reset(connection, args, reply));
+        const write = (reply: RespWriter): void => reset(connection, args, reply);
+        const ended = connection.transaction.isSubscribed ? connection.subscriptions?.end() : undefined;
+        if (ended === undefined) connection.replyLocally(write);
+        else
+          replyAfter(
+            connection,
+            ended.then(() => write),
+          );
       },
     },
   },

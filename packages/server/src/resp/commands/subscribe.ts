@@ -41,17 +41,17 @@ const subscribe = (kind: SubscriptionKind): CommandAction => ({
 
 const unsubscribe = (kind: SubscriptionKind): CommandAction => ({
   type: "flow",
+  mustWait: ({ pendingOrdered }) => pendingOrdered > 0,
   run(connection, args) {
     const subscriptions = subscriptionsOf(connection);
     const word = `${letters[kind]}unsubscribe`;
     const names = args.length > 1 ? args.slice(1) : subscriptions.names(kind);
-    connection.push((reply) => {
+    const confirmAll = (counts: readonly number[]) => (reply: RespWriter) => {
       if (names.length === 0) confirm(reply, word, null, subscriptions.countFor(kind));
-      for (const name of names) {
-        subscriptions.delete(name, kind);
-        confirm(reply, word, name, subscriptions.countFor(kind));
-      }
-    });
+      for (const [at, name] of names.entries()) confirm(reply, word, name, counts[at] as number);
+      subscriptions.confirmed();
+    };
+    replyAfter(connection, subscriptions.delete(names, kind).then(confirmAll), "push");
   },
 });
 
