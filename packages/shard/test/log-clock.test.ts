@@ -300,3 +300,16 @@ test("a clock that is less than a minute ahead for a moment after the start ends
   clock.wallOffsetMs -= 55 * secondMs;
   expect(logClock.nowMs() - clock.wallMs()).toBeLessThan(secondMs);
 });
+
+test.each([-dayMs, 2 * hourMs])("a short outage is not lost if the clock is wrong by %i ms at the start", (errorMs) => {
+  const clock = new ManualClock();
+  const stoppedMs = clock.wallMs() - 50 * secondMs;
+  clock.wallOffsetMs += errorMs;
+  const logClock = new LogClock(clock, stoppedMs, minuteMs);
+  run(clock, logClock, 5 * secondMs);
+  clock.wallOffsetMs -= errorMs;
+  run(clock, logClock, 2 * secondMs);
+  expect(logClock.doubtedMs({ nextDueMs: Infinity })).toBe(clock.wallMs());
+  run(clock, logClock, minuteMs);
+  expect(logClock.nowMs()).toBe(clock.wallMs());
+});

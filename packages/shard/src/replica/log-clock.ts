@@ -158,6 +158,8 @@ export class LogClock {
   #jumpedToMs = 0;
   /** True once the wall clock has been set while the process ran. Other clocks may have been set by the same mistake. */
   #wasSet = false;
+  /** True while this node's time continues from the last stop, because the wall clock was far from it at the start. */
+  #continuesFromStop: boolean;
   /** Called after a jump, so that a record can bring the new time into the log. */
   onJump: () => void = () => undefined;
 
@@ -187,6 +189,7 @@ export class LogClock {
     const isBelieved = floorMs === 0 || probationMs === 0 || wallMs - floorMs <= aheadAtStartMsMax;
     this.#offsetMs = (isBelieved ? Math.max(wallMs, floorMs) : floorMs) - monotonicMs;
     if (isBelieved && floorMs > 0 && wallMs > floorMs + clocksAgreeMsMax) this.#jumpedToMs = wallMs;
+    this.#continuesFromStop = !isBelieved || (probationMs > 0 && wallMs < floorMs - aheadAtStartMsMax);
   }
 
   /** Creates the clock of a replica with these options. */
@@ -326,7 +329,7 @@ export class LogClock {
    */
   clockMs(): number {
     // A small lead raises no doubt: log time approaches it slowly, as in a process that has run for long.
-    const isNear = !this.#isOutvoted && this.#leadMs >= 0 && this.#leadMs <= aheadAtStartMsMax;
+    const isNear = !this.#isOutvoted && this.#leadMs >= 0 && this.#leadMs <= this.#smallLeadMsMax;
     if (this.#hasSettled || isNear) return this.#clockIfSetBack();
     const shownMs = this.#isOutvoted ? this.#medianOffsetMs : this.#wallOffsetMs;
     const presentMs = this.#isOutvoted ? (this.#cluster?.offsetMs ?? this.#offsetMs) : this.#offsetMs;
@@ -364,13 +367,21 @@ export class LogClock {
     const leftMs = Math.max(0, Math.ceil(this.#evenSinceMs + this.#probationMs - this.#clock.monotonicMs()));
     return {
       aheadMs,
-      believedInMs: this.#hasSettled || this.#isOutvoted || aheadMs <= aheadAtStartMsMax ? null : leftMs,
+      believedInMs: this.#hasSettled || this.#isOutvoted || aheadMs <= this.#smallLeadMsMax ? null : leftMs,
     };
   }
 
   /** The time by which the wall clock was ahead at the last check: of the cluster's time, or else of our own. */
   get #leadMs(): number {
     return this.#wallOffsetMs - (this.#cluster?.offsetMs ?? this.#offsetMs);
+  }
+
+  /**
+   * The largest lead that raises no doubt. If our time continues from the last stop and no other node has told the time,
+   * even a small lead is time that the log lacks.
+   */
+  get #smallLeadMsMax(): number {
+    return this.#continuesFromStop && this.#cluster === undefined ? clocksAgreeMsMax : aheadAtStartMsMax;
   }
 
   /**
@@ -427,7 +438,7 @@ export class LogClock {
     } else if (this.#agrees(wallMs, monotonicMs)) this.#offsetMs = this.#wallOffsetMs;
     else if (!this.#hasSettled) {
       if (!isProven || this.#isOutvoted) return;
-      if (this.#leadMs > aheadAtStartMsMax) return this.#jumpTo(wallMs, monotonicMs);
+      if (this.#leadMs > this.#smallLeadMsMax) return this.#jumpTo(wallMs, monotonicMs);
       this.#offsetMs = this.#cluster?.offsetMs ?? this.#offsetMs;
       this.#hasSettled = true;
     } else {
@@ -455,6 +466,7 @@ export class LogClock {
   #jumpTo(timeMs: number, monotonicMs: number): void {
     this.#offsetMs = timeMs - monotonicMs;
     this.#jumpedToMs = timeMs;
+    if (Math.abs(this.#wallOffsetMs - this.#offsetMs) <= clocksAgreeMsMax) this.#continuesFromStop = false;
     this.onJump();
     if (this.#cluster === undefined) return;
     this.#cluster = { logTimeMs: Math.floor(timeMs), seenMs: monotonicMs, offsetMs: this.#offsetMs };
