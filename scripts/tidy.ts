@@ -1,12 +1,13 @@
 /**
- * Runs the checks that no other tool has: layering, import circles, links, texts that must not be in the repository, a first
- * comment in each file, and a reason for each dependency. Prints each problem in one line, `file:line: what`, and exits
- * with 1 if there is any.
+ * Runs the checks that no other tool has: layering, import circles, links, the numbers of invariants, texts that must
+ * not be in the repository, a first comment in each file, and a reason for each dependency. Prints each problem in one
+ * line, `file:line: what`, and exits with 1 if there is any.
  */
 import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { checkCircles } from "./tidy-circles.ts";
+import { checkInvariants, concernsInvariants } from "./tidy-invariants.ts";
 import { checkLayers } from "./tidy-layers.ts";
 import { checkLinks } from "./tidy-links.ts";
 
@@ -79,12 +80,17 @@ function foreignDependencies(manifestFile: string): readonly string[] {
     .filter((name) => !/^(quipudb|@quipu\/)/.test(name));
 }
 
+function textsOf(files: readonly string[]): ReadonlyMap<string, string> {
+  return new Map(files.map((name) => [name, readFileSync(path.join(root, name), "utf8")]));
+}
+
 const problems = [
   ...checkLayers(root),
   ...checkCircles(root),
   ...checkTexts(),
   ...checkOpenings(),
   ...checkLinks(root, trackedFiles()),
+  ...checkInvariants(textsOf(trackedFiles().filter(concernsInvariants))),
   ...checkDependencyReasons(),
 ];
 for (const problem of problems) process.stdout.write(`${problem}\n`);
