@@ -1,6 +1,10 @@
-/** The state of the machine: its tables, log time, and the position in the log. */
+/**
+ * The state of the machine: its tables, log time, and the position in the log. What lasts only while a command is
+ * applied is in its {@link ApplyContext}.
+ */
 import { Budget, ByteWriter, type ErrorCode, type Int64, invariant, type Lsn } from "@quipu/core";
 import { firstEpoch, type ShardMerge, type SlotSet } from "@quipu/routing";
+import { ApplyContext } from "./apply-context.ts";
 import { databaseCount, systemDatabase } from "./common/codec-fields.ts";
 import type { CounterFailpoint } from "./common/failpoint.ts";
 import { firstFeatureLevel } from "./common/feature-level.ts";
@@ -8,9 +12,6 @@ import { firstFieldDatabase } from "./common/field-name.ts";
 import { HashSum } from "./common/hash.ts";
 import type { KeyName } from "./common/keys.ts";
 import { clocksAgreeMsMax, type MachineLimits } from "./common/limits.ts";
-import { outcomeBytes, type OutcomeValue } from "./common/outcome.ts";
-import { resourceBits, type StateResource } from "./common/owners.ts";
-import type { PlacedPublication } from "./common/publication.ts";
 import type { Resumed } from "./common/resumed.ts";
 import type { ShortageEnds } from "./common/shortage.ts";
 import type { SplitCommand } from "./common/split-command.ts";
@@ -65,8 +66,7 @@ export class State implements EndContext, Meta {
   readonly sessions: SessionStore;
   readonly holds: HoldStore;
   readonly journal: UndoJournal;
-  /** The messages that the present record has published so far. They are neither stored nor hashed. */
-  readonly outbox: PlacedPublication[] = [];
+  readonly context: ApplyContext = new ApplyContext();
   readonly locks: LockStore;
   readonly fencingTokens: FencingTokens;
   readonly scripts: ScriptStore;
@@ -89,18 +89,7 @@ export class State implements EndContext, Meta {
    * trusted yet. So if that clock is right, nothing ends too early.
    */
   clockMs = 0;
-  /**
-   * The untrusted clock of the record's writer, or of the node that reads, if it is well ahead of log time; otherwise 0.
-   * Commands whose result depends on which of the two is right are refused (time-in-doubt.ts).
-   */
-  doubtedMs = 0;
   scriptClock: ScriptClock = new ScriptClock();
-  /** While a branch is amended: the time of its transaction. No key expires meanwhile. */
-  pinnedMs: number | undefined = undefined;
-  /**
-   * The ms by which the clock of the record's writer is behind log time; 0 if it is not, or the record does not say.
-   */
-  clockLagMs = 0;
   /**
    * The smallest lag behind log time of any stored idempotency key that has a time. Never increases. It stays large if
    * log time has been ahead of all clients from the start, and then distinguishes their fresh keys from forgotten ones
@@ -132,14 +121,6 @@ export class State implements EndContext, Meta {
   readonly flushes: number[] = Array<number>(databaseCount).fill(0);
   expiredKeys = 0;
   stayed = 0;
-  /** Bytes that the outcome of the present command may still take: see {@link MachineLimits.outcomeBytesMax}. */
-  outcomeBytesLeft = 0;
-  /** Bytes that the present transaction copies between slots: see {@link MachineLimits.copiedBytesMax}. */
-  copiedBytes = 0;
-  /** The number of the present read outside the log, so that each makes other random choices. 0 within the log. */
-  unloggedRead = 0;
-  /** The `resourceBits` that the sender of the current command has exhausted, and the `shortageBits`. */
-  exhausted = 0;
   readonly shortageEnds: ShortageEnds = { memoryMs: 0, diskMs: 0 };
   /** Steps that the present command or read may still take. */
   readonly budget: Budget;
@@ -176,7 +157,7 @@ export class State implements EndContext, Meta {
         this.sum,
       ),
     );
-    this.journal = new UndoJournal(this.counters, this.holds, this.outbox);
+    this.journal = new UndoJournal(this.counters, this.holds, this.context.publications);
     const answer = (resumed: Resumed): void => void this.waitQueue.ended.push(resumed);
     this.locks = store(new LockStore({ limits, failpoint, answer }, writer, this.sum));
     this.fencingTokens = store(new FencingTokens(writer, this.sum));
@@ -198,7 +179,7 @@ export class State implements EndContext, Meta {
 
   /** The time that scripts see, and with which new expiries are compared. */
   get commandTimeMs(): number {
-    return this.pinnedMs ?? this.logTimeMs;
+    return this.context.pinnedMs ?? this.logTimeMs;
   }
 
   /** False for the entries of large tables that a machine with `onlySlot` need not load or import. */
@@ -268,13 +249,13 @@ export class State implements EndContext, Meta {
     if (timeMs <= this.logTimeMs) return;
     this.logTimeMs = timeMs;
     this.clockMs = Math.max(this.clockMs, timeMs);
-    this.doubt(this.doubtedMs);
+    this.doubt(this.context.doubtedMs);
     this.noteOverdue();
   }
 
-  /** Sets {@link doubtedMs} for a clock that shows `clockMs`. */
+  /** Sets {@link ApplyContext.doubtedMs} for a clock that shows `clockMs`. */
   doubt(clockMs: number): void {
-    this.doubtedMs = clockMs > this.logTimeMs + clocksAgreeMsMax ? clockMs : 0;
+    this.context.doubtedMs = clockMs > this.logTimeMs + clocksAgreeMsMax ? clockMs : 0;
   }
 
   /** The size that {@link MachineLimits.storedBytesMax} limits. Session ids have their own limits, together 25 MB. */
@@ -283,28 +264,13 @@ export class State implements EndContext, Meta {
     return counters.storedBytes + holds.storedBytes + locks.storedBytes;
   }
 
-  isExhausted(resource: StateResource): boolean {
-    return (this.exhausted & resourceBits[resource]) !== 0;
-  }
-
-  /** Runs `check` as if the user had not exhausted these `resourceBits`. The limits of the shard still apply. */
-  exempt<Result>(resources: number, check: () => Result): Result {
-    const { exhausted } = this;
-    this.exhausted &= ~resources;
-    try {
-      return check();
-    } finally {
-      this.exhausted = exhausted;
-    }
-  }
-
   /** True if this many more bytes may be stored besides the reservations. Always true if memory is freed. */
   hasRoomFor(bytes: number): boolean {
-    return bytes <= 0 || (!this.isExhausted("bytes") && this.shardHasRoom(0, bytes));
+    return bytes <= 0 || (!this.context.isExhausted("bytes") && this.shardHasRoom(0, bytes));
   }
 
   hasRoomForKeys(count: number): boolean {
-    return count === 0 || (!this.isExhausted("keys") && this.shardHasRoom(count, 0));
+    return count === 0 || (!this.context.isExhausted("keys") && this.shardHasRoom(count, 0));
   }
 
   /** Keys, and the room for those that prepared transactions and open holds may create. */
@@ -335,17 +301,5 @@ export class State implements EndContext, Meta {
     const entries = entriesOfNew(database);
     if (!this.hasRoomForKeys(entries)) return "OVERLOADED";
     return this.hasRoomFor(entries * keyBytes + valueBytes) ? null : "OVERLOADED";
-  }
-
-  /**
-   * Charges the size of `outcome` to the bytes that the current command may return. Returns false if it is too large.
-   * Call this before any change. Without this limit, a few bytes of reads could ask for gigabytes, in a record that is
-   * applied again after every start.
-   */
-  takesOutcome(outcome: OutcomeValue): boolean {
-    const bytes = outcomeBytes(outcome);
-    if (bytes > this.outcomeBytesLeft) return false;
-    this.outcomeBytesLeft -= bytes;
-    return true;
   }
 }

@@ -100,12 +100,12 @@ export class UndoJournal {
   readonly #counters: TableJournal<CounterImage | null>;
   readonly #holds: TableJournal<Uint8Array | null>;
   readonly #removals: TableJournal<Position>;
-  readonly #outbox: unknown[];
-  /** The length of the outbox when each open journal began, the innermost last. */
-  readonly #outboxLengths: number[] = [];
+  readonly #publications: unknown[];
+  /** The number of publications when each open journal began, the innermost last. */
+  readonly #publishedCounts: number[] = [];
 
-  constructor(counters: CounterStore, holds: HoldStore, outbox: unknown[]) {
-    this.#outbox = outbox;
+  constructor(counters: CounterStore, holds: HoldStore, publications: unknown[]) {
+    this.#publications = publications;
     this.#counterStore = counters;
     this.#holdStore = holds;
     this.#counters = new TableJournal(counters.tracker, (id) => counters.image(id));
@@ -124,12 +124,12 @@ export class UndoJournal {
   }
 
   get isOpen(): boolean {
-    return this.#outboxLengths.length > 0;
+    return this.#publishedCounts.length > 0;
   }
 
   /** Opens a journal, inside the present one if there is one. End it with `commit` or `rollBack`. */
   begin(): void {
-    this.#outboxLengths.push(this.#outbox.length);
+    this.#publishedCounts.push(this.#publications.length);
     this.#counters.open();
     this.#holds.open();
     this.#removals.open();
@@ -157,12 +157,12 @@ export class UndoJournal {
       if (before !== null) holds.putImage(holds.database(id), holds.name(id), before);
     }
     for (const [place, { before }] of this.#removals.saved) counters.removals.set(place, before.lsn, before.index);
-    this.#outbox.length = this.#outboxLengths.at(-1) as number;
+    this.#publications.length = this.#publishedCounts.at(-1) as number;
     this.#close();
   }
 
   #close(): void {
-    this.#outboxLengths.pop();
+    this.#publishedCounts.pop();
     this.#holds.close();
     this.#removals.close();
     this.#counters.close();

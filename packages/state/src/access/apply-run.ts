@@ -56,7 +56,7 @@ export function applyRun(
   run.first = 0;
   run.detail = undefined;
   if (end - start > state.limits.keyBytesMax) return refuse(run, "KEY_TOO_LARGE");
-  if (state.doubtedMs !== 0 && isKeyInDoubt(state, { database, key: bytes.subarray(start, end) })) {
+  if (state.context.doubtedMs !== 0 && isKeyInDoubt(state, { database, key: bytes.subarray(start, end) })) {
     run.detail = timeInDoubt.detail;
     return refuse(run, timeInDoubt.code);
   }
@@ -78,7 +78,7 @@ export function applyRun(
   }
   if (admitted === 0) return explain(state, run, found, database, bytes.subarray(start, end));
   if (!isPresent && state.refusalOfStoring(-1, database, end - start, 0) !== null) {
-    if (state.exhausted !== 0) run.detail = { type: "userLimit", resources: state.exhausted };
+    if (state.context.exhausted !== 0) run.detail = { type: "userLimit", resources: state.context.exhausted };
     return refuse(run, "OVERLOADED");
   }
   const id = isPresent ? found : createCounter(state, database, bytes, start, end, found);

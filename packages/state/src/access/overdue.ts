@@ -23,7 +23,7 @@ export function isOverdue(state: State, id: number): boolean {
   const { fields } = state.counters;
   const hash = fields.ownerOf(id);
   if (hash >= 0) return fields.isLeft(id) || isOverdue(state, hash);
-  return hasEnded(state, id) && !state.hasIntent(id) && state.pinnedMs === undefined;
+  return hasEnded(state, id) && !state.hasIntent(id) && state.context.pinnedMs === undefined;
 }
 
 /** Returns the id of a live key, or -1 if the key is missing or overdue. */

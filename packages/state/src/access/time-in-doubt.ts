@@ -1,6 +1,6 @@
 /**
  * Finds the commands whose result depends on whether an untrusted clock is right (docs/design/state-machine.md#after-a-start).
- * While {@link State.doubtedMs} is set, the real time is either log time or that clock. Such a command gets
+ * While `ApplyContext.doubtedMs` is set, the real time is either log time or that clock. Such a command gets
  * {@link timeInDoubt}, and all others go on.
  */
 import { type ExpiryChange, systemDatabase } from "@quipu/tables/common/codec-fields";
@@ -23,13 +23,14 @@ export function isTimeInDoubt(outcome: OutcomeValue): boolean {
 }
 
 /** True if this time has come by the clock, but not by log time. */
-export function isEndInDoubt({ logTimeMs, doubtedMs }: State, endMs: number): boolean {
-  return endMs > logTimeMs && endMs <= doubtedMs;
+export function isEndInDoubt({ logTimeMs, context }: State, endMs: number): boolean {
+  return endMs > logTimeMs && endMs <= context.doubtedMs;
 }
 
 /** True if the key, its window, or one of its grants or holds has ended by the clock only. The key need not exist. */
 export function isKeyInDoubt(state: State, name: KeyName): boolean {
-  const { counters, logTimeMs, doubtedMs } = state;
+  const { counters, logTimeMs } = state;
+  const { doubtedMs } = state.context;
   const { database, key } = name;
   if (database === systemDatabase) return false;
   if (database >= firstFieldDatabase && isKeyInDoubt(state, hashNameOf(name))) return true;
@@ -46,9 +47,9 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
 }
 
 /** True if the open hold with this id has ended by the clock. */
-export function isHoldInDoubt({ holds, doubtedMs }: State, { database, key }: KeyName): boolean {
+export function isHoldInDoubt({ holds, context }: State, { database, key }: KeyName): boolean {
   const id = holds.find(database, key);
-  return id >= 0 && holds.isOpen(id) && holds.endsAtMs(id) <= doubtedMs;
+  return id >= 0 && holds.isOpen(id) && holds.endsAtMs(id) <= context.doubtedMs;
 }
 
 /** True if the change counts from the current time, or sets a time that has come by the clock only. */
@@ -60,6 +61,6 @@ export function isExpiryInDoubt(state: State, { expiry }: { readonly expiry: Exp
  * True if any key may have ended by the clock, so that a listing of keys would differ. In the log it is always true:
  * the heap of expiries has flushed keys until a replica sweeps them, so it must not decide an outcome.
  */
-export function isAnyKeyInDoubt({ counters: { expiry }, doubtedMs, unloggedRead }: State): boolean {
-  return unloggedRead === 0 || expiry.nextMs <= doubtedMs;
+export function isAnyKeyInDoubt({ counters, context }: State): boolean {
+  return context.unloggedRead === 0 || counters.expiry.nextMs <= context.doubtedMs;
 }

@@ -39,24 +39,16 @@ const unstoredCodes: readonly ErrorCode[] = ["OVERLOADED", "FENCED", "NO_SCRIPT"
 /** The resources that a stored reply takes. */
 const ofStoring = resourceBits.idempotencyKeys | resourceBits.replyBytes;
 
-const fingerprint = new ContentHash();
 /** The request whose fingerprint is being computed. */
 const encoded = new ByteWriter();
 const innerRun = new RunOutcome();
-
-/**
- * The idempotency key being applied: its place in the record and its terms (once-terms.ts).
- * `givenMs` is its retention without a rule. The object is reused.
- */
-const head = { idStart: 0, idEnd: 0, retentionMs: 0, ageMsMax: 0, givenMs: 0, refusalMs: 0, bornAtMs: -1, terms: 0 };
-/** The stored description of the request that was just found to be repeated. */
-let storedDescription: OutcomeValue | undefined;
 
 /**
  * Applies the `once` command whose opcode was just read. For a single addition it allocates only one object, the
  * outcome.
  */
 export function applyEncodedOnce(state: State, reader: ByteReader): OutcomeValue {
+  const head = state.context.once;
   const idLength = reader.skipBytes();
   head.idEnd = reader.position;
   head.idStart = head.idEnd - idLength;
@@ -69,6 +61,7 @@ export function applyEncodedOnce(state: State, reader: ByteReader): OutcomeValue
 }
 
 function setTerms(state: State, retentionMs: number, bornAtMs: number, terms: number): void {
+  const head = state.context.once;
   head.retentionMs = retentionMs;
   head.ageMsMax = retentionMs;
   head.givenMs = retentionMs;
@@ -79,11 +72,12 @@ function setTerms(state: State, retentionMs: number, bornAtMs: number, terms: nu
 
 /** Rules do not apply to requests of SDK sessions, which end with their session. */
 function followsRules(state: State): boolean {
-  return state.counters.rules.hasRetention && (head.terms & termForgetsRefusals) !== 0;
+  return state.counters.rules.hasRetention && (state.context.once.terms & termForgetsRefusals) !== 0;
 }
 
 /** Does what {@link retentionOf} does, for a single key and without allocating. */
 function followRule(state: State, database: number, bytes: Uint8Array, start: number, end: number): void {
+  const head = state.context.once;
   if (!followsRules(state)) return;
   const { retentionMs, refusalRetentionMs } = state.counters.rules.inherited(database, bytes, start, end);
   if (retentionMs !== null) head.retentionMs = head.ageMsMax = retentionMs;
@@ -96,7 +90,7 @@ function onceAroundAdd(state: State, reader: ByteReader, commandStart: number): 
   if (count !== 1) throw new DecodeError("a run under an idempotency key");
   const slot = keySlot(reader.source, start, end);
   followRule(state, database, reader.source, start, end);
-  takeFingerprint(reader.source, commandStart, end);
+  takeFingerprint(state, reader.source, commandStart, end);
   const answer = answerWithoutApplying(state, reader.source, slot);
   if (answer !== null) {
     state.index++;
@@ -112,6 +106,7 @@ function onceAroundAdd(state: State, reader: ByteReader, commandStart: number): 
 }
 
 function onceAroundCommand(state: State, reader: ByteReader, commandStart: number): OutcomeValue {
+  const head = state.context.once;
   const command = readOnceCommand(reader);
   const scope = scopeOf(command);
   const slot = scope === undefined ? 0 : keySlot(scope.key);
@@ -120,12 +115,13 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
     const keys = { named: namedKeys(operations), held: heldKeys(state, operations), isPartial: false };
     Object.assign(head, retentionOf(state, keys, head.givenMs));
   }
-  if (hasIgnoredParts(command)) setFingerprint(fingerprintOf(command));
-  else takeFingerprint(reader.source, commandStart, reader.position);
+  if (hasIgnoredParts(command)) setFingerprint(state, fingerprintOf(command));
+  else takeFingerprint(state, reader.source, commandStart, reader.position);
   // A user at its limit can still end its holds. Each ends only once, and no error is stored, so that takes little.
-  const isExempt = (command.type === "settle" || command.type === "release") && (state.exhausted & ofStoring) !== 0;
+  const isExempt =
+    (command.type === "settle" || command.type === "release") && (state.context.exhausted & ofStoring) !== 0;
   const answer = isExempt
-    ? state.exempt(ofStoring, () => answerWithoutApplying(state, reader.source, slot))
+    ? state.context.exempt(ofStoring, () => answerWithoutApplying(state, reader.source, slot))
     : answerWithoutApplying(state, reader.source, slot);
   if (answer !== null) {
     state.index += operationsOf(command).length;
@@ -133,7 +129,7 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   }
   const outcome = command.type === "transaction" ? applyTransaction(state, command) : applyOperation(state, command);
   if (isExempt && outcome.type === "error") return refusalOfLimit(state, reader.source);
-  const description = takesDescription(outcome) ? describe(state, firstKeyOf(command)) : undefined;
+  const description = takesDescription(state, outcome) ? describe(state, firstKeyOf(command)) : undefined;
   // With another outcome the script may not have begun, and the runner would speak of an earlier one.
   const hasWritten =
     command.type === "runScript" && outcome.type === "bytes" && state.scripts.runner?.hasWritten === true;
@@ -143,20 +139,20 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
 
 /** Returns the reply to a repeated request, with a description if the request asks for one. */
 function repeated(state: State, answer: OutcomeValue, name: KeyName | undefined): OutcomeValue {
-  if (!takesDescription(answer)) return answer;
+  if (!takesDescription(state, answer)) return answer;
   // If the first request stored no description (over the Redis protocol, for example), describe the counter's current
   // state.
-  return array([answer, storedDescription ?? describe(state, name), one]);
+  return array([answer, state.context.once.description ?? describe(state, name), one]);
 }
 
 /** True if the reply includes a description. Refusals have none. */
-function takesDescription(outcome: OutcomeValue): boolean {
-  return (head.terms & termDescribes) !== 0 && outcome.type !== "error" && outcome.type !== "nil";
+function takesDescription(state: State, outcome: OutcomeValue): boolean {
+  return (state.context.once.terms & termDescribes) !== 0 && outcome.type !== "error" && outcome.type !== "nil";
 }
 
 /** Describes the first key of the command as it is now. */
 function describe(state: State, name: KeyName | undefined): OutcomeValue {
-  return name === undefined ? nil : evaluateRead(state, { type: "describe", ...name }, state.outcomeBytesLeft);
+  return name === undefined ? nil : evaluateRead(state, { type: "describe", ...name }, state.context.outcomeBytesLeft);
 }
 
 /** Returns the scope of the idempotency key: the command's first key in its lowest slot. */
@@ -186,21 +182,24 @@ export function firstKeyOf(command: OnceCommand["command"]): KeyName | undefined
   return first;
 }
 
-function takeFingerprint(bytes: Uint8Array, start: number, end: number): void {
+function takeFingerprint(state: State, bytes: Uint8Array, start: number, end: number): void {
+  const { fingerprint } = state.context.once;
   fingerprint.start(fingerprintKind);
   fingerprint.bytes(bytes, start, end);
   fingerprint.finish();
 }
 
-function setFingerprint({ low, high }: TransactionOnce["fingerprint"]): void {
+function setFingerprint(state: State, { low, high }: TransactionOnce["fingerprint"]): void {
+  const { fingerprint } = state.context.once;
   fingerprint.low = low | 0;
   fingerprint.high = high | 0;
 }
 
 /** Returns the stored outcome or a refusal, or null if the command must be applied. */
 function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): OutcomeValue | null {
+  const head = state.context.once;
   const { idempotency, limits, logTimeMs, clockMs } = state;
-  const { idStart, idEnd, retentionMs, bornAtMs } = head;
+  const { idStart, idEnd, retentionMs, bornAtMs, fingerprint } = head;
   const length = idEnd - idStart;
   const givenLength = length - ownerBytesOf(bytes, idStart, idEnd);
   if (givenLength === 0 || givenLength > limits.idempotencyIdBytesMax) return failure("INVALID_ARGUMENT");
@@ -215,7 +214,7 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
   }
   const found = idempotency.find(slot, bytes, idStart, idEnd);
   if (found !== undefined) {
-    storedDescription = found.description;
+    head.description = found.description;
     const { low, high } = found.fingerprint;
     return low === fingerprint.low && high === fingerprint.high ? found.outcome : failure("IDEMPOTENCY_MISMATCH");
   }
@@ -227,12 +226,13 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     if (madeAtMs <= logTimeMs - head.ageMsMax || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
     if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
   }
-  return (state.exhausted & ofStoring) === 0 ? null : refusalOfLimit(state, bytes);
+  return (state.context.exhausted & ofStoring) === 0 ? null : refusalOfLimit(state, bytes);
 }
 
 function refusalOfLimit(state: State, bytes: Uint8Array): OutcomeValue {
-  const lacking = state.exhausted & ofStoring;
-  if ((state.exhausted & shortageBits.disk) !== 0) return overUserLimit(shortageBits.disk);
+  const head = state.context.once;
+  const lacking = state.context.exhausted & ofStoring;
+  if ((state.context.exhausted & shortageBits.disk) !== 0) return overUserLimit(shortageBits.disk);
   return ownerOf(bytes, head.idStart, head.idEnd) === undefined ? failure("OVERLOADED") : overUserLimit(lacking);
 }
 
@@ -248,8 +248,8 @@ const lagMsMin = 60_000;
  * too. Every stored key was at least `keyLagMs` behind the log time at which it was stored, so if no more than that is
  * added, a key whose entry has expired is still too old.
  */
-function lagOfClients({ clockLagMs, keyLagMs }: State): number {
-  const lagMs = Math.min(clockLagMs, keyLagMs);
+function lagOfClients({ context, keyLagMs }: State): number {
+  const lagMs = Math.min(context.clockLagMs, keyLagMs);
   return lagMs < lagMsMin ? 0 : lagMs;
 }
 
@@ -261,11 +261,12 @@ function storeOutcome(
   isRefused: boolean,
   description?: OutcomeValue,
 ): void {
+  const head = state.context.once;
   if (state.failpoint === "once-entry-not-stored") return;
   // These errors are not stored, because every retry would then get them: even a retry by the next holder of the lock,
   // or one that brings the missing script.
   if (outcome.type === "error" && unstoredCodes.includes(outcome.code)) return;
-  const { idStart, idEnd, retentionMs, bornAtMs } = head;
+  const { idStart, idEnd, retentionMs, bornAtMs, fingerprint } = head;
   // The times of sessions come from the log, not from clients.
   if (bornAtMs >= 0 && (head.terms & termForgetsRefusals) !== 0) {
     state.keyLagMs = Math.min(state.keyLagMs, Math.max(0, state.logTimeMs - bornAtMs));
@@ -307,13 +308,14 @@ export function storeOnce(
 }
 
 function takeHead(state: State, once: TransactionOnce): void {
+  const head = state.context.once;
   const { id, retentionMs, bornAtMs, keys, refusalMs } = once;
   head.idStart = 0;
   head.idEnd = id.length;
   setTerms(state, retentionMs, bornAtMs ?? -1, termsOf(once));
   if (refusalMs !== undefined) head.refusalMs = refusalMs;
   if (keys !== undefined && followsRules(state)) Object.assign(head, retentionOf(state, keys, retentionMs));
-  setFingerprint(once.fingerprint);
+  setFingerprint(state, once.fingerprint);
 }
 
 /**

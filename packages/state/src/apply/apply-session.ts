@@ -25,7 +25,7 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   const found = sessions.find(command.session, command.expiresAtMs);
   const owner = ownerOf(command.session);
   if (found < 0) {
-    if (!hasShareOfSessions(state, owner) || state.isExhausted("sessions")) return noRoom(owner, "sessions");
+    if (!hasShareOfSessions(state, owner) || state.context.isExhausted("sessions")) return noRoom(owner, "sessions");
     if (!hasRoomForReply(state, owner)) return noRoom(owner, "replyBytes");
     return execute(state, command, sessions.add(command.session, command.expiresAtMs));
   }
@@ -51,7 +51,7 @@ function noRoom(owner: string | undefined, resource: StateResource): OutcomeValu
 }
 
 function hasRoomForReply(state: State, owner: string | undefined): boolean {
-  return hasShareOfSessionReplies(state, owner) && !state.isExhausted("replyBytes");
+  return hasShareOfSessionReplies(state, owner) && !state.context.isExhausted("replyBytes");
 }
 
 function refusalOfSession(state: State, command: SessionCommand): ErrorCode | null {

@@ -111,7 +111,7 @@ export function isWorkInDoubt(
   state: State,
   { watches, conditions, operations, atomicity }: BranchOrTransaction,
 ): boolean {
-  if (state.doubtedMs === 0) return false;
+  if (state.context.doubtedMs === 0) return false;
   // Only running a script shows if it needs the time, and by then a MULTI cannot take back its other commands.
   if (atomicity === "each" && operations.some(({ type }) => type === "runScript" || type === "readScript")) return true;
   const names = [...watches, ...conditions.filter(({ type }) => type !== "locked")];

@@ -44,14 +44,14 @@ export class SpreadSize {
 
   constructor(state: State) {
     this.#state = state;
-    state.copiedBytes = 0;
+    state.context.copiedBytes = 0;
   }
 
   /** Call it before each operation. */
   note(operation: Operation): void {
     const state = this.#state;
     if (operation.type === "rename" && keySlot(operation.key) !== keySlot(operation.target)) {
-      state.copiedBytes += textBytesOf(state.counters, operation.database, operation.key);
+      state.context.copiedBytes += textBytesOf(state.counters, operation.database, operation.key);
     }
     if (!isOnHold(operation) || this.#holdBytes > holdBytesMax) return;
     const found = operation.type === "hold" ? undefined : state.holds.lookUp(operation.database, operation.key);
@@ -63,7 +63,8 @@ export class SpreadSize {
 
   /** Returns the error if the operations, which have been applied, exceed a limit. */
   refusalOf(operations: readonly Operation[]): OutcomeValue | undefined {
-    const { counters, journal, limits, copiedBytes } = this.#state;
+    const { counters, journal, limits } = this.#state;
+    const { copiedBytes } = this.#state.context;
     const max = limits.holdPartsMax;
     if (this.#holdParts > max) return failure("INVALID_ARGUMENT", { type: "holdParts", max });
     let changedBytes = 0;

@@ -61,16 +61,16 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
     newBytes += key.length * (isNew ? 2 : 1) + amountBytes;
     amounts.push({ key, delta, found: isNew ? -1 : id });
   }
-  const isFull = holds.size >= limits.holdsMax || (state.exhausted & resourcesOfHold) !== 0;
+  const isFull = holds.size >= limits.holdsMax || (state.context.exhausted & resourcesOfHold) !== 0;
   if (isFull || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
   const outcome = outcomeOf(amounts);
-  if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
+  if (!state.context.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
   const ids = amounts.map(({ key, found }) => (found < 0 ? openWindow(state, database, key) : found));
   const held = amounts.map((amount, at) => marked(state, amount, ids[at] as number));
   const { spread } = operation;
   const user = ownerPrefix(operation.user);
   // By the clock, like its end. Otherwise it would soon look as old as the last stop, and be swept away as abandoned.
-  const openedAtMs = state.doubtedMs || state.logTimeMs;
+  const openedAtMs = state.context.doubtedMs || state.logTimeMs;
   holds.add(database, name, { owner, user, amounts: held, spread, openedAtMs, end, fingerprint }, ids);
   return outcome;
 }
@@ -132,7 +132,7 @@ function answerAgain(state: State, id: number, operation: Hold, fingerprint: Sha
   const gone = held.some(isGone) ? inOrderOfShares(operation.key, held).find(isGone) : undefined;
   if (gone !== undefined) return goneCounter("HOLD_ENDED", holds.name(id), gone.key);
   const outcome = outcomeOf(held);
-  return state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
+  return state.context.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
 }
 
 /** Returns the amounts that a repeated operation names, in its order. Undefined if a part of the hold is not here. */

@@ -84,7 +84,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   }
   const isLate = before === holdExpired;
   const outcome = Array.isArray(bookings) ? outcomeOf(isLate, bookings, places) : bookings;
-  if (!Array.isArray(bookings) || !state.takesOutcome(outcome)) {
+  if (!Array.isArray(bookings) || !state.context.takesOutcome(outcome)) {
     if (before === holdOpen) holds.take(id, held);
     return Array.isArray(bookings) ? failure("VALUE_TOO_LARGE") : outcome;
   }
@@ -214,11 +214,11 @@ function planAmount(
   // A part of the amount may be too little for a new counter, which must not be outside its bounds.
   const isPromised = reserved !== undefined && heldPartOf(delta, reserved) === delta && (counter >= 0 || delta === 0);
   // The counters that a hold has named can be created also by a user that has reached its limits.
-  const exempted = own === undefined ? 0 : state.exhausted;
+  const exempted = own === undefined ? 0 : state.context.exhausted;
   const amount = { database, key, delta };
   const refusal =
     refusalOfIntent(state, amount, database) ??
-    (isPromised ? null : state.exempt(exempted, () => refusalOfAdd(state, place, amount)));
+    (isPromised ? null : state.context.exempt(exempted, () => refusalOfAdd(state, place, amount)));
   if (refusal !== null && !mayOverdraw(state, database, place, amount, refusal))
     return refusalOfAmount(state, place, amount, refusal);
   return { key, delta, counter, next: afterSteps(value, delta, 1), reserved, past };

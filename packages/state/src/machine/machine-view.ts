@@ -325,8 +325,8 @@ export abstract class MachineView {
     if (state.expiresLazily) removeDueKeys(state);
     const nowMs = readsTime.has(operation.type) ? this.presentMs : state.logTimeMs;
     state.budget.begin(this.stepsOfReads());
-    state.unloggedRead = ++this.#reads;
-    const { doubtedMs } = state;
+    state.context.unloggedRead = ++this.#reads;
+    const { doubtedMs } = state.context;
     state.doubt(this.#doubtedMs());
     try {
       const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
@@ -338,8 +338,8 @@ export abstract class MachineView {
       if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return failure("OVERLOADED");
       throw error;
     } finally {
-      state.unloggedRead = 0;
-      state.doubtedMs = doubtedMs;
+      state.context.unloggedRead = 0;
+      state.context.doubtedMs = doubtedMs;
     }
   }
 
@@ -374,7 +374,7 @@ export abstract class MachineView {
 
   /** The untrusted clock of the last record, or 0. */
   get doubtedMs(): number {
-    return this.state.doubtedMs;
+    return this.state.context.doubtedMs;
   }
 
   /** True if {@link MachineView.read} may refuse a read because of the time. Do not use `find` then. */

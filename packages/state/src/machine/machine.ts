@@ -141,9 +141,9 @@ export class CounterMachine extends MachineView {
   readonly #crossings: CrossingWatch;
   readonly #beforeApply: MachineOptions["beforeApply"];
   #failure: ApplyFailure | undefined;
-  /** {@link State.exhausted} for each command of the record. Undefined if it is 0 for all. */
+  /** `ApplyContext.exhausted` for each command of the record. Undefined if it is 0 for all. */
   #exhausted: readonly number[] | undefined;
-  /** The part of {@link State.exhausted} that all commands of the record have. */
+  /** The part of `ApplyContext.exhausted` that all commands of the record have. */
   #shortages = 0;
   // The sizes of two tables before the first command of the record.
   #keysBefore = 0;
@@ -259,15 +259,19 @@ export class CounterMachine extends MachineView {
     if (this.#header.stampMs > state.logTimeMs) state.logTimeMs = this.#header.stampMs;
     state.clockMs = Math.max(state.logTimeMs, this.#header.clockMs);
     state.doubt(state.clockMs);
-    state.clockLagMs = this.#header.clockMs === 0 ? 0 : state.clockMs - this.#header.clockMs;
+    state.context.clockLagMs = this.#header.clockMs === 0 ? 0 : state.clockMs - this.#header.clockMs;
     if (state.waitQueue.ended.length > 0) state.waitQueue.ended = [];
-    state.exhausted = 0;
+    state.context.exhausted = 0;
     this.#exhausted = this.#header.hasExhausted ? this.#readExhausted() : undefined;
     // A frozen shard changes no entry. Only its log time goes on, for the backups and standbys that wait for it.
     if (!this.isFrozen) endDue(state, this.#reader.remaining);
     this.#keysBefore = state.counters.size;
     this.#holdCostBefore = state.holds.cost;
-    state.exhausted = this.#shortages = noteShortages(state.shortageEnds, this.#header.shortages, state.logTimeMs);
+    state.context.exhausted = this.#shortages = noteShortages(
+      state.shortageEnds,
+      this.#header.shortages,
+      state.logTimeMs,
+    );
     state.noteOverdue();
     this.#remaining = this.#header.commandCount;
     this.#inRecord = true;
@@ -287,7 +291,7 @@ export class CounterMachine extends MachineView {
     invariant(this.#remaining > 0, "no command left in the record");
     this.#remaining--;
     if (this.#exhausted !== undefined)
-      this.state.exhausted = (this.#exhausted[this.#commandIndex] ?? 0) | this.#shortages;
+      this.state.context.exhausted = (this.#exhausted[this.#commandIndex] ?? 0) | this.#shortages;
     if (!this.#broken) {
       const { source, position, end } = this.#reader;
       try {
@@ -361,7 +365,7 @@ export class CounterMachine extends MachineView {
   #applyEncoded(hash: number | undefined): 0 | 1 | 2 {
     const reader = this.#reader;
     const state = this.state;
-    state.outcomeBytesLeft = state.limits.outcomeBytesMax;
+    state.context.outcomeBytesLeft = state.limits.outcomeBytesMax;
     state.budget.begin(this.#header.stepsMax || state.limits.requestStepsMax);
     state.holds.moveClosed();
     const start = reader.position;
@@ -442,7 +446,7 @@ export class CounterMachine extends MachineView {
   #run(waiting: Waiting): Resumed {
     const { waitQueue } = this.state;
     const { lsn, command, bytes, exhausted } = waiting.fields;
-    this.state.exhausted = this.state.failpoint === "waiting-command-loses-limits" ? 0 : exhausted;
+    this.state.context.exhausted = this.state.failpoint === "waiting-command-loses-limits" ? 0 : exhausted;
     waitQueue.running = waiting;
     this.#reader.reset(bytes);
     let result: 0 | 1 | 2;
@@ -457,7 +461,7 @@ export class CounterMachine extends MachineView {
         ? { lsn, command, type: "outcome", outcome: this.outcome }
         : { lsn, command, type: "run", run: this.run };
     waitQueue.running = undefined;
-    this.state.exhausted = 0;
+    this.state.context.exhausted = 0;
     waitQueue.leave(waiting);
     return resumed;
   }
@@ -485,7 +489,7 @@ export class CounterMachine extends MachineView {
 
   #resumeNext(): Resumed | undefined {
     const { waitQueue } = this.state;
-    this.state.exhausted = 0;
+    this.state.context.exhausted = 0;
     const ended = waitQueue.ended.pop();
     if (ended !== undefined) return ended;
     for (let waiting = waitQueue.nextCandidate(); waiting !== undefined; waiting = waitQueue.nextCandidate()) {
@@ -506,7 +510,7 @@ export class CounterMachine extends MachineView {
       this.#inRecord = false;
       this.#crossings.endRecord();
       this.#watch?.endRecord();
-      if (this.state.outbox.length > 0) this.state.outbox.length = 0;
+      if (this.state.context.publications.length > 0) this.state.context.publications.length = 0;
     } catch (error) {
       throw this.failed(endingWork, error);
     }

@@ -59,7 +59,7 @@ function applyImport(state: State, merge: ShardMerge, step: ImportStep): Outcome
   const { importing, attempt, next } = state.merge.progress;
   if (importing?.id !== merge.id || attempt !== step.attempt || next === 0) return failure("CONFLICT");
   if (step.number !== next) return step.number < next ? ok : zero;
-  if (step.mayRefuse && state.exhausted !== 0) return failure("OVERLOADED");
+  if (step.mayRefuse && state.context.exhausted !== 0) return failure("OVERLOADED");
   // If an entry cannot be decoded, the attempt must not go on.
   state.merge.change({ next: 0 });
   if (state.failpoint !== "merge-keeps-own-time") state.catchUpWith(step.timeMs);

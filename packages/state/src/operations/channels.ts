@@ -22,8 +22,13 @@ const publish: WriteKind<Publish> = {
   keys: oneKey,
   growsOnly: () => true,
   encoding: { ...keyFields, isSharded: codec.flag, message: codec.bytes },
-  apply({ outbox, index }, { isSharded, key, message }) {
-    outbox.push({ isSharded, channel: new Uint8Array(key), message: new Uint8Array(message), place: index });
+  apply({ context, index }, { isSharded, key, message }) {
+    context.publications.push({
+      isSharded,
+      channel: new Uint8Array(key),
+      message: new Uint8Array(message),
+      place: index,
+    });
     return zero;
   },
 };

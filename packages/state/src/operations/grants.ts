@@ -83,7 +83,7 @@ function addGrant(state: State, operation: AddGrant, counter: number, value: Int
   if (refusal !== null) return refusalOfAmount(state, place, { database, key, delta }, refusal);
   const grants = withGrant(present, operation, value);
   const newBytes = (grants?.list.length ?? 0) + (counter < 0 ? key.length : -counters.grants.bytesOf(counter));
-  if (state.isExhausted("idempotencyKeys") || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
+  if (state.context.isExhausted("idempotencyKeys") || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
   const id = ensureCounter(state, database, key);
   const next = afterSteps(value, delta, 1);
   counters.write(id, next, state.lsn, state.index);

@@ -186,7 +186,9 @@ export const randomFields: ReadKind<RandomFields> = {
     const hash = findForRead(state, database, key);
     if (hash < 0) return array([]);
     // The seed is not a part of the operation, because a retry must have the same bytes.
-    const moment = state.pinnedMs ?? ((state.lsn + state.unloggedRead) % 2 ** 30) * 2 ** 20 + state.index + budget.left;
+    const moment =
+      state.context.pinnedMs ??
+      ((state.lsn + state.context.unloggedRead) % 2 ** 30) * 2 ** 20 + state.index + budget.left;
     const random = new SeededRandom(moment + bytesMax);
     const ids = Int32Array.from(someFields(state, hash, Math.abs(count), random));
     const length = count < 0 ? -count : Math.min(count, ids.length);

@@ -71,7 +71,7 @@ export const takeLock: WriteKind<TakeLock> = {
     if (!isFree && waitMs === 0) return nil;
     const isFull =
       locks.places >= limits.lockPlacesMax ||
-      state.isExhausted("locks") ||
+      state.context.isExhausted("locks") ||
       (lock?.waiters.length ?? 0) >= limits.lockWaitersMax ||
       !state.hasRoomFor(key.length + (operation.owner?.length ?? 0));
     if (isFull) return failure("OVERLOADED");

@@ -213,8 +213,8 @@ export function readOperation(reader: ByteReader, opcode: number = reader.u8()):
  */
 export function applyOperation(state: State, operation: Operation): OutcomeValue {
   // Users and settings must be changeable on a full node too.
-  if (state.exhausted !== 0 && operation.database === systemDatabase) {
-    return state.exempt(state.exhausted, () => applyOperation(state, operation));
+  if (state.context.exhausted !== 0 && operation.database === systemDatabase) {
+    return state.context.exempt(state.context.exhausted, () => applyOperation(state, operation));
   }
   let outcome: OutcomeValue;
   try {
@@ -223,8 +223,13 @@ export function applyOperation(state: State, operation: Operation): OutcomeValue
     outcome = refusalOfSteps(error);
   }
   if (state.counters.fields.hasEmptied) state.counters.fields.removeEmptied(state.lsn, state.index);
-  if (state.exhausted !== 0 && outcome.type === "error" && outcome.code === "OVERLOADED" && !isTimeInDoubt(outcome)) {
-    return overUserLimit(state.exhausted);
+  if (
+    state.context.exhausted !== 0 &&
+    outcome.type === "error" &&
+    outcome.code === "OVERLOADED" &&
+    !isTimeInDoubt(outcome)
+  ) {
+    return overUserLimit(state.context.exhausted);
   }
   return isEncodable(outcome) ? outcome : failure(isRead(operation) ? "OVERFLOW" : "INDOUBT");
 }
@@ -242,7 +247,8 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (state.hasOverdue) removeOverdueOf(state, operation);
   state.index++;
   const kind = kindOf(operation);
-  if (state.doubtedMs !== 0 && isInDoubt(state, operation) && !isFirstExpiry(state, operation)) return timeInDoubt;
+  if (state.context.doubtedMs !== 0 && isInDoubt(state, operation) && !isFirstExpiry(state, operation))
+    return timeInDoubt;
   // Refuse without throwing OutOfSteps: exceptions are slow, and thousands of such operations may follow.
   if (kind.stepsMax === Infinity && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
@@ -252,11 +258,11 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
     return isRefused ? failure("ONLY_UP") : applyWrite(state, operation, kind);
   }
   if (state.hasOverdue) spendOnDueGrants(state, operation);
-  const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.commandTimeMs);
-  return outcome.type === "error" || state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
+  const outcome = kind.evaluate(state, operation, state.context.outcomeBytesLeft, state.commandTimeMs);
+  return outcome.type === "error" || state.context.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
 }
 
-/** True if the result of the operation depends on whether the clock in {@link State.doubtedMs} is right. */
+/** True if the result of the operation depends on whether the clock in `ApplyContext.doubtedMs` is right. */
 export function isInDoubt(state: State, operation: Operation): boolean {
   const kind = kindOf(operation);
   if (namesNoKey(operation)) return false;
@@ -288,10 +294,10 @@ const freeOutcomeBytes = 1_024;
  * something calls `takesOutcome` itself before the change. All other outcomes are charged here.
  */
 function applyWrite(state: State, operation: Operation, kind: WriteKind<Operation>): OutcomeValue {
-  const { outcomeBytesLeft } = state;
+  const { outcomeBytesLeft } = state.context;
   const outcome = kind.apply(state, operation);
-  const isCharged = state.outcomeBytesLeft !== outcomeBytesLeft;
-  if (isCharged || outcomeBytes(outcome) <= freeOutcomeBytes || state.takesOutcome(outcome)) return outcome;
+  const isCharged = state.context.outcomeBytesLeft !== outcomeBytesLeft;
+  if (isCharged || outcomeBytes(outcome) <= freeOutcomeBytes || state.context.takesOutcome(outcome)) return outcome;
   if (outcome.type === "error") return failure(outcome.code);
   return failure(kind.isRefusal?.(operation, outcome) === true ? "VALUE_TOO_LARGE" : "INDOUBT");
 }
@@ -348,7 +354,7 @@ export function evaluateRead(
   nowMs: number = state.logTimeMs,
 ): OutcomeValue {
   const kind = kindOf(operation) as ReadKind<Operation>;
-  if (state.doubtedMs !== 0 && isInDoubt(state, operation)) return timeInDoubt;
+  if (state.context.doubtedMs !== 0 && isInDoubt(state, operation)) return timeInDoubt;
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
   try {
     if (state.hasOverdue) spendOnDueGrants(state, operation);

@@ -62,7 +62,7 @@ function refusalOfTarget(
   { value, collection }: Moved,
   hasRoom: () => boolean,
 ): OutcomeValue | undefined {
-  return state.exempt(exemptionsOfRename(state, target.key), () => {
+  return state.context.exempt(exemptionsOfRename(state, target.key), () => {
     if (collection !== undefined) return refusalOfMoved(state, target, collection);
     const refusal = refusalOfEntry(state.counters, target, value) ?? (hasRoom() ? null : "OVERLOADED");
     return refusal === null ? undefined : refusalOfValue(state, target, value, refusal);
@@ -152,7 +152,7 @@ export const rename: WriteKind<Rename> = {
     const moved = readMoved(state, { database, key }, source);
     if (moved === undefined) return tooLargeToMove;
     if (counters.fields.hasFields(source) && keySlot(key) !== keySlot(target))
-      state.copiedBytes += movedBytesOf(moved.collection as MovedCollection, 0);
+      state.context.copiedBytes += movedBytesOf(moved.collection as MovedCollection, 0);
     if (ifAbsent && replaced >= 0) return zero;
     const freedBytes = key.length + (replaced < 0 ? 0 : target.length + counters.textBytes(replaced));
     const refusal =

@@ -64,7 +64,7 @@ export const adoptRules: WriteKind<AdoptRules> = {
   apply(state, { list }) {
     const { counters, lsn, index, logTimeMs, clockMs, limits } = state;
     // New windows begin now, and the counters from before end with the first one.
-    if (state.doubtedMs !== 0 && counters.rules.changesEnds(list)) return timeInDoubt;
+    if (state.context.doubtedMs !== 0 && counters.rules.changesEnds(list)) return timeInDoubt;
     const result = counters.rules.adopt(list, { lsn, index }, logTimeMs, clockMs + limits.idempotencyBornAheadMaxMs);
     state.noteOverdue();
     if (result === "invalid") return failure("INVALID_ARGUMENT");

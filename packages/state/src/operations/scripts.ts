@@ -110,10 +110,10 @@ function mismatchOf(state: State, check: ImageCheck): OutcomeValue | undefined {
   return array([
     integer(state.clockMs),
     bytes(image),
-    integer(state.exhausted),
+    integer(state.context.exhausted),
     source === undefined ? nil : bytes(source),
     integer(state.scriptClock.lastUs([check.key], state.logTimeMs)),
-    integer(state.doubtedMs),
+    integer(state.context.doubtedMs),
   ]);
 }
 
@@ -170,7 +170,7 @@ export const swapImage: WriteKind<SwapImage> = {
   apply(state, swap) {
     const mismatch = mismatchOf(state, swap);
     const outcome = mismatch ?? array([swap.outcome]);
-    if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
+    if (!state.context.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
     if (mismatch !== undefined) return mismatch;
     // The sandbox has checked this too. But a mistake of one coordinator must not stop every replica.
     const isRemoved = swap.entries.some(({ database, wasRemoved }) => wasRemoved && database === swap.database);
@@ -178,10 +178,10 @@ export const swapImage: WriteKind<SwapImage> = {
     if (held !== undefined) return held;
     // For a user at its limits, the sandbox lets a key grow only by RENAME, and does not know if this shard is nearly full.
     const hasRoom = (): boolean => state.hasRoomForKeys(swap.room.keys) && state.hasRoomFor(swap.room.bytes);
-    if (!state.exempt(exemptionsOfRename(state, swap.key), hasRoom)) return failure("OVERLOADED");
+    if (!state.context.exempt(exemptionsOfRename(state, swap.key), hasRoom)) return failure("OVERLOADED");
     state.budget.spend(swap.entries.length * entrySteps);
     writeBack(state, swap.entries);
-    for (const each of swap.publications) state.outbox.push({ ...each, place: state.index });
+    for (const each of swap.publications) state.context.publications.push({ ...each, place: state.index });
     state.scriptClock.advance([swap.key], swap.timeUs);
     return outcome;
   },
@@ -243,7 +243,7 @@ export const loadScript: WriteKind<LoadScript> = {
       scripts.forgetAll();
       return ok;
     }
-    const isAtLimit = state.isExhausted("scripts") || (owner !== undefined && !scripts.hasRoomOf(owner));
+    const isAtLimit = state.context.isExhausted("scripts") || (owner !== undefined && !scripts.hasRoomOf(owner));
     if (isAtLimit || (script.isFromEval === true && !scripts.hasRoomForEval)) {
       return scripts.get(script.hash) === undefined ? failure("OVERLOADED") : ok;
     }

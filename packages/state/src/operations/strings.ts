@@ -140,7 +140,7 @@ export const getAndDelete: WriteKind<GetAndDelete> = {
     const held = refusalOfRemoval(state.counters, id);
     if (held !== undefined) return held;
     const value = valueOutcome(valueForRead(state, id));
-    if (!state.takesOutcome(value)) return failure("VALUE_TOO_LARGE");
+    if (!state.context.takesOutcome(value)) return failure("VALUE_TOO_LARGE");
     state.counters.remove(id, state.lsn, state.index);
     return value;
   },
@@ -169,7 +169,7 @@ export const getAndExpire: WriteKind<GetAndExpire> = {
     const held = refusalOfExpiry(state, id, resolved);
     if (held !== undefined) return held;
     const value = valueOutcome(counters.value(id));
-    if (!state.takesOutcome(value)) return failure("VALUE_TOO_LARGE");
+    if (!state.context.takesOutcome(value)) return failure("VALUE_TOO_LARGE");
     if (resolved === clearExpiry ? counters.expiresAt(id) >= 0 : resolved !== keepExpiry) {
       counters.setVersion(id, state.lsn, state.index);
       changeExpiry(state, id, resolved);
@@ -210,7 +210,7 @@ export const set: WriteKind<SetValue> = {
     if (tooLarge !== null) return failure(tooLarge);
     const found = counters.find(database, key);
     const previous = returnPrevious && found >= 0 ? valueOutcome(counters.value(found)) : nil;
-    if (returnPrevious && !state.takesOutcome(previous)) return failure("VALUE_TOO_LARGE");
+    if (returnPrevious && !state.context.takesOutcome(previous)) return failure("VALUE_TOO_LARGE");
     if (condition === (found >= 0 ? "ifAbsent" : "ifPresent")) return previous;
     const value = storedForm(text);
     const expiresAtMs = resolveExpiry(state, expiry);

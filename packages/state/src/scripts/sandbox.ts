@@ -35,7 +35,7 @@ export interface ScriptRun {
 }
 
 /** What the shards of the keys have reported besides the images. */
-export type Circumstances = Pick<State, "exhausted" | "clockMs" | "doubtedMs"> & Pick<ScriptRun, "timeUs">;
+export type Circumstances = Readonly<Record<"exhausted" | "clockMs" | "doubtedMs" | "timeUs", number>>;
 
 type Loaded = ImagedKey & { readonly decoded: KeyImage };
 
@@ -61,7 +61,7 @@ export class ScriptSandbox {
   begin(logTimeMs: number, seed: number, stepsMax: number = this.#state.limits.requestStepsMax): void {
     const state = this.#state;
     state.budget.begin(stepsMax);
-    state.outcomeBytesLeft = state.limits.outcomeBytesMax;
+    state.context.outcomeBytesLeft = state.limits.outcomeBytesMax;
     state.logTimeMs = logTimeMs;
     state.scriptClock = new ScriptClock();
     state.lsn = lsn(seed);
@@ -71,7 +71,7 @@ export class ScriptSandbox {
   charge({ steps, reply }: ScriptRun): void {
     const state = this.#state;
     state.budget.take(steps);
-    state.outcomeBytesLeft = Math.max(0, state.outcomeBytesLeft - outcomeBytes(reply));
+    state.context.outcomeBytesLeft = Math.max(0, state.context.outcomeBytesLeft - outcomeBytes(reply));
   }
 
   /**
@@ -95,7 +95,7 @@ export class ScriptSandbox {
     };
     if (images.some(isBehind)) return undefined;
     this.#adoptRules(images);
-    state.exhausted = exhausted;
+    state.context.exhausted = exhausted;
     state.clockMs = Math.max(state.logTimeMs, clockMs);
     state.doubt(doubtedMs);
     state.lsn = lsn(state.lsn + 1);
@@ -124,7 +124,7 @@ export class ScriptSandbox {
       const { entries, room } = changes?.get(keyText(each.database, each.key)) ?? noChanges;
       return { entries, room, after: entries.length === 0 ? each.image : this.#imageAfter(each), ...each };
     });
-    const publications = [...state.outbox];
+    const publications = [...state.context.publications];
     state.journal.rollBack();
     return {
       reply,

@@ -158,9 +158,10 @@ export class StateScriptRunner implements ScriptRunner {
   }
 
   #nextTimeUs(): number {
-    const { scriptClock, commandTimeMs, pinnedMs } = this.#state;
+    const { scriptClock, commandTimeMs } = this.#state;
+    const { pinnedMs, doubtedMs } = this.#state.context;
     const { call, nowMs } = this.#present;
-    if (this.#state.doubtedMs !== 0) throw new TimeInDoubt();
+    if (doubtedMs !== 0) throw new TimeInDoubt();
     if (pinnedMs === undefined) scriptClock.forgetPast(commandTimeMs);
     const firstUs = (nowMs ?? commandTimeMs) * 1_000 + (pinnedMs === undefined ? 0 : amendedUs);
     const nextUs = Math.max(firstUs, scriptClock.lastUs(call.keys, commandTimeMs) + 1);
@@ -270,11 +271,12 @@ export class StateScriptRunner implements ScriptRunner {
     const script = compiled.script();
     const isReadOnly = compiled.isReadOnly || nowMs !== undefined;
     const { spent } = state.budget;
-    const { index, outcomeBytesLeft } = state;
+    const { index, context } = state;
+    const { pinnedMs, outcomeBytesLeft } = context;
     if (!state.budget.take(stepsOfArguments(call))) return failure("TOO_MANY_STEPS");
     const keys = new NameList();
     for (const key of call.keys) keys.add(call.database, key);
-    const seed = state.pinnedMs === undefined ? seedOf(state.lsn, index) : seedOf(state.pinnedMs, outcomeBytesLeft);
+    const seed = pinnedMs === undefined ? seedOf(state.lsn, index) : seedOf(pinnedMs, outcomeBytesLeft);
     const keyTexts = call.keys.map(stringOfBytes);
     const run: Run = { call, keys, isReadOnly, nowMs, keyTexts, timeUs: undefined };
     this.#run = run;
@@ -290,8 +292,8 @@ export class StateScriptRunner implements ScriptRunner {
       const [value] = this.#lua.run(script, seed);
       if (!isReadOnly) requireSmall(state, limited);
       outcome = { type: "bytes", value: ScriptReply.of(this.#lua.runtime, value, replyBytesMax) };
-      if (nowMs === undefined) state.outcomeBytesLeft = outcomeBytesLeft;
-      if (nowMs === undefined && !state.takesOutcome(outcome)) throw new ReplyTooLong();
+      if (nowMs === undefined) context.outcomeBytesLeft = outcomeBytesLeft;
+      if (nowMs === undefined && !context.takesOutcome(outcome)) throw new ReplyTooLong();
       state.journal.commit();
     } catch (error) {
       state.journal.rollBack();
@@ -366,7 +368,7 @@ function admitMessage(state: State, { writable }: ScriptCall, { key, message }: 
   if (writable?.some((prefix) => beginsWith(key, prefix)) === false) {
     throw new Refusal(`NOPERM the user of this script may not publish on ${escapedName(key)}`);
   }
-  state.copiedBytes += bytes;
+  state.context.copiedBytes += bytes;
 }
 
 /** Returns a seed of 32 bits. The factor keeps the scripts of nearby records from getting the same one. */
@@ -395,7 +397,7 @@ export const keysTooLarge: OutcomeValue = textOutcome(
 function requireSmall(state: State, names: readonly KeyName[]): void {
   let bytes = 0;
   for (const name of names) if ((bytes += sizeOfKey(state, name)) > imagesBytesMax) throw new KeysTooLarge();
-  state.copiedBytes += bytes;
+  state.context.copiedBytes += bytes;
 }
 
 /** Steps to make KEYS and ARGV. */

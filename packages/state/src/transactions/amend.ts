@@ -24,7 +24,7 @@ export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
   if (keys.length > 0 && stallOf(state, { keys, everything: false }) !== undefined) return { type: "die" };
   if (state.hasOverdue) removeOverdueOfAll(state, step.work);
   const reservations = branch.slots.flatMap((slot) => slot.reservations);
-  state.pinnedMs = step.atMs;
+  state.context.pinnedMs = step.atMs;
   state.branches.beforeChange(branch);
   branch.state = "aborted";
   settle(state, branch, false);
@@ -38,7 +38,7 @@ export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
   state.clockMs = clockMs;
   scriptClock.merge(state.scriptClock);
   state.scriptClock = scriptClock;
-  state.pinnedMs = undefined;
+  state.context.pinnedMs = undefined;
   for (const each of reservations) if (!state.nameHasIntent(each.database, each.key)) expireIfDue(state, each);
   if (answer.type !== "prepared") fence(state, step.transaction, step.deadlineMs, "aborted");
   return answer;

@@ -67,7 +67,7 @@ export function settle(state: State, branch: Branch, commit: boolean): void {
     const intent = state.branches.release(branch, reservation);
     // Other transactions with an intent on the key rely on it until they are complete; no new one joins them
     // (`isOverdue`).
-    if (!intent.isOwned && state.pinnedMs === undefined) expireIfDue(state, reservation);
+    if (!intent.isOwned && state.context.pinnedMs === undefined) expireIfDue(state, reservation);
     state.waitQueue.changed(intent);
   }
   for (const slot of branch.slots) slot.reservations = [];
@@ -101,7 +101,7 @@ function applyReservations(state: State, branch: Branch, reservations: readonly 
   const publications = branch.slots
     .flatMap((slot) => slot.publications)
     .sort((left, right) => left.place - right.place);
-  for (const each of publications) state.outbox.push({ ...each, place: state.index });
+  for (const each of publications) state.context.publications.push({ ...each, place: state.index });
 }
 
 /** Applies a reservation. Returns the outcome of an addition. */

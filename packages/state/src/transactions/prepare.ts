@@ -112,11 +112,11 @@ export function hasRoom({ branches, decisions, limits }: State): boolean {
  */
 function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
   const { operations, places, atomicity } = step.work;
-  const [firstIndex, publishedBefore] = [state.index + 1, state.outbox.length];
+  const [firstIndex, publishedBefore] = [state.index + 1, state.context.publications.length];
   state.journal.begin();
   const { outcomes, failedAt } = runOperations(state, operations, atomicity);
   const changes = changesInJournal(state);
-  const publications = state.outbox.slice(publishedBefore);
+  const publications = state.context.publications.slice(publishedBefore);
   state.journal.rollBack();
   if (failedAt >= 0) return refusedAt(outcomes, places, failedAt);
   if (bytesOfChanges(changes.values()) > state.limits.branchBytesMax)
@@ -156,7 +156,7 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
         .reservations.push(deltaOf(operation, place, state.counters.find(operation.database, operation.key) < 0));
     else branch.in(slotOf(operation) ?? step.transaction.primarySlot).outcomes.push({ place, outcome });
   }
-  if (state.failpoint === "prepare-publishes") state.outbox.push(...publications.splice(0));
+  if (state.failpoint === "prepare-publishes") state.context.publications.push(...publications.splice(0));
   for (const publication of publications) {
     const index = publication.place - firstIndex;
     const slot = slotOf(operations[index] as Operation) ?? step.transaction.primarySlot;

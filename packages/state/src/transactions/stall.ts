@@ -142,7 +142,8 @@ export function enqueue(
   bytes: Uint8Array,
   step: TransactionStep | null,
 ): boolean {
-  const { waitQueue, limits, lsn, logTimeMs, exhausted } = state;
+  const { waitQueue, limits, lsn, logTimeMs } = state;
+  const { exhausted } = state.context;
   if (waitQueue.size >= limits.waitingCommandsMax || waitQueue.byteLength >= limits.waitingBytesMax) return false;
   const transaction = step !== null && "transaction" in step ? step.transaction : null;
   const startedAtMs = step !== null && "startedAtMs" in step ? step.startedAtMs : 0;

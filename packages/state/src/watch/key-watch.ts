@@ -148,16 +148,17 @@ export class KeyWatch {
 
   endRecord(): void {
     this.#isInRecord = false;
-    const { lsn, split, appliedMerge: merge, warnings: all, outbox } = this.#state;
+    const { lsn, split, appliedMerge: merge, warnings: all } = this.#state;
+    const { publications } = this.#state.context;
     const isNewEpoch = (split ?? merge) !== undefined;
     if (this.#state.counters.removals.allRemovedAt === lsn) this.#isWhole = false;
-    if (this.#noted.size + outbox.length === 0 && this.#isWhole && !isNewEpoch) return;
+    if (this.#noted.size + publications.length === 0 && this.#isWhole && !isNewEpoch) return;
     const warnings = all.afterRecord(lsn - 1).filter((warning) => {
       const { database, key } = warnedName(warning);
       return warning.raisedAt === undefined && this.#watcher.wants(database, key);
     });
     const changes = [...this.#noted.values()].flatMap((noted) => this.#changeOf(noted) ?? []);
-    const messages = outbox.flatMap(({ isSharded, channel: key, message }, index) => {
+    const messages = publications.flatMap(({ isSharded, channel: key, message }, index) => {
       const database = isSharded ? channelDatabases.sharded : channelDatabases.plain;
       return this.#watcher.wants(database, key) ? [{ database, key, index, message }] : [];
     });
