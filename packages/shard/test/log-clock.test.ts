@@ -301,11 +301,17 @@ test("a clock that is less than a minute ahead for a moment after the start ends
   expect(logClock.nowMs() - clock.wallMs()).toBeLessThan(secondMs);
 });
 
-test.each([-dayMs, 2 * hourMs])("a short outage is not lost if the clock is wrong by %i ms at the start", (errorMs) => {
+test.each([
+  [-dayMs, "a single server"],
+  [2 * hourMs, "a single server"],
+  [-dayMs, "all nodes"],
+])("a short outage is not lost if the clock is wrong by %i ms at the start of %s", (errorMs, who) => {
   const clock = new ManualClock();
   const stoppedMs = clock.wallMs() - 50 * secondMs;
   clock.wallOffsetMs += errorMs;
-  const logClock = new LogClock(clock, stoppedMs, minuteMs);
+  const allAgree = { medianOffsetMs: (_: number, ownMs: number) => ownMs, agreeOn: () => true };
+  const logClock = new LogClock(clock, stoppedMs, minuteMs, who === "all nodes" ? allAgree : undefined);
+  if (who === "all nodes") logClock.observe(stoppedMs + 1);
   run(clock, logClock, 5 * secondMs);
   clock.wallOffsetMs -= errorMs;
   run(clock, logClock, 2 * secondMs);

@@ -377,11 +377,14 @@ export class LogClock {
   }
 
   /**
-   * The largest lead that raises no doubt. If our time continues from the last stop and no other node has told the time,
-   * even a small lead is time that the log lacks.
+   * The largest lead that raises no doubt. If our time continues from the last stop, even a small lead is time that the
+   * log lacks, unless other nodes know better: they have told the time, and do not confirm a correction of our clock.
    */
   get #smallLeadMsMax(): number {
-    return this.#continuesFromStop && this.#cluster === undefined ? clocksAgreeMsMax : aheadAtStartMsMax;
+    if (this.#hasSettled || !this.#continuesFromStop) return aheadAtStartMsMax;
+    const isLacking =
+      this.#cluster === undefined || (this.#wasSet && this.#voters?.agreeOn(this.#wallOffsetMs) === true);
+    return isLacking ? clocksAgreeMsMax : aheadAtStartMsMax;
   }
 
   /**
