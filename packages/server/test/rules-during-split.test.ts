@@ -104,3 +104,11 @@ test("counters of a shard that is split off during the search get their windows"
     expect(outcome.type === "integer" && outcome.value > 0, key).toBe(true);
   }
 });
+
+test("a change of windows first completes an earlier one that is still in progress", async () => {
+  const { router, clock, replicas } = await splittingShard();
+  await submit(router, { type: "adoptRules", database: null, list });
+  expect(replicas[0]?.machine.rules.areWindowsSettled).toBe(false);
+  const change = (rules: readonly Rule[]): readonly Rule[] => rules.map((rule) => ({ ...rule, prefix: bytes("web:") }));
+  expect(await changeRules({ replica: router, clock }, { database: 0, change, force: false })).toBe(true);
+});

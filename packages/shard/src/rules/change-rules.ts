@@ -68,9 +68,11 @@ export async function changeRules(
     const { outcome } = await submit(port.replica, { type: "adoptRules", database: systemDatabase, list: next });
     if (outcome.type === "integer" && outcome.value === 0) continue;
     if (isTimeInDoubt(outcome)) throw timeInDoubt();
-    if (outcome.type === "error") throw new QuipuError(outcome.code, "the first shard did not take the rules; retry");
-    await finish(port);
-    return true;
+    if (outcome.type !== "error") return await finish(port).then(() => true);
+    if (outcome.code !== "OVERLOADED")
+      throw new QuipuError(outcome.code, "the first shard did not take the rules; retry");
+    // The windows of an earlier change have to be settled first.
+    await finishRules(port).catch(() => sleep(port.clock, pauseMs));
   }
   throw new QuipuError("OVERLOADED", "others are changing the rules at the same time; retry");
 }
