@@ -6,13 +6,13 @@
 import { randomInt } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
-import { Coverage } from "../packages/server/test/fuzz/coverage.ts";
-import { differencesPage, differencesPageUrl } from "../packages/server/test/fuzz/differences-page.ts";
-import { generate, modeOf } from "../packages/server/test/fuzz/generator.ts";
-import { startRedisPeer } from "../packages/server/test/fuzz/redis-peer.ts";
-import { runScenario } from "../packages/server/test/fuzz/run.ts";
-import { report, shrink } from "../packages/server/test/fuzz/shrink.ts";
-import { startWatchdog } from "../packages/server/test/fuzz/watchdog.ts";
+import { Coverage } from "../packages/e2e/test/fuzz/coverage.ts";
+import { differencesPage, differencesPageUrl } from "../packages/e2e/test/fuzz/differences-page.ts";
+import { generate, modeOf } from "../packages/e2e/test/fuzz/generator.ts";
+import { startRedisPeer } from "../packages/e2e/test/fuzz/redis-peer.ts";
+import { runScenario } from "../packages/e2e/test/fuzz/run.ts";
+import { report, shrink } from "../packages/e2e/test/fuzz/shrink.ts";
+import { startWatchdog } from "../packages/e2e/test/fuzz/watchdog.ts";
 
 const usage = `npm run fuzz -- --minutes 30           fresh seeds for this long; by default one minute
 npm run fuzz -- --seed 17              one scenario

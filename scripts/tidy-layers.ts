@@ -25,7 +25,7 @@ const belowServer: readonly string[] = [
 /** Tests of any layer may run on the simulator's faulty disk, clock and store, or start real servers. */
 const forAllTests: readonly string[] = ["simulator", "processes", "connectors", "testkit"];
 /** Only tests, benchmarks and demos use these. */
-const notShipped: readonly string[] = ["simulator", "testkit", "examples"];
+const notShipped: readonly string[] = ["simulator", "testkit", "examples", "e2e"];
 
 /** From the lowest layer up: a package imports only packages above it in this list, and only those that it needs. */
 export const layers: Readonly<Record<string, Layer>> = {
@@ -63,6 +63,8 @@ export const layers: Readonly<Record<string, Layer>> = {
   simulator: { packages: [...belowServer, "server"], node: checksumOnly },
   testkit: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
   examples: { packages: [...belowServer, "processes", "server", "connectors", "testkit"], node: "all" },
+  // It has only tests.
+  e2e: { packages: [...belowServer, "processes", "server", "connectors", "simulator", "testkit"], node: "all" },
 };
 
 interface Manifest {
@@ -105,7 +107,7 @@ export function checkLayers(root: string): readonly string[] {
 
 function readManifest(root: string, folder: string): Manifest {
   const manifest = JSON.parse(readFileSync(path.join(root, "packages", folder, "package.json"), "utf8")) as Manifest;
-  return { ...manifest, dependencies: manifest.dependencies ?? {} };
+  return { ...manifest, exports: manifest.exports ?? {}, dependencies: manifest.dependencies ?? {} };
 }
 
 function checkManifest(root: string, folder: string, manifests: ReadonlyMap<string, Manifest>): string[] {
@@ -115,6 +117,7 @@ function checkManifest(root: string, folder: string, manifests: ReadonlyMap<stri
   const problems = declared
     .filter((dependency) => !allowed.includes(dependency))
     .map((dependency) => `${where}/package.json: ${folder} may not depend on ${dependency}`);
+  if (!existsSync(path.join(root, where, "src"))) return problems;
   const tsconfig = JSON.parse(readFileSync(path.join(root, where, "tsconfig.json"), "utf8")) as {
     readonly references?: readonly { readonly path: string }[];
   };

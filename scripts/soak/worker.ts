@@ -18,9 +18,9 @@ async function simulator(): Promise<Runner> {
 }
 
 async function generated(): Promise<Runner> {
-  const { generate } = await import("../../packages/server/test/fuzz/generator.ts");
-  const { startRedisPeer } = await import("../../packages/server/test/fuzz/redis-peer.ts");
-  const { runScenario } = await import("../../packages/server/test/fuzz/run.ts");
+  const { generate } = await import("../../packages/e2e/test/fuzz/generator.ts");
+  const { startRedisPeer } = await import("../../packages/e2e/test/fuzz/redis-peer.ts");
+  const { runScenario } = await import("../../packages/e2e/test/fuzz/run.ts");
   const redis = await startRedisPeer();
   return {
     run: async ({ seed }) => (await runScenario(generate(seed), { redis }))?.failure.kind,

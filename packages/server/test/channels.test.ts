@@ -6,7 +6,7 @@ import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { Redis } from "ioredis";
 import { expect, test, vi } from "vitest";
-import { adminSecret, openSecured } from "./secured-server.ts";
+import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
 
 function subscriberOf(port: number, password: string): { readonly redis: Redis; readonly heard: string[] } {
   const redis = new Redis({ port, host: "127.0.0.1", password, enableReadyCheck: false, retryStrategy: () => null });

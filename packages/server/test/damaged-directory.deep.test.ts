@@ -10,7 +10,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { beforeAll, expect, test } from "vitest";
 import type { QuipuServer } from "../src/node/node.ts";
-import { copyDirectory, flipBit, loseLastSector, usedBytes } from "./file-damage.ts";
+import { copyDirectory, flipBit, loseLastSector, usedBytes } from "@quipu/testkit/fixtures/file-damage";
 
 const root = temporaryDirectory();
 const whole = path.join(root, "whole");

@@ -1,8 +1,8 @@
 /** `GET /v1/events` on a real node. */
 import { until } from "@quipu/testkit/fixtures/until";
 import { beforeEach, expect, test } from "vitest";
-import { EventStream } from "./event-stream.ts";
-import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
+import { EventStream } from "@quipu/testkit/fixtures/event-stream";
+import { adminSecret, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
 
 let server: SecuredServer;
 /** A reader's position in the log of the first server. */

@@ -4,8 +4,8 @@
 import type { ClusterSection, CountersSection, HoldsSection, Overview } from "@quipu/page";
 import { until } from "@quipu/testkit/fixtures/until";
 import { beforeEach, expect, test } from "vitest";
-import { EventStream } from "./event-stream.ts";
-import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
+import { EventStream } from "@quipu/testkit/fixtures/event-stream";
+import { adminSecret, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
 
 let server: SecuredServer;
 let url: string;

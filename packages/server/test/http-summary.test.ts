@@ -4,7 +4,7 @@ import { submit } from "@quipu/shard";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { adminSecret, openSecured } from "./secured-server.ts";
+import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
 
 const keysOf = (rows: Summary["keys"]): readonly string[] => rows.map(({ key }) => key);
 

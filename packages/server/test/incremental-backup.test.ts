@@ -21,7 +21,7 @@ import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { describe, expect, test } from "vitest";
 import { placeOf } from "../src/backup/place.ts";
 import { standbyDirectoryAt } from "../src/standby/standby-runtime.ts";
-import { storeCounters } from "./stored-counters.ts";
+import { storeCounters } from "@quipu/testkit/fixtures/stored-counters";
 
 const root = temporaryDirectory();
 const newDirectory = (): string => mkdtempSync(`${root}/`);

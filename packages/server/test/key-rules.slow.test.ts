@@ -2,7 +2,7 @@
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
-import { adminSecret, openSecured } from "./secured-server.ts";
+import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
 
 const refused: unknown = expect.stringContaining("OUTOFBOUNDS");
 

@@ -12,7 +12,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
-import { storeCounters } from "./stored-counters.ts";
+import { storeCounters } from "@quipu/testkit/fixtures/stored-counters";
 
 const root = temporaryDirectory();
 

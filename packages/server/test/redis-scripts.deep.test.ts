@@ -1,7 +1,7 @@
 /** Scripts get the same replies from Quipu and from a real Redis, byte for byte. */
 import { readFileSync } from "node:fs";
 import { SeededRandom } from "@quipu/core";
-import { luaSnippets, printable, showing } from "@quipu/state/testing";
+import { luaSnippets, printable, showing } from "@quipu/testkit/fixtures/lua-snippets";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { describe, expect, test } from "vitest";
@@ -49,7 +49,7 @@ describe.skipIf(!hasRedis())("scripts (skipped where redis-server 7.0 is not ins
   });
 
   test("the table of lua-in-redis.txt matches a real Redis", async () => {
-    const table = new URL("../../state/test/support/lua-in-redis.txt", import.meta.url);
+    const table = new URL("../../lua/testdata/lua-in-redis.txt", import.meta.url);
     const snippets = luaSnippets(readFileSync(table, "latin1"));
     const replies = await repliesTo(
       await startRedis(),

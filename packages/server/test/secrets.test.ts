@@ -2,7 +2,7 @@
 import { LineOutput } from "@quipu/platform/process/line-output";
 import { createLog } from "@quipu/platform/process/log";
 import { expect, test } from "vitest";
-import { adminSecret, openSecured } from "./secured-server.ts";
+import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
 
 const wrongToken = "a-token-that-is-not-valid";
 

@@ -7,7 +7,7 @@ import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { Ratelimit } from "@upstash/ratelimit";
 import { Redis } from "@upstash/redis";
 import { expect, test } from "vitest";
-import { adminSecret, openSecured } from "./secured-server.ts";
+import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
 
 const quiet = { enableTelemetry: false, retry: false } as const;
 

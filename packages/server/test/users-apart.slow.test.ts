@@ -15,7 +15,7 @@ import { describe, expect, test } from "vitest";
 import type { UserUsage } from "../src/http/users.ts";
 import { LimitController } from "../src/users/limit-controller.ts";
 import { Users } from "../src/users/users.ts";
-import { adminSecret, type Client, openSecured, type SecuredServer } from "./secured-server.ts";
+import { adminSecret, type Client, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
 
 const overloaded: unknown = expect.stringMatching(/^-OVERLOADED the user has reached its limit of keys and locks/);
 

@@ -11,7 +11,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { commandTable } from "../src/resp/commands/command-table.ts";
-import { adminSecret, openSecured } from "./secured-server.ts";
+import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
 
 test("a list needs a prefix of the user, also if that has characters with a meaning in patterns", async () => {
   const server = await openSecured();

@@ -7,7 +7,6 @@ export { isRefusal, Model } from "./model.ts";
 export { counterName } from "./model-state.ts";
 export { agrees, type Expected, replyText, type Value, valueReply } from "./replies.ts";
 export { bytesOf, commandText, hashOf, textOf } from "./text.ts";
-export { luaSnippets, printable, showing } from "./lua-snippets.ts";
 export { libraryFunctionNames, scriptOf } from "./scripts.ts";
 export { modelScripts } from "./model-scripts.ts";
 export {

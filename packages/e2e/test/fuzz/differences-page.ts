@@ -1,0 +1,48 @@
+/** Writes docs/reference/differences.md from the list of known differences. */
+import { type KnownDifference, knownDifferences } from "./known-differences.ts";
+import { linesOf, printed } from "./request.ts";
+
+export const differencesPageUrl = new URL("../../../../docs/reference/differences.md", import.meta.url);
+
+const columnsMax = 120;
+
+/** Breaks lines between words, but not inside code or links. */
+function wrapped(text: string): string {
+  const lines = ["-"];
+  for (const word of text.match(/(?:`[^`]*`|\[[^\]]*\]|\S)+/g) ?? []) {
+    const last = lines.pop() ?? "";
+    lines.push(...(last.length + word.length < columnsMax ? [`${last} ${word}`] : [last, `  ${word}`]));
+  }
+  return lines.join("\n");
+}
+
+function item({ text, example }: KnownDifference): string {
+  const lines = example?.flatMap(linesOf).map((words) => `\`${printed(words)}\``);
+  return wrapped(lines === undefined ? text : `${text} Example: ${lines.join(", ")}.`);
+}
+
+function sections(from: KnownDifference["from"]): readonly string[] {
+  const rows = knownDifferences.filter((row) => row.from === from);
+  return [...new Set(rows.map(({ subject }) => subject))].flatMap((subject) => [
+    `### ${subject}`,
+    rows
+      .filter((row) => row.subject === subject)
+      .map(item)
+      .join("\n"),
+  ]);
+}
+
+export function differencesPage(): string {
+  const paragraphs = [
+    "<!-- Made from packages/e2e/test/fuzz/known-differences.ts by `npm run fuzz -- --write-page`. Do not edit. -->",
+    "# Known differences",
+    "Quipu gives the replies of Redis 7.0.15, and a cluster gives the same replies with any number of shards. This page lists\n" +
+      "the exceptions. A [test](../testing.md#generated-commands) sends random commands and fails at any other difference. It also\n" +
+      "runs each example, on an empty database.",
+    "## Several shards instead of one",
+    ...sections("shards"),
+    "## Quipu instead of Redis",
+    ...sections("redis"),
+  ];
+  return `${paragraphs.join("\n\n")}\n`;
+}

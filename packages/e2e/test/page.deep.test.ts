@@ -1,0 +1,358 @@
+/**
+ * The page of a node in a real browser: each view, each action, a dead node, a wrong token, and a page of another site
+ * that tries to change something.
+ */
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { type Browser, chromium, type Page } from "playwright-core";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
+
+/** Long enough for a busy machine. */
+const timeoutMs = 60_000;
+let browser: Browser;
+let cluster: LocalCluster;
+
+beforeAll(async () => {
+  browser = await chromium.launch({
+    executablePath: process.env["CHROMIUM"] ?? "/usr/bin/chromium",
+    // Chromium's sandbox does not work for root.
+    args: process.getuid?.() === 0 ? ["--no-sandbox"] : [],
+  });
+  cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: timeoutMs });
+  await cluster.startAll();
+}, 120_000);
+
+afterAll(async () => {
+  await browser?.close();
+  cluster?.killNow();
+});
+
+const nodeAt = (index: number): LocalNode => cluster.nodes[index] as LocalNode;
+
+function ask(...words: readonly string[]): Promise<unknown> {
+  return RawConnection.askOnce(nodeAt(0).server.respPort, ...words);
+}
+
+/** A new visitor. The test fails if the page has an error, or asks for anything from elsewhere. */
+async function visit(url: string): Promise<Page> {
+  const context = await browser.newContext();
+  context.setDefaultTimeout(timeoutMs);
+  const page = await context.newPage();
+  const errors: string[] = [];
+  page.on("pageerror", (error) => errors.push(String(error)));
+  page.on("request", (request) => {
+    if (!request.url().startsWith(new URL(url).origin)) errors.push(`asked for ${request.url()}`);
+  });
+  afterTest(async () => {
+    await context.close();
+    expect(errors).toEqual([]);
+  });
+  await page.goto(url);
+  return page;
+}
+
+const focused = 'document.activeElement?.getAttribute("aria-label")';
+
+/** Buttons that reach beyond their section. */
+const cutOff = `[...document.querySelectorAll("section button")]
+  .filter((button) => button.getBoundingClientRect().right > button.closest("section").getBoundingClientRect().right)
+  .map((button) => button.textContent)`;
+
+const row = (page: Page, table: string, text: string) =>
+  page.getByRole("region", { name: table }).getByRole("row").filter({ hasText: text });
+
+test("find the counter that runs out, see who holds it, give one hold back, and change a bound", async () => {
+  await ask("Q.RULE", "SET", "stock:", "MIN", "0");
+  await ask("SET", "stock:shirt", "5");
+  await ask("SET", "stock:mug", "900");
+  await ask("Q.HOLD", "cart:1", "600000", "OWNER", "anna", "ADD", "stock:shirt", "-4");
+  await ask("Q.HOLD", "cart:2", "600000", "OWNER", "ben", "ADD", "stock:shirt", "-1");
+  const page = await visit(nodeAt(1).server.httpUrl);
+  await page.getByRole("heading", { name: "The cluster is healthy: all 3 nodes are ready." }).waitFor();
+  await row(page, "Least left", "stock:shirt").getByText("none").waitFor();
+  await page.getByRole("button", { name: "anna" }).click();
+  expect(await row(page, "Open holds", "cart:2").count()).toBe(0);
+  // What is dear for the node: a process that reads the archive, and a look at all holds.
+  const dear: string[] = [];
+  page.on("request", (request) => dear.push(...(/\/history|\/v1\/holds\?/.exec(request.url()) ?? [])));
+  await row(page, "Open holds", "cart:1").getByRole("link", { name: "stock:shirt" }).click();
+
+  await page.getByRole("heading", { name: "stock:shirt" }).waitFor();
+  const figures = page.locator(".figures");
+  expect(await figures.innerText()).toMatch(/Value\s+5\s+Held\s+5\s+Left\s+0/);
+  await row(page, "Bounds and rules", "Minimum").getByText("rule for stock:").waitFor();
+  await page.getByRole("button", { name: "Release cart:1" }).click();
+  const dialog = page.getByRole("dialog");
+  expect(await dialog.locator("code").innerText()).toBe(`redis-cli -p ${nodeAt(1).server.respPort} Q.RELEASE cart:1`);
+  // The command line comes before the deed.
+  expect(await ask("Q.AVAILABLE", "stock:shirt")).toBe(0);
+  await dialog.getByRole("button", { name: "Release", exact: true }).click();
+  await dialog.getByRole("status").waitFor();
+  expect(await ask("Q.AVAILABLE", "stock:shirt")).toBe(4);
+  // The row goes, and its button with it; what came of it stays until the reader closes it, and the keyboard goes on
+  // near there.
+  await until(async () => /Left\s+4\b/.test(await figures.innerText()), timeoutMs);
+  await row(page, "Holds", "cart:1").waitFor({ state: "detached" });
+  expect(await dialog.getByRole("status").innerText()).toBe("One counter has its amount back.");
+  await dialog.getByRole("button", { name: "Close" }).click();
+  expect(await page.evaluate(focused)).toBe("Holds");
+
+  await page.getByRole("button", { name: "Change bounds of stock:shirt" }).click();
+  const [maximum, submit] = [dialog.getByRole("textbox", { name: "Maximum" }), "Change bounds"];
+  await maximum.fill("1.5");
+  await dialog.getByRole("alert").getByText("no whole number").waitFor();
+  await maximum.fill("-4");
+  expect(await dialog.locator("code").innerText()).toContain("Q.BOUND stock:shirt MAX -4");
+  await dialog.getByRole("button", { name: submit, exact: true }).click();
+  // The server's own words: the minimum is 0.
+  await dialog.getByRole("alert").waitFor();
+  await maximum.fill("10");
+  await dialog.getByRole("button", { name: submit, exact: true }).click();
+  await dialog.getByRole("status").getByText("The bounds are changed.").waitFor();
+  await row(page, "Bounds and rules", "Maximum").getByText("of this counter").waitFor();
+  await dialog.getByRole("button", { name: "Close" }).click();
+  expect(await page.evaluate(focused)).toBe("Change bounds of stock:shirt");
+  expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10, 5, null]);
+  // An own minimum, and back to that of the rule.
+  await ask("Q.BOUND", "stock:shirt", "MIN", "2");
+  await row(page, "Bounds and rules", "Minimum").getByText("of this counter").waitFor();
+  await page.getByRole("button", { name: "Change bounds of stock:shirt" }).click();
+  await dialog.getByRole("textbox", { name: "Minimum" }).fill("");
+  expect(await dialog.locator("code").innerText()).toContain("Q.BOUND stock:shirt MIN RULE");
+  await dialog.getByRole("button", { name: submit, exact: true }).click();
+  await dialog.getByRole("status").waitFor();
+  await dialog.getByRole("button", { name: "Close" }).click();
+  expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10, 5, null]);
+
+  // Changes of others appear by themselves.
+  await ask("DECRBY", "stock:shirt", "2");
+  await until(async () => /Value\s+3\s/.test(await figures.innerText()), timeoutMs);
+  expect(dear).toEqual(["/history"]);
+  await page.getByRole("button", { name: "Read again: the history" }).click();
+  await until(() => dear.length === 2, timeoutMs);
+});
+
+test("search finds any counter by its name, also with the keyboard alone", async () => {
+  const key = "hits:/käse?a=1#b 100%";
+  await ask("SET", key, "9223372036854775807");
+  const page = await visit(nodeAt(0).server.httpUrl);
+  await page.getByRole("searchbox").focus();
+  await page.keyboard.type(key);
+  await page.keyboard.press("Enter");
+  await page.getByRole("heading", { name: key }).waitFor();
+  await until(async () => (await page.locator(".figures").innerText()).replace(/\D/g, "") === "9223372036854775807");
+  await page.getByRole("searchbox").fill("absent");
+  await page.keyboard.press("Enter");
+  await page.getByRole("alert").getByText("there is no counter absent").waitFor();
+  await page.getByText("No counter has this in its name.").waitFor();
+  await page.getByRole("searchbox").fill("käse?");
+  await page.keyboard.press("Enter");
+  await page.getByRole("region", { name: "Similar names" }).getByRole("link", { name: key }).click();
+  await page.getByRole("heading", { name: key }).waitFor();
+});
+
+test("a page of another site can neither change something nor show the page in a frame", async () => {
+  await ask("SET", "victim", "1");
+  const target = nodeAt(0).server.httpUrl;
+  const foreign = createServer((_request, response) => {
+    response.setHeader("content-type", "text/html");
+    response.end(`<form id=f method=post enctype="text/plain" action="${target}/v1/counters/victim:add" target=result>
+      <input name='{"delta":"5","a":"' value='"}'></form><iframe name=result></iframe><iframe id=frame src="${target}/"></iframe>`);
+  }).listen(0, "127.0.0.2");
+  afterTest(() => void foreign.close());
+  await new Promise((resolve) => foreign.once("listening", resolve));
+  const context = await browser.newContext();
+  afterTest(() => context.close());
+  const page = await context.newPage();
+  await page.goto(`http://127.0.0.2:${(foreign.address() as AddressInfo).port}/`);
+  const answered = page.waitForResponse((response) => response.url().endsWith("victim:add"));
+  await page.evaluate("document.getElementById('f').submit()");
+  expect((await answered).status()).toBe(403);
+  const statuses = await page.evaluate(async (url) => {
+    const body = JSON.stringify({ delta: "5" });
+    const tries: RequestInit[] = [
+      { method: "POST", body, mode: "no-cors" },
+      { method: "POST", body, headers: { "content-type": "application/json" }, credentials: "include" },
+    ];
+    return Promise.all(
+      tries.map((each) =>
+        fetch(`${url}/v1/counters/victim:add`, each).then(
+          ({ type }) => type,
+          () => "failed",
+        ),
+      ),
+    );
+  }, target);
+  expect(statuses).toEqual(["opaque", "failed"]);
+  expect(await ask("GET", "victim")).toBe("1");
+  const frame = page.frames().find((each) => each.parentFrame() !== null && each.name() !== "result");
+  expect(await frame?.locator("#page").count()).toBe(0);
+});
+
+test("a wrong token is refused, a reader can change nothing, and another user sees more after signing in", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  await admin("SET", "stock:1", "5");
+  await admin("Q.BOUND", "stock:1", "MIN", "0");
+  const reader = await server.add("office", { read: [""] });
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/#/counter/stock%3A1`);
+  const signIn = async (token: string): Promise<void> => {
+    await page.getByLabel("Token").fill(token);
+    await page.getByRole("button", { name: "Sign in" }).click();
+  };
+  await signIn("wrong");
+  await page.getByRole("alert").getByText("not accepted").waitFor();
+  await signIn(reader);
+  await page.locator(".figures").waitFor();
+  expect(await page.getByRole("button", { name: /bounds/ }).count()).toBe(0);
+  await page.getByRole("button", { name: "Sign out office" }).click();
+  await signIn(adminSecret);
+  await page.getByRole("button", { name: "Change bounds of stock:1" }).waitFor();
+  // It is in no cookie, and another tab has to sign in itself.
+  expect(await page.context().cookies()).toEqual([]);
+  const other = await page.context().newPage();
+  await other.goto(`http://127.0.0.1:${server.httpPort}/`);
+  await other.getByLabel("Token").waitFor();
+});
+
+/** The page and its sections, if they are wider than their room. */
+const tooWide = `[document.documentElement, ...document.querySelectorAll("section")]
+  .filter((element) => element.scrollWidth > element.clientWidth)
+  .map((element) => element.ariaLabel ?? "page")`;
+
+test("on a phone, a user with prefixes finds the customer near its limit, with billing day, grants, holds and rules", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  for (const command of [
+    "Q.RULE SET quota: MAX 10 EVERY year ZONE Europe/Berlin",
+    "Q.RULE SET quota:{acme} EXACT MAX 900 FROM 2026-01-17",
+    "Q.RULE SET secret: MAX 5",
+    "MSET quota:{acme} 700 quota:{tiny} 5 secret:{acme} 5",
+    `Q.GRANT credit:{acme} payment-7 500 EXPIRES ${Date.now() + 3_600_000}`,
+    "Q.HOLD job:3f2b8c1e7a544d09b6e291c0d5a7e4833f2b8c1e7a544d09 600000 ADD quota:{acme} 110 ADD credit:{acme} -110",
+  ]) {
+    await admin(...command.split(" "));
+  }
+  const token = await server.add("customer-support-team", { read: ["credit:", "job:"], rules: ["quota:"] });
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/`);
+  await page.setViewportSize({ width: 390, height: 800 });
+  await page.getByLabel("Token").fill(token);
+  await page.keyboard.press("Enter");
+  const open = (name: string): Promise<void> => page.getByRole("link", { name, exact: true }).first().click();
+  const see = async (section: string, name: string, text: RegExp): Promise<void> => {
+    expect(await row(page, section, name).innerText()).toMatch(text);
+    expect(await page.evaluate(tooWide)).toEqual([]);
+    expect(await page.locator("main").innerText()).not.toContain("secret");
+  };
+  await see("Memory and disk", "Disk", /iB of .*iB/);
+  await open("Keys");
+  await see("Prefixes", "quota:", /\s2\s+705\s+110\s+95$/);
+  await open("quota:");
+  await see("Keys", "tiny", /50 %/);
+  await open("Limits");
+  await see("Near the limit", "acme", /90 %/);
+  await page.getByRole("region", { name: "Near the limit" }).getByRole("link").first().click();
+  await see("Bounds and rules", "Billing day", /2026-01-17/);
+  await see("Bounds and rules", "Resets every", /year \(Europe\/Berlin\)/);
+  await see("Holds", "job:", /110/);
+  expect(await page.locator(".figures").innerText()).toMatch(/Used\s+700\s+Held\s+110\s+Left\s+90\s+Limit\s+900/);
+  await see("Same hash tag", "credit:", /500\s+110/);
+  await open("credit:{acme}");
+  await see("Grants", "payment-7", /500[^]*in \d+ min/);
+  await open("Rules");
+  await see("Rules for prefixes", "quota:", /Maximum 10/);
+  await see("Rules for single keys", "acme", /Maximum 900/);
+  await page.getByRole("textbox", { name: "Prefix" }).fill("quota:{t");
+  await page.keyboard.press("Enter");
+  await page.getByRole("region", { name: "Rules for single keys" }).getByText("None.").waitFor();
+  await see("Rules for prefixes", "quota:", /Maximum 10/);
+});
+
+test("a node that lacks shards counts the seats of the whole cluster, in several requests", async () => {
+  const extraArguments = ["--shards", "4", "--replicas", "1"];
+  const spread = await LocalCluster.start({
+    directory: temporaryDirectory(),
+    nodes: 3,
+    startTimeoutMs: timeoutMs,
+    extraArguments,
+  });
+  afterTest(() => spread.killNow());
+  const { respPort, httpUrl } = (spread.nodes[2] as LocalNode).server;
+  const page = await visit(httpUrl);
+  await page.getByText(/This node has \d of 4 shards/).waitFor();
+  await row(page, "Nodes", "n1")
+    .getByText(/MiB of/)
+    .waitFor();
+  await RawConnection.askOnce(respPort, "Q.RULE", "SET", "seat:", "MIN", "0", "MAX", "1");
+  for (let show = 0; show < 300; show++) {
+    const seats = Array.from({ length: 400 }, (_, seat) => [`seat:{${show}}:${seat}`, seat < 3 ? "0" : "1"]);
+    await RawConnection.askOnce(respPort, "MSET", ...seats.flat());
+  }
+  const laterPart = page.waitForRequest(/summary.*cursor/);
+  await page.goto(`${httpUrl}/#/keys/seat:`);
+  await laterPart;
+  await page.getByText("Counted on all shards").waitFor();
+  expect(await page.locator(".figures").innerText()).toMatch(
+    /Keys\s+120\s000\s[^]*Left\s+119\s100\s+With nothing left\s+900/,
+  );
+  expect(await row(page, "Prefixes", "seat:{0}:").innerText()).toMatch(/400\s+397\s+397/);
+});
+
+test("a dead node: the others say which command repairs it, and its own page leads to them", async () => {
+  const [watching, dying] = [await visit(nodeAt(0).server.httpUrl), await visit(nodeAt(2).server.httpUrl)];
+  for (const page of [watching, dying]) await page.getByRole("heading", { name: "all 3 nodes are ready" }).waitFor();
+  await nodeAt(2).server.stop("SIGKILL");
+  const { name } = nodeAt(2);
+  await watching.getByRole("heading", { name: `but ${name} is not reachable` }).waitFor();
+  await watching.getByText(`quipu cluster replace ${name}`).waitFor();
+  await dying.getByRole("alert").getByText("This node does not answer since").waitFor();
+  const link = dying.getByRole("link", { name: nodeAt(0).name, exact: true });
+  expect(await link.getAttribute("href")).toBe(`${nodeAt(0).server.httpUrl}/`);
+  await nodeAt(2).server.restart();
+  await watching.getByRole("heading", { name: "all 3 nodes are ready" }).waitFor();
+  await dying.getByRole("alert").waitFor({ state: "detached" });
+});
+
+test("an admin switches the engine and drains a node; the events are listed, and the charts have points", async () => {
+  const page = await visit(nodeAt(0).server.httpUrl);
+  const dialog = page.getByRole("dialog");
+  const endpoint = nodeAt(0).server.httpUrl;
+  await page.getByRole("button", { name: "Switch engine of the log" }).click();
+  await dialog.getByRole("combobox", { name: "Engine" }).selectOption("multi-paxos");
+  expect(await dialog.locator("code").innerText()).toBe(`quipu engine switch multi-paxos --endpoint ${endpoint}`);
+  await dialog.getByRole("button", { name: "Switch engine", exact: true }).click();
+  await dialog.getByRole("status").waitFor();
+  await dialog.getByRole("button", { name: "Close" }).click();
+  await page.getByRole("list", { name: "Events" }).getByText("the log moved from raft to multi-paxos").waitFor();
+  await page.getByRole("img", { name: /Chart; last: commands \d/ }).waitFor();
+  await page.getByRole("img", { name: /Chart; last: p50 .*, p99 / }).waitFor();
+
+  await page.getByRole("button", { name: "Drain n3" }).click();
+  expect(await dialog.locator("code").innerText()).toBe(`quipu cluster drain n3 --endpoint ${endpoint}`);
+  await dialog.getByRole("button", { name: "Drain", exact: true }).click();
+  await dialog.getByRole("status").getByText("Before you switch it off: quipu cluster remove n3").waitFor();
+  await dialog.getByRole("button", { name: "Close" }).click();
+  await row(page, "Nodes", "n3").getByText("drained").waitFor();
+  // On a phone, too, each button is whole.
+  const desk = page.viewportSize() ?? { width: 1280, height: 720 };
+  await page.setViewportSize({ width: 360, height: 740 });
+  expect(await page.evaluate(cutOff)).toEqual([]);
+  await page.setViewportSize(desk);
+  await page.getByRole("button", { name: "Cancel drain of n3" }).click();
+  await dialog.getByRole("button", { name: "Use again", exact: true }).click();
+  await dialog.getByRole("status").waitFor();
+  await row(page, "Nodes", "n3").getByText("drained").waitFor({ state: "detached" });
+});
+
+test("quipu top prints the same once, if nobody looks", async () => {
+  const { code, stdout } = await runCli(["top", "--endpoint", nodeAt(0).server.httpUrl]);
+  expect(code).toBe(0);
+  expect(stdout).toMatch(/^The cluster [^]*\nn1 +(?:leader|voter)/);
+});
