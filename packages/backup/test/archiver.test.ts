@@ -1,8 +1,7 @@
 /** The archive of a cluster's logs stays complete even if its store is unreachable or the leader fails. */
-import { requestSplit } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
-import { TestCluster } from "@quipu/simulator/testing";
+import { announceSplit, TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { recordsOf } from "../src/format/backup.ts";
 import type { ArchivedPiece, ArchiveReach, LogArchiver, SharedArchive } from "../src/mod.ts";
@@ -82,7 +81,7 @@ describe("the archive", () => {
     const sink = new MemoryArchive();
     const { up } = cluster.host(1);
     archiveOf(cluster, 1, sink);
-    await during(cluster, requestSplit(up, 0, SlotSet.of([[8_192, 16_383]])));
+    await during(cluster, announceSplit(up, 0, SlotSet.of([[8_192, 16_383]])));
     await cluster.until(() => up.openShards?.find(1)?.isServing === true);
     const { chunks, position } = await during(cluster, sourceOf(cluster, 1, () => true).openState(1, []));
     await chunks.return?.();

@@ -1,11 +1,11 @@
 /** Backups, the archive, histories, standbys and recoveries across merges of shards. */
-import { recoverCluster, requestMerge, requestSplit } from "@quipu/cluster";
+import { recoverCluster, requestMerge } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { submit } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { placeOn, storeOn } from "@quipu/simulator";
-import { PlacedCluster } from "@quipu/simulator/testing";
+import { announceSplit, skipShardNumbers, PlacedCluster } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 import {
   ArchiveFiles,
@@ -82,7 +82,7 @@ async function start(nodes = 1) {
     },
     split: async (shard: number, slot: number, isPlanned = false): Promise<void> => {
       const child = node.topology?.map?.nextShard ?? 0;
-      await during(cluster, requestSplit(node, shard, SlotSet.of([[slot, slot]]), isPlanned));
+      await during(cluster, announceSplit(node, shard, SlotSet.of([[slot, slot]]), isPlanned));
       await cluster.until(() => node.topology?.map?.shards.includes(child) === true);
     },
     /** Starts to archive all shards but `lost`. The returned function makes the present moment restorable. */
@@ -188,11 +188,11 @@ test("restores and histories follow a key through splits and merges in any order
 test("the archive follows shards with high numbers, and drops those that its oldest backup has forgotten", async () => {
   const { add, archive, backUp, cluster, files, merge, node, place, restore, split } = await start();
   const [settle, high] = [archive(), 2_000_000_000];
-  await cluster.result(node.topology?.changeMap((map) => map.with({ nextShard: high })));
+  await cluster.result(skipShardNumbers(node, high));
   await split(0, 7);
   await merge(1, high);
   await settle();
-  await cluster.result(node.topology?.changeMap((map) => map.forget(1)));
+  await cluster.result(node.topology?.change({ type: "forgetShard", shard: 1 }));
   const { description } = await files.open(await backUp());
   await add();
   await settle();
@@ -209,7 +209,7 @@ test("the archive follows shards with high numbers, and drops those that its old
 test("backups, standbys and histories cross a time in which shard 0 has no slots", async () => {
   const { add, archive, backUp, cluster, follow, key, merge, node, place, restore } = await start();
   const [settle, standby] = [archive(), await follow()];
-  await during(cluster, requestSplit(node, 0, node.shards.map.slotsOf(0)));
+  await during(cluster, announceSplit(node, 0, node.shards.map.slotsOf(0)));
   await cluster.until(() => node.topology?.map?.shards.length === 3);
   expect(await restore({ backup: await backUp() })).toMatchObject({ shards: [0, 1, 2], next: 2 });
   await merge(1, 0);
@@ -283,7 +283,7 @@ test("a standby that has missed the end of the source's log goes on with the tar
 
 test("a recovery combines directories from before and after a merge", async () => {
   const { add, cluster, key, merge, node: first } = await start(3);
-  await cluster.result(first.topology?.changeMap((map) => map.with({ nextShard: 2_000_000_000 })));
+  await cluster.result(skipShardNumbers(first, 2_000_000_000));
   const copyOf = (node: number) => {
     const disk = cluster.host(node).disk.crash("all");
     return { disk, store: storeOn(disk) };
@@ -297,7 +297,7 @@ test("a recovery combines directories from before and after a merge", async () =
     await during(next, next.start(node, false, { cluster: toCluster }));
     return [next.host(node).up.shards.map.shards, await count(next, key, node)];
   };
-  await during(cluster, requestSplit(first, 0, first.shards.map.slotsOf(0)));
+  await during(cluster, announceSplit(first, 0, first.shards.map.slotsOf(0)));
   await cluster.run(2_000);
   const old = copyOf(3);
   const disk = old.disk.clone();

@@ -1,11 +1,11 @@
 /** A standby follows a primary cluster, answers reads, and is promoted from its stored data. */
-import { ClusterHandler, requestSplit } from "@quipu/cluster";
+import { ClusterHandler } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom, sleep } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { placeOn, SimulatedDisk, storeOn } from "@quipu/simulator";
-import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
+import { announceSplit, PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import type { CounterMachine, Operation, ReadOperation } from "@quipu/state";
 import type { StateFile } from "@quipu/store";
 import { describe, expect, test } from "vitest";
@@ -413,7 +413,7 @@ describe("a standby cluster", () => {
     const bank = new Bank(cluster);
     for (let client = 0; client < 5; client++) bank.next();
     await cluster.run(300);
-    void requestSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]]));
+    void announceSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]]));
     await cluster.until(() => replica.follower.shards.length === 2);
     expect(await replica.ask("read", getAll)).toBe("!READ_ONLY/definite");
     expect(await replica.ask("read", get("a"))).toMatch(/^"?-?\d+/);
@@ -511,7 +511,7 @@ describe("what a standby cluster has stored", () => {
     const cluster = await clusterOf(1);
     const replica = await Replica.of(cluster);
     replica.link.isAway = true;
-    await during(cluster, requestSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]])));
+    await during(cluster, announceSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]])));
     await addToAll(cluster);
     replica.link.isAway = false;
     await during(cluster, replica.follower.finish());

@@ -112,8 +112,6 @@ describe.each([
   test("keeps the decision in a replay by a version without the bug, and for readers of its log", async () => {
     const cluster = await stopped();
     expect(cluster.host(1).up.isServing).toBe(false);
-    // Otherwise a lost node could not be removed.
-    expect(cluster.host(1).up.chainVersionsReached).toBe(cluster.host(1).up.chainVersions);
     await voidFailed(cluster);
     await cluster.until(() => areServing(cluster));
     await crashAndStart(cluster, { settings: { machine: {} } });

@@ -6,7 +6,6 @@ export { type ClusterRequest, clusterRequestSchema } from "./admin/execute.ts";
 export type { ClusterAnswer } from "./admin/answer.ts";
 export { withOrder } from "./admin/planning.ts";
 export { notReady } from "./admin/refusal.ts";
-export { requestSplit } from "./admin/split-shard.ts";
 export { requestMerge } from "./admin/merge-shards.ts";
 export { keyTextOf } from "./admin/void-command.ts";
 export { type AutoscaleLimits, type NodeLoad, type Recommendation, recommend } from "./autoscaler/autoscaler.ts";
@@ -61,7 +60,7 @@ export type {
   ServiceMember,
 } from "./node/cluster-node-options.ts";
 export { ClusterNode, type ClusterNodeStatus, type ClusterView } from "./node/cluster-node.ts";
-export { isMoving, place, type Placement, replicaNodes } from "./topology/placement.ts";
+export { isMoving, type Placement, replicaNodes } from "./topology/placement.ts";
 export { type PlannerInput, systemShard } from "./planner/planner-input.ts";
 export { defaultPlannerSettings, type PlannerSettings } from "./planner/planner-settings.ts";
 export { planCluster } from "./planner/planner.ts";

@@ -8,9 +8,9 @@ import { AbandonedJoins, abandonedMs } from "../src/runtime/abandoned-joins.ts";
 const address = { host: "10.0.0.1", port: 7381 };
 const nodeRegistry: NodeRegistry = {
   nodes: [
-    { name: "n1", node: 1, address },
-    { name: "n2", node: 2, address, isNew: true },
-    { name: "n3", node: 3, address, isNew: true },
+    { name: "n1", node: 1, address, state: "active" },
+    { name: "n2", node: 2, address, state: "joining" },
+    { name: "n3", node: 3, address, state: "joining" },
   ],
   nextNode: 4,
 };

@@ -2,8 +2,9 @@
 import fc from "fast-check";
 import { ShardMap } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
-import { admit, type AdmitRequest, requireSameShards } from "../src/admin/admit-node.ts";
-import type { NodeRegistry } from "../src/topology/node-registry.ts";
+import { type AdmitRequest, requireSameShards } from "../src/admin/admit-node.ts";
+import type { NodeRegistry, RegisteredNode } from "../src/topology/node-registry.ts";
+import { after, newTopology } from "./topology-states.ts";
 
 const at = (host: string, port = 7381): { readonly host: string; readonly port: number } => ({ host, port });
 const request = (name: string | null, host: string, port?: number): AdmitRequest => ({
@@ -16,13 +17,19 @@ const request = (name: string | null, host: string, port?: number): AdmitRequest
 });
 const nodeRegistry: NodeRegistry = {
   nodes: [
-    { name: "n1", node: 1, address: at("10.0.0.1") },
-    { name: "n4", node: 3, address: at("10.0.0.3") },
+    { name: "n1", node: 1, address: at("10.0.0.1"), state: "active" },
+    { name: "n4", node: 3, address: at("10.0.0.3"), state: "active" },
   ],
   nextNode: 4,
 };
 const none = (): boolean => false;
 const all = (): boolean => true;
+
+function admit(present: NodeRegistry, { name, address, labels }: AdmitRequest, isRunning: () => boolean) {
+  const running = present.nodes.filter(isRunning).map(({ node }) => node);
+  const { registry = present } = after(newTopology(present), { type: "admitNode", name, address, labels, running });
+  return { nodeRegistry: registry, node: registry.nodes.find((each) => each.address === address) as RegisteredNode };
+}
 
 test("a node that was meant for another cluster is refused, but not because shards were split", () => {
   const expecting = (shards: number | null): AdmitRequest => ({ ...request(null, "10.0.0.9"), shards });
@@ -41,7 +48,7 @@ describe("a new node", () => {
       node: 4,
       address: at("10.0.0.9"),
       labels: ["zone=a"],
-      isNew: true,
+      state: "joining",
     });
     expect(admit({ ...nodeRegistry, nextNode: 7 }, request(null, "10.0.0.9"), all).node.name).toBe("n7");
     expect(admit(nodeRegistry, request("web9", "10.0.0.9"), all).node).toMatchObject({ name: "web9", node: 4 });
@@ -65,7 +72,10 @@ describe("a new node", () => {
   });
 
   test("on another machine is told which node has an address that only works on its own machine", () => {
-    const local = { nodes: [{ name: "n1", node: 1, address: at("127.0.0.1") }], nextNode: 2 };
+    const local: NodeRegistry = {
+      nodes: [{ name: "n1", node: 1, address: at("127.0.0.1"), state: "active" }],
+      nextNode: 2,
+    };
     expect(() => admit(local, request(null, "10.0.0.2"), all)).toThrow("Start n1 with --advertise HOST");
   });
 });
@@ -81,7 +91,10 @@ test("whatever nodes ask, and however often, names, numbers and addresses stay u
   );
   fc.assert(
     fc.property(requests, (asked) => {
-      let present: NodeRegistry = { nodes: [{ name: "n1", node: 1, address: at("10.0.0.1") }], nextNode: 2 };
+      let present: NodeRegistry = {
+        nodes: [{ name: "n1", node: 1, address: at("10.0.0.1"), state: "active" }],
+        nextNode: 2,
+      };
       const given = new Map<number, string>([[1, "n1"]]);
       for (const { name, host, runs } of asked) {
         try {

@@ -3,10 +3,7 @@ import { nodeOf } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { beginDrain, decommission, drainFully, endDrain } from "../src/admin/member-changes.ts";
-import { place } from "../src/topology/placement.ts";
-import { moveTo } from "../src/admin/shard-moves.ts";
-import { leaderAdmin, register } from "./leader-admin.ts";
+import { leaderAdmin, operate, register, request } from "./leader-admin.ts";
 
 class ShrinkingCluster extends PlacedCluster {
   override get leader(): number {
@@ -23,27 +20,19 @@ class ShrinkingCluster extends PlacedCluster {
     await register(this);
   }
 
-  /** Runs the cluster until the request has ended. */
-  async ended(request: Promise<unknown>): Promise<string> {
-    let outcome: string | undefined;
-    request.then(
-      (result) => (outcome = String(result)),
-      (error: unknown) => (outcome = String(error)),
-    );
-    await this.until(() => outcome !== undefined);
-    return outcome ?? "";
+  /** Returns "true" if the node is drained or removed, and otherwise the error. */
+  async ask(what: "drain" | "remove", node: number): Promise<string | undefined> {
+    const answer = await operate(this, { type: what, name: `n${node}`, isCancelled: false });
+    return answer?.startsWith(`n${node} `) === true ? "true" : answer;
   }
 
-  async ask(what: "drain" | "remove", node: number): Promise<string> {
-    const outcome = await this.ended(
-      (what === "drain" ? drainFully : decommission)(leaderAdmin(this), node, this.clock.monotonicMs() + 30_000),
-    );
-    if (!outcome.includes("does not lead any more")) return outcome;
-    // A server passes the request on to the next leader.
-    await this.until(() => this.leader !== 0);
-    return await this.ask(what, node);
+  async cancelDrain(node: number): Promise<void> {
+    expect(await operate(this, { type: "drain", name: `n${node}`, isCancelled: true })).toContain("may have replicas");
   }
 }
+
+const moveOf = (shard: number, nodes: readonly number[]) =>
+  ({ type: "moveShard", shard, to: nodes.map((node) => `n${node}`) }) as const;
 
 function isOfMetadata(frame: Uint8Array): boolean {
   const message = decodePeerFrame(frame)?.message;
@@ -71,10 +60,8 @@ describe("a node that leaves", () => {
       if (cluster.leader !== 4) metadataGroup?.transferLeadership(cluster.host(4).up.member);
       return cluster.leader === 4;
     });
-    expect(await cluster.ask("drain", 4)).toBe("false");
-    await cluster.until(() => cluster.leader !== 0);
-    expect(cluster.leader).not.toBe(4);
     expect(await cluster.ask("drain", 4)).toBe("true");
+    expect(cluster.leader).not.toBe(4);
     expect(await cluster.ask("remove", 4)).toBe("true");
     expect(leaderAdmin(cluster).topology.registry?.nodes.map(({ node }) => node)).toEqual([1, 2, 3]);
     cluster.crash(4);
@@ -98,10 +85,16 @@ describe("a node that leaves", () => {
       cluster.host(leaving).up.logGroup?.transferLeadership(cluster.host(leaving).up.member);
       await cluster.until(() => cluster.host(leaving).up.logGroup?.leadership.role === "leader");
       cluster.passes = (_, to, frame) => to !== leaving || !isOfMetadata(frame);
-      await cluster.ended(metadataGroup?.changeMembers(others, []) ?? Promise.resolve());
+      await cluster.result(metadataGroup?.changeMembers(others, []));
       expect(cluster.host(leaving).up.logGroup?.leadership.role).toBe("leader");
       expect(await cluster.ask(what, leaving)).toBe("true");
-      expect(cluster.host(cluster.leader).up.logGroup?.configuration.voters.map(nodeOf)).not.toContain(leaving);
+      const { logGroup } = cluster.host(cluster.leader).up;
+      expect(logGroup?.leadership.leader).not.toBe(cluster.host(leaving).up.member);
+      // A drained node keeps a vote that no other node can take, until the log notices that it is no member.
+      await cluster.until(
+        () => logGroup?.configuration.voters.map(nodeOf).includes(leaving) === false,
+        what === "drain" ? 5_000 : 0,
+      );
     },
   );
 
@@ -125,6 +118,7 @@ describe("a node that leaves", () => {
     const cluster = new ShrinkingCluster(4, { shards: 1 }, 3);
     for (const number of [1, 2, 3]) void cluster.start(number);
     await cluster.until(() => cluster.leader !== 0);
+    await register(cluster);
     void cluster.start(4, true);
     await cluster.until(() => cluster.host(cluster.leader).up.metadataGroup?.configuration.learners.length === 1);
     const leaving = cluster.members.find((number) => number !== cluster.leader) as number;
@@ -143,6 +137,7 @@ describe("a node that leaves", () => {
     const cluster = new ShrinkingCluster(3, { shards: 1 }, 1);
     void cluster.start(1);
     await cluster.until(() => cluster.leader === 1);
+    await register(cluster);
     void cluster.start(2, true);
     await cluster.until(() => cluster.host(1).up.metadataGroup?.configuration.learners.length === 1);
     expect(await cluster.ask("drain", 2)).toBe("true");
@@ -150,7 +145,7 @@ describe("a node that leaves", () => {
     await cluster.until(() => cluster.host(1).up.metadataGroup?.configuration.learners.length === 2);
     await cluster.run(10_000);
     expect(cluster.members).toEqual([1]);
-    expect(await cluster.ended(endDrain(leaderAdmin(cluster), 2))).toBe("undefined");
+    await cluster.cancelDrain(2);
     await cluster.until(() => cluster.members.length === 3);
   });
 
@@ -166,18 +161,11 @@ describe("a node that leaves", () => {
   test("is not the last one: some node has to lead", async () => {
     const cluster = new ShrinkingCluster(3, { shards: 1 });
     await cluster.startAll();
-    /** Drain like an operator, who repeats the request at the new leader. */
-    const drain = async (node: number): Promise<string> => {
-      for (;;) {
-        const answer = await cluster.ask("drain", node);
-        if (!/^false|does not lead/.test(answer)) return answer;
-        await cluster.until(() => cluster.leader !== 0);
-      }
-    };
+    const drain = (node: number): Promise<string | undefined> => cluster.ask("drain", node);
     expect(await drain(1)).toBe("true");
     expect(await drain(2)).toBe("true");
     expect(await drain(3)).toContain("n1 and n2 are drained, so no node is left to lead");
-    expect(await cluster.ended(endDrain(leaderAdmin(cluster), 1))).toBe("undefined");
+    await cluster.cancelDrain(1);
     expect(await drain(3)).toBe("true");
   });
 
@@ -185,13 +173,11 @@ describe("a node that leaves", () => {
     const cluster = await clusterOfFour();
     const leaving = [1, 3].find((number) => number !== cluster.leader) as number;
     await cluster.ask("drain", leaving);
-    const admin = leaderAdmin(cluster);
-    await cluster.ended(endDrain(admin, leaving));
-    const untilMs = cluster.clock.monotonicMs() + 30_000;
-    const move = moveTo(admin, 1, [leaving], untilMs);
-    const removal = decommission(admin, leaving, untilMs);
-    expect(await cluster.ended(removal)).toContain(`n${leaving} has a replica of shard 1; first: quipu cluster drain`);
-    expect(await cluster.ended(move)).toBe("undefined");
+    await cluster.cancelDrain(leaving);
+    const move = request(cluster, moveOf(1, [leaving]));
+    const removal = request(cluster, { type: "remove", name: `n${leaving}` });
+    expect(await cluster.result(removal)).toContain(`n${leaving} has a replica of shard 1; first: quipu cluster drain`);
+    expect(await cluster.result(move)).toContain("has its replicas on");
     expect(cluster.members).toContain(leaving);
   });
 });
@@ -199,25 +185,21 @@ describe("a node that leaves", () => {
 test("a move says that it waits for a node that has died, and the shard can be moved elsewhere", async () => {
   const cluster = await clusterOfFour();
   const [shard, target, before] = cluster.leader === 1 ? [2, 3, [1, 2, 4]] : [1, 1, [2, 3, 4]];
-  const move = (nodes: readonly number[]): Promise<string> =>
-    cluster.ended(moveTo(leaderAdmin(cluster), shard, nodes, cluster.clock.monotonicMs() + 20_000));
+  const move = (nodes: readonly number[]): Promise<string | undefined> => operate(cluster, moveOf(shard, nodes));
   cluster.crash(target);
   // The cluster has not noticed yet.
   expect(await move([target, 2, 4])).toContain(`n${target} cannot be reached; start it, or move the shard`);
-  expect(await move(before)).toBe("undefined");
+  expect(await move(before)).toContain("has its replicas on");
 });
 
-test("no shard moves to a node that is marked to leave, whoever has placed it there", async () => {
+test("no shard moves to a draining node, even through a node that has not heard of the drain", async () => {
   const cluster = await clusterOfFour();
-  const key = cluster.keyOf(1);
-  await cluster.count(1, key);
-  const marked = beginDrain(leaderAdmin(cluster), 1);
-  expect(await cluster.ended(marked)).toBe("undefined");
-  const request = { nodes: [1], reason: "a planner that has not heard of it", nowMs: 1 };
-  const topology = cluster.host(2).up.topology;
-  await cluster.ended(topology?.changePlacement(1, (present) => place(present, request)) ?? Promise.resolve());
-  await cluster.run(20_000);
-  expect(cluster.placement(1)).toMatchObject({ nodes: [1], isCopied: false, leaving: [2, 3, 4] });
-  cluster.crash(1);
-  expect(await cluster.count(2, key)).toBe("1:2");
+  const through = cluster.leader === 2 ? 3 : 2;
+  const held = cluster.holdFrames({ to: through, log: "metadata" });
+  await cluster.result(leaderAdmin(cluster).topology.change({ type: "drainNode", node: 1 }));
+  const { topology } = cluster.host(through).up;
+  const move = topology?.change({ type: "moveShard", shard: 1, nodes: [1], reason: "a planner", nowMs: 1 });
+  expect(topology?.draining).toEqual([]);
+  held.release();
+  await expect(cluster.result(move)).rejects.toThrow("n1 is being drained");
 });

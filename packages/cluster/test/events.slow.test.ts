@@ -3,12 +3,11 @@ import { SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { type EventReader, KeyEvents, parsePositions, submit, type WatchedShards } from "@quipu/shard";
-import { PlacedCluster } from "@quipu/simulator/testing";
+import { announceSplit, PlacedCluster } from "@quipu/simulator/testing";
 import { channelDatabases } from "@quipu/state";
 import { sha1 } from "@quipu/state/testing";
 import { describe, expect, test } from "vitest";
 import { requestMerge } from "../src/admin/merge-shards.ts";
-import { requestSplit } from "../src/admin/split-shard.ts";
 import { type ClusterNode, watchedShards } from "../src/mod.ts";
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -148,7 +147,7 @@ test("a split is not noticed by readers, nor by one that was away meanwhile", as
   await cluster.run(100);
   away.read();
   let isSplit = false;
-  void requestSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]])).then(() => (isSplit = true));
+  void announceSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]])).then(() => (isSplit = true));
   await cluster.until(() => isSplit && cluster.hosts.every(({ node }) => node?.shards.map.shards.length === 2));
   await cluster.run(500);
   const late = new Watching(cluster, "key ");
@@ -202,7 +201,7 @@ test("a reader resumes after merges and splits with what it has missed, and a ga
     await cluster.until(() => hasEnded(cluster, source));
     await cluster.run(200);
   }
-  void requestSplit(node, 0, SlotSet.of([[0, 8_191]]));
+  void announceSplit(node, 0, SlotSet.of([[0, 8_191]]));
   await cluster.until(() => node.shards.map.shards.length === 2 && node.openShards?.find(1) === undefined, 15_000);
   // Each position in between is one to resume from.
   for (const client of [early, one, ...upTo(8).map(() => away)]) {
@@ -264,7 +263,7 @@ test("readers on every node get each single change and message, while a shard mo
   await cluster.place(1, [3, 4, 5]);
   await countUntil(() => cluster.remains(1).join() === "3,4,5");
   const leaving = keys.slice(3).map((key) => keySlot(bytesOf(key)));
-  void requestSplit(cluster.host(1).up, 1, SlotSet.of(leaving.map((slot) => [slot, slot])));
+  void announceSplit(cluster.host(1).up, 1, SlotSet.of(leaving.map((slot) => [slot, slot])));
   await countUntil(() => cluster.hosts.every(({ node }) => node?.shards.map.shards.length === 3));
   for (const node of [3, 5]) {
     cluster.crash(node);

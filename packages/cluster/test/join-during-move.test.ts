@@ -4,7 +4,6 @@
  */
 import { TestCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { place } from "../src/topology/placement.ts";
 
 test.each([
   ["the new places have the data already", [1, 2]],
@@ -17,8 +16,7 @@ test.each([
   const held = [cluster.holdFrames({ from: 4, log: 1 }), cluster.holdFrames({ to: 4, log: 1 })];
   void cluster.start(4, true);
   await cluster.until(() => cluster.host(4).node?.openShards !== undefined);
-  const request = { nodes, reason: "a test", nowMs: 1 };
-  void cluster.host(1).up.topology?.changePlacement(1, (present) => place(present, request));
+  void cluster.host(1).up.topology?.change({ type: "moveShard", shard: 1, nodes, reason: "a test", nowMs: 1 });
   await cluster.run(3_000);
   expect(held.flatMap(({ messages }) => messages)).not.toEqual([]);
   for (const frames of held) frames.drop();

@@ -52,7 +52,7 @@ test("a node serves although a shard is placed elsewhere before a log with fixed
   await cluster.until(() => isMember(cluster, 4));
   await cluster.place(1, [1, 2, 3]);
   await cluster.result(serving);
-  expect(cluster.placement(1)).toMatchObject({ leaving: [4], isCopied: false });
+  expect(cluster.placement(1)).toMatchObject({ leaving: [4], phase: "copying" });
   expect(cluster.members(1).all).toEqual([1, 2, 3]);
   expect(await count(cluster, 4)).toBe("1:2");
 });

@@ -3,6 +3,7 @@ import { bootstrapConfiguration, type MemberId, memberOf } from "@quipu/consensu
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { everywhere, withMembers } from "../src/topology/placement.ts";
+import { register } from "./leader-admin.ts";
 
 const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
 
@@ -67,26 +68,28 @@ test("leaders are spread evenly: over all nodes, over the remaining ones after a
 test("a drained leader hands over to a node that runs, also if no other one reaches all", async () => {
   const cluster = new TestCluster(5, { shards: 5, settings });
   await cluster.startAll();
+  await register(cluster);
   cluster.crash(1);
   // Only node 5 hears all others.
   cluster.passes = (from, to) => from === 5 || to === 5;
   await cluster.until(() => leads(cluster)[4] === 5, 60_000);
-  void cluster.host(5).up.topology?.changeDraining(() => [5]);
+  void cluster.host(5).up.topology?.change({ type: "drainNode", node: 5 });
   await cluster.until(() => leads(cluster)[4] === 0, 60_000);
 });
 
 test("if two nodes cannot reach each other, the node that reaches both leads until the link is repaired", async () => {
   const cluster = new TestCluster(3, { shards: 3, settings });
   await cluster.startAll();
+  await register(cluster);
   await cluster.until(() => leads(cluster).join() === "1,1,1");
   cluster.passes = (from, to) => from + to !== 3;
   await cluster.until(() => leads(cluster).join() === "0,0,3", 20_000);
   await cluster.run(10_000);
   expect(leads(cluster)).toEqual([0, 0, 3]);
   // But not if it is being drained.
-  void cluster.host(3).up.topology?.changeDraining(() => [3]);
+  void cluster.host(3).up.topology?.change({ type: "drainNode", node: 3 });
   await cluster.until(() => leads(cluster)[2] === 0);
-  void cluster.host(3).up.topology?.changeDraining(() => []);
+  void cluster.host(3).up.topology?.change({ type: "cancelDrain", node: 3 });
   await cluster.until(() => leads(cluster).join() === "0,0,3");
   cluster.passes = () => true;
   await cluster.until(() => leads(cluster).join() === "1,1,1");

@@ -3,25 +3,16 @@ import { decodePeerFrame } from "@quipu/protocol";
 import { shardsMax } from "@quipu/routing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { removeMembers } from "../src/admin/member-changes.ts";
-import { leaderAdmin } from "./leader-admin.ts";
+import { operate, register } from "./leader-admin.ts";
 
 const votersOf = (cluster: TestCluster, number: number): number =>
   cluster.host(number).node?.metadataGroup?.inspect().configuration.voters.length ?? 0;
 
-/** Runs the cluster until `action` has ended, and returns its result. */
-async function ended(cluster: TestCluster, action: Promise<unknown>): Promise<string> {
-  let outcome: string | undefined;
-  action.then(
-    () => (outcome = "done"),
-    (error: unknown) => (outcome = String(error)),
-  );
-  await cluster.until(() => outcome !== undefined);
-  return outcome ?? "";
+/** Removes a node, and returns "done" or the error. */
+async function takeOut(cluster: TestCluster, node: number): Promise<string | undefined> {
+  const answer = await operate(cluster, { type: "remove", name: `n${node}` });
+  return answer?.includes("its process can be stopped") === true ? "done" : answer;
 }
-
-const takeOut = (cluster: TestCluster, node: number, timeoutMs = 30_000): Promise<string> =>
-  ended(cluster, removeMembers(leaderAdmin(cluster), node, cluster.clock.nowMs + timeoutMs));
 
 async function lead(cluster: TestCluster, number: number): Promise<void> {
   await cluster.until(() => {
@@ -44,6 +35,7 @@ async function foundThree(engine: string): Promise<TestCluster> {
   const cluster = new TestCluster(5, { initialEngine: engine, shards: 2, settings }, 3);
   for (const number of [1, 2, 3]) void cluster.start(number);
   await cluster.until(() => [1, 2, 3].every((number) => cluster.host(number).node?.isServing === true));
+  await register(cluster);
   await cluster.add(1, "a");
   await cluster.run(3_000);
   return cluster;
@@ -57,7 +49,8 @@ describe("a removed node can be stopped at once", () => {
       for (const number of [4, 5]) void cluster.start(number, true);
       await cluster.until(() => votersOf(cluster, 1) === 5);
       await lead(cluster, 1);
-      expect(await takeOut(cluster, 3, 5_000)).toContain("node 3 is still in the cluster");
+      expect(await takeOut(cluster, 3)).toContain("the log of shard 0 needs n3");
+      expect(votersOf(cluster, 1)).toBe(5);
       cluster.passes = () => true;
       expect(await takeOut(cluster, 3)).toBe("done");
       cluster.crash(3);
@@ -71,6 +64,7 @@ describe("a removed node can be stopped at once", () => {
     const cluster = new TestCluster(3, { initialEngine: "local", shards: 2 }, 1);
     void cluster.start(1);
     await cluster.until(() => cluster.host(1).node?.isServing === true);
+    await register(cluster);
     await cluster.add(1, "a");
     for (const number of [2, 3]) void cluster.start(number, true);
     await cluster.until(() => votersOf(cluster, 1) === 3);
@@ -104,19 +98,18 @@ test("a node is not removed if the others need one that died while the cluster w
   await cluster.run(30_000);
   cluster.crash(3);
   await cluster.run(2_000);
-  expect(await takeOut(cluster, 2, 1_000)).toContain(
-    "only 1 of the 2 voters that would remain in the cluster are running",
-  );
+  expect(await takeOut(cluster, 2)).toContain("only 1 of the 2 voters that would remain are running");
   expect(await cluster.add(2, "a")).toBe("1:2");
 });
 
-test("a removal that takes too long reports what it waits for, and continues if it is repeated", async () => {
+test("a removal that takes too long reports what it waits for, and goes on without another request", async () => {
   const cluster = await foundThree("multi-paxos");
   await lead(cluster, 1);
-  expect(await takeOut(cluster, 3, 50)).toBe(
-    "QuipuError: node 3 is out of the cluster, but do not stop it yet: the log of shard 0 still needs node 3. Run the command again to go on waiting",
-  );
-  expect(await takeOut(cluster, 3)).toBe("done");
+  const held = cluster.holdFrames({ type: "stored" });
+  await cluster.run(6_000);
+  expect(await takeOut(cluster, 3)).toContain("n3 is being removed; do not stop it yet: the log of shard 0 needs n3");
+  held.release();
+  await cluster.until(() => cluster.host(1).up.topology?.registry?.nodes.length === 4);
   cluster.crash(3);
   expect(await cluster.add(1, "a")).toBe("1:2");
 });

@@ -3,11 +3,11 @@ import { lsn } from "@quipu/core";
 import { type LogDelivery, memoryEngine } from "@quipu/log";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { PlacedCluster } from "@quipu/simulator/testing";
+import { announceSplit, skipShardNumbers, PlacedCluster } from "@quipu/simulator/testing";
 import { StateStore } from "@quipu/store";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { mergeShards, requestMerge } from "../src/admin/merge-shards.ts";
-import { requestSplit, splitShard } from "../src/admin/split-shard.ts";
+import { splitShard } from "../src/admin/split-shard.ts";
 import { Draft } from "../src/planner/draft.ts";
 import { defaultPlannerSettings } from "../src/planner/planner-settings.ts";
 import { bytesOf, Counting, expectOneState } from "./counting.ts";
@@ -102,7 +102,7 @@ test("a shard ends only when most replicas of its split child have a checkpoint"
     return update.apply(this, all);
   });
   onTestFinished(() => spy.mockRestore());
-  await cluster.result(requestSplit(cluster.host(1).up, 1, SlotSet.of([[9_000, 16_383]])));
+  await cluster.result(announceSplit(cluster.host(1).up, 1, SlotSet.of([[9_000, 16_383]])));
   await cluster.until(() => stalled.length === 3 && cluster.host(1).up.topology?.map?.splits.length === 0);
   spy.mockRestore();
   stalled[0]?.();
@@ -239,14 +239,14 @@ async function forgetful(nodes: number, initialEngine: string, nextShard: number
   const cluster = new PlacedCluster(nodes, { shards: 2, initialEngine, settings });
   cluster.isAlone = nodes === 1;
   await cluster.startAll();
-  await cluster.result(cluster.host(1).up.topology?.changeMap((map) => map.with({ nextShard })));
+  await cluster.result(skipShardNumbers(cluster.host(1).up, nextShard));
   return cluster;
 }
 
 /** Splits a new shard off `shard`, merges `shard` into it, and resolves to its number. */
 async function renumber(cluster: PlacedCluster, shard: number, clients: readonly Counting[]): Promise<number> {
   const { up } = cluster.host(1);
-  const { child = 0 } = (await cluster.result(requestSplit(up, shard, SlotSet.of([[12_000, 16_383]])))) ?? {};
+  const { child = 0 } = (await cluster.result(announceSplit(up, shard, SlotSet.of([[12_000, 16_383]])))) ?? {};
   await cluster.until(() => up.topology?.map?.splits.length === 0);
   await merge(cluster, shard, child, clients);
   await cluster.until(() => cluster.remains(shard).length === 0 && up.topology?.map?.merged.length === 1);
@@ -264,8 +264,8 @@ test.each([
     const client = new Counting(cluster, nodes, "");
     for (let [round, shard] = [0, 1]; round < 3; round++) shard = await renumber(cluster, shard, [client]);
     await cluster.run(500);
-    const late = cluster.host(1).up.metadata?.compareAndSet("groups/2000000000", 0, bytesOf("5"));
-    expect(await cluster.result(late)).toBe(false);
+    const late = cluster.host(1).up.topology?.change({ type: "reserveGroup", shard: 2_000_000_000 });
+    await expect(cluster.result(late)).rejects.toThrow("the shard has ended");
     for (const { number, disk } of cluster.hosts) {
       const file = Buffer.from(disk.durable("metadata/metadata") ?? []).toString("latin1");
       // Only its child still names the forgotten shard, as its parent.
@@ -309,10 +309,12 @@ test("a node that has missed a forgotten merge ends once, and then catches up an
 test("the last positions of logs are kept for splits", async () => {
   const cluster = await started(1, 3, "local");
   const [{ up }, client] = [cluster.host(1), new Counting(cluster, 1, "")];
-  await cluster.result(up.topology?.changeMap((map) => map.announceMerge(1, 2, 2 ** 53 - 2 ** 48 + 2)));
+  await cluster.result(
+    up.topology?.change({ type: "announceMerge", source: 1, target: 2, base: 2 ** 53 - 2 ** 48 + 2, lastMergeId: 0 }),
+  );
   await untilMerged(cluster, 1, [client]);
   await expect(cluster.result(requestMerge(up, 2, 0))).rejects.toThrow("too often");
-  await cluster.result(requestSplit(up, 2, SlotSet.of([[12_000, 16_383]])));
+  await cluster.result(announceSplit(up, 2, SlotSet.of([[12_000, 16_383]])));
   await cluster.until(() => (client.go(), up.topology?.map?.splits.length === 0));
   await untilMerged(cluster, 1, [client]);
   cluster.allFine();

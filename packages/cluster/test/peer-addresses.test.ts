@@ -5,7 +5,7 @@ import type { NodeRegistry } from "../src/topology/node-registry.ts";
 
 const at = (port: number): { readonly host: string; readonly port: number } => ({ host: "10.0.0.1", port });
 const registry = (...nodes: readonly (readonly [name: string, port: number])[]): NodeRegistry => ({
-  nodes: nodes.map(([name, port], index) => ({ name, node: index + 1, address: at(port) })),
+  nodes: nodes.map(([name, port], index) => ({ name, node: index + 1, address: at(port), state: "active" })),
   nextNode: nodes.length + 1,
 });
 

@@ -122,7 +122,7 @@ test("leaving replicas that wait for the archive serve on if the staying one die
   await cluster.startAll();
   for (const { up } of cluster.hosts) up.openShards?.archiveWith({ mayDrop: () => true, requestLeave: () => false });
   await cluster.place(1, [3]);
-  await cluster.until(() => cluster.placement(1).isCopied);
+  await cluster.until(() => cluster.placement(1).phase !== "copying");
   await cluster.run(1_000);
   cluster.crash(3);
   await cluster.run(3_000);

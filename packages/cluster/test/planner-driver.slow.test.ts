@@ -139,7 +139,7 @@ describe("the planner in a cluster of five", () => {
     cluster.isPaused = true;
     await cluster.begin();
     await cluster.run(20_000);
-    expect([1, 2].map((shard) => cluster.placement(shard).isEverywhere)).toEqual([true, true]);
+    expect([1, 2].map((shard) => cluster.placement(shard).phase === "everywhere")).toEqual([true, true]);
     cluster.isPaused = false;
     await cluster.until(areOnThree);
   });
@@ -149,7 +149,7 @@ test("in a cluster of three, nothing is written down", async () => {
   const cluster = new PlannedCluster(3);
   await cluster.begin();
   await cluster.run(20_000);
-  expect([cluster.steps, cluster.placement(1).isEverywhere, cluster.remarks(cluster.clusterLeader)]).toEqual([
+  expect([cluster.steps, cluster.placement(1).phase === "everywhere", cluster.remarks(cluster.clusterLeader)]).toEqual([
     [],
     true,
     [],

@@ -20,6 +20,7 @@ function sightOf(...reports: readonly (readonly [string, NodeReport])[]): Cluste
     node,
     address,
     labels: [`zone=z${node}`, "size=2"],
+    state: "active" as const,
   }));
   return {
     nodeRegistry,

@@ -3,10 +3,10 @@
  */
 import { SeededRandom } from "@quipu/core";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
+import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { requestSplit } from "../src/admin/split-shard.ts";
 import { recoverCluster, type RecoveryReport, type SurvivingShard } from "../src/mod.ts";
+import { registryOf } from "./leader-admin.ts";
 import { register } from "./leader-admin.ts";
 
 const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
@@ -96,7 +96,7 @@ test("the new cluster has the newest node registry of the survivors, and the pla
   await cluster.run(1_000);
   cluster.crash(2);
   await cluster.run(5_000);
-  const nodes = [1, 2, 3].map((node) => ({ name: `n${node}`, node, address: { host: "h", port: node } }));
+  const { nodes } = registryOf([1, 2, 3]);
   const inherited = { registry: { nodes, nextNode: 9 }, planning: { isPaused: true, autoscale: null }, replicas: 5 };
   await cluster.result(cluster.host(1).up.topology?.initialize(inherited));
   for (const number of [1, 3]) cluster.crash(number);
@@ -168,7 +168,7 @@ test("a recovery can be repeated if shard 0 has no slots", async () => {
   await cluster.startAll();
   const key = cluster.keyOf(0);
   const [ahead, behind] = [cluster.host(1), cluster.host(3)];
-  await cluster.result(requestSplit(ahead.up, 0, ahead.up.shards.map.slotsOf(0)));
+  await cluster.result(announceSplit(ahead.up, 0, ahead.up.shards.map.slotsOf(0)));
   await cluster.run(5_000);
   cluster.crash(3);
   await cluster.run(3_000);
@@ -225,7 +225,7 @@ test("a recovery takes the newest copy of a shard, although the move that brough
   cluster.crash(3);
   await cluster.run(3_000);
   expect(await cluster.count(4, key)).toBe("1:1");
-  expect(cluster.placement(1).isCopied).toBe(false);
+  expect(cluster.placement(1).phase).toBe("copying");
   for (const number of [1, 2, 4]) cluster.crash(number);
   expect(valueIn(await recover(cluster, cluster.host(3), false), 1, key)).toEqual({ type: "nil" });
   const report = await recover(cluster, cluster.host(3), false, cluster.host(4));

@@ -1,61 +1,76 @@
 /** Drains and removals that meet a restart, a new leader or a move. When they answer, the node can be switched off. */
+import type { OperatedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { count, isMember, move, remove, restart, stallLog, started } from "./operators.ts";
 
-describe("a node that rejoins during its removal", () => {
-  test("stays connected until no log needs its vote", async () => {
+const stateOf = (cluster: OperatedCluster, node: number, number = 1): string | undefined =>
+  cluster.host(number).node?.topology?.registry?.nodes.find((each) => each.node === node)?.state;
+
+/** Waits for the point of no return of a removal, and then keeps the log of shard 1 from dropping the node. */
+async function stallLeaving(cluster: OperatedCluster, node: number): Promise<{ release(): void }> {
+  const held = cluster.holdFrames({ log: 1, where: () => stateOf(cluster, node) === "leaving" });
+  await cluster.until(() => stateOf(cluster, node) === "leaving");
+  return held;
+}
+
+describe("a node that is being removed", () => {
+  test("stays connected until no log needs its vote, also after a restart", async () => {
     const cluster = await started({ nodes: 2 });
-    const log = await stallLog(cluster);
     const removal = remove(cluster, 2);
-    await cluster.until(() => !isMember(cluster, 2) && !isMember(cluster, 2, 2));
+    const log = await stallLeaving(cluster, 2);
     restart(cluster, 2);
-    await cluster.until(() => isMember(cluster, 2));
     await cluster.run(2_000);
-    expect(cluster.members(1).voters).toEqual([1, 2]);
+    expect([cluster.members(1).voters, isMember(cluster, 2)]).toEqual([[1, 2], true]);
     log.release();
     await cluster.result(removal);
-    expect(await count(cluster, 1)).toBe("1:3");
+    expect(await count(cluster, 1)).toBe("1:2");
   });
 
-  test("is taken out by the next leader, although its name is gone", async () => {
+  test("is taken out by the next leader, without another request", async () => {
     const cluster = await started({ nodes: 3, joined: 1 });
-    const log = await stallLog(cluster);
-    const isRegistered = (): boolean => cluster.host(1).node?.topology?.registry?.nodes.length === 4;
     void cluster.request(1, { type: "remove", name: "n4" });
-    await cluster.until(() => !isMember(cluster, 4));
-    cluster.holdFrames({ from: 1, log: "metadata", where: () => !isRegistered() });
-    restart(cluster, 4);
-    await cluster.until(() => !isRegistered());
+    const log = await stallLeaving(cluster, 4);
     cluster.crash(1);
-    log.release();
     await cluster.elect("metadata", 2);
-    expect(isMember(cluster, 4, 2)).toBe(true);
-    await cluster.result(cluster.start(1));
-
-    // An operator who hears that the name is unknown switches the machine off.
-    expect(await cluster.operate(2, { type: "remove", name: "n4" })).toContain("there are: n1, n2, n3");
+    log.release();
+    await cluster.until(() => stateOf(cluster, 4, 2) === undefined);
     expect(cluster.members("metadata", 2).all).toEqual([1, 2, 3]);
     expect(cluster.members(1, 2).all).toEqual([1, 2, 3]);
   });
-});
 
-test("a removed node is not let in again by a new leader that has not stored the removal yet", async () => {
-  const cluster = await started({ nodes: 3, joined: 1 });
-  const log = await stallLog(cluster);
-  const removal = cluster.request(1, { type: "remove", name: "n4" });
-  await cluster.until(() => !isMember(cluster, 4));
-  const requests = cluster.holdFrames({ from: 4, log: "metadata", type: "join" });
-  restart(cluster, 4);
-  await cluster.until(() => requests.messages.length > 0);
-  cluster.host(2).disk.fault = ({ type, path }) =>
-    type === "write" && path.endsWith("metadata.new") ? { type: "error", code: "ENOSPC" } : undefined;
-  log.release();
-  expect(await cluster.result(removal)).toContain("its process can be stopped");
-  await cluster.elect("metadata", 2);
-  requests.release();
-  await cluster.run(50);
-  expect(cluster.leads("metadata", 2)).toBe(true);
-  expect(cluster.members("metadata", 2).all).toEqual([1, 2, 3]);
+  test("does not return to the cluster with a new disk or after a restart", async () => {
+    const cluster = await started({ nodes: 3, joined: 1 });
+    const removal = remove(cluster, 4);
+    const log = await stallLeaving(cluster, 4);
+    const { metadataGroup } = cluster.host(1).up;
+    await cluster.result(metadataGroup?.changeMembers(metadataGroup.configuration.voters, []));
+    const requests = cluster.holdFrames({ from: 4, log: "metadata", type: "join" });
+    restart(cluster, 4);
+    await cluster.until(() => requests.messages.length > 0);
+    requests.release();
+    await cluster.run(100);
+    expect(isMember(cluster, 4)).toBe(false);
+    log.release();
+    await cluster.result(removal);
+  });
+
+  test("stays if the removal is cancelled before its point of no return, and not afterwards", async () => {
+    const cluster = await started({ nodes: 4 });
+    const cancel = () => cluster.operate(1, { type: "drain", name: "n4", isCancelled: true });
+    const log = await stallLog(cluster);
+    const first = cluster.request(1, { type: "remove", name: "n4" });
+    await cluster.run(1_000);
+    expect(stateOf(cluster, 4)).toBe("decommissioning");
+    expect(await cancel()).toContain("may have replicas");
+    expect(await cluster.result(first)).toContain("the removal of n4 was cancelled");
+    log.release();
+    expect(await count(cluster, 4)).toBe("1:3");
+    const second = remove(cluster, 4);
+    const stalled = await stallLeaving(cluster, 4);
+    expect(await cancel()).toContain("too late");
+    stalled.release();
+    await cluster.result(second);
+  });
 });
 
 describe.each(["raft", "multi-paxos"])(
@@ -69,10 +84,13 @@ describe.each(["raft", "multi-paxos"])(
       // Node 2 is the preferred leader of shard 1, so it does not hand over.
       await cluster.elect(1, 2);
       await cluster.run(idleMs);
-      cluster.holdFrames({ to: 2, log: "metadata" });
       const removal = remove(cluster, 2);
-      await cluster.until(() => !isMember(cluster, 2));
-      expect([cluster.leads(1, 2), isMember(cluster, 2, 2)]).toEqual([true, true]);
+      const isReleased = (): boolean => [0, 1].every((shard) => cluster.placement(shard).leaving.length === 0);
+      await cluster.until(() => stateOf(cluster, 2) === "decommissioning" && isReleased());
+      cluster.holdFrames({ to: 2, log: "metadata" });
+      await cluster.elect(1, 2);
+      await cluster.until(() => stateOf(cluster, 2) === "leaving");
+      expect([cluster.leads(1, 2), stateOf(cluster, 2, 2)]).toEqual([true, "decommissioning"]);
       await cluster.result(removal);
       await cluster.result(cluster.start(4));
       expect(await count(cluster, 4)).toBe("1:2");
@@ -80,36 +98,18 @@ describe.each(["raft", "multi-paxos"])(
   },
 );
 
-describe("a shard is placed for the first time while its log still needs a node that has left the cluster", () => {
-  test.each([
-    ["on that node too", [1, 2, 4]],
-    ["on the other nodes", [1, 2, 3]],
-  ])("%s: the removal waits for the log", async (_, nodes) => {
-    const cluster = await started({ nodes: 4 });
-    const log = await stallLog(cluster);
-    // Three nodes remain, so one of them may fail.
-    const removal = remove(cluster, 4, [2]);
-    await cluster.until(() => !isMember(cluster, 4));
-    await cluster.place(1, nodes);
-    await cluster.run(1_000);
-    expect(cluster.members(1).voters).toEqual([1, 2, 3, 4]);
-    log.release();
-    await cluster.result(removal);
-    expect(await count(cluster, 1)).toBe("1:3");
-  });
-
-  test("a removal that has timed out goes on when it is repeated", async () => {
-    const cluster = await started({ nodes: 4 });
-    const log = await stallLog(cluster);
-    const first = cluster.request(1, { type: "remove", name: "n4" });
-    await cluster.until(() => !isMember(cluster, 4));
-    await cluster.place(1, [1, 2, 4]);
-    expect(await cluster.result(first)).toContain("n4 is out of the cluster, but do not stop it yet");
-    const removal = remove(cluster, 4);
-    log.release();
-    await cluster.result(removal);
-    expect(await count(cluster, 1)).toBe("1:3");
-  });
+test("a removal waits for a log that is placed for the first time while it still needs the leaving node", async () => {
+  const cluster = await started({ nodes: 4 });
+  // Three nodes remain, so one of them may fail.
+  const removal = remove(cluster, 4, [2]);
+  const log = await stallLeaving(cluster, 4);
+  await expect(cluster.place(1, [1, 2, 4])).rejects.toThrow("n4 is being drained");
+  await cluster.place(1, [1, 2, 3]);
+  await cluster.run(1_000);
+  expect(cluster.members(1).voters).toEqual([1, 2, 3, 4]);
+  log.release();
+  await cluster.result(removal);
+  expect(await count(cluster, 1)).toBe("1:2");
 });
 
 describe("a learner of a log with fixed members", () => {

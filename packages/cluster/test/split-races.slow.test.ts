@@ -2,14 +2,12 @@
 import { SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { PlacedCluster } from "@quipu/simulator/testing";
+import { announceSplit, PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test, vi } from "vitest";
-import { removeMembers } from "../src/admin/member-changes.ts";
-import { requestSplit } from "../src/admin/split-shard.ts";
 import { ClusterHandler } from "../src/mod.ts";
 import { bytesOf, Counting, expectOneState } from "./counting.ts";
 import { holdLoad, holdWrites } from "./held-store.ts";
-import { leaderAdmin } from "./leader-admin.ts";
+import { leaderAdmin, register, request } from "./leader-admin.ts";
 
 // Each of these sets has some of the keys that a client counts, and so has the rest.
 const lowerHalf = SlotSet.of([[0, 8_191]]);
@@ -42,7 +40,7 @@ async function expectCount(cluster: PlacedCluster, number: number, value: number
 
 /** Announces a split, and waits until node `number` knows the log of the new shard. The shard is not split yet. */
 async function beginSplit(cluster: PlacedCluster, number: number, shard: number, leaving: SlotSet): Promise<void> {
-  const split = await cluster.result(requestSplit(cluster.host(1).up, shard, leaving));
+  const split = await cluster.result(announceSplit(cluster.host(1).up, shard, leaving));
   await cluster.until(() => cluster.host(number).up.openShards?.find(split?.child ?? 0) !== undefined);
   // The node stores what it has learned.
   await cluster.run(100);
@@ -51,7 +49,7 @@ async function beginSplit(cluster: PlacedCluster, number: number, shard: number,
 
 /** Splits a shard, and waits until node 1 serves the new one. */
 async function split(cluster: PlacedCluster, shard: number, leaving: SlotSet): Promise<void> {
-  const { child = 0 } = (await cluster.result(requestSplit(cluster.host(1).up, shard, leaving))) ?? {};
+  const { child = 0 } = (await cluster.result(announceSplit(cluster.host(1).up, shard, leaving))) ?? {};
   await untilSplit(cluster, child);
 }
 
@@ -177,10 +175,10 @@ describe("a node that learns of splits late", () => {
 test("a node with an archive starts although it missed a split whose parent has moved away since", async () => {
   const cluster = await counted(new PlacedCluster(3, { shards: 2 }));
   await cluster.place(1, [1, 2, 3]);
-  await cluster.until(() => cluster.placement(1).isCopied);
+  await cluster.until(() => cluster.placement(1).phase === "placed");
   const missed = [{ to: 3 }, { from: 3 }].map((link) => cluster.holdFrames({ ...link, log: 1 }));
   await split(cluster, 1, lastQuarter);
-  await cluster.until(() => cluster.placement(1, 3).pinnedFor === 0);
+  await cluster.until(() => cluster.host(3).up.topology?.map?.shards.length === 3);
   await cluster.run(100);
   expect(splitsIn(cluster, 3, 1)).toBe(0);
   cluster.crash(3);
@@ -198,7 +196,6 @@ test("a shard on all nodes cannot be moved between the creation of the new shard
   await beginSplit(cluster, 3, 1, lastQuarter);
   await expect(cluster.place(1, [1])).rejects.toMatchObject({ code: "OVERLOADED" });
   await untilSplit(cluster, 2);
-  await cluster.until(() => cluster.placement(1).pinnedFor === 0);
   await cluster.place(1, [1]);
   await cluster.untilMoved(1, [1]);
   expect(cluster.serving(2)).toEqual([1, 2, 3]);
@@ -209,6 +206,7 @@ describe("a node that is removed during a split can be stopped as soon as the re
   test.each(["before", "after"])("if the new shard's log is created %s the removal begins", async (order) => {
     const cluster = await counted(new PlacedCluster(2, { shards: 1 }));
     await cluster.run(2_000);
+    await register(cluster);
     const stays = leaderAdmin(cluster).node === cluster.host(1).up ? 1 : 2;
     const { up } = cluster.host(stays);
     const votersOfChild = (): readonly number[] => up.logOf(1).group?.configuration.voters ?? [];
@@ -221,16 +219,16 @@ describe("a node that is removed during a split can be stopped as soon as the re
       ofChild.release();
     });
     const creation = cluster.holdFrames({ log: 1 });
-    await cluster.result(requestSplit(up, 0, lowerHalf));
+    await cluster.result(announceSplit(up, 0, lowerHalf));
     await cluster.until(() => creation.messages.length > 0);
     const create = async (): Promise<void> => {
       creation.release();
       await cluster.until(() => votersOfChild().length === 2);
     };
     if (order === "before") await create();
-    const removal = removeMembers(leaderAdmin(cluster), 3 - stays, cluster.clock.nowMs + 30_000);
+    const removal = request(cluster, { type: "remove", name: `n${3 - stays}` });
     if (order === "after") await create();
-    await cluster.result(removal);
+    expect(await cluster.result(removal)).toContain("can be stopped");
     cluster.crash(3 - stays);
     await cluster.until(() => shardsAt(cluster, stays).length === 2);
     await expectCount(cluster, stays, 2);

@@ -4,11 +4,10 @@ import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { storeOn } from "@quipu/simulator";
-import { PlacedCluster } from "@quipu/simulator/testing";
+import { announceSplit, PlacedCluster } from "@quipu/simulator/testing";
 import type { CounterMachine } from "@quipu/state";
 import { filesOf, type Manifest } from "@quipu/store";
 import { describe, expect, test, vi } from "vitest";
-import { requestSplit } from "../src/admin/split-shard.ts";
 import { ClusterHandler, recoverCluster, type RecoveryReport } from "../src/mod.ts";
 import type { NodeShards } from "../src/shards/node-shards.ts";
 import { bytesOf, Counting, expectOneState, keys } from "./counting.ts";
@@ -25,7 +24,7 @@ async function splitUnder(
   const failures: unknown[] = [];
   const [first] = cluster.hosts.filter(({ node }) => node !== undefined);
   const before = first?.up.shards.map.shards.length ?? 0;
-  requestSplit(first?.up as never, shard, leaving).catch((error: unknown) => failures.push(error));
+  announceSplit(first?.up as never, shard, leaving).catch((error: unknown) => failures.push(error));
   const isDivided = (): boolean =>
     cluster.hosts.every(({ node }) => node === undefined || node.shards.map.shards.length === before + 1);
   await cluster.until(() => {
@@ -81,7 +80,7 @@ describe("a server that is alone", () => {
         router.submit(caller, 1, { type: "write", command: { type: "release", ...name, parts: 0 } }),
     });
     handler.submit(caller, 0, { type: "write", command: hold });
-    void requestSplit(node, 0, half);
+    void announceSplit(node, 0, half);
     await cluster.until(() => caller.replies.length === 2);
     expect(caller.replies[1]).toBe("1:1");
     cluster.allFine();
@@ -103,7 +102,7 @@ describe("a server that is alone", () => {
         .up.checkpoint()
         .then(() => (isStored = true));
       await cluster.until(() => isStored);
-      void requestSplit(cluster.host(1).up, 0, half).catch(() => undefined);
+      void announceSplit(cluster.host(1).up, 0, half).catch(() => undefined);
       await cluster.run(ms);
       const { rounds } = client;
       cluster.crash(1);
@@ -126,7 +125,7 @@ describe("a server that is alone", () => {
     const shards = cluster.host(1).up.openShards as NodeShards;
     const expectNow = shards.expect.bind(shards);
     shards.expect = (shard, log): void => void cluster.clock.setTimer(lateMs, () => expectNow(shard, log));
-    void requestSplit(cluster.host(1).up, 0, half).catch(() => undefined);
+    void announceSplit(cluster.host(1).up, 0, half).catch(() => undefined);
     await cluster.until(() => {
       client.go();
       return shards.map.shards.length === 2;
@@ -199,7 +198,7 @@ test("clients of nodes without a replica notice nothing either", async () => {
   await splitUnder(cluster, 1, SlotSet.of([[12_000, 16_383]]), clients);
   for (const client of clients) client.check();
   expect(cluster.placement(2)?.nodes).toEqual([1, 2, 3]);
-  await cluster.until(() => cluster.placement(1).pinnedFor === 0);
+  await cluster.until(() => cluster.host(1).up.topology?.map?.splits.length === 0);
   await cluster.place(2, [3, 4, 5]);
   await cluster.untilMoved(2, [3, 4, 5]);
   cluster.allFine();
@@ -212,7 +211,7 @@ test("a client that has written to a new shard finds that at a node that has not
   cluster.host(3).isCut = true;
   const asked = [1, 2].find((number) => cluster.host(number).up.metadataGroup?.inspect().role === "leader") ?? 1;
   await cluster.run(3_000);
-  void requestSplit(cluster.host(asked).up, 0, SlotSet.of([[0, 4_095]])).catch(() => undefined);
+  void announceSplit(cluster.host(asked).up, 0, SlotSet.of([[0, 4_095]])).catch(() => undefined);
   await cluster.until(() => cluster.host(1).up.shards.map.shards.length === 3);
   for (let count = 0; count < keys.length; count++) one.go();
   await cluster.until(() => one.isAnswered);
@@ -242,7 +241,7 @@ describe("a node that is away during a split", () => {
     const asked = cluster.leader === 3 ? 1 : cluster.leader;
     let isAsked = false;
     while (!isAsked) {
-      requestSplit(cluster.host(asked).up, 0, half).then(
+      announceSplit(cluster.host(asked).up, 0, half).then(
         () => (isAsked = true),
         () => undefined,
       );
@@ -330,7 +329,7 @@ test("a recovery that is repeated after a crash has a split child that was only 
   const host = cluster.host(cluster.leader === 0 ? 1 : cluster.leader);
   for (const key of keys) await cluster.add(1, key);
   const store = storeOn(host.disk.clone());
-  void requestSplit(host.up, 0, half);
+  void announceSplit(host.up, 0, half);
   await cluster.until(() => host.up.openShards?.of(0).machine.epoch === 2);
   const disk = host.disk.crash("all");
   const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };

@@ -11,7 +11,7 @@ test("the start does not wait for a replica that waits for the archiver, which c
   await cluster.run(3_000);
   await cluster.place(1, [1, 2, 3]);
   await cluster.run(15_000);
-  expect(cluster.host(1).up.topology?.placementOf(1)).toMatchObject({ isCopied: true, leaving: [], drained: [] });
+  expect(cluster.host(1).up.topology?.placementOf(1)).toMatchObject({ phase: "placed", leaving: [], drained: [] });
   let isStarted = false;
   void cluster.start(4, false, { isArchived: () => true }).then(() => (isStarted = true));
   await cluster.until(() => isStarted);

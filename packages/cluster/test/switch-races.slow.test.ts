@@ -1,19 +1,22 @@
 /** A slow engine switch has chosen the members of the log's next group, and meanwhile one of them leaves. */
 import type { OperatedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { hasReplicaOn } from "../src/topology/placement.ts";
 import { count, move, remove, started } from "./operators.ts";
 
 /**
- * Begins a switch of shard 1 on node 2, and pauses it when the new group is ready: before it reads the chain again
+ * Begins a switch of shard 1 on node `from`, and pauses it when the new group is ready: before it reads the chain again
  * (`barrier`), or before its write of the chain arrives (`forward`). Returns the function that lets it run to its end.
  */
-async function pausedSwitch(cluster: OperatedCluster, type: "barrier" | "forward"): Promise<() => Promise<unknown>> {
-  const announcements = cluster.holdFrames({ from: 2, type: "groupMade" });
+async function pausedSwitch(
+  cluster: OperatedCluster,
+  type: "barrier" | "forward",
+  from = 2,
+): Promise<() => Promise<unknown>> {
+  const announcements = cluster.holdFrames({ from, type: "groupMade" });
   // A Raft group might drop the leaving member by itself before it is used.
-  const switched = cluster.host(2).up.logOf(1).log.reconfigure("multi-paxos");
+  const switched = cluster.host(from).up.logOf(1).log.reconfigure("multi-paxos");
   await cluster.until(() => announcements.messages.length > 0);
-  const held = cluster.holdFrames({ from: 2, log: "metadata", type });
+  const held = cluster.holdFrames({ from, log: "metadata", type });
   announcements.release();
   await cluster.until(() => held.messages.length > 0);
   return () => {
@@ -24,9 +27,10 @@ async function pausedSwitch(cluster: OperatedCluster, type: "barrier" | "forward
 
 test("a switch does not make the log wait for a node that was removed meanwhile", async () => {
   const cluster = await started({ nodes: 4 });
-  const resume = await pausedSwitch(cluster, "barrier");
+  // A node cannot reach the metadata during its switch, so it must not be the one that leads the log.
+  const resume = await pausedSwitch(cluster, "barrier", 3);
   // Three nodes remain, so one of them may fail.
-  await cluster.result(remove(cluster, 4, [3]));
+  await cluster.result(remove(cluster, 4, [2]));
   await resume();
   expect(await count(cluster, 1)).toBe("1:2");
 });
@@ -52,15 +56,14 @@ describe("a switch names both replicas of a shard, and one of them is dropped", 
     expect(await count(cluster, 1)).toBe("1:2");
   });
 
-  test("the old node keeps its replica if the switch is announced just before it would delete it", async () => {
+  test("the old node keeps its replica if the switch is announced just before the move would end", async () => {
     const cluster = await onTwoNodes();
     const resume = await pausedSwitch(cluster, "forward");
-    const isDropped = (): boolean => !hasReplicaOn(cluster.placement(1, 3), 3);
-    const lastCheck = cluster.holdFrames({ from: 3, log: "metadata", type: "barrier", where: isDropped });
-    await move(cluster, [1]);
-    await cluster.until(() => lastCheck.messages.length > 0);
+    const ofOldNode = cluster.holdFrames({ from: 3, log: "metadata" });
+    await cluster.place(1, [1]);
+    await cluster.until(() => cluster.placement(1).phase === "releasing");
     await resume();
-    lastCheck.release();
+    ofOldNode.release();
     await cluster.run(2_000);
     expect(await count(cluster, 1)).toBe("1:2");
     await cluster.untilMoved(1, [1]);

@@ -3,19 +3,18 @@ import { membersOf, nodeOf } from "@quipu/consensus";
 import { type ConsensusGroup, memoryEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import { decodePeerFrame } from "@quipu/protocol";
 import { SlotSet } from "@quipu/routing";
-import { PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
+import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { requestSplit } from "../src/admin/split-shard.ts";
 import { IdentityRegister } from "../src/metadata/identity.ts";
 import type { Topology } from "../src/topology/topology.ts";
+import { registryOf } from "./leader-admin.ts";
 
 /** Starts three nodes whose registry also lists a fourth one. */
 async function started() {
   const cluster = new TestCluster(4, {}, 3);
   await cluster.result(Promise.all([1, 2, 3].map((number) => cluster.start(number))));
-  const nodes = [1, 2, 3, 4].map((node) => ({ name: `n${node}`, node, address: { host: "h", port: node } }));
   const topologyOf = (number: number): Topology => cluster.host(number).up.topology as Topology;
-  await cluster.result(topologyOf(1).initialize({ registry: { nodes, nextNode: 5 } }));
+  await cluster.result(topologyOf(1).initialize({ registry: registryOf([1, 2, 3, 4]) }));
   await cluster.until(() => cluster.host(cluster.leader).up.metadataGroup?.leadership.role === "leader");
   return { cluster, topologyOf };
 }
@@ -23,7 +22,7 @@ async function started() {
 test.each([true, false])(
   "a node is admitted unless its removal is in the leader's log (removed: %s)",
   async (isRemoved) => {
-    const { cluster, topologyOf } = await started();
+    const { cluster } = await started();
     const leader = cluster.host(cluster.leader);
     const group = leader.up.metadataGroup as NonNullable<typeof leader.up.metadataGroup>;
     let join: Uint8Array | undefined;
@@ -38,7 +37,8 @@ test.each([true, false])(
     // The leader hears nothing after its next entry, so it cannot commit that.
     cluster.passes = (from, to) => from !== 4 && (to !== leader.number || group.inspect().last === last);
     if (isRemoved) {
-      void topologyOf(leader.number).changeRegistry((present) => ({ ...present, nodes: present.nodes.slice(0, 3) }));
+      const removed = new TextEncoder().encode(JSON.stringify({ ...registryOf([1, 2, 3]), nextNode: 5 }));
+      void leader.up.metadata?.compareAndSet("nodes", 1, removed);
       await cluster.until(() => group.inspect().last > last);
     }
     leader.onFrame?.(cluster.host(4).member, join as Uint8Array);
@@ -52,18 +52,21 @@ test.each([true, false])(
 
 test("changes of one register through several nodes at once are all made", async () => {
   const { cluster, topologyOf } = await started();
-  const drain = (node: number): Promise<void> => topologyOf(node).changeDraining((all) => [...new Set([...all, node])]);
+  const drain = (node: number): Promise<unknown> => topologyOf(node).change({ type: "drainNode", node });
   await cluster.result(Promise.all([1, 2, 3].map(drain)).then(() => topologyOf(1).sync()));
   expect(new Set(topologyOf(1).draining)).toEqual(new Set([1, 2, 3]));
 });
 
 test("labels cannot take the room that the shards need in the metadata", async () => {
   const { cluster, topologyOf } = await started();
-  const labels = ["x".repeat(30_000)];
-  const changed = topologyOf(1).changeRegistry((all) => ({
-    ...all,
-    nodes: all.nodes.map((node) => ({ ...node, labels })),
-  }));
+  const labels = ["x".repeat(100_000)];
+  const changed = topologyOf(1).change({
+    type: "admitNode",
+    name: null,
+    address: { host: "h", port: 5 },
+    labels,
+    running: [],
+  });
   await expect(cluster.result(changed)).rejects.toThrow("may have 96 KiB together");
 });
 
@@ -94,10 +97,13 @@ test("equal and invalid values are not written, and a full store is tried only o
     if ((await cluster.result(metadata.compareAndSet(`${key}`, 0, new Uint8Array(bytes)))) !== true) bytes >>= 1;
   }
   const [{ last }, topology] = [group.inspect(), topologyOf(host.number)];
-  await cluster.result(topology.changeRegistry((all) => ({ ...all })));
-  await expect(cluster.result(topology.changeRegistry((all) => ({ ...all, nextNode: 0 })))).rejects.toThrow("invalid");
+  await cluster.result(topology.change({ type: "moveNode", name: "n1", address: { host: "h", port: 1 } }));
+  const add = (port: number) =>
+    cluster.result(topology.change({ type: "addNode", name: "n5", address: { host: "h", port } }));
+  await expect(add(5.5)).rejects.toThrow("invalid");
+  await expect(add(5)).rejects.toThrow("is full");
   await expect(cluster.result(topology.setReplicas(5))).rejects.toThrow("is full");
-  expect(group.inspect().last).toBe(last + 1);
+  expect(group.inspect().last).toBe(last + 2);
 });
 
 test.each(["the cluster", "a shard"])(
@@ -133,7 +139,7 @@ test("a log in a service is split although the replica on the cluster's leader d
   await cluster.run(3_000);
   const { up } = leaderOf(cluster).host;
   Object.defineProperty(up.openShards?.find(1), "isServing", { value: false });
-  await cluster.result(requestSplit(up, 1, SlotSet.of([[16_000, 16_383]])));
+  await cluster.result(announceSplit(up, 1, SlotSet.of([[16_000, 16_383]])));
   await cluster.until(() => up.topology?.map?.shards.length === 3, 10_000);
 });
 

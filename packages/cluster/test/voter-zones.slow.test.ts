@@ -13,6 +13,7 @@ test.each(["raft", "multi-paxos"] as const)(
     await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
     const nodes = cluster.hosts.map(({ number: node }) => ({
       ...{ node, name: `n${node}`, address: { host: "localhost", port: node } },
+      state: "active" as const,
       labels: [`zone=${machineOf(node)}`],
     }));
     const { up } = cluster.host(7);

@@ -6,9 +6,8 @@ import type { PeerMessage } from "@quipu/protocol";
 import { SlotSet } from "@quipu/routing";
 import { LogClock } from "@quipu/shard";
 import { ManualClock, RecordingCaller } from "@quipu/shard/testing";
-import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
+import { announceSplit, PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { requestSplit } from "../src/admin/split-shard.ts";
 import { WallClocks } from "../src/controllers/wall-clocks.ts";
 
 const secondMs = 1_000;
@@ -220,7 +219,7 @@ test("the shards of a node keep one log time, although only the one that has jus
   await cluster.startAll();
   await cluster.run(6_000);
   const { up } = cluster.host(1);
-  await cluster.result(requestSplit(up, 0, SlotSet.of([[0, 8_000]])));
+  await cluster.result(announceSplit(up, 0, SlotSet.of([[0, 8_000]])));
   await cluster.until(() => cluster.serving(1).length === 1);
   // Now the clock of the parent has settled, and that of the child has not.
   await cluster.run(6_000);

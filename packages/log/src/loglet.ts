@@ -251,12 +251,9 @@ export interface MetadataStore {
   get(key: string): Promise<Register | undefined>;
   /**
    * Sets `key` if its version is `expectedVersion` (0 = absent); the new version is one higher. Durable when it
-   * resolves to true. Resolves to false if another writer was first; then nothing changed.
-   *
-   * `unchanged` names another register, which must still have the version that {@link MetadataStore.known} returns at
-   * the call. Only for a store that has `known`.
+   * resolves to true. Resolves to false if another writer was first, or the store refuses the value; then nothing changed.
    */
-  compareAndSet(key: string, expectedVersion: number, value: Uint8Array, unchanged?: string): Promise<boolean>;
+  compareAndSet(key: string, expectedVersion: number, value: Uint8Array): Promise<boolean>;
   /**
    * Returns the register as this node knows it, without asking other nodes. It may be outdated, but is never older than
    * what the node returned before, even across restarts. Absent if the node knows only what {@link MetadataStore.get}

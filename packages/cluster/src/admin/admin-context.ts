@@ -2,15 +2,14 @@
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, invariant, QuipuError, sleep, waitUntil } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
-import type { ClusterFailpoint } from "@quipu/shard";
+import { runningMembers } from "../controllers/node-controller.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
-import type { NodeReport } from "../peers/node-report.ts";
 import type { Draft } from "../planner/draft.ts";
-import { nodeNamed, noRegistry, type RegisteredNode, unknownNodeText } from "../topology/node-registry.ts";
+import { nameIn, nodeNamed, noRegistry, type RegisteredNode, unknownNodeText } from "../topology/node-registry.ts";
 import { ascending } from "../topology/placement.ts";
+import { refuse } from "../topology/state.ts";
 import type { Topology } from "../topology/topology.ts";
 import type { ClusterAnswer } from "./answer.ts";
-import { refuse } from "./refusal.ts";
 
 /** The kind of a node: one with cluster settings, one without them, or one whose log is in an external service. */
 export type NodeKind = "cluster" | "single" | "external-log";
@@ -19,8 +18,6 @@ export interface AdminOptions {
   readonly node: ClusterNode;
   readonly kind: NodeKind;
   readonly clock: Clock;
-  /** Returns the latest reports of the other nodes. */
-  readonly reports: () => Iterable<Pick<NodeReport, "member" | "chainVersionsReached">>;
   /** Returns the planner's model of the cluster. Undefined on a single node, and until all nodes have reported. */
   readonly draft: () => Draft | undefined;
   /** Sends a request to the current leader. */
@@ -28,8 +25,6 @@ export interface AdminOptions {
   readonly peers: AdminPeers;
   /** Returns a description of what keeps the node from serving. */
   readonly waitingFor?: (() => string | undefined) | undefined;
-  /** Tests only. */
-  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /** The leader's access to the members of the cluster. */
@@ -64,16 +59,12 @@ export class AdminContext {
   readonly askLeader: AdminOptions["askLeader"];
   readonly waitingFor: AdminOptions["waitingFor"];
   readonly peers: AdminPeers;
-  readonly failpoint: ClusterFailpoint | undefined;
-  readonly #reports: AdminOptions["reports"];
   /** The times at which nodes were admitted, by node number. These nodes may still be starting. */
   readonly admittedMs: Map<number, number> = new Map();
-  /** The numbers of the nodes that this node was asked to remove, by name. */
-  readonly leaving: Map<string, number> = new Map();
   /** True while a change of members or of the engine is in progress. */
   #isChanging = false;
 
-  constructor({ node, kind, clock, reports, draft, askLeader, waitingFor, peers, failpoint }: AdminOptions) {
+  constructor({ node, kind, clock, draft, askLeader, waitingFor, peers }: AdminOptions) {
     this.node = node;
     this.kind = kind;
     this.clock = clock;
@@ -81,8 +72,6 @@ export class AdminContext {
     this.askLeader = askLeader;
     this.waitingFor = waitingFor;
     this.peers = peers;
-    this.failpoint = failpoint;
-    this.#reports = reports;
   }
 
   /** The topology of the cluster. Operations that run on external-log nodes must not read it. */
@@ -92,8 +81,7 @@ export class AdminContext {
   }
 
   /** Returns a node's name, for messages. */
-  readonly nameOf = (number: number): string =>
-    this.topology.registry?.nodes.find(({ node }) => node === number)?.name ?? `node ${number}`;
+  readonly nameOf = (number: number): string => nameIn(this.topology.registry, number);
 
   /** Returns the metadata group and its state. Throws OVERLOADED or NOQUORUM if this node does not lead the cluster. */
   requireLeader(): { readonly group: ConsensusGroup; readonly view: CoreView } {
@@ -110,11 +98,6 @@ export class AdminContext {
     const all = ascending([...new Set(membersOf(view.configuration).map(nodeOf))]);
     const running = runningMembers(view).map(nodeOf);
     return { all, running: all.filter((node) => running.includes(node)) };
-  }
-
-  /** Returns the last {@link ClusterNode.chainVersionsReached} that another member has reported, or 0. */
-  chainVersionsOf(member: MemberId): number {
-    return [...this.#reports()].find((report) => report.member === member)?.chainVersionsReached ?? 0;
   }
 
   /** Returns the monotonic time until which a request that begins now may wait for the cluster. */
@@ -146,22 +129,18 @@ export class AdminContext {
   }
 
   /**
-   * Waits, as long as this node leads, until `reasonToWait` returns undefined. At `untilMs`, rejects with `code`, the `state`
+   * Waits, as long as this node leads, until `reasonToWait` returns undefined. At `untilMs`, rejects with INDOUBT, the `state`
    * that the request has reached, and the last reason.
    */
-  async waitFor(
-    untilMs: number,
-    code: "OVERLOADED" | "INDOUBT",
-    state: string,
-    reasonToWait: () => Promise<string | undefined> | string | undefined,
-  ): Promise<void> {
+  async waitFor(untilMs: number, state: string, reasonToWait: () => string | undefined): Promise<void> {
     let reason: string | undefined;
-    await waitUntil(this.clock, { timeoutMs: untilMs - this.clock.monotonicMs(), pollMs: slowPollMs }, async () => {
+    await waitUntil(this.clock, { timeoutMs: untilMs - this.clock.monotonicMs(), pollMs: slowPollMs }, () => {
       this.requireLeader();
-      reason = await reasonToWait();
+      reason = reasonToWait();
       return reason === undefined;
     });
-    if (reason !== undefined) throw new QuipuError(code, `${state}: ${reason}. Run the command again to go on waiting`);
+    if (reason !== undefined)
+      throw new QuipuError("INDOUBT", `${state}: ${reason}. Run the command again to go on waiting`);
   }
 
   /** Makes a voter the leader of a group that this node leads. Rejects with OVERLOADED if that takes too long. */
@@ -180,9 +159,4 @@ export class AdminContext {
     if (nodeRegistry === undefined) throw noRegistry();
     throw refuse(`${unknownNodeText(name)}; there are: ${nodeRegistry.nodes.map((each) => each.name).join(", ")}`);
   }
-}
-
-/** Returns the leader of a group, whose view this is, and the members that it has heard from recently. */
-export function runningMembers({ member, progress }: CoreView): readonly MemberId[] {
-  return [member, ...progress.filter(({ active }) => active).map((each) => each.member)];
 }

@@ -1,12 +1,10 @@
-/** The operations that add a node, change its address, make it a voter, and replace its machine. */
-import { nodeNumberMax, nodeOf } from "@quipu/consensus";
-import { clusterNodesMax, formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
-import { z } from "zod";
-import { nodeNamed, type NodeRegistry, unknownNodeText } from "../topology/node-registry.ts";
-import { removeMembers, requireOthers } from "./member-changes.ts";
-import { whyLogsLag } from "./membership-checks.ts";
+/** The operations that add a node, change its address, and make it a voter. */
+import { nodeOf } from "@quipu/consensus";
+import { formatAddress, type PeerAddress } from "@quipu/core";
+import { nodeNamed } from "../topology/node-registry.ts";
+import { refuse } from "../topology/state.ts";
+import type { AdminContext } from "./admin-context.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
-import { refuse } from "./refusal.ts";
 
 /** Allows a new node to join. */
 export interface AddRequest {
@@ -21,25 +19,8 @@ export const addNode: AdminOperation<AddRequest> = {
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
     admin.requireLeader();
-    const nodeRegistry = await admin.topology.changeRegistry((present) => {
-      const known = nodeNamed(present, name);
-      if (known !== undefined && !isSameAddress(known.address, address)) {
-        throw refuse(
-          `${name} is in the cluster already, at ${formatAddress(known.address)}; to move it: quipu cluster move`,
-        );
-      }
-      if (known !== undefined) return present;
-      requireFree(present, name, address);
-      if (present.nodes.length >= clusterNodesMax) throw refuse(`a cluster has at most ${clusterNodesMax} nodes`);
-      const node = present.nextNode;
-      if (node > nodeNumberMax) {
-        throw refuse(
-          `the cluster has given out all ${nodeNumberMax} numbers; the number of a removed node is not reused`,
-        );
-      }
-      return { nodes: [...present.nodes, { name, node, address }], nextNode: node + 1 };
-    });
-    const { node } = nodeNamed(nodeRegistry, name) as { readonly node: number };
+    const { registry } = await admin.topology.change({ type: "addNode", name, address });
+    const node = nodeNamed(registry, name)?.node;
     return {
       text: `${name} may join as node ${node}: start it with an empty data directory; it becomes a voter by itself`,
     };
@@ -59,10 +40,7 @@ export const moveNode: AdminOperation<MoveRequest> = {
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
     admin.requireLeader();
-    await admin.topology.changeRegistry((present) => {
-      if (nodeNamed(present, name) === undefined) throw refuse(unknownNodeText(name));
-      return moved(present, name, address);
-    });
+    await admin.topology.change({ type: "moveNode", name, address });
     return { text: `${name} is now contacted at ${formatAddress(address)}; its data and its vote stay` };
   },
 };
@@ -99,54 +77,16 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
           [...voters, member],
           learners.filter((each) => each !== member),
         );
-      await admin.waitFor(untilMs, "INDOUBT", `${name} is a voter of the cluster, but not of all logs`, () =>
-        whyLogsLag(admin),
-      );
+      await admin.waitFor(untilMs, `${name} is a voter of the cluster`, () => whyFewerVoters(admin));
       return { text: voter === undefined ? `${name} is a voter` : `${name} is a voter already` };
     }),
 };
 
-/** Removes the member of a lost machine, so that another machine can join under the same name. */
-export interface ReplaceRequest {
-  readonly type: "replace";
-  readonly name: string;
-  readonly address?: PeerAddress | undefined;
-  readonly force: boolean;
-}
-
-export const replaceNode: AdminOperation<ReplaceRequest> = {
-  type: "replace",
-  fields: { name: nameField, address: addressField.optional(), force: z.boolean() },
-  runsOn: ["cluster"],
-  isResumable: true,
-  run: ({ name, address, force }, admin) =>
-    admin.inTurn(async (untilMs) => {
-      const { node } = admin.registered(name);
-      const { view } = admin.requireLeader();
-      if (nodeOf(view.member) === node) throw refuse(`${name} leads, so it is alive; it need not be replaced`);
-      if (admin.nodes.running.includes(node) && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
-      requireOthers(admin, node);
-      const nodeRegistry = admin.topology.registry;
-      if (address !== undefined && nodeRegistry !== undefined) requireFree(nodeRegistry, name, address);
-      await removeMembers(admin, node, untilMs);
-      // Change the node registry only after the old member is out, as `remove` does.
-      if (address !== undefined) await admin.topology.changeRegistry((present) => moved(present, name, address));
-      const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
-      return {
-        text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself`,
-      };
-    }),
-};
-
-function moved(nodeRegistry: NodeRegistry, name: string, address: PeerAddress): NodeRegistry {
-  requireFree(nodeRegistry, name, address);
-  return {
-    ...nodeRegistry,
-    nodes: nodeRegistry.nodes.map((each) => (each.name === name ? { ...each, address } : each)),
-  };
-}
-
-function requireFree(nodeRegistry: NodeRegistry, name: string, address: PeerAddress): void {
-  const owner = nodeRegistry.nodes.find((node) => node.name !== name && isSameAddress(node.address, address));
-  if (owner !== undefined) throw refuse(`${formatAddress(address)} is the address of ${owner.name}`);
+/** Describes a log on all nodes that has fewer voters than the metadata group. Undefined if there is none. */
+function whyFewerVoters({ node, topology }: AdminContext): string | undefined {
+  const behind = node.shards.map.shards.find((shard) => {
+    const log = topology.placementOf(shard).phase === "everywhere" ? node.logOf(shard).segmentMembers : undefined;
+    return typeof log === "object" && log.voters.length < topology.members.voters.length;
+  });
+  return behind === undefined ? undefined : `the log of shard ${behind} has fewer voters yet`;
 }

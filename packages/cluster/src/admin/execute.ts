@@ -1,11 +1,12 @@
 /** Validates admin requests, and executes them with the operation of their type. */
 import { type ErrorCode, invariant, QuipuError, sleep, waitUntil } from "@quipu/core";
 import { z } from "zod";
+import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { admitNode, type AdmitRequest } from "./admit-node.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
-import { howToFormCluster, refuse } from "./refusal.ts";
+import { howToFormCluster } from "./refusal.ts";
 import { type ProgressRequest, replicaProgress } from "./void-command.ts";
 import * as exported from "./operations.ts";
 

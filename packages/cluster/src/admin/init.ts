@@ -1,6 +1,6 @@
 /** Creates a cluster: `quipu cluster init`. */
+import { refuse } from "../topology/state.ts";
 import type { AdminOperation } from "./operation.ts";
-import { refuse } from "./refusal.ts";
 
 /** Makes the node that gets the request the first one of a new cluster. It is refused where a cluster exists. */
 export interface InitRequest {

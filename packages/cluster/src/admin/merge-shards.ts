@@ -1,6 +1,6 @@
 /** Implements `quipu shards merge`: announces the merge, and waits while {@link MergeController} carries it out. */
 import { QuipuError, waitUntil } from "@quipu/core";
-import type { ShardMap, ShardMerge } from "@quipu/routing";
+import type { ShardMerge } from "@quipu/routing";
 import { readNow } from "@quipu/shard";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
@@ -66,13 +66,10 @@ export async function requestMerge(
   const { topology, shards } = node;
   if (topology === undefined) throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have only one shard");
   const [from, into] = [source, target].map((number) => draft?.shards.find(({ shard }) => shard === number));
-  const check = (map: ShardMap): void => {
-    const refusal =
-      map.refusalOfMerge(source, target) ?? (draft && from && into && lackOfRoomToMerge(draft, from, into));
-    if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
-  };
   const before = topology.map ?? shards.map;
-  check(before);
+  const refusal =
+    before.refusalOfMerge(source, target) ?? (draft && from && into && lackOfRoomToMerge(draft, from, into));
+  if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
   const positions = await Promise.all(
     [source, target].map(async (shard) => {
       const { position } = await readNow(shards.handler(shard), { type: "databaseSize", database: 0 });
@@ -84,12 +81,12 @@ export async function requestMerge(
   const base = firstPositionAbove(Math.max(...positions)) + 1;
   if (base > baseMax)
     throw new QuipuError("INVALID_ARGUMENT", "these shards were split and merged too often to be merged again");
-  const map = await topology.changeMap((present) => {
-    check(present);
-    // Another merge may have let one of the logs jump since it was read.
-    if (present.lastMergeId !== before.lastMergeId)
-      throw new QuipuError("OVERLOADED", "another merge has just begun; retry");
-    return present.announceMerge(source, target, base);
+  const { map } = await topology.change({
+    type: "announceMerge",
+    source,
+    target,
+    base,
+    lastMergeId: before.lastMergeId,
   });
-  return map.mergeOf(source) as ShardMerge;
+  return map?.mergeOf(source) as ShardMerge;
 }

@@ -1,8 +1,9 @@
-/** Implements `quipu shards move`. */
+/** Implements `quipu shards move`: stores the new placement, and waits while the controllers move the shard. */
 import { z } from "zod";
-import { replicasMax } from "../topology/placement.ts";
+import { isMoving, type Placement, replicasMax } from "../topology/placement.ts";
+import { refuse } from "../topology/state.ts";
+import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, nameField, shardField } from "./operation.ts";
-import { moveTo } from "./shard-moves.ts";
 
 /** Places the shard's replicas on exactly these nodes. The first one should lead. */
 export interface MoveShardRequest {
@@ -17,10 +18,42 @@ export const moveShard: AdminOperation<MoveShardRequest> = {
   runsOn: ["cluster"],
   isResumable: true,
   async run({ shard, to }, admin) {
+    const { topology, clock } = admin;
+    const untilMs = admin.deadlineMs();
     const nodes = to.map((name) => admin.registered(name).node);
-    await moveTo(admin, shard, nodes, admin.deadlineMs());
-    const wanted = admin.topology.replicas;
+    const away = nodes.filter((each) => !admin.nodes.running.includes(each)).map(admin.nameOf);
+    if (away.length > 0) throw refuse(`${away.join(" and ")} cannot be reached, so it cannot copy shard ${shard}`);
+    await topology.change({ type: "moveShard", shard, nodes, reason: "an operator moved it", nowMs: clock.wallMs() });
+    await admin.waitFor(untilMs, `shard ${shard} is being moved`, () => whyMoving(admin, shard));
+    const { nodes: reached, reason } = topology.state.placementOf(shard);
+    if (!nodes.every((node) => reached.includes(node)))
+      throw refuse(`shard ${shard} has other nodes by now: ${reason}`);
+    const wanted = topology.replicas;
     const fewer = `. Shards of this cluster are to have ${wanted}, so the planner adds the others, unless it is off`;
     return { text: `shard ${shard} has its replicas on ${to.join(", ")}${to.length < wanted ? fewer : ""}` };
   },
 };
+
+/** Describes what the move of a shard is waiting for. Undefined if it does not move, or has ended. */
+export function whyMoving({ topology, nodes: { running }, nameOf }: AdminContext, shard: number): string | undefined {
+  const placement = topology.placementOf(shard);
+  if (!isMoving(placement) || topology.map?.hasEnded(shard) === true) return undefined;
+  return moveText(placement, nameOf, (node) => running.includes(node));
+}
+
+/** Describes what a move is waiting for, for operators. */
+export function moveText(
+  { phase, nodes, leaving }: Placement,
+  nameOf: (node: number) => string,
+  isRunning: (node: number) => boolean,
+): string {
+  const names = (of: readonly number[]): string => of.map(nameOf).join(", ");
+  const away = nodes.filter((node) => !isRunning(node));
+  if (phase === "copying" && away.length > 0) {
+    return `${names(away)} cannot be reached; start ${away.length === 1 ? "it" : "them"}, or move the shard to other nodes`;
+  }
+  if (phase === "copying") return `the data is copied to each of ${names(nodes)} that lacks it`;
+  return leaving.length > 0
+    ? `the requests in progress on ${names(leaving)} are being answered`
+    : "the old replicas are removed from the log";
+}

@@ -2,6 +2,7 @@
  * The files with operations that operators may request. Every `AdminOperation` that they export is one, so the types of
  * the requests, their schema and their dispatch need no other list.
  */
+export * from "./cancel-work.ts";
 export * from "./change-nodes.ts";
 export * from "./init.ts";
 export * from "./merge-shards.ts";

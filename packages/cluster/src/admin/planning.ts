@@ -4,8 +4,8 @@ import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
 import { replicasMax } from "../topology/placement.ts";
 import { type Planning, type ReleasedMachine, releasedMachineSchema } from "../topology/planning.ts";
+import { refuse } from "../topology/state.ts";
 import type { AdminOperation } from "./operation.ts";
-import { refuse } from "./refusal.ts";
 
 const nodeCount = z.number().int().min(1).max(clusterNodesMax);
 const seconds = z.number().int().min(1).max(86_400);

@@ -1,11 +1,6 @@
 /** The error of an admin operation that is refused. */
 import { QuipuError } from "@quipu/core";
 
-/** Returns the error for a request that has changed nothing, and that is useless to repeat as it is. */
-export function refuse(message: string): QuipuError {
-  return new QuipuError("INVALID_ARGUMENT", message);
-}
-
 /** Returns the error of a node that does not serve. `waitingFor` describes the reason, if it is known. */
 export function notReady(waitingFor: string = "its state"): QuipuError {
   return new QuipuError("NOT_READY", `this node is not ready: it waits for ${waitingFor}`);

@@ -1,15 +1,24 @@
 /**
- * The operations that drain a node and remove it. If that node leads the cluster, another voter becomes leader and
- * resumes the request.
+ * The operations that drain a node, remove it, or replace its machine. Each stores the operator's wish, and then only
+ * waits while the controllers carry it out (topology/node-life.ts). If that node leads the cluster, another voter
+ * becomes leader and resumes the request.
  */
+import { nodeOf } from "@quipu/consensus";
+import { formatAddress, type PeerAddress } from "@quipu/core";
 import { z } from "zod";
-import { nodeNamed } from "../topology/node-registry.ts";
+import { lackOfVoters, runningMembers } from "../controllers/node-controller.ts";
+import { shardThatNeeds } from "../topology/node-life.ts";
+import { isDeparting, nodeNumbered, type RegisteredNode } from "../topology/node-registry.ts";
+import { drainMoves } from "../topology/shard-steps.ts";
+import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
-import { completeRemovals, decommission, drainFully, endDrain } from "./member-changes.ts";
-import { hasVote } from "./membership-checks.ts";
-import { type AdminOperation, nameField } from "./operation.ts";
+import { whyMoving } from "./move-shard.ts";
+import { addressField, type AdminOperation, nameField } from "./operation.ts";
 
-/** Moves all replicas off a node, so that it can be removed. With `isCancelled`, the node may get replicas again. */
+/**
+ * Moves all replicas and leaders off a node, and its votes if another node can take them. With `isCancelled`, it ends a
+ * drain, or a removal that has not passed its point of no return.
+ */
 export interface DrainRequest {
   readonly type: "drain";
   readonly name: string;
@@ -21,18 +30,27 @@ export const drainNode: AdminOperation<DrainRequest> = {
   fields: { name: nameField, isCancelled: z.boolean() },
   runsOn: ["cluster"],
   isResumable: true,
-  async run(request, admin) {
-    const { name } = request;
-    if (request.isCancelled) {
-      await endDrain(admin, admin.registered(name).node);
+  async run({ name, isCancelled }, admin) {
+    const { topology } = admin;
+    const untilMs = admin.deadlineMs();
+    const registered = await current(admin, name);
+    const { node } = registered;
+    if (isCancelled) {
+      await topology.change({ type: "cancelDrain", node });
       return { text: `${name} may have replicas and leaders again; what was moved away stays where it is` };
     }
-    const node = await leavingNode(name, admin);
-    const isDone = await admin.inTurn((untilMs) => drainFully(admin, node, untilMs));
-    if (!isDone) return await admin.askLeader(request);
-    const isNeeded = hasVote(admin, node);
+    // Scripts repeat the drain before they repeat a removal.
+    if (isDeparting(registered) && registered.replacedAt === undefined)
+      return await removeNode.run({ type: "remove", name }, admin);
+    requireOthers(admin, node);
+    requireTargets(admin, node);
+    await topology.change({ type: "drainNode", node });
+    await admin.waitFor(untilMs, `${name} is being drained`, () => {
+      if (!topology.draining.includes(node)) throw refuse(`the drain of ${name} was cancelled`);
+      return whyNeeded(admin, registered) ?? whyInCharge(admin, registered);
+    });
     const how = `quipu cluster remove ${name}`;
-    const text = isNeeded
+    const text = hasVote(admin, node)
       ? `${name} has no shard of its own any more, but it still votes, since no other node can take its place. Before you switch it off: ${how}`
       : `${name} is empty: the cluster does not need it any more. You can switch it off. To remove it for good: ${how}`;
     return { text };
@@ -50,25 +68,104 @@ export const removeNode: AdminOperation<RemoveRequest> = {
   fields: { name: nameField },
   runsOn: ["cluster"],
   isResumable: true,
-  async run(request, admin) {
-    const { name } = request;
-    const node = await leavingNode(name, admin);
-    admin.leaving.set(name, node);
-    const isDone = await admin.inTurn((untilMs) => decommission(admin, node, untilMs));
-    if (!isDone) return await admin.askLeader(request);
+  async run({ name }, admin) {
+    const { node } = await current(admin, name);
+    await decommission(admin, node, undefined);
+    if (nodeNumbered(admin.topology.registry, node) !== undefined) throw refuse(`the removal of ${name} was cancelled`);
     return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
   },
 };
 
-/**
- * Returns the number of a node. A repeated request may name a node that is no longer registered: the name is removed
- * before the last steps, and the answer may have been lost.
- */
-async function leavingNode(name: string, admin: AdminContext): Promise<number> {
-  const known = nodeNamed(admin.topology.registry, name)?.node ?? admin.leaving.get(name);
-  if (known !== undefined) return known;
-  // Whoever hears that the name is unknown switches the machine off. So the answer must not come from a stale copy of
-  // the registry, nor while the last steps of a removal are missing.
-  await admin.inTurn((untilMs) => completeRemovals(admin, untilMs));
-  return admin.registered(name).node;
+/** Removes the member of a lost machine, so that another machine can join under the same name. */
+export interface ReplaceRequest {
+  readonly type: "replace";
+  readonly name: string;
+  readonly address?: PeerAddress | undefined;
+  readonly force: boolean;
+}
+
+export const replaceNode: AdminOperation<ReplaceRequest> = {
+  type: "replace",
+  fields: { name: nameField, address: addressField.optional(), force: z.boolean() },
+  runsOn: ["cluster"],
+  isResumable: true,
+  async run({ name, address, force }, admin) {
+    const { node, address: former } = await current(admin, name);
+    const { configuration, member: leader } = admin.requireLeader().view;
+    const old = [...configuration.voters, ...configuration.learners].find((member) => nodeOf(member) === node);
+    if (old === leader) throw refuse(`${name} leads, so it is alive; it need not be replaced`);
+    if (admin.nodes.running.includes(node) && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
+    await decommission(admin, node, address ?? former);
+    const { voters, learners } = admin.topology.members;
+    if (old !== undefined && [...voters, ...learners].includes(old))
+      throw refuse(`the replacement of ${name} was cancelled`);
+    const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
+    return { text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself` };
+  },
+};
+
+/** Returns a node's entry. Whoever hears that the name is unknown switches the machine off, so a stale copy won't do. */
+async function current(admin: AdminContext, name: string): Promise<RegisteredNode> {
+  await admin.topology.sync();
+  return admin.registered(name);
+}
+
+/** Begins the departure of a node, and resolves when it is complete or was cancelled. */
+function decommission(admin: AdminContext, node: number, replacedAt: PeerAddress | undefined): Promise<void> {
+  const { topology } = admin;
+  return admin.inTurn(async (untilMs) => {
+    requireOthers(admin, node);
+    await topology.change({ type: "decommissionNode", node, replacedAt });
+    const what = `${admin.nameOf(node)} is being ${replacedAt === undefined ? "removed; do not stop it yet" : "replaced"}`;
+    await admin.waitFor(untilMs, what, () => {
+      const departing = nodeNumbered(topology.registry, node);
+      if (departing === undefined || !isDeparting(departing)) return undefined;
+      return (
+        lackOfVoters(admin.requireLeader().view, node) ?? whyNeeded(admin, departing) ?? "its vote is being removed"
+      );
+    });
+  });
+}
+
+function requireOthers(admin: AdminContext, node: number): void {
+  const lack = lackOfVoters(admin.requireLeader().view, node);
+  if (lack !== undefined) throw refuse(`the cluster needs ${admin.nameOf(node)}: ${lack}`);
+}
+
+/** Throws INVALID_ARGUMENT unless other nodes can take the replicas and the leaders of this one. */
+function requireTargets({ topology, nodes: { running }, nameOf }: AdminContext, node: number): void {
+  drainMoves(topology.state, { node, running, replicas: topology.replicas, nowMs: 0 });
+  const others = running.filter((each) => each !== node);
+  if (others.length === 0 || others.some((each) => !topology.draining.includes(each))) return;
+  const what = `${others.map(nameOf).join(" and ")} ${others.length === 1 ? "is" : "are"} drained, so no node is left to lead`;
+  throw refuse(`${what}. Remove drained nodes, or give one back: quipu cluster drain NAME --cancel`);
+}
+
+/** Describes a shard that has not given up the node yet. Undefined if there is none. */
+function whyNeeded(admin: AdminContext, node: RegisteredNode): string | undefined {
+  const shard = shardThatNeeds(admin.topology.state, node);
+  if (shard === undefined) return undefined;
+  if (admin.topology.placementOf(shard).phase !== "everywhere")
+    return `shard ${shard}: ${whyMoving(admin, shard) ?? `it still has a replica on ${node.name}`}`;
+  const until = "until a majority of its other voters run and have all its data";
+  return `the log of shard ${shard} needs ${node.name}, ${until}`;
+}
+
+/** Describes a role in the metadata group that the node still has, although another node could take it. */
+function whyInCharge(admin: AdminContext, { name, node }: RegisteredNode): string | undefined {
+  const { view } = admin.requireLeader();
+  if (nodeOf(view.member) === node) return `${name} still leads the cluster`;
+  const { voters, outgoing, learners } = view.configuration;
+  const able = runningMembers(view).filter((member) => !admin.topology.draining.includes(nodeOf(member)));
+  const hasSuccessor = outgoing.length > 0 || able.some((member) => learners.includes(member));
+  const votes = [...voters, ...outgoing].some((member) => nodeOf(member) === node);
+  return votes && hasSuccessor ? `${name} still votes in the cluster` : undefined;
+}
+
+/** True if the node votes in the metadata group, or in a log that is on all nodes. */
+function hasVote({ node: leader, topology }: AdminContext, node: number): boolean {
+  const logs = leader.shards.map.shards.flatMap((shard) =>
+    topology.placementOf(shard).phase === "everywhere" ? [leader.logOf(shard).segmentMembers] : [],
+  );
+  return [topology.members, ...logs].some((log) => typeof log === "object" && log.voters.map(nodeOf).includes(node));
 }

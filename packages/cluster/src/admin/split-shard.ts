@@ -1,11 +1,9 @@
-/** Implements `quipu shards split`: announces the split, and waits while {@link SplitController} carries it out. */
+/** Implements `quipu shards split`: requests the split, and waits while {@link SplitController} carries it out. */
 import { QuipuError, waitUntil } from "@quipu/core";
 import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
-import type { ClusterNode } from "../node/cluster-node.ts";
 import type { SlotSpan } from "../planner/planner-input.ts";
 import { lackOfRoomToSplit, upperPart } from "../planner/splits.ts";
-import { isMoving } from "../topology/placement.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
@@ -46,18 +44,24 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
       own.length === 0 ? [] : upperPart({ slots: own, busiestSlots: [], commandsPerSecond: 0 }, "keys");
     const leaving = SlotSet.of((slots ?? half()).map(({ first, last }) => [first, last]));
     requireRoom(admin, shard, leaving);
-    const split = await requestSplit(admin.node, shard, leaving);
-    const wait = { timeoutMs: untilMs - admin.clock.monotonicMs(), pollMs };
+    const { topology, node, clock } = admin;
+    const { map: before } = await topology.change({ type: "requestSplit", shard, leaving, isPlanned: false });
+    const epoch = (before?.epochOf(shard) ?? 0) + 1;
+    const isIt = (each: ShardSplit): boolean =>
+      each.shard === shard && each.epoch === epoch && each.leaving.equals(leaving);
     // The next split or merge is checked against the cluster's map, which follows that of the node.
-    const isDone = (): boolean =>
-      [admin.node.shards.map, admin.node.topology?.map].every((map) =>
-        map?.past.some(({ child }) => child === split.child),
-      );
-    if (!(await waitUntil(admin.clock, wait, isDone))) {
-      const isLeaderless = admin.node.shards.isLeaderless?.(shard) === true;
+    const isOver = (): boolean => {
+      const { past = [], splits = [] } = topology.map ?? {};
+      if (past.some(isIt)) return node.shards.map.past.some(isIt);
+      return !splits.some(isIt) && topology.placementOf(shard).split?.leaving.equals(leaving) !== true;
+    };
+    if (!(await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isOver))) {
+      const isLeaderless = node.shards.isLeaderless?.(shard) === true;
       const why = isLeaderless ? "it has no leader at present" : "its replicas do not have the new shard yet";
       throw new QuipuError("INDOUBT", `shard ${shard} is being split: ${why}; quipu shards shows when it is done`);
     }
+    const split = node.shards.map.past.find(isIt);
+    if (split === undefined) throw new QuipuError("CONFLICT", "the split was cancelled, and nothing has changed");
     const names = leaving.ranges.map(([first, last]) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
     return { text: `shard ${split.child} is new: it has the slots ${names} of shard ${shard}` };
   },
@@ -69,30 +73,4 @@ function requireRoom(admin: AdminContext, shard: number, leaving: SlotSet): void
   const parent = draft?.shards.find((each) => each.shard === shard);
   const lack = draft && parent && lackOfRoomToSplit(draft, parent, 1 - own.without(leaving).size / own.size);
   if (lack !== undefined) throw new QuipuError("INVALID_ARGUMENT", lack);
-}
-
-/**
- * Requests a split that gives the slots `leaving` a new shard on the same nodes. Resolves when the split is announced,
- * after which it is certain to happen. Rejects with INVALID_ARGUMENT if these slots cannot leave the shard, with
- * OVERLOADED while the shard is moving, and with the metadata store's error if there is no quorum.
- */
-export async function requestSplit(
-  node: ClusterNode,
-  shard: number,
-  leaving: SlotSet,
-  isPlanned: boolean = false,
-): Promise<ShardSplit> {
-  const { topology } = node;
-  if (topology === undefined) {
-    throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have one shard, which cannot be split");
-  }
-  if (isMoving(topology.placementOf(shard))) {
-    throw new QuipuError("OVERLOADED", `shard ${shard} is being moved; it can be split afterwards`);
-  }
-  const map = await topology.changeMap((present) => {
-    const refusal = present.refusalOfSplit(shard, leaving);
-    if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
-    return present.announce(shard, leaving, isPlanned);
-  });
-  return map.splitOf(shard) as ShardSplit;
 }

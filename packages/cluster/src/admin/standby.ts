@@ -3,8 +3,8 @@
  * answer them first, so they get here only if they do not apply.
  */
 import { z } from "zod";
+import { refuse } from "../topology/state.ts";
 import type { AdminOperation } from "./operation.ts";
-import { refuse } from "./refusal.ts";
 
 function refuseAsPrimary(): never {
   throw refuse("this cluster follows no other one: it accepts changes already");

@@ -7,10 +7,11 @@ import type { VirtualLog } from "@quipu/log";
 import { type RequestHandler, submit } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
 import { z } from "zod";
+import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
-import { howToFormCluster, notReady, refuse } from "./refusal.ts";
+import { howToFormCluster, notReady } from "./refusal.ts";
 
 /**
  * An endpoint of an external log service. It must not contain credentials, because it is shown to anyone who asks about

@@ -1,8 +1,8 @@
 /** Implements `quipu cluster transfer-leadership`. */
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
+import { refuse } from "../topology/state.ts";
 import { type AdminOperation, nameField } from "./operation.ts";
-import { refuse } from "./refusal.ts";
 
 /** Makes the voter named `to` the leader. */
 export interface TransferRequest {

@@ -6,10 +6,10 @@ import { storeVoided } from "@quipu/shard";
 import { z } from "zod";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import { type StoppedReplica, stoppedReplicas } from "../peers/node-report.ts";
+import { refuse } from "../topology/state.ts";
 import type { AdminPeers } from "./admin-context.ts";
 import type { ClusterAnswer, ReplicaProgress } from "./answer.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
-import { refuse } from "./refusal.ts";
 
 /**
  * Makes all replicas skip a command ("12/3") that none of them can apply. Without `acceptLoss`, the request is only

@@ -84,8 +84,8 @@ export class MergeAttempt {
       if (await this.#catchUp(entries)) return;
       this.#refuseIfTooLarge();
       this.#refuseIfOverrun(entries);
-      const map = await topology.changeMap((present) => present.decideMerge(merge.id, "certain"));
-      if (map.merges.find(({ id }) => id === merge.id)?.phase !== "certain") throw ended("the merge is over");
+      const { map } = await topology.change({ type: "commitMerge", id: merge.id });
+      if (map?.merges.find(({ id }) => id === merge.id)?.phase !== "certain") throw ended("the merge is over");
       for (let fromMs = clock.monotonicMs() + noticeMs; !(await this.#catchUp(entries));) {
         const nowMs = clock.monotonicMs();
         if (nowMs > fromMs + drainMsMax) fromMs = nowMs + restMs;

@@ -105,7 +105,7 @@ export class MergeController {
       0,
     );
     if (merged.length > (settings?.rememberedMax ?? rememberedMaxDefault) || ranges > rememberedRangesMax)
-      this.#lead(0, async () => void (await topology.changeMap((map) => map.forget(oldest.source))));
+      this.#lead(0, async () => void (await topology.change({ type: "forgetShard", shard: oldest.source })));
   }
 
   /** The map no longer names these shards, so a node that was away looks for them on its disk. */
@@ -133,21 +133,16 @@ export class MergeController {
     });
   }
 
-  async #confirmChildren(announced: AnnouncedMerge): Promise<void> {
+  async #confirmChildren(merge: AnnouncedMerge): Promise<void> {
     const { shards, topology, member } = this.#options;
     const node = nodeOf(member);
-    const newsOf = (merge: AnnouncedMerge): readonly (readonly [number, number])[] =>
-      this.#dependentsOf(merge).flatMap((child) => {
-        const replica = shards.find(child);
-        const isKnown = merge.storedChildren?.some((each) => each[0] === child && each[1] === node) === true;
-        return isKnown || replica === undefined || storedUpTo(replica) === 0 ? [] : [[child, node] as const];
-      });
-    if (newsOf(announced).length === 0) return;
-    const confirm = (merge: AnnouncedMerge): AnnouncedMerge => ({
-      ...merge,
-      storedChildren: [...(merge.storedChildren ?? []), ...newsOf(merge)],
+    const known = merge.storedChildren?.filter((each) => each[1] === node).map(([child]) => child) ?? [];
+    const news = this.#dependentsOf(merge).filter((child) => {
+      const replica = shards.find(child);
+      return !known.includes(child) && replica !== undefined && storedUpTo(replica) > 0;
     });
-    await topology.changeMap((map) => map.with({ merges: map.merges.map(confirm) }));
+    if (news.length > 0)
+      await topology.change({ type: "confirmChildren", id: merge.id, node, children: [...known, ...news] });
   }
 
   /** Starts `work` if this node leads the shard. It goes on if the leadership ends, until another node takes over. */
@@ -169,7 +164,7 @@ export class MergeController {
         const { outcome } = await submit(handler, { type: "merge", merge, step: { type: "cancel" } });
         isDone = outcome.type !== "integer";
       }
-      await topology.changeMap((map) => map.with({ merges: map.merges.filter(({ id }) => id !== merge.id) }));
+      await topology.change({ type: "dropMerge", id: merge.id });
     } else if (machine.epoch >= merge.targetEpoch) await this.#complete(merge);
     else if (!this.#hasJumped(merge)) {
       const { log, segment } = logs.get(merge.target) ?? {};
@@ -198,7 +193,7 @@ export class MergeController {
       this.#failures.set(merge.id, failures);
       if (error instanceof MergeRefused || (error instanceof QuipuError && failures >= attemptsMax)) {
         const reason = error instanceof MergeRefused ? error.message : `it failed ${failures} times: ${error.message}`;
-        await topology.changeMap((map) => map.decideMerge(merge.id, "cancelled", reason));
+        await topology.change({ type: "cancelMerge", id: merge.id, reason });
       }
       throw error;
     }
@@ -206,8 +201,7 @@ export class MergeController {
   }
 
   async #complete({ id }: AnnouncedMerge): Promise<void> {
-    // This node's copy of the map may be from before the merge became certain. The change then fails, and is made again.
-    await this.#options.topology.changeMap((map) => map.decideMerge(id, "certain").join(id));
+    await this.#options.topology.change({ type: "finishMerge", id });
   }
 
   #mayDelete(shard: number): boolean {

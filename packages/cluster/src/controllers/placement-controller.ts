@@ -2,22 +2,24 @@
  * Makes each shard's log follow its placement. Runs on the node that leads the shard's log. A Raft group changes
  * its own members ({@link GroupPlacement}).
  *
- * It records in the placement when the data is copied and when the old replicas have left the group. It also starts a
+ * It observes the log, and submits the steps that {@link nextShardStep} chooses from that. It also starts a
  * new segment if the current group cannot add or remove a member: the groups of some engines have fixed members, and a
  * node never returns to a group that it has left for good ("renounced").
  */
 import { type Configuration, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import type { PeerHub } from "@quipu/log";
 import { Controller } from "@quipu/shard";
-import type { LogView, SegmentMembers } from "../logs/log-view.ts";
+import type { LogView } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
-import type { ShardChain } from "../logs/shard-chain.ts";
 import { groupOf, isClusterEngine, metadataGroup, staticLearnersOf } from "../metadata/group-numbers.ts";
-import { ascending, markDrained, type Placement, replicaNodes, type SettledAt } from "../topology/placement.ts";
+import type { Placement } from "../topology/placement.ts";
+import { nextShardStep, type ObservedLog } from "../topology/shard-steps.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface PlacementControllerOptions extends ClusterControllerContext {
   /** The engine to which a single node's log switches when it gets other replicas. */
   readonly replicatedEngine: string;
+  readonly hub: Pick<PeerHub, "peers">;
 }
 
 const checkIntervalMs = 200;
@@ -28,53 +30,6 @@ const goneMs = 10_000;
  * the intermediate step of replacing a node.
  */
 const steadyMs = 1_000;
-
-/** The state of a shard's log, as its leader sees it. */
-export interface PlacedLog {
-  /** The members of the cluster. */
-  readonly cluster: readonly MemberId[];
-  /** The members of the current segment's group. Undefined if an external service stores the log. */
-  readonly segmentMembers: SegmentMembers | undefined;
-  /** Identifies the current group and its configuration. */
-  readonly at: SettledAt;
-  /** True if no earlier segment is needed any more, and no switch is in progress. */
-  readonly hasOneSegment: boolean;
-  readonly serves: (member: MemberId) => boolean;
-  readonly isGone: (member: MemberId) => boolean;
-}
-
-/** Returns the placement after the next step of a move, or the same object if no step is possible yet. */
-export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
-  if (placement.isEverywhere) return placement;
-  const { cluster, segmentMembers, at, hasOneSegment, serves, isGone } = log;
-  const { nodes, leaving, drained, settled } = placement;
-  const memberOn = (node: number): MemberId | undefined => cluster.find((member) => nodeOf(member) === node);
-  const isReady = (node: number): boolean => {
-    const member = memberOn(node);
-    return member !== undefined && serves(member) && segmentMembers?.members.includes(member) !== false;
-  };
-  if (!placement.isCopied) {
-    // A node that left the cluster just before the shard was placed may still be a member of the log's group.
-    const leftOver = (segmentMembers?.members ?? [])
-      .map(nodeOf)
-      .filter((node) => !replicaNodes(placement).includes(node));
-    const allLeaving = ascending([...leaving, ...new Set(leftOver)]);
-    return nodes.every(isReady) ? { ...placement, leaving: allLeaving, isCopied: true } : placement;
-  }
-  const gone = leaving.filter((node) => {
-    const member = memberOn(node);
-    return member === undefined || isGone(member);
-  });
-  if (gone.length > 0) return markDrained(placement, gone);
-  const hasOtherMembers = segmentMembers?.members.some((member) => !nodes.includes(nodeOf(member))) === true;
-  if (leaving.length > 0 || !hasOneSegment || segmentMembers?.isCommitted === false || hasOtherMembers)
-    return placement;
-  // The log may have switched to a new segment since the copy. The old replicas stay until the new ones have the
-  // records of the previous segment.
-  if (!nodes.every(isReady)) return placement;
-  const isRecorded = settled.group === at.group && settled.index === at.index;
-  return drained.length === 0 && isRecorded ? placement : { ...placement, drained: [], settled: at };
-}
 
 /** The background task that advances the moves of the shards that this node leads. */
 export class PlacementController {
@@ -109,7 +64,10 @@ export class PlacementController {
     this.#watchMembers();
     for (const [shard, view] of logs) {
       const placement = topology.placementOf(shard);
-      const isInPlace = placement.isEverywhere && this.#checked.get(placement) === view.segment;
+      const isInPlace =
+        placement.phase === "everywhere" &&
+        placement.leaving.length === 0 &&
+        this.#checked.get(placement) === view.segment;
       const hasEnded = topology.map?.hasEnded(shard) === true;
       if (isInPlace || hasEnded || !chainOf(shard).isLeader) this.#leadsSinceMs.delete(shard);
       else await this.#loop.attempt(() => this.#advance(shard, placement, view), shard);
@@ -118,12 +76,12 @@ export class PlacementController {
   }
 
   #watchMembers(): void {
-    const { groups, clock } = this.#options;
+    const { groups, topology, clock } = this.#options;
     const view = groups.group(metadataGroup)?.inspect();
     if (view === undefined || isJoint(view.configuration) || view.configurationIndex > view.committed)
       this.#members = undefined;
-    else if (view.configuration !== this.#members?.configuration) {
-      this.#members = { configuration: view.configuration, sinceMs: clock.monotonicMs() };
+    else if (topology.members !== this.#members?.configuration) {
+      this.#members = { configuration: topology.members, sinceMs: clock.monotonicMs() };
     }
   }
 
@@ -135,50 +93,55 @@ export class PlacementController {
   async #advance(shard: number, placement: Placement, view: LogView): Promise<void> {
     const { topology, clock } = this.#options;
     if (!this.#leadsSinceMs.has(shard)) this.#leadsSinceMs.set(shard, clock.monotonicMs());
-    const log = this.#logOf(shard, view);
+    const log = this.#observe(shard, view);
     if (log === undefined) return;
-    if (nextPlacement(placement, log) !== placement) {
-      await topology.changePlacement(shard, (present) => nextPlacement(present, log));
-    }
-    await this.#renewSegment(shard, placement, view, log);
+    const step = nextShardStep(topology.state, log);
+    if (step === undefined) await this.#renewSegment(shard, placement, view);
+    else await topology.change(step);
   }
 
-  #logOf(shard: number, { log, segment, group, segmentMembers }: LogView): PlacedLog | undefined {
-    const { chainOf, clock, failpoint, topology } = this.#options;
+  #observe(shard: number, { log, segment, group, segmentMembers }: LogView): ObservedLog | undefined {
+    const { chainOf, clock, failpoint, topology, shards, hub, member: self } = this.#options;
     if (segment === undefined || segmentMembers === undefined) return undefined;
-    const hasNoMembers =
-      segmentMembers === "service" || (failpoint === "settles-too-early" && !topology.placementOf(shard).isEverywhere);
-    const chain = chainOf(shard);
-    const { segments, next } = log.chain();
-    const leadsForMs = clock.monotonicMs() - (this.#leadsSinceMs.get(shard) ?? 0);
+    const [chain, replica, cluster] = [chainOf(shard), shards.find(shard), membersOf(topology.members)];
+    const { phase, leaving } = topology.placementOf(shard);
+    const blindness = phase === "everywhere" ? "leaves-while-a-log-needs-it" : "settles-too-early";
+    const ofGroup = segmentMembers === "service" || failpoint === blindness ? undefined : segmentMembers;
+    const { voters = topology.members.voters, members = [], isCommitted = true } = ofGroup ?? {};
+    const nodesWhere = (test: (member: MemberId) => boolean): readonly number[] => cluster.filter(test).map(nodeOf);
+    const mayBeGone = clock.monotonicMs() - (this.#leadsSinceMs.get(shard) ?? 0) >= goneMs;
+    const present = nodesWhere((member) => !mayBeGone || chain.isAlive(member));
+    const peers = hub.peers();
+    // A replica that has stopped on a record counts too: an operator must be able to remove a lost node before voiding
+    // the command.
+    const applied = replica?.applied?.position ?? (replica?.failure?.position ?? 0) - 1;
     return {
-      cluster: membersOf(topology.members),
-      segmentMembers: hasNoMembers ? undefined : segmentMembers,
+      shard,
+      leader: nodeOf(self),
+      chainVersion: log.chain().version,
       at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
-      hasOneSegment: failpoint === "moves-before-copied" || (segments.length === 1 && next === undefined),
-      // A draining node may leave at any moment, so no shard may depend on a new replica there.
-      serves: (member) => this.#serves(chain, member) && !topology.draining.includes(nodeOf(member)),
-      isGone: (member) => leadsForMs >= goneMs && !chain.isAlive(member),
+      group: isCommitted ? { voters: voters.map(nodeOf), members: members.map(nodeOf) } : undefined,
+      // A leaving node is no member any more, but it may still have data for the others.
+      running: [self, ...peers].filter((each) => cluster.includes(each) || leaving.includes(nodeOf(each))).map(nodeOf),
+      stored: nodesWhere((member) => chain.hasStored(member) && ofGroup?.members.includes(member) !== false),
+      serving: nodesWhere((member) => this.#serves(shard, member) && ofGroup?.members.includes(member) !== false),
+      gone: leaving.filter((node) => !present.includes(node)),
+      hasApplied: applied >= segment.base - 1,
     };
   }
 
-  #serves(chain: ShardChain, member: MemberId): boolean {
-    return chain.serves(member) || this.#options.failpoint === "moves-before-copied";
+  #serves(shard: number, member: MemberId): boolean {
+    return this.#options.chainOf(shard).serves(member) || this.#options.failpoint === "moves-before-copied";
   }
 
-  async #renewSegment(
-    shard: number,
-    placement: Placement,
-    view: LogView,
-    { segmentMembers, at }: PlacedLog,
-  ): Promise<void> {
+  async #renewSegment(shard: number, placement: Placement, view: LogView): Promise<void> {
     const { segment, log } = view;
     const cluster = this.#options.topology.members;
-    if (segment === undefined || (placement.isEverywhere && !this.#areMembersSteady)) return;
+    if (segment === undefined || (placement.phase === "everywhere" && !this.#areMembersSteady)) return;
     const { engine } = segment;
-    const mustRenew = isClusterEngine(engine) && at.group <= placement.highestUnusableGroup;
-    const chain = this.#options.chainOf(shard);
-    const serves = (member: MemberId): boolean => this.#serves(chain, member);
+    const mustRenew = isClusterEngine(engine) && (groupOf(segment) ?? 0) <= placement.highestUnusableGroup;
+    const segmentMembers = view.segmentMembers === "service" ? undefined : view.segmentMembers;
+    const serves = (member: MemberId): boolean => this.#serves(shard, member);
     const areFixed = engine === "multi-paxos" || engine === "local";
     const { voters, learners } = nextInitialMembers({ cluster, placement, segmentMembers, serves, areFixed });
     // A new learner needs a new group too. So a log leaves the engine `local` as soon as its cluster has a second node.

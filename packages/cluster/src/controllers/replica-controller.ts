@@ -12,7 +12,7 @@ import { Controller } from "@quipu/shard";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
-import { hasReplicaOn, isMoving, markDrained, type Placement, staysOn } from "../topology/placement.ts";
+import { awaitsReplicas, hasReplicaOn, type Placement, staysOn } from "../topology/placement.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
@@ -54,7 +54,8 @@ export class ReplicaController {
     if (this.#loop?.isClosed === true) return;
     const { shards, logs, topology } = this.#options;
     for (const shard of shards.map.shards) {
-      const isInPlace = shards.hasReplica(shard) && topology.placementOf(shard).isEverywhere;
+      const placement = topology.placementOf(shard);
+      const isInPlace = shards.hasReplica(shard) && placement.phase === "everywhere" && !awaitsReplicas(placement);
       // The log of a shard that was just created may not be open yet.
       if (logs.has(shard) && !isInPlace) this.#follow(shard);
     }
@@ -83,7 +84,7 @@ export class ReplicaController {
     if (topology.map?.hasEnded(shard) === true) return false;
     const placement = topology.placementOf(shard);
     const chain = chainOf(shard);
-    const isWanted = this.#isWanted(placement);
+    const isWanted = hasReplicaOn(placement, this.#node);
     const replica = shards.find(shard);
     if (replica !== undefined) replica.isDrained = !isWanted || placement.drained.includes(this.#node);
     if (!chain.hasReplica && (isWanted || !chain.takesPart)) {
@@ -95,20 +96,18 @@ export class ReplicaController {
       // The move may have ended while this node was down. Its start must not wait for a replica that gets no more records.
       if (replica !== undefined) shards.serveElsewhere(shard);
       if (!this.#isRemoved(chain, placement) || !shards.requestLeave(shard)) return false;
-      return await this.#removeUnlessNeeded(shard, chain, placement);
+      await this.#removeReplica(shard, chain);
+      return true;
     }
     const { blockedBy } = chain;
-    if (blockedBy > placement.highestUnusableGroup) {
-      await topology.changePlacement(shard, (present) =>
-        present.highestUnusableGroup < blockedBy ? { ...present, highestUnusableGroup: blockedBy } : present,
-      );
-    }
-    if (isMoving(placement)) {
+    if (blockedBy > placement.highestUnusableGroup)
+      await topology.change({ type: "retireGroups", shard, upTo: blockedBy });
+    if (awaitsReplicas(placement)) {
       await this.#checkpointSegments(shard, chain);
       chain.report();
     }
     const stays = staysOn(placement, this.#node);
-    if (stays || !placement.isCopied) {
+    if (stays || placement.phase === "copying") {
       if (shards.find(shard)?.isServing === true) shards.serveHere(shard);
       else if (!stays && this.#isLeftOut(shard)) shards.serveElsewhere(shard);
       return false;
@@ -161,7 +160,7 @@ export class ReplicaController {
     // The new replicas started from a snapshot, so this may be the last one with earlier records that the archive
     // needs.
     if (!shards.requestLeave(shard)) return;
-    await topology.changePlacement(shard, (present) => markDrained(present, [this.#node]));
+    await topology.change({ type: "markDrained", shard, nodes: [this.#node] });
   }
 
   /**
@@ -169,49 +168,33 @@ export class ReplicaController {
    * longer a member. But a leader that did not know the placement yet may have added it again since.
    */
   #isRemoved(chain: ShardChain, { settled }: Placement): boolean {
-    const { groups, member, failpoint } = this.#options;
-    if (failpoint === "forgets-while-it-votes") return true;
+    const { groups, member } = this.#options;
     return chain.groupsNamed.every((number) => {
       if (number < settled.group) return true;
       const view = groups.group(number)?.inspect();
-      // `confirmRemoval` checks the initial members of a group that is not open here yet.
+      // A later group that is not open here does not rely on this node (invariant T9).
       if (view === undefined || !membersOf(view.configuration).includes(member)) return true;
       return number === settled.group && view.configurationIndex <= settled.index;
     });
   }
 
-  #isWanted(placement: Placement): boolean {
-    const skipsChecks = this.#options.failpoint === "forgets-while-it-votes";
-    return hasReplicaOn(skipsChecks ? { ...placement, drained: [] } : placement, this.#node);
-  }
-
-  /** Removes the replica unless it is needed again. Resolves to false if the removal has to wait. */
-  async #removeUnlessNeeded(shard: number, chain: ShardChain, { settled }: Placement): Promise<boolean> {
-    // If the shard is placed here again from this point on, the group must not add this node while it is erasing its
-    // vote.
+  async #removeReplica(shard: number, chain: ShardChain): Promise<void> {
+    const { shards, logs, topology } = this.#options;
+    // The shard may be placed here again at any moment. A reserved or later group may then rely on this node's vote, and
+    // no earlier group may add this node while it is erasing its vote.
+    const { from } = topology.state.groupsOf(shard);
     chain.isRemovingReplica = true;
     try {
-      const skipsChecks = this.#options.failpoint === "forgets-while-it-votes";
-      if (!skipsChecks && !(await chain.confirmRemoval(settled.group))) return false;
-      if (!this.#isWanted(this.#options.topology.placementOf(shard))) await this.#removeReplica(shard, chain);
-      return true;
+      await shards.close(shard);
+      await chain.renounce(from - 1);
+      const log = await chain.reopen(false);
+      logs.get(shard)?.reopened(log);
+      await shards.removeState(shard);
+      await chain.discardRenounced();
+      this.#cleared.add(shard);
     } finally {
       chain.isRemovingReplica = false;
     }
-  }
-
-  async #removeReplica(shard: number, chain: ShardChain): Promise<void> {
-    const { shards, logs } = this.#options;
-    // Read this before closing, which can take long. If the shard is placed here again meanwhile, a newer group relies
-    // on this node's vote.
-    const { newestGroup } = chain;
-    await shards.close(shard);
-    await chain.renounce(newestGroup);
-    const log = await chain.reopen(false);
-    logs.get(shard)?.reopened(log);
-    await shards.removeState(shard);
-    await chain.discardRenounced();
-    this.#cleared.add(shard);
   }
 
   /** Deletes the remains of a replica whose removal was interrupted by a crash. */

@@ -1,23 +1,21 @@
 /**
- * Executes the splits that are announced in the cluster's metadata (docs/design/sharding.md#splits). Each pass derives
- * the next step from the metadata, so another node continues if this one fails, and every announced split is completed.
+ * Carries out the splits that are stored in the topology (topology/shard-life.ts). Each pass derives the next step from
+ * there, so another node continues if this one fails, and every announced split is completed.
  *
- *   1. pin the shard, so that it does not move
- *   2. give the new shard a placement and a log
- *   3. let every replica open that log
+ *   1. copy in advance the data that will move to the new shard
+ *   2. announce the split, which gives the new shard its number and its placement
+ *   3. create its log, and let every replica open that
  *   4. append the split record to the shard's log
  *   5. update the shard map
- *   6. unpin the shard
  *
- * Every node opens the logs of new shards, learns the map, and copies in advance the data that will move to the new
- * shard. The leader of the shard's log does the rest.
+ * Every node copies the data, opens the logs of new shards, and learns the map. The leader of the shard's log does the
+ * rest.
  */
 import { QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
-import { everywhere, isMoving, type Placement } from "../topology/placement.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface SplitControllerOptions extends ClusterControllerContext {
@@ -83,12 +81,6 @@ export class SplitController {
     return undefined;
   }
 
-  #hasLog(shard: number): boolean {
-    const { logs } = this.#options;
-    if (!logs.has(shard)) this.#open(shard);
-    return logs.has(shard) || this.#opening.has(shard);
-  }
-
   #open(shard: number): void {
     const { open, onLog, shards, chainOf, clock, topology } = this.#options;
     const hasEnded = (): boolean => topology.map?.hasEnded(shard) === true;
@@ -116,28 +108,34 @@ export class SplitController {
   async #reconcile(): Promise<void> {
     const register = this.#learn();
     if (register === undefined) return;
-    for (const split of register.splits) this.#prepare(split);
-    for (const split of register.splits) {
-      if (this.#loop.isClosed) return;
-      if (this.#leads(split.shard)) await this.#loop.attempt(() => this.#advance(register, split), split.shard);
-    }
+    const prepared = register.shards.filter((shard) => this.#prepare(register, shard));
     for (const shard of register.shards) {
-      const { topology } = this.#options;
-      const { pinnedFor } = topology.placementOf(shard);
-      const isDone = register.shards.includes(pinnedFor) || register.hasEnded(pinnedFor);
-      if (pinnedFor === 0 || !isDone || !this.#leads(shard)) continue;
-      const unpin = (now: Placement): Placement => (now.pinnedFor === pinnedFor ? { ...now, pinnedFor: 0 } : now);
-      await this.#loop.attempt(() => topology.changePlacement(shard, unpin), shard);
+      const split = register.splitOf(shard);
+      const mayBegin = prepared.includes(shard) && this.#options.topology.placementOf(shard).split !== undefined;
+      if ((split === undefined && !mayBegin) || !this.#leads(shard) || this.#loop.isClosed) continue;
+      await this.#loop.attempt(async () => {
+        if (split === undefined) await this.#options.topology.change({ type: "announceSplit", shard });
+        else await this.#advance(register, split);
+      }, shard);
     }
   }
 
   /**
-   * Starts copying the data that will move. Returns true once this node's replica has copied all but the latest
-   * changes.
+   * Copies the data that the next split of this node's replica will move, or drops the copy if that split was cancelled.
+   * Returns true once the replica has copied all but the latest changes.
    */
-  #prepare(split: ShardSplit): boolean {
-    const shard = this.#options.shards.find(split.shard);
-    return shard?.isServing === true && shard.parts.replica?.splitPreparer.prepare(split) === true;
+  #prepare(register: ShardMap, shard: number): boolean {
+    const { shards, topology } = this.#options;
+    const found = shards.find(shard);
+    const replica = found?.isServing === true ? found.parts.replica : undefined;
+    if (replica === undefined) return false;
+    const { epoch } = replica.machine;
+    const isNext = (split: ShardSplit): boolean => split.shard === shard && split.epoch === epoch + 1;
+    const isCurrent = epoch === register.epochOf(shard);
+    const split = isCurrent
+      ? (register.splitOf(shard) ?? topology.placementOf(shard).split)
+      : register.past.find(isNext);
+    return replica.splitPreparer.prepare(split?.leaving);
   }
 
   #leads(shard: number): boolean {
@@ -152,19 +150,12 @@ export class SplitController {
     const engine = logs.get(shard)?.segment?.engine;
     if (replica?.isServing !== true || engine === undefined) return;
     if (replica.machine.epoch >= epoch) {
-      await topology.changeMap((present) => present.divide(child));
+      await topology.change({ type: "finishSplit", shard, child });
       return;
-    }
-    const placement = topology.placementOf(shard);
-    if (isMoving(placement)) return;
-    if (placement.pinnedFor !== child || !this.#hasLog(child)) {
-      const inherited = childPlacement(await this.#pin(shard, child), shard);
-      // Another node may have completed the split meanwhile, and the new shard may have moved.
-      await topology.changePlacement(child, (present) => (this.#hasLog(child) ? present : inherited));
     }
     const { base } = await createLog(child, engine, firstPositionAbove(replica.machine.appliedLsn));
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
-    if (openedMsAgo < openedMs || !this.#prepare(split)) return;
+    if (openedMsAgo < openedMs || !this.#prepare(register, shard)) return;
     const { leaving, isPlanned } = split;
     const staying = register.slotsOf(shard).without(leaving);
     const { outcome } = await submit(replica.handler, {
@@ -182,20 +173,4 @@ export class SplitController {
       throw new Error(`shard ${shard} cannot be split: ${outcome.code}`);
     }
   }
-
-  /** Pins the shard for a split, and resolves to its placement. Rejects with OVERLOADED if a move has begun first. */
-  #pin(shard: number, child: number): Promise<Placement> {
-    const { topology } = this.#options;
-    return topology.changePlacement(shard, (present) => {
-      // Another node may have completed this split meanwhile.
-      if (topology.map?.splitOf(shard)?.child !== child) return present;
-      if (!isMoving(present)) return { ...present, pinnedFor: child };
-      throw new QuipuError("OVERLOADED", `shard ${shard} is being moved, and is split afterwards`);
-    });
-  }
-}
-
-/** Returns the placement of a split child: the same nodes as its parent. */
-function childPlacement({ isEverywhere, nodes, sinceMs }: Placement, parent: number): Placement {
-  return { ...everywhere, isEverywhere, nodes, sinceMs, reason: `it was split from shard ${parent}` };
 }

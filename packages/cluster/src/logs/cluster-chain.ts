@@ -51,7 +51,7 @@ import {
   type SnapshotLink,
 } from "@quipu/shard";
 import { ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
-import { GroupFloors, metadataGroup, shardOfGroup, takeGroupNumber } from "../metadata/group-numbers.ts";
+import { GroupFloors, metadataGroup, shardOfGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { chainKey, isOfEarlierMember, metadataKey, registryKey } from "../metadata/register-names.ts";
 import { decodeCommand } from "../metadata/registers.ts";
@@ -174,7 +174,7 @@ export async function openClusterChain(
     const key = metadataKey(identity.present);
     const link = links.of(metadataShard);
     const metadata = await ClusterMetadata.open({ log, file, key, link, clock, random, onFatal, monitor });
-    const topology = new Topology(metadata, () => chain.configuration);
+    const topology = new Topology(metadata, () => chain.configuration, monitor);
     chain.attach(metadata, topology);
     const { map } = topology;
     return {
@@ -320,16 +320,15 @@ class ClusterChain {
     GroupSettings,
     "admits" | "expels" | "yields" | "zoneOf" | "votersMax" | "belongs" | "placementOf"
   > {
-    const isInCluster = (node: number): boolean =>
-      membersOf(this.configuration).some((member) => nodeOf(member) === node);
     return {
       admits: (node, group) => {
         if (group === metadataGroup) return this.#isRegistered(node);
-        const placement = this.#stores?.topology.placementOf(shardOfGroup(group));
-        if (placement === undefined || !isInCluster(node)) return false;
+        const topology = this.#stores?.topology;
+        if (topology === undefined || !membersOf(topology.members).map(nodeOf).includes(node)) return false;
+        const placement = topology.placementOf(shardOfGroup(group));
         // A node that has just joined may be waiting for the data of a shard that has since been placed elsewhere. It
         // gets the data, and leaves later.
-        return staysOn(placement, node) || (!placement.isCopied && placement.leaving.includes(node));
+        return staysOn(placement, node) || (placement.phase === "copying" && placement.leaving.includes(node));
       },
       yields: (member) => this.#stores?.topology.draining.includes(nodeOf(member)) === true,
       zoneOf: (member) => this.#stores?.topology.zoneOf(nodeOf(member)),
@@ -357,9 +356,9 @@ class ClusterChain {
     if (group === undefined || this.#stores === undefined) return false;
     for (let index: number = group.inspect().last; index > this.#stores.metadata.position; index--) {
       const entry = group.entry(logIndex(index));
-      if (entry?.kind === "record" && decodeCommand(index, entry.data).key === registryKey) return false;
+      if (entry?.kind === "record" && decodeCommand(index, entry.data).values.has(registryKey)) return false;
     }
-    return this.#stores.topology.registry?.nodes.some((each) => each.node === node) ?? true;
+    return this.#stores.topology.registry?.nodes.some((each) => each.node === node && each.state !== "leaving") ?? true;
   }
 
   /**
@@ -368,11 +367,12 @@ class ClusterChain {
    */
   #settledMembers(): ReadonlySet<MemberId> {
     const group = this.engines.group(metadataGroup);
-    if (group === undefined) return new Set();
-    if (group.configuration === this.#settled?.configuration) return this.#settled.members;
+    const members = this.#stores?.topology.members;
+    if (group === undefined || members === undefined) return new Set();
+    if (members === this.#settled?.configuration) return this.#settled.members;
     const { configuration, configurationIndex, committed } = group.inspect();
     if (isJoint(configuration) || configurationIndex > committed) return new Set();
-    this.#settled = { configuration, members: new Set(membersOf(configuration)) };
+    this.#settled = { configuration: members, members: new Set(membersOf(members)) };
     return this.#settled.members;
   }
 
@@ -406,13 +406,12 @@ class ClusterChain {
     const chain = this.#chainOf(shard);
     const loglet = await chain.prepare(engine);
     const first = bootstrappedChain(lsn(base), loglet);
-    if (await metadata.compareAndSet(key, 0, encodeChain(first))) return first;
+    if (await chain.store.compareAndSet(key, 0, encodeChain(first))) return first;
     // Either another node was faster, or our own write succeeded although it was reported as failed.
     const present = await metadata.get(key);
-    if (present === undefined)
-      throw new QuipuError("OVERLOADED", `the log of shard ${shard} was not bootstrapped; retry`);
-    const found = decodeChain(key, present.version, present.value);
-    if (!isNamed(found, loglet)) await chain.discard(loglet);
+    const found = present && decodeChain(key, present.version, present.value);
+    if (found === undefined || !isNamed(found, loglet)) await chain.discard(loglet);
+    if (found === undefined) throw new QuipuError("OVERLOADED", `the log of shard ${shard} was not created; retry`);
     return found;
   }
 
@@ -452,7 +451,8 @@ class ClusterChain {
     const peers = (): readonly MemberId[] =>
       link.peers().filter((member) => hasReplicaOn(topology.placementOf(shard), nodeOf(member)));
     // A shard that is not on every node has few replicas, so all of them count as near.
-    const near = (): readonly MemberId[] => (topology.placementOf(shard).isEverywhere ? link.near() : peers());
+    const near = (): readonly MemberId[] =>
+      topology.placementOf(shard).phase === "everywhere" ? link.near() : peers();
     return { ...link, peers, near };
   }
 
@@ -512,9 +512,9 @@ class ClusterChain {
   /** Chooses the number and the initial members of the next group of a shard's log. */
   async #plan(engine: string, request: string | undefined): Promise<NewGroup> {
     invariant(request !== undefined, "a group for no shard");
-    const { metadata, topology } = this.#attached;
+    const { topology } = this.#attached;
     const shard = Number(request);
-    const group = await takeGroupNumber(metadata, shard);
+    const group = (await topology.change({ type: "reserveGroup", shard })).groupsOf(shard).to;
     const chain = this.chainOf(shard);
     const segmentMembers = chain.view?.segmentMembers;
     const { voters, learners } = nextInitialMembers({

@@ -5,7 +5,7 @@ import type { SegmentMembers } from "./log-view.ts";
 
 /** Returns the members that have a replica of the shard or are about to get one. */
 export function placedMembers(cluster: Configuration, placement: Placement): Configuration {
-  if (placement.isEverywhere) return cluster;
+  if (placement.phase === "everywhere") return cluster;
   const nodes = replicaNodes(placement);
   const members = membersOf(cluster).filter((member) => nodes.includes(nodeOf(member)));
   return members.length === 0 ? cluster : bootstrapConfiguration(members);
@@ -28,7 +28,7 @@ export interface NextInitialMembers {
 /** Returns the members of the log's next group. A log on all nodes has the cluster's own voters and learners. */
 export function nextInitialMembers(options: NextInitialMembers): Pick<Configuration, "voters" | "learners"> {
   const { cluster, placement, areFixed } = options;
-  if (!placement.isEverywhere) return { voters: nextVoters(options), learners: [] };
+  if (placement.phase !== "everywhere") return { voters: nextVoters(options), learners: [] };
   // Learners join a group by themselves, unless its members are fixed.
   return { voters: cluster.voters, learners: areFixed ? cluster.learners : [] };
 }

@@ -24,19 +24,16 @@ import {
   firstSegmentOf,
   type GroupFloors,
   groupOf,
-  groupSchema,
   groupsOf,
-  initialMembersIn,
-  initialMembersOf,
   isClusterEngine,
   lastGroupOf,
   metadataGroup,
   shardOfGroup,
 } from "../metadata/group-numbers.ts";
 import { type IdentityRegister, startOf } from "../metadata/identity.ts";
-import { chainKey, placementKey } from "../metadata/register-names.ts";
-import { SharedRegister } from "../metadata/shared-register.ts";
-import { hasReplicaOn, isMoving, type Placement } from "../topology/placement.ts";
+import { chainKey } from "../metadata/register-names.ts";
+import type { TransactionalStore } from "../metadata/transaction.ts";
+import { awaitsReplicas, hasReplicaOn, type Placement } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
 import { LogView } from "./log-view.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
@@ -45,7 +42,7 @@ import { StoredPositions, type StoredReplica } from "./stored-positions.ts";
 
 export interface ShardChainOptions {
   readonly shard: number;
-  readonly metadata: MetadataStore;
+  readonly metadata: TransactionalStore;
   readonly link: SnapshotLink;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   /** The groups of all shards on this node. */
@@ -78,8 +75,6 @@ const abandonedAfterMs = 20_000;
 export class ShardChain {
   readonly #options: ShardChainOptions;
   readonly #stored: StoredPositions;
-  /** The highest group that may no longer enter the chain, because its switch was abandoned. */
-  readonly #abandoned: SharedRegister<number>;
   #view: LogView | undefined;
   /** The chain that the log adopted last. */
   #chain: Chain | undefined;
@@ -95,7 +90,6 @@ export class ShardChain {
   constructor(options: ShardChainOptions) {
     this.#options = options;
     const { shard, link, clock } = options;
-    this.#abandoned = new SharedRegister(options.metadata, `abandoned/${shard}`, groupSchema);
     this.#stored = new StoredPositions({
       shard,
       link,
@@ -147,10 +141,10 @@ export class ShardChain {
     const { segmentMembers } = this.#view;
     if (segmentMembers !== "service")
       return segmentMembers?.voters.length === 1 && segmentMembers.voters[0] === link.member;
-    const { isEverywhere, nodes, leaving } = this.#placement;
+    const { phase, nodes, leaving } = this.#placement;
     const leader = clusterLeader();
     const isFailing = leader !== undefined && this.isAlive(leader) && !this.#stored.serves(leader, 0);
-    if (isEverywhere && !isFailing) return leader === link.member;
+    if (phase === "everywhere" && !isFailing) return leader === link.member;
     const serving = membersOf(topology.members)
       .filter((member) => this.#stored.serves(member, 0))
       .map(nodeOf);
@@ -167,6 +161,11 @@ export class ShardChain {
     return this.#stored.serves(member, this.base - 1);
   }
 
+  /** True if the member is alive and has the data from before the current segment in its store, even if it has stopped. */
+  hasStored(member: MemberId): boolean {
+    return this.#stored.hasStored(member, this.base - 1);
+  }
+
   /** The first position of the current segment. */
   get base(): number {
     return this.#chain?.segments.at(-1)?.base ?? 1;
@@ -174,13 +173,15 @@ export class ShardChain {
 
   /** True if all nodes on which the shard is placed are serving and have stored the state up to `upTo`. */
   #haveAll(upTo: number): boolean {
-    const { isEverywhere, nodes, isCopied } = this.#placement;
+    const { phase, nodes } = this.#placement;
     // This node may not know all members yet.
-    if (isEverywhere) return false;
+    if (phase === "everywhere") return false;
     const members = membersOf(this.#options.topology.members);
     const hasAll = (node: number): boolean =>
       members.some((member) => nodeOf(member) === node && this.#stored.serves(member, upTo));
-    return isCopied && (nodes.every(hasAll) || this.#options.clusterFailpoint === "drops-what-is-not-copied");
+    return (
+      phase !== "copying" && (nodes.every(hasAll) || this.#options.clusterFailpoint === "drops-what-is-not-copied")
+    );
   }
 
   isAlive(member: MemberId): boolean {
@@ -202,8 +203,8 @@ export class ShardChain {
    * members of the cluster.
    */
   groupPlacement(): GroupPlacement | undefined {
-    const { isEverywhere, nodes, leaving } = this.#placement;
-    if (isEverywhere) return undefined;
+    const { phase, nodes, leaving } = this.#placement;
+    if (phase === "everywhere") return undefined;
     return {
       voters: nodes.length,
       stays: (member) =>
@@ -233,35 +234,6 @@ export class ShardChain {
   }
 
   /**
-   * True if the prepared segment `next` is still usable: it was not abandoned, and none of its initial members has been
-   * dropped from the cluster or the placement since. The other nodes refuse a removed one, so it could not vote.
-   */
-  #mayKeep(next: LogletName): boolean {
-    if ((groupOf(next) ?? Infinity) <= (this.#abandoned.known ?? 0)) return false;
-    const nodes = membersOf(this.#options.topology.members).map(nodeOf);
-    return initialMembersOf(next)
-      .map(nodeOf)
-      .every((node) => nodes.includes(node) && hasReplicaOn(this.#placement, node));
-  }
-
-  /**
-   * The final check before this node deletes its part of the log. Resolves to false if a group later than `settled`
-   * relies on this node. Otherwise it rewrites the chain unchanged, so that a concurrent switch that names this node
-   * has to retry, and then sees that the node has been dropped.
-   */
-  async confirmRemoval(settled: number): Promise<boolean> {
-    const { metadata, shard, link } = this.#options;
-    const key = chainKey(shard);
-    const stored = await metadata.get(key);
-    if (stored === undefined) return false;
-    const chain = decodeChain(key, stored.version, stored.value);
-    const isNeeded = groupsOf(chain).some(
-      (group) => group > settled && initialMembersIn(chain, group).includes(link.member),
-    );
-    return !isNeeded && (await metadata.compareAndSet(key, stored.version, stored.value));
-  }
-
-  /**
    * True if the disk still has groups that this node has renounced. Deleting them is the last step of removing a
    * replica.
    */
@@ -279,17 +251,11 @@ export class ShardChain {
     return this.groupsMade.some((group) => group > renounced.of(shard) && this.groupsNamed.includes(group));
   }
 
-  /** The highest group of the log that this node knows; 0 if there is none. */
-  get newestGroup(): number {
-    return Math.max(0, ...this.groupsMade, ...this.groupsNamed);
-  }
-
   /**
    * Records durably that this node will take no part in any group up to `newest`. Its disk may still have some of them.
    */
   async renounce(newest: number): Promise<void> {
     const { floors, renounced } = this.#options;
-    if (newest === 0) return;
     await renounced.raise(newest);
     await floors.raise(newest);
   }
@@ -354,10 +320,30 @@ export class ShardChain {
     return found;
   }
 
+  /** The store of the shard's chain. Its writes are changes of the topology, which refuses one that is out of date. */
+  get store(): MetadataStore {
+    const { shard, metadata, topology } = this.#options;
+    return {
+      get: (key) => metadata.get(key),
+      known: (key) => metadata.registers.get(key),
+      watch: (onChange) => metadata.watch(onChange),
+      async compareAndSet(key, version, value) {
+        const { revision } = topology.placementOf(shard);
+        try {
+          await topology.change({ type: "storeChain", shard, chain: decodeChain(key, version + 1, value), revision });
+          return true;
+        } catch (error) {
+          if (error instanceof QuipuError && error.code === "CONFLICT") return false;
+          throw error;
+        }
+      },
+    };
+  }
+
   /** Opens the virtual log. Rejects with the metadata store's error if that has no quorum; the caller retries. */
   async open(initialMembers: readonly MemberId[]): Promise<VirtualLog> {
     this.#initialMembers = initialMembers;
-    const { shard, metadata, identity, engines, services, failpoint } = this.#options;
+    const { shard, identity, engines, services, failpoint } = this.#options;
     const startsAfter = startOf(identity.present, shard);
     const initialEngine = engineAbove(startsAfter, this.#options.initialEngine);
     const first = isClusterEngine(initialEngine)
@@ -367,7 +353,7 @@ export class ShardChain {
     const ofCluster = Object.entries(engines).map(([name, engine]) => [name, this.#ofShard(engine)] as const);
     const outside = Object.entries(services).map(([name, engine]) => [name, this.#wrapService(engine)] as const);
     const log = await openVirtualLog({
-      metadata,
+      metadata: this.store,
       key: chainKey(shard),
       engines: Object.fromEntries([...ofCluster, ...outside]),
       initialEngine,
@@ -377,9 +363,7 @@ export class ShardChain {
         agreed: (upTo) => this.#stored.agreed(upTo),
         storedElsewhere: () => this.#stored.elsewhere(),
         haveAll: (upTo) => this.#haveAll(upTo),
-        placementKey: placementKey(shard),
         mayDrop: this.#options.mayDrop,
-        mayKeep: (next) => this.#mayKeep(next),
       },
       onChain: (chain) => this.#adopted(chain),
       failpoint,
@@ -404,7 +388,7 @@ export class ShardChain {
    * stores the log and the shard is not moving, since the group knows its members' progress.
    */
   get #needsStoredPositions(): boolean {
-    if (this.#chain === undefined || isMoving(this.#placement)) return true;
+    if (this.#chain === undefined || awaitsReplicas(this.#placement)) return true;
     const { segments, next } = this.#chain;
     const isGroup = ({ engine }: { readonly engine: string }): boolean => isClusterEngine(engine) && engine !== "local";
     return next !== undefined || segments.length > 1 || !segments.every(isGroup);
@@ -464,18 +448,14 @@ export class ShardChain {
    * Otherwise they would fill the write-ahead log until no switch can succeed. Call it periodically.
    */
   async dropAbandoned(): Promise<void> {
-    const { metadata, shard, groups, clock } = this.#options;
+    const { topology, shard, groups, clock } = this.#options;
     const highest = Math.max(0, ...this.#aheadOf(this.groupsNamed));
     if (highest === 0 || this.#chain === undefined) return void (this.#ahead = undefined);
     const { group, sinceMs } = (this.#ahead ??= { group: highest, sinceMs: clock.monotonicMs() });
     if (clock.monotonicMs() - sinceMs < abandonedAfterMs) return;
-    // A slow switch may still want one of them. It either sees the mark, or fails because the chain is rewritten after the
-    // mark, or has named its group in the chain that is read here.
-    await this.#abandoned.change((mark = 0) => Math.max(mark, group));
-    const key = chainKey(shard);
-    const stored = await metadata.get(key);
-    if (stored === undefined || !(await metadata.compareAndSet(key, stored.version, stored.value))) return;
-    const named = [...groupsOf(decodeChain(key, stored.version, stored.value)), ...this.groupsNamed];
+    // A slow switch may still want one of them. It has either named its group in this chain, or will be refused.
+    const chain = (await topology.change({ type: "abandonGroups", shard, upTo: group })).chainOf(shard);
+    const named = [...(chain === undefined ? [] : groupsOf(chain)), ...this.groupsNamed];
     for (const each of this.#aheadOf(named)) if (each <= group) await groups.discardGroup(each);
     this.#ahead = undefined;
   }

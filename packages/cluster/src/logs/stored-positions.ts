@@ -67,10 +67,14 @@ export class StoredPositions {
 
   /** True if the replica of `member` is serving and has stored the state up to `atLeast`. */
   serves(member: MemberId, atLeast: number): boolean {
-    const { link } = this.#options;
-    if (member === link.member) return this.#isServing && this.#storedUpTo >= atLeast;
-    const heard = this.#others.get(member);
-    return heard?.isServing === true && heard.upTo >= atLeast && this.isAlive(member);
+    const isServing = member === this.#options.link.member ? this.#isServing : this.#others.get(member)?.isServing;
+    return isServing === true && this.hasStored(member, atLeast);
+  }
+
+  /** True if `member` is alive and has stored the state up to `atLeast`. */
+  hasStored(member: MemberId, atLeast: number): boolean {
+    const upTo = member === this.#options.link.member ? this.#storedUpTo : this.#others.get(member)?.upTo;
+    return upTo !== undefined && upTo >= atLeast && this.isAlive(member);
   }
 
   isAlive(member: MemberId): boolean {

@@ -19,8 +19,11 @@ import {
   emptyState,
   encodeCommand,
   encodeState,
+  hasVersions,
   type MetadataState,
+  type MetadataWrites,
 } from "./registers.ts";
+import type { TransactionalStore } from "./transaction.ts";
 
 export interface ClusterMetadataOptions {
   /** The log of the metadata group. */
@@ -53,7 +56,7 @@ interface Waiting {
 }
 
 /** The registers that all nodes of a cluster share. `get` reads through a quorum; `known` reads this node's copy. */
-export class ClusterMetadata implements MetadataStore {
+export class ClusterMetadata implements TransactionalStore {
   readonly #options: ClusterMetadataOptions;
   /** The registers as of the last applied record. */
   #registers: Map<string, Register>;
@@ -108,6 +111,10 @@ export class ClusterMetadata implements MetadataStore {
     return this.#stored.registers.get(key);
   }
 
+  get registers(): ReadonlyMap<string, Register> {
+    return this.#stored.registers;
+  }
+
   /** The position of the last record whose effect {@link known} shows. */
   get position(): number {
     return this.#stored.position;
@@ -118,23 +125,21 @@ export class ClusterMetadata implements MetadataStore {
     return { close: () => void this.#watchers.delete(onChange) };
   }
 
-  /**
-   * Sets a register if it has `expectedVersion`, and if the register named by `unchanged`, when given, still has the
-   * version known here. Rejects with LOG_APPEND_UNKNOWN if the outcome stays unknown; a later read shows it.
-   */
-  async compareAndSet(key: string, expectedVersion: number, value: Uint8Array, unchanged?: string): Promise<boolean> {
+  compareAndSet(key: string, expectedVersion: number, value: Uint8Array): Promise<boolean> {
+    return this.commit({ versions: new Map([[key, expectedVersion]]), values: new Map([[key, value]]) });
+  }
+
+  /** Rejects with LOG_APPEND_UNKNOWN if the outcome stays unknown; a later read shows it. */
+  async commit(writes: MetadataWrites): Promise<boolean> {
     const { log, random } = this.#options;
+    // Fail early: versions only grow, so the command cannot succeed any more. Compare with the stored state, because the
+    // caller acts on the failure and the node must not forget its cause.
+    if (!hasVersions(this.registers, writes.versions)) return false;
     const id = random.uint32() * 0x1_0000 + random.below(0x1_0000);
-    const guard =
-      unchanged === undefined ? undefined : { key: unchanged, version: this.known(unchanged)?.version ?? 0 };
-    const record = encodeCommand({ id, key, expectedVersion, value: value.slice(), guard });
+    const record = encodeCommand({ id, ...writes });
     this.#outcomes.set(id, undefined);
     try {
       for (let attempt = 1; ; attempt++) {
-        // Fail early: versions only grow, so the command cannot succeed any more. Compare with the stored state,
-        // because the caller acts on the failure and the node must not forget its cause.
-        const version = this.#stored.registers.get(key)?.version ?? 0;
-        if (version !== expectedVersion && attempt === 1) return false;
         try {
           const { last } = await log.append([record]);
           await this.#until(last);

@@ -1,13 +1,13 @@
 /**
- * Allocates and interprets the numbers of a cluster's consensus groups.
+ * Interprets the numbers of a cluster's consensus groups.
  *
- * The metadata store issues each number only once. Group 1 is the metadata group. Each shard has its own range of
+ * The topology issues each number only once. Group 1 is the metadata group. Each shard has its own range of
  * numbers for the successive groups of its log, so a number identifies its shard, and a higher number in a range is a
  * later group. For each range, a node stores a floor: the highest group that it has discarded. A delayed message
  * therefore cannot make it rejoin a group whose state it has deleted.
  */
 import { type LogIndex, logIndex, type MemberId } from "@quipu/consensus";
-import { invariant, QuipuError } from "@quipu/core";
+import { invariant } from "@quipu/core";
 import {
   type Chain,
   decodeGroupParameters,
@@ -16,9 +16,7 @@ import {
   type MetadataStore,
 } from "@quipu/log";
 import { type ShardMap, shardNumberMax } from "@quipu/routing";
-import { z } from "zod";
 import { OwnRegister } from "./own-register.ts";
-import { SharedRegister } from "./shared-register.ts";
 
 /** The number of the group that stores the cluster's metadata. */
 export const metadataGroup = 1;
@@ -37,22 +35,10 @@ export function lastGroupOf(shard: number): number {
   return (shard + 1) * groupsPerShard - 1;
 }
 
-function firstGroupOf(shard: number): number {
+/** Returns the number of the group with which a shard of a new cluster begins. */
+export function firstGroupOf(shard: number): number {
   invariant(shard >= 0 && shard <= shardNumberMax, `not a shard: ${shard}`);
   return shard * groupsPerShard + firstLogGroup;
-}
-
-/** The format of a register that holds a group number. */
-export const groupSchema: z.ZodType<number> = z.number().int();
-
-/**
- * Allocates a group number that was never used, for the log of `shard`. Rejects with OVERLOADED under heavy contention.
- */
-export async function takeGroupNumber(metadata: MetadataStore, shard: number): Promise<number> {
-  const next = new SharedRegister(metadata, `groups/${shard}`, groupSchema);
-  const group = (await next.change((present = firstGroupOf(shard) + 1) => present + 1)) - 1;
-  if (shardOfGroup(group) === shard) return group;
-  throw new QuipuError("LOG_CORRUPT", `the number of the next group of shard ${shard} is invalid: ${group}`);
 }
 
 /** The built-in engines, which store the log in groups on the cluster's own nodes. */

@@ -30,10 +30,9 @@ export function placementKey(shard: number): string {
   return `replicas/${shard}`;
 }
 
-/** Returns the shard to which a register of the cluster's metadata belongs, if any. */
-export function shardOfRegister(key: string): number | undefined {
-  const shard = /^(?:chain|replicas|groups|abandoned)\/(\d+)$/.exec(key)?.[1];
-  return shard === undefined ? undefined : Number(shard);
+/** Returns the key of the numbers that are reserved for new groups of a shard's log. */
+export function groupsKey(shard: number): string {
+  return `groups/${shard}`;
 }
 
 /** Decodes the chains, by shard, from a node's stored copy of the registers. */

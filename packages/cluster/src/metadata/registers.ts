@@ -1,37 +1,38 @@
 /**
- * The state machine of a cluster's metadata: versioned registers that are changed by compare-and-set. It is pure. This
+ * The state machine of a cluster's metadata: versioned registers that are changed by transactions. It is pure. This
  * file also encodes its commands and its state:
  *
- * - Command: u8 format, f64 id (random), key, varint expected version, value, and optionally the key and varint version
- *   of a guard register.
+ * - Command: u8 format, f64 id (random); count, and the key and varint version of each register that was read; count,
+ *   and for each register that is written its key, u8 1 and its value, or u8 0 if it is deleted.
  * - State: u8 format, f64 position, encoded log start (`logStart`), count, and for each register its key, varint
  *   version and value.
  */
 import { ByteReader, ByteWriter, DecodeError, QuipuError } from "@quipu/core";
 import type { Register } from "@quipu/log";
 import { shardsMax } from "@quipu/routing";
-import { mapKey, shardOfRegister } from "./register-names.ts";
-import { decodeMap } from "./stored-map.ts";
 
-const commandFormat = 1;
+const commandFormat = 2;
 const stateFormat = 1;
 
 /**
- * The maximum number of registers: a chain, two group numbers and a placement for each shard, as many for those that
+ * The maximum number of registers: a chain, the reserved groups and a placement for each shard, as many for those that
  * have ended lately, and a few more. Exceeding it means a bug in the caller.
  */
 const registersMax = 8 * shardsMax + 64;
 /** A KiB for each shard, and as much again for ended shards, the shard map and the rest. */
 const stateBytesMax = 2 * 1024 * shardsMax;
 
-export interface MetadataCommand {
+/** The writes of a transaction, and the condition for them. Both maps are by key. */
+export interface MetadataWrites {
+  /** The version that each of these registers must have; 0 if it must not exist. */
+  readonly versions: ReadonlyMap<string, number>;
+  /** The new values. Undefined deletes a register, whose key must never be used again. */
+  readonly values: ReadonlyMap<string, Uint8Array | undefined>;
+}
+
+export interface MetadataCommand extends MetadataWrites {
   /** A random id, by which the caller recognizes its command, even if it is in the log twice. */
   readonly id: number;
-  readonly key: string;
-  readonly expectedVersion: number;
-  readonly value: Uint8Array;
-  /** A second register, which must have this version for the command to take effect. */
-  readonly guard?: { readonly key: string; readonly version: number } | undefined;
 }
 
 /** The registers as of one log position. `logStart` encodes how the log continues above that position. */
@@ -43,16 +44,20 @@ export interface MetadataState {
 
 export const emptyState: MetadataState = { position: 0, logStart: new Uint8Array(), registers: new Map() };
 
-export function encodeCommand({ id, key, expectedVersion, value, guard }: MetadataCommand): Uint8Array {
+export function encodeCommand({ id, versions, values }: MetadataCommand): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(commandFormat);
   writer.f64(id);
-  writer.bytesWithLength(new TextEncoder().encode(key));
-  writer.varint(expectedVersion);
-  writer.bytesWithLength(value);
-  if (guard !== undefined) {
-    writer.bytesWithLength(new TextEncoder().encode(guard.key));
-    writer.varint(guard.version);
+  writer.varint(versions.size);
+  for (const [key, version] of versions) {
+    writer.bytesWithLength(new TextEncoder().encode(key));
+    writer.varint(version);
+  }
+  writer.varint(values.size);
+  for (const [key, value] of values) {
+    writer.bytesWithLength(new TextEncoder().encode(key));
+    writer.u8(Number(value !== undefined));
+    if (value !== undefined) writer.bytesWithLength(value);
   }
   return writer.copy();
 }
@@ -64,41 +69,34 @@ export function encodeCommand({ id, key, expectedVersion, value, guard }: Metada
 export function decodeCommand(position: number, bytes: Uint8Array): MetadataCommand {
   return decoded(`the metadata record at ${position}`, bytes, (reader) => {
     if (reader.u8() !== commandFormat) throw new DecodeError("another format");
-    const command = {
-      id: reader.f64(),
-      key: text(reader),
-      expectedVersion: reader.varint(),
-      value: reader.bytes().slice(),
-    };
-    return reader.remaining === 0 ? command : { ...command, guard: { key: text(reader), version: reader.varint() } };
+    const [id, versions, values] = [reader.f64(), new Map<string, number>(), new Map<string, Uint8Array | undefined>()];
+    for (let rest = reader.itemCount(registersMax, 2); rest > 0; rest--) versions.set(text(reader), reader.varint());
+    for (let rest = reader.itemCount(registersMax, 2); rest > 0; rest--)
+      values.set(text(reader), reader.u8() === 0 ? undefined : reader.bytes().slice());
+    return { id, versions, values };
   });
 }
 
-/**
- * Applies a command. Returns false, and changes nothing, if a version differs or a size limit would be exceeded. The
- * registers of a shard are deleted when the map forgets it, and a late command cannot make them again.
- */
-export function applyCommand(
-  registers: Map<string, Register>,
-  { key, expectedVersion, value, guard }: MetadataCommand,
-): boolean {
-  const version = registers.get(key)?.version ?? 0;
-  if (version !== expectedVersion) return false;
-  if (guard !== undefined && (registers.get(guard.key)?.version ?? 0) !== guard.version) return false;
-  const isTooMuch = registers.size >= registersMax && version === 0;
-  const added = value.length - (registers.get(key)?.value.length ?? -key.length);
-  if (isTooMuch || sizeOf(registers) + added > stateBytesMax) return false;
-  if (version === 0 && shardOfRegister(key) !== undefined && ofForgottenShards(registers, [key]).length > 0)
-    return false;
-  registers.set(key, { version: version + 1, value });
-  if (key === mapKey) for (const each of ofForgottenShards(registers, [...registers.keys()])) registers.delete(each);
+/** Applies a command. Returns false, and changes nothing, if a version differs or a size limit would be exceeded. */
+export function applyCommand(registers: Map<string, Register>, { versions, values }: MetadataWrites): boolean {
+  if (!hasVersions(registers, versions)) return false;
+  let [count, bytes] = [registers.size, sizeOf(registers)];
+  for (const [key, value] of values) {
+    const old = registers.get(key)?.value;
+    count += Number(value !== undefined) - Number(old !== undefined);
+    bytes += (value?.length ?? -key.length) - (old?.length ?? -key.length);
+  }
+  if (count > registersMax || bytes > stateBytesMax) return false;
+  for (const [key, value] of values) {
+    if (value === undefined) registers.delete(key);
+    else registers.set(key, { version: (registers.get(key)?.version ?? 0) + 1, value });
+  }
   return true;
 }
 
-function ofForgottenShards(registers: ReadonlyMap<string, Register>, keys: readonly string[]): readonly string[] {
-  const stored = registers.get(mapKey);
-  const map = stored && decodeMap(stored.value);
-  return keys.filter((key) => map?.isForgotten(shardOfRegister(key) ?? 0) === true);
+/** True if each register has its version. */
+export function hasVersions(registers: ReadonlyMap<string, Register>, versions: MetadataWrites["versions"]): boolean {
+  return [...versions].every(([key, version]) => (registers.get(key)?.version ?? 0) === version);
 }
 
 export function encodeState({ position, logStart, registers }: MetadataState): Uint8Array {

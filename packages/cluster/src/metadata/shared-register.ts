@@ -1,24 +1,19 @@
 /** Reads and changes a register that nodes share, in the metadata group or in an external service, as a typed value, which is stored as JSON. */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Register } from "@quipu/log";
+import { attemptsMax, isSame, metadataFull } from "./transaction.ts";
 
-/** Converts between a value and its JSON form. A zod schema is such a format. */
-export interface RegisterFormat<Value> {
+/** Converts the JSON form of a value. A zod schema is such a format. */
+interface RegisterFormat<Value> {
   /** Throws if `json` is invalid. */
   parse(json: unknown): Value;
-  /** Absent if the value is stored as it is. */
-  toJson?(value: Value): unknown;
 }
 
-/** The limit on compare-and-set attempts while other nodes also change the register. One node succeeds in each. */
-const attemptsMax = 100;
-
-/** A typed register. All of its members throw LOG_CORRUPT if the stored value does not decode. */
+/** A typed register that no invariant ties to others. Its members throw LOG_CORRUPT if the stored value does not decode. */
 export class SharedRegister<Value> {
   readonly #metadata: MetadataStore;
   readonly #key: string;
   readonly #format: RegisterFormat<Value>;
-  #decoded: { readonly stored: Register; readonly value: Value } | undefined;
 
   constructor(metadata: MetadataStore, key: string, format: RegisterFormat<Value>) {
     this.#metadata = metadata;
@@ -28,12 +23,12 @@ export class SharedRegister<Value> {
 
   /** This node's copy of the value, which may be stale. It is the same object until the register changes. */
   get known(): Value | undefined {
-    return this.#decode(this.#metadata.known?.(this.#key));
+    return decodeRegister(this.#key, this.#metadata.known?.(this.#key), this.#format);
   }
 
   /** Reads the current value, through a quorum. */
   async get(): Promise<Value | undefined> {
-    return this.#decode(await this.#metadata.get(this.#key));
+    return decodeRegister(this.#key, await this.#metadata.get(this.#key), this.#format);
   }
 
   /**
@@ -42,43 +37,60 @@ export class SharedRegister<Value> {
    * metadata store's error if there is no quorum, and with VALUE_TOO_LARGE if the store is full.
    */
   async change<Next extends Value | undefined>(step: (present: Value | undefined) => Next): Promise<Next> {
-    const unchanged = `the register ${this.#key} was not changed`;
     for (let [attempt, tried] = [0, -1]; attempt < attemptsMax; attempt++) {
       const stored = await this.#metadata.get(this.#key);
       const version = stored?.version ?? 0;
       // No other node was first, so the store has refused the size.
-      if (version === tried) throw new QuipuError("VALUE_TOO_LARGE", `${unchanged}: the cluster's metadata is full`);
+      if (version === tried) throw metadataFull();
       tried = version;
-      const present = this.#decode(stored);
+      const present = decodeRegister(this.#key, stored, this.#format);
       const next = step(present);
       if (next === undefined || next === present) return next;
-      const text = JSON.stringify(this.#format.toJson?.(next) ?? next);
-      if (text === new TextDecoder().decode(stored?.value)) return next;
-      try {
-        // A value that does not decode would make every node fail, and nobody could replace it.
-        this.#format.parse(JSON.parse(text));
-      } catch (cause) {
-        throw new QuipuError("INVALID_ARGUMENT", `${unchanged}: the new value is invalid`, { cause });
-      }
-      if (await this.#metadata.compareAndSet(this.#key, version, new TextEncoder().encode(text))) return next;
+      const value = encodeRegister(this.#key, next, this.#format);
+      if (isSame(value, stored?.value) || (await this.#metadata.compareAndSet(this.#key, version, value))) return next;
     }
-    throw new QuipuError("OVERLOADED", `${unchanged}: too many nodes change it at once; retry`);
+    throw new QuipuError("OVERLOADED", `the register ${this.#key} was not changed: too many nodes change it; retry`);
   }
 
   /** Stores `value` unless the register has one. It needs no quorum if this node knows that it has. */
   async initialize(value: Value | undefined): Promise<void> {
     if (value !== undefined && this.known === undefined) await this.change((present) => present ?? value);
   }
+}
 
-  #decode(stored: Register | undefined): Value | undefined {
-    if (stored === undefined) return undefined;
-    if (this.#decoded?.stored === stored) return this.#decoded.value;
-    try {
-      const value = this.#format.parse(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(stored.value)));
-      this.#decoded = { stored, value };
-      return value;
-    } catch (cause) {
-      throw new QuipuError("LOG_CORRUPT", `the register ${this.#key} does not decode`, { cause });
-    }
+const decoded = new WeakMap<Register, unknown>();
+
+/** Returns the value of a register, as the same object at every call. Throws LOG_CORRUPT if it does not decode. */
+export function decodeRegister<Value>(
+  key: string,
+  stored: Register | undefined,
+  format: RegisterFormat<Value>,
+): Value | undefined {
+  if (stored === undefined) return undefined;
+  // A register is only ever read in one format.
+  const known = decoded.get(stored) as Value | undefined;
+  if (known !== undefined) return known;
+  try {
+    const value = format.parse(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(stored.value)));
+    decoded.set(stored, value);
+    return value;
+  } catch (cause) {
+    throw new QuipuError("LOG_CORRUPT", `the register ${key} does not decode`, { cause });
   }
+}
+
+/**
+ * Returns the bytes of a value's JSON form. Throws INVALID_ARGUMENT if they would not decode: every node would then
+ * fail, and nobody could replace them.
+ */
+export function encodeRegister(key: string, json: unknown, format: RegisterFormat<unknown>): Uint8Array {
+  const text = JSON.stringify(json);
+  try {
+    format.parse(JSON.parse(text));
+  } catch (cause) {
+    throw new QuipuError("INVALID_ARGUMENT", `the register ${key} was not changed: the new value is invalid`, {
+      cause,
+    });
+  }
+  return new TextEncoder().encode(text);
 }

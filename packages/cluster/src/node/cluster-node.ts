@@ -7,7 +7,7 @@
  *
  * {@link LogBackend} describes the kinds of log backends.
  */
-import { type Configuration, type CoreView, type MemberId, nodeOf, type Role, term } from "@quipu/consensus";
+import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
@@ -28,6 +28,7 @@ import { ChainController } from "../controllers/chain-controller.ts";
 import type { ClusterControllerContext } from "../controllers/controller-context.ts";
 import { LeaderSpread } from "../controllers/leader-spread.ts";
 import { MergeController } from "../controllers/merge-controller.ts";
+import { NodeController } from "../controllers/node-controller.ts";
 import { PlacementController } from "../controllers/placement-controller.ts";
 import { ReplicaController } from "../controllers/replica-controller.ts";
 import { ServiceSnapshots } from "../controllers/service-snapshots.ts";
@@ -64,6 +65,8 @@ export interface ClusterView {
   readonly member: MemberId;
   /** The members of the cluster. */
   readonly configuration: Configuration;
+  /** False if this node is not among them, or is leaving. */
+  readonly isMember: boolean;
   /**
    * This node's role in the group of the only log. If there are several logs, or no group stores the log, its role in
    * the metadata group.
@@ -278,7 +281,8 @@ export class ClusterNode {
     const replicatedEngine = this.#options.initialEngine === "multi-paxos" ? "multi-paxos" : "raft";
     this.#controllers.push(
       new LeaderSpread({ ...context, hub, metadata: opening.metadata }),
-      new PlacementController({ ...context, replicatedEngine }),
+      new PlacementController({ ...context, hub, replicatedEngine }),
+      new NodeController(context),
       new ReplicaController(context),
       this.#followSplits(opening, context),
       this.#followMerges(opening, context),
@@ -397,7 +401,7 @@ export class ClusterNode {
     const log = this.logOf(shard);
     const ofLog = log.group;
     const isElsewhere =
-      ofLog === undefined && log.segmentMembers !== "service" && !this.placementOf(shard).isEverywhere;
+      ofLog === undefined && log.segmentMembers !== "service" && this.placementOf(shard).phase !== "everywhere";
     if (isElsewhere) return { role: "follower", term: term(0), leader: undefined };
     const group = ofLog ?? this.metadataGroup;
     invariant(group !== undefined, "a node with open logs has a metadata group");
@@ -423,38 +427,6 @@ export class ClusterNode {
   /** The registers of the cluster. Undefined until the log is open, and on external-log nodes. */
   get metadata(): MetadataStore | undefined {
     return this.#log?.opening.metadata;
-  }
-
-  /**
-   * The sum of the chain versions of the shards that are on every node. It grows with each switch of a log. Other
-   * shards are left out, because they move by themselves when the cluster's members change.
-   */
-  get chainVersions(): number {
-    let sum = 0;
-    for (const { log } of this.#everywhere.values()) sum += log.chain().version;
-    return sum;
-  }
-
-  get #everywhere(): ReadonlyMap<number, LogView> {
-    return new Map([...this.#logs].filter(([shard]) => this.placementOf(shard).isEverywhere));
-  }
-
-  /**
-   * Like {@link chainVersions}, but only of the shards that this node serves and whose state has reached the log's
-   * current segment. Versions only grow, and no node knows a newer one than the leader. So a node that has reached the
-   * leader's sum has reached the current segment of every log, and needs no earlier segment any more.
-   */
-  get chainVersionsReached(): number {
-    let sum = 0;
-    for (const [shard, { log }] of this.#everywhere) {
-      const { version, segments } = log.chain();
-      const replica = this.#shards?.find(shard);
-      // A replica that has stopped on a record counts too: an operator must be able to remove a lost node before
-      // voiding the command.
-      const applied = replica?.applied?.position ?? (replica?.failure?.position ?? 0) - 1;
-      if (applied >= (segments.at(-1)?.base ?? 1) - 1) sum += version;
-    }
-    return sum;
   }
 
   /**
@@ -552,7 +524,8 @@ export class ClusterNode {
     const { member, configuration } = cluster;
     const { role, term, leader } = this.#logs.size === 1 ? this.leadershipOf(0) : cluster;
     const committedPosition = first?.committedPosition ?? this.openShard?.status.appliedLsn ?? 0;
-    return { member, configuration, role, term, leader, clusterLeader: cluster.leader, committedPosition };
+    const isMember = membersOf(this.#opened.opening.topology.members).includes(member);
+    return { member, configuration, isMember, role, term, leader, clusterLeader: cluster.leader, committedPosition };
   }
 
   get status(): ClusterNodeStatus {

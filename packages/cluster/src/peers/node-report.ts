@@ -39,8 +39,6 @@ export interface NodeReport {
    * leader. Absent if there are none.
    */
   readonly leads?: readonly (readonly [shard: number, term: number])[] | undefined;
-  /** See `ClusterNode.chainVersionsReached`. */
-  readonly chainVersionsReached?: number | undefined;
   /** The names of the nodes to which this node has a direct link. */
   readonly links?: readonly string[] | undefined;
   /** The names of the settings in which this node differs from the cluster. Absent if there are none. */
@@ -149,7 +147,6 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
     .array(z.tuple([count, count]))
     .max(shardsMax)
     .optional(),
-  chainVersionsReached: count.optional(),
   links: z.array(z.string()).max(clusterNodesMax).optional(),
   differing: z.array(z.string().max(64)).max(64).optional(),
   scans: z

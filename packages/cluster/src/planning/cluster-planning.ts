@@ -8,7 +8,6 @@
 import { clusterNodesMax } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { requestMerge } from "../admin/merge-shards.ts";
-import { requestSplit } from "../admin/split-shard.ts";
 import { usefulNodes } from "../autoscaler/autoscaler.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeContext } from "../peers/node-context.ts";
@@ -51,7 +50,8 @@ export class ClusterPlanning {
       topology,
       map: () => node.shards.map,
       split: async (shard, slots) => {
-        await requestSplit(node, shard, SlotSet.of(slots.map(({ first, last }) => [first, last])), true);
+        const leaving = SlotSet.of(slots.map(({ first, last }) => [first, last]));
+        await topology.change({ type: "requestSplit", shard, leaving, isPlanned: true });
       },
       merge: (shard, into) => requestMerge(node, shard, into),
       isInCharge: () => this.#leads && !topology.planning.isPaused,

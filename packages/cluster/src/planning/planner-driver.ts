@@ -10,7 +10,7 @@ import { Draft, type PlannerStep } from "../planner/draft.ts";
 import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../planner/planner-input.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
 import { planCluster } from "../planner/planner.ts";
-import { place, type Placement, replicaNodes } from "../topology/placement.ts";
+import { type Placement, replicaNodes } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
@@ -151,9 +151,8 @@ export class PlannerDriver {
           replicas: [...new Set(replicaNodes(placement))].map((node) => ({ node, isServing: serving.includes(node) })),
           isBusy:
             known.isBusy ||
-            map.splitOf(shard) !== undefined ||
+            (placement.split ?? register.splitOf(shard) ?? map.splitOf(shard)) !== undefined ||
             (register.mergeOf(shard) ?? map.mergeOf(shard)) !== undefined ||
-            placement.pinnedFor > 0 ||
             (memory !== undefined && nowMs < memory.pausedUntilMs),
           movedAgoMs: nowMs - (memory?.movedMs ?? Number.NEGATIVE_INFINITY),
           ledAgoMs: nowMs - (memory?.ledMs ?? Number.NEGATIVE_INFINITY),
@@ -191,17 +190,12 @@ export class PlannerDriver {
 
   async #place(step: Exclude<PlannerStep, { readonly type: "split" | "merge" }>): Promise<void> {
     const { topology, clock } = this.#options;
-    const common = { reason: step.reason, nowMs: clock.wallMs() };
-    await topology.changePlacement(step.shard, (present) => {
-      if (step.type === "place") {
-        // Leave the placement alone if an operator has moved the shard meanwhile.
-        return chosenNodes(present)?.join() === step.expectedNodes?.join()
-          ? place(present, { ...common, nodes: step.nodes })
-          : present;
-      }
-      if (chosenNodes(present)?.includes(step.node) !== true) return present;
-      return place(present, { ...common, nodes: [step.node, ...present.nodes.filter((node) => node !== step.node)] });
-    });
+    const move = { type: "moveShard", shard: step.shard, reason: step.reason, nowMs: clock.wallMs() } as const;
+    const { nodes } = topology.state.placementOf(step.shard);
+    if (step.type === "place")
+      await topology.change({ ...move, nodes: step.nodes, expected: step.expectedNodes ?? [] });
+    else if (nodes.includes(step.node))
+      await topology.change({ ...move, nodes: [...new Set([step.node, ...nodes])], expected: nodes });
   }
 
   #memoryOf(shard: number): ShardMemory {
@@ -218,6 +212,6 @@ function originOf(map: ShardMap, shard: number): NonNullable<PlannedShard["origi
 }
 
 /** Returns the nodes that the planner or an operator has chosen for a shard. Undefined if it is still on all nodes. */
-function chosenNodes({ isEverywhere, nodes }: Placement): readonly number[] | undefined {
-  return isEverywhere ? undefined : nodes;
+function chosenNodes({ phase, nodes }: Placement): readonly number[] | undefined {
+  return phase === "everywhere" ? undefined : nodes;
 }

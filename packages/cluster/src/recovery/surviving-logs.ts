@@ -25,6 +25,7 @@ import type { Recovery } from "../metadata/recovery-register.ts";
 import { chainsIn, metadataKey } from "../metadata/register-names.ts";
 import { applyCommand, decodeCommand, decodeState, emptyState, type MetadataState } from "../metadata/registers.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
+import type { TransactionalStore } from "../metadata/transaction.ts";
 import { hasReplicaOn, type Placement, replicaNodes, staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
 import { claimOf, type SlotClaim } from "./map-of-copies.ts";
@@ -189,7 +190,7 @@ async function replayShards(
     // The copy of a merged shard is needed if that of its target is from before the takeover.
     if (!isPresent && map.endOf(shard) === undefined && planned?.shards.includes(shard) !== true) continue;
     const placement = topology.placementOf(shard);
-    const nodes = placement.isEverywhere ? voters.map(nodeOf) : replicaNodes(placement);
+    const nodes = placement.phase === "everywhere" ? voters.map(nodeOf) : replicaNodes(placement);
     const isOverwritten = interrupted?.copied.some(([each]) => each === shard) === true;
     const isHere = !isOverwritten && hasCopy(placement, present.node);
     if (isPresent && !isHere) elsewhere.push({ shard, nodes: nodes.filter((node) => node !== present.node) });
@@ -229,7 +230,7 @@ function firstSlotsOf(map: ShardMap, shard: number): SlotSet {
 
 /** True if the node has a complete copy of the shard. One that was still copying may have only a part. */
 function hasCopy(placement: Placement, node: number): boolean {
-  return hasReplicaOn(placement, node) && (placement.isCopied || !staysOn(placement, node));
+  return hasReplicaOn(placement, node) && (placement.phase !== "copying" || !staysOn(placement, node));
 }
 
 /** Applies the log's records above the machine's state, up to the first segment that this node lacks. */
@@ -399,9 +400,11 @@ function topologyOf(registers: MetadataState["registers"]): Topology {
   return new Topology(readOnly(registers), () => emptyConfiguration);
 }
 
-function readOnly(registers: MetadataState["registers"]): MetadataStore {
+function readOnly(registers: MetadataState["registers"]): TransactionalStore {
   const known = (key: string): Register | undefined => registers.get(key);
-  return { known, get: (key) => Promise.resolve(known(key)), compareAndSet: () => Promise.resolve(false) };
+  const refuse = (): Promise<boolean> => Promise.resolve(false);
+  const writes = { compareAndSet: refuse, commit: refuse, watch: () => ({ close: () => undefined }) };
+  return { registers, known, get: (key) => Promise.resolve(known(key)), ...writes };
 }
 
 function damaged(what: string): QuipuError {

@@ -35,7 +35,10 @@ export class AbandonedJoins {
    */
   async reconcile(nodeRegistry: NodeRegistry | undefined, isReachable: (name: string) => boolean): Promise<void> {
     const nowMs = this.#options.clock.monotonicMs();
-    const away = (nodeRegistry?.nodes ?? []).filter(({ name, isNew }) => isNew === true && !isReachable(name));
+    // A node whose removal has failed here is draining by now.
+    const away = (nodeRegistry?.nodes ?? []).filter(
+      ({ name, state }) => (state === "joining" || this.#awayMs.has(name)) && !isReachable(name),
+    );
     for (const name of this.#awayMs.keys()) if (!away.some((node) => node.name === name)) this.#awayMs.delete(name);
     for (const { name } of away) {
       if (!this.#awayMs.has(name)) this.#awayMs.set(name, nowMs);

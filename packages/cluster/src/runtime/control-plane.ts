@@ -144,7 +144,7 @@ export class ControlPlane {
     if (view === undefined) return this.#options.isExternalLog;
     const nowMs = this.#options.clock.monotonicMs();
     if (node.knowsLeaders) this.#leaderKnownMs = nowMs;
-    return nowMs - this.#leaderKnownMs < leaderlessMsMax && membersOf(view.configuration).includes(view.member);
+    return nowMs - this.#leaderKnownMs < leaderlessMsMax && view.isMember;
   }
 
   /** This node's report. Undefined until its log is open and it has announced its addresses. */
@@ -190,9 +190,8 @@ export class ControlPlane {
       stopped: stoppedReplicas(node),
       leads: shards.map.shards.flatMap((each) => {
         const { role, term } = node.leadershipOf(each);
-        return role === "leader" && !node.placementOf(each).isEverywhere ? [[each, term] as const] : [];
+        return role === "leader" && node.placementOf(each).phase !== "everywhere" ? [[each, term] as const] : [];
       }),
-      chainVersionsReached: node.chainVersionsReached,
       links: this.peers?.linked ?? [],
       differing: differing.length === 0 ? undefined : differing,
       failing: failing.length === 0 ? undefined : failing,
@@ -233,16 +232,15 @@ export class ControlPlane {
   }
 
   async #operateHere(request: LeaderRequest): Promise<ClusterAnswer> {
-    const { clock, log, isExternalLog, cluster, failpoints, waitingFor } = this.#options;
+    const { clock, log, isExternalLog, cluster, waitingFor } = this.#options;
     const node = this.#options.node();
     if (isExternalLog && node?.openShards === undefined) throw notReady(waitingFor?.());
     // A node may lead the metadata group before its shards are open.
     if (node?.openShards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
     log.info({ request }, "an operator asks");
     this.#admin ??= new AdminContext({
-      ...{ node, clock, waitingFor, failpoint: failpoints?.cluster },
+      ...{ node, clock, waitingFor },
       kind: isExternalLog ? "external-log" : cluster === undefined ? "single" : "cluster",
-      reports: () => this.peers?.reports.values() ?? [],
       draft: () => this.peers?.planning?.draft(),
       // Operations pass on only the request that they were given.
       askLeader: (each) => this.#askLeader(each as LeaderRequest),

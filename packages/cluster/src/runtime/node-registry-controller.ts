@@ -39,7 +39,7 @@ export class NodeRegistryController {
   /** The id of this node's cluster. Undefined until it is known. */
   cluster: number | undefined;
   /** The nodes that are newer than the local copy of the node registry, by name. */
-  readonly #newer: Map<string, RegisteredNode> = new Map();
+  readonly #newer: Map<string, Pick<RegisteredNode, "name" | "node" | "address">> = new Map();
   /** The joining nodes to which this node connects as a test of their address, by name. */
   readonly #probed: Map<string, PeerAddress> = new Map();
   /** The labels in each node's latest report, by name. */
@@ -200,7 +200,13 @@ export class NodeRegistryController {
         return this.#context.onWaiting(`${name} in --cluster-peers: the cluster was bootstrapped with it`);
       }
       const labels = this.#labels.get(name) ?? [];
-      nodes.push({ name, address: name === this.name ? this.#address : address, node: number, labels });
+      nodes.push({
+        name,
+        address: name === this.name ? this.#address : address,
+        node: number,
+        labels,
+        state: "active",
+      });
     }
     const last = nodes.at(-1);
     if (last !== undefined) this.#write(topology.initialize({ registry: { nodes, nextNode: last.node + 1 } }));
@@ -223,13 +229,14 @@ export class NodeRegistryController {
       // A node that is started without labels keeps its previous ones, just as it keeps its name.
       const reported = this.#labels.get(known.name) ?? [];
       const labels = withLabels && reported.length > 0 ? reported : (known.labels ?? []);
-      const hasServed = known.isNew === true && this.#served.has(known.name);
+      const hasServed = known.state === "joining" && this.#served.has(known.name);
       const isSame = isSameAddress(address, known.address) && labels.join() === (known.labels ?? []).join();
       if (isSame && !hasServed) continue;
-      const changed = { ...known, address, labels, isNew: known.isNew === true && !hasServed ? true : undefined };
       const what = isSame ? "a new node serves" : "a node has another address or other labels";
       this.#context.log.info({ peer: known.name, address: formatAddress(address), labels }, what);
-      this.#write(topology.changeRegistry((present) => withChange(present, known, changed)));
+      this.#write(
+        topology.change({ type: "updateNode", node: known.node, from: known.address, address, labels, hasServed }),
+      );
       return true;
     }
     return false;
@@ -241,13 +248,6 @@ export class NodeRegistryController {
     const written = writing.catch((error: unknown) => this.#loop?.failed(error));
     void this.#loop?.attempt(() => written).finally(() => (this.#isBeingWritten = false));
   }
-}
-
-/** Replaces a node's entry, unless its address was changed in the meantime. */
-function withChange(present: NodeRegistry, known: RegisteredNode, changed: RegisteredNode): NodeRegistry {
-  const isIt = (each: RegisteredNode): boolean =>
-    each.name === known.name && isSameAddress(each.address, known.address);
-  return { ...present, nodes: present.nodes.map((each) => (isIt(each) ? changed : each)) };
 }
 
 function notInCluster(name: string): string {

@@ -2,7 +2,7 @@
  * Detects that this node was removed from its cluster. Just after a node has joined, the others may not know of it yet,
  * so a removal counts only if it persists.
  */
-import { membersOf, nodeOf } from "@quipu/consensus";
+import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { Controller, type ControllerContext, type WriteGate } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
@@ -55,7 +55,7 @@ export class RemovalWatch {
     const { view } = node;
     if (view === undefined || this.#gate === undefined) return;
     const isDrained = node.topology?.draining.includes(nodeOf(view.member)) === true;
-    this.#hasLeft = (isDrained || this.#hasLeft) && !membersOf(view.configuration).includes(view.member);
+    this.#hasLeft = (isDrained || this.#hasLeft) && !view.isMember;
     const text = this.#hasLeft ? `${name} was taken out of the cluster` : this.text;
     this.#gate.removed = text === undefined ? undefined : new QuipuError("NOT_READY", `${text}; ask another node`);
     if (!isDrained || this.#hasLeft) return this.close();
@@ -75,7 +75,7 @@ export class RemovalWatch {
 function removalText(name: string, node: ClusterNode | undefined, reports: readonly NodeReport[]): string | undefined {
   const view = node?.view;
   if (view === undefined) return undefined;
-  if (!membersOf(view.configuration).includes(view.member)) {
+  if (!view.isMember) {
     const isOut = node?.isServing === true && node.logProblem === undefined;
     return isOut ? `${name} was taken out of the cluster` : undefined;
   }

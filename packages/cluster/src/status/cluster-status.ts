@@ -5,7 +5,7 @@
 import { type Configuration, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { clusterText, formatAddress, type PeerAddress } from "@quipu/core";
 import type { ShardMap, SlotRange } from "@quipu/routing";
-import { moveText } from "../admin/shard-moves.ts";
+import { moveText } from "../admin/move-shard.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ReachedPeer } from "../peers/control-channel.ts";
 import type { NodeReport } from "../peers/node-report.ts";
@@ -211,9 +211,10 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
   return shards.map.shards.map((shard) => {
     const { leader, term } = leadershipOf(node, shard, reports);
     const placement = node.placementOf(shard);
-    const replicas = placement.isEverywhere
-      ? (node.logOf(shard).members ?? voters).map(nameOf)
-      : replicaNodes(placement).map(nameOfNode);
+    const replicas =
+      placement.phase === "everywhere"
+        ? (node.logOf(shard).members ?? voters).map(nameOf)
+        : replicaNodes(placement).map(nameOfNode);
     const agreement = shards.find(shard)?.status.agreement;
     return {
       shard,
@@ -245,7 +246,7 @@ export function leadershipOf(
   reports: Iterable<NodeReport>,
 ): Pick<ReturnType<ClusterNode["leadershipOf"]>, "leader" | "term"> {
   const known = node.leadershipOf(shard);
-  if (known.leader !== undefined || node.placementOf(shard).isEverywhere) return known;
+  if (known.leader !== undefined || node.placementOf(shard).phase === "everywhere") return known;
   let newest = known as Pick<typeof known, "leader" | "term">;
   for (const { member, leads = [] } of reports) {
     const led = leads.find(([number]) => number === shard);

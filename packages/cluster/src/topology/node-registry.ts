@@ -8,14 +8,20 @@ import { nodeNumberMax } from "@quipu/consensus";
 import { type PeerAddress, QuipuError } from "@quipu/core";
 import { z } from "zod";
 
+const nodeStates = ["joining", "active", "draining", "decommissioning", "leaving"] as const;
+
+/** The state of a node. node-life.ts has the meaning of each, and the transitions. */
+export type NodeState = (typeof nodeStates)[number];
+
 export interface RegisteredNode {
   readonly name: string;
   readonly node: number;
   readonly address: PeerAddress;
   /** The node's labels as `key=value`, sorted. */
   readonly labels?: readonly string[] | undefined;
-  /** True if the node has joined but has not served yet. */
-  readonly isNew?: boolean | undefined;
+  readonly state: NodeState;
+  /** Set while the node is departing only to be replaced: the address of the machine that takes its place. */
+  readonly replacedAt?: PeerAddress | undefined;
 }
 
 export interface NodeRegistry {
@@ -24,14 +30,17 @@ export interface NodeRegistry {
   readonly nextNode: number;
 }
 
+const addressSchema = z.object({ host: z.string(), port: z.number().int() });
+
 export const registrySchema: z.ZodType<NodeRegistry> = z.object({
   nodes: z.array(
     z.object({
       name: z.string(),
       node: z.number().int().min(1).max(nodeNumberMax),
-      address: z.object({ host: z.string(), port: z.number().int() }),
+      address: addressSchema,
       labels: z.array(z.string()).optional(),
-      isNew: z.boolean().optional(),
+      state: z.enum(nodeStates),
+      replacedAt: addressSchema.optional(),
     }),
   ),
   nextNode: z.number().int().min(1),
@@ -39,6 +48,25 @@ export const registrySchema: z.ZodType<NodeRegistry> = z.object({
 
 export function nodeNamed(nodeRegistry: NodeRegistry | undefined, name: string): RegisteredNode | undefined {
   return nodeRegistry?.nodes.find((node) => node.name === name);
+}
+
+export function nodeNumbered(nodeRegistry: NodeRegistry | undefined, number: number): RegisteredNode | undefined {
+  return nodeRegistry?.nodes.find(({ node }) => node === number);
+}
+
+/** Returns a node's name, for messages. */
+export function nameIn(nodeRegistry: NodeRegistry | undefined, number: number): string {
+  return nodeNumbered(nodeRegistry, number)?.name ?? `node ${number}`;
+}
+
+/** True if the node is being removed or replaced. */
+export function isDeparting({ state }: RegisteredNode): boolean {
+  return state === "decommissioning" || state === "leaving";
+}
+
+/** True if the node gets no replicas, votes or leaderships. A node that is being replaced keeps its placements. */
+export function isDraining(node: RegisteredNode): boolean {
+  return node.state === "draining" || (isDeparting(node) && node.replacedAt === undefined);
 }
 
 /** Returns the error for a request that needs the registry before the leader has written it. */

@@ -1,18 +1,23 @@
 /**
- * The topology of a cluster: its nodes, its shards, the nodes of each shard, and what operators have asked
- * of the planner. All of it is in registers of the metadata group, so it has one order with the changes of the cluster's members.
+ * The topology of a cluster: its nodes, its shards, the nodes and the log of each shard, and what operators have asked
+ * of the planner. All of it is in registers of the metadata group, so it has one order with the changes of the cluster's
+ * members. This file stores it; change.ts has the rules (docs/design/topology.md).
  */
-import type { Configuration } from "@quipu/consensus";
+import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import { groupSettings, type MetadataStore, type Subscription } from "@quipu/log";
-import { ShardMap } from "@quipu/routing";
+import { groupSettings, type Subscription } from "@quipu/log";
+import type { ShardMap } from "@quipu/routing";
+import type { ControllerMonitor } from "@quipu/shard";
 import { z } from "zod";
-import { mapKey, placementKey, registryKey } from "../metadata/register-names.ts";
-import { type RegisterFormat, SharedRegister } from "../metadata/shared-register.ts";
-import { fromStoredMap, type StoredMap, toStoredMap } from "../metadata/stored-map.ts";
-import { type NodeRegistry, noRegistry, registrySchema } from "./node-registry.ts";
-import { everywhere, type Placement, placementFormat, withMembers } from "./placement.ts";
+import { registryKey } from "../metadata/register-names.ts";
+import { SharedRegister } from "../metadata/shared-register.ts";
+import { transact, type TransactionalStore } from "../metadata/transaction.ts";
+import { type TopologyChange, TopologyViolation, writesOf } from "./change.ts";
+import { isDraining, type NodeRegistry } from "./node-registry.ts";
+import { type Placement, withMembers } from "./placement.ts";
 import { noPlanning, type Planning, planningSchema } from "./planning.ts";
+import { type TopologyState, withWrites } from "./state.ts";
+import { registersOf, topologyIn } from "./stored-topology.ts";
 
 /**
  * The allowed values for the default number of replicas. An even number tolerates no more failures than the odd number
@@ -20,14 +25,6 @@ import { noPlanning, type Planning, planningSchema } from "./planning.ts";
  */
 const replicaCounts: readonly number[] = [1, 3, 5, 7];
 const replicasDefault = 3;
-/** The largest node registry. It leaves most of the metadata to the shards, and 768 bytes to each of 128 nodes. */
-const registryBytesMax = 96 * 1024;
-
-/** No split or merge begins in a larger map, so that it cannot fill the metadata. The planner uses half of it. */
-const mapBytesMax = 512 * 1024;
-
-const mapFormat: RegisterFormat<ShardMap> = { parse: (json) => fromStoredMap(json as StoredMap), toJson: toStoredMap };
-const numbersSchema = z.array(z.number());
 
 /** The values with which a cluster begins. A recovered cluster takes them from the one that it replaces. */
 export interface InitialTopology {
@@ -36,76 +33,118 @@ export interface InitialTopology {
   readonly replicas?: number | undefined;
 }
 
-/**
- * The topology as one node knows it. The getters read this node's copy, which may be stale. The `change` methods work
- * through a quorum, as {@link SharedRegister.change} describes.
- */
+/** What follows from the node registry and the configuration of the metadata group. */
+interface Membership {
+  readonly registry: NodeRegistry | undefined;
+  readonly configuration: Configuration;
+  readonly members: Configuration;
+  readonly draining: readonly number[];
+}
+
+/** The topology as one node knows it. The getters read this node's copy, which may be stale. */
 export class Topology {
-  readonly #metadata: MetadataStore;
-  readonly #members: () => Configuration;
-  readonly #registry: SharedRegister<NodeRegistry>;
-  readonly #draining: SharedRegister<readonly number[]>;
-  readonly #map: SharedRegister<ShardMap>;
-  readonly #placements: Map<number, SharedRegister<Placement>> = new Map();
+  /** This node's copy. It follows the changes, so it is consistent only within a turn of the event loop. */
+  readonly state: TopologyState;
+  readonly #metadata: TransactionalStore;
+  readonly #configuration: () => Configuration;
+  readonly #monitor: ControllerMonitor | undefined;
+  #membership: Membership | undefined;
   /** A cache of the placements on all nodes, with the values from which each was computed. */
   readonly #listed: Map<number, { stored: Placement; members: Configuration; placement: Placement }> = new Map();
   readonly #replicas: SharedRegister<number>;
   readonly #planning: SharedRegister<Planning>;
 
-  /** `members` returns the configuration of the metadata group, as the same object until it changes. */
-  constructor(metadata: MetadataStore, members: () => Configuration) {
-    this.#members = members;
+  /**
+   * `configuration` returns that of the metadata group, as the same object until it changes. `monitor` gets an alarm if a
+   * change would break an invariant.
+   */
+  constructor(metadata: TransactionalStore, configuration: () => Configuration, monitor?: ControllerMonitor) {
     this.#metadata = metadata;
-    this.#registry = new SharedRegister(metadata, registryKey, registrySchema);
-    this.#draining = new SharedRegister<readonly number[]>(metadata, "draining", numbersSchema);
-    this.#map = new SharedRegister(metadata, mapKey, mapFormat);
-    this.#replicas = new SharedRegister(metadata, "replicas", numbersSchema.element);
+    this.#configuration = configuration;
+    this.#monitor = monitor;
+    this.state = topologyIn((key) => metadata.registers.get(key), this.#memberNodes);
+    this.#replicas = new SharedRegister(metadata, "replicas", z.number());
     this.#planning = new SharedRegister(metadata, "planning", planningSchema);
+  }
+
+  /**
+   * Makes a change in one transaction, and resolves to the topology right after it. Rejects with the errors of
+   * {@link writesOf}, and with those of {@link transact}.
+   */
+  async change(change: TopologyChange): Promise<TopologyState> {
+    // Appends may be waiting for a chain, and its version shows whether this node's copy was current.
+    if (change.type !== "storeChain") await this.sync();
+    try {
+      return await transact(this.#metadata, (read) => {
+        const state = topologyIn(read, this.#memberNodes);
+        const writes = writesOf(state, change);
+        return { values: registersOf(state, writes), result: withWrites(state, writes) };
+      });
+    } catch (error) {
+      if (error instanceof TopologyViolation) this.#monitor?.healthOf("topology").failed(error.message, 0, true);
+      throw error;
+    }
   }
 
   /** Calls `onChange` when anything may have changed. */
   watch(onChange: () => void): Subscription {
-    return this.#metadata.watch?.(onChange) ?? { close: () => undefined };
+    return this.#metadata.watch(onChange);
   }
 
   /** Resolves when this node's copy has every change that was acknowledged before the call. It needs a quorum. */
   async sync(): Promise<void> {
-    await this.#registry.get();
+    await this.#metadata.get(registryKey);
   }
 
   /** Stores those values that the cluster does not have yet. If the initial members disagree, the first one wins. */
   async initialize({ registry, planning, replicas }: InitialTopology): Promise<void> {
-    await this.#registry.initialize(registry);
+    if (registry !== undefined && this.registry === undefined) await this.change({ type: "createRegistry", registry });
     await this.#planning.initialize(planning);
     await this.#replicas.initialize(replicas);
   }
 
-  /** The values that a recovery passes on to the new cluster. */
+  /** The values that a recovery passes on to the new cluster. Drains and removals end with the old one. */
   get inherited(): InitialTopology {
-    return { registry: this.registry, planning: this.#planning.known, replicas: this.#replicas.known };
+    const { registry } = this;
+    const nodes = (registry?.nodes ?? []).map((node) =>
+      node.state === "joining" ? node : { ...node, state: "active" as const, replacedAt: undefined },
+    );
+    return {
+      registry: registry && { ...registry, nodes },
+      planning: this.#planning.known,
+      replicas: this.#replicas.known,
+    };
   }
 
   // Nodes
 
-  /** The members of the cluster, committed or not. Empty on a node that has not been admitted yet. */
+  /**
+   * The members of the cluster, committed or not, without those of a leaving node. The shards' logs follow them. Empty
+   * on a node that has not been admitted yet. It is the same object until it may have changed.
+   */
   get members(): Configuration {
-    return this.#members();
+    return this.#present.members;
   }
+
+  /** The numbers of the nodes that get no replicas, votes or leaderships. */
+  get draining(): readonly number[] {
+    return this.#present.draining;
+  }
+
+  get #present(): Membership {
+    const [{ registry }, configuration, known] = [this, this.#configuration(), this.#membership];
+    if (known !== undefined && known.registry === registry && known.configuration === configuration) return known;
+    const leaving = registry?.nodes.find(({ state }) => state === "leaving");
+    const members = leaving === undefined ? configuration : without(configuration, leaving.node);
+    const draining = registry?.nodes.filter(isDraining).map(({ node }) => node) ?? [];
+    return (this.#membership = { registry, configuration, members, draining });
+  }
+
+  readonly #memberNodes = (): readonly number[] => [...new Set(membersOf(this.#configuration()).map(nodeOf))];
 
   /** The node registry. Undefined on a single server, and until the leader of a new cluster has written it. */
   get registry(): NodeRegistry | undefined {
-    return this.#registry.known;
-  }
-
-  /** Rejects with OVERLOADED if there is no registry yet, and with INVALID_ARGUMENT if it would become too large. */
-  changeRegistry(step: (present: NodeRegistry) => NodeRegistry): Promise<NodeRegistry> {
-    return this.#registry.change((present) => {
-      if (present === undefined) throw noRegistry();
-      const next = step(present);
-      if (new TextEncoder().encode(JSON.stringify(next)).length <= registryBytesMax) return next;
-      const what = `the names, addresses and labels of all nodes may have ${registryBytesMax / 1024} KiB together`;
-      throw new QuipuError("INVALID_ARGUMENT", `${what}. Use fewer or shorter labels`);
-    });
+    return this.state.registry;
   }
 
   zoneOf(node: number): string | undefined {
@@ -122,31 +161,11 @@ export class Topology {
     return hasFewZones && this.replicas <= 3 ? 3 : groupSettings.votersMax();
   }
 
-  /** The numbers of the nodes that are being drained. They get no replicas and no leaderships. */
-  get draining(): readonly number[] {
-    return this.#draining.known ?? [];
-  }
-
-  async changeDraining(step: (present: readonly number[]) => readonly number[]): Promise<void> {
-    await this.#draining.change((present = []) => step(present));
-  }
-
   // Shards
 
   /** The map from slots to shards. Undefined until an initial member has created it. */
   get map(): ShardMap | undefined {
-    return this.#map.known;
-  }
-
-  changeMap(step: (present: ShardMap) => ShardMap): Promise<ShardMap> {
-    return this.#map.change((present = ShardMap.even(1)) => {
-      const next = step(present);
-      const isAnnouncement = next.nextShard > present.nextShard || next.lastMergeId > present.lastMergeId;
-      if (!isAnnouncement || JSON.stringify(toStoredMap(next)).length <= mapBytesMax) return next;
-      const text =
-        "the shard map and its history have too many ranges of slots, so shards are no longer split or merged";
-      throw new QuipuError("INVALID_ARGUMENT", text);
-    });
+    return this.state.map;
   }
 
   /**
@@ -154,38 +173,21 @@ export class Topology {
    * pass undefined, and wait.
    */
   async openMap(create: (() => ShardMap) | undefined): Promise<ShardMap> {
-    let map = this.map ?? (await this.#map.change((present) => present ?? create?.()));
-    while ((map ??= this.map) === undefined) {
+    if (this.map === undefined) await this.sync();
+    if (this.map === undefined && create !== undefined) await this.change({ type: "createMap", map: create() });
+    for (;;) {
+      const { map } = this;
+      if (map !== undefined) return map;
       await new Promise<void>((resolve) => {
         const watch = this.watch(() => resolve(watch.close()));
       });
     }
-    return map;
   }
 
+  /** Returns the shard's placement. If it is on all nodes, the result lists the current members. */
   placementOf(shard: number): Placement {
-    return this.#withMembers(shard, this.#placement(shard).known);
-  }
-
-  /** Resolves to the new placement. Rejects with INVALID_ARGUMENT if it would take shard 0 off a node. */
-  async changePlacement(shard: number, step: (present: Placement) => Placement): Promise<Placement> {
-    const changed = await this.#placement(shard).change((stored) => {
-      const present = this.#withMembers(shard, stored);
-      const next = step(present);
-      if (shard === 0 && !next.isEverywhere) throw onEveryNode();
-      return next === present ? stored : next;
-    });
-    return this.#withMembers(shard, changed);
-  }
-
-  /** Drops the cached placement of a shard that has ended. */
-  forget(shard: number): void {
-    this.#placements.delete(shard);
-    this.#listed.delete(shard);
-  }
-
-  #withMembers(shard: number, stored: Placement = everywhere): Placement {
-    if (!stored.isEverywhere) return stored;
+    const stored = this.state.placementOf(shard);
+    if (stored.phase !== "everywhere") return stored;
     const { members } = this;
     let listed = this.#listed.get(shard);
     if (listed?.stored !== stored || listed.members !== members) {
@@ -195,13 +197,9 @@ export class Topology {
     return listed.placement;
   }
 
-  #placement(shard: number): SharedRegister<Placement> {
-    let register = this.#placements.get(shard);
-    if (register === undefined) {
-      register = new SharedRegister(this.#metadata, placementKey(shard), placementFormat);
-      this.#placements.set(shard, register);
-    }
-    return register;
+  /** Drops the cached placement of a shard that has ended. */
+  forget(shard: number): void {
+    this.#listed.delete(shard);
   }
 
   // What operators have asked of the planner
@@ -232,7 +230,16 @@ function zoneIn(labels: readonly string[] = []): string | undefined {
   return labels.find((label) => label.startsWith("zone="));
 }
 
-/** Returns the error for an attempt to move shard 0. */
-export function onEveryNode(): QuipuError {
-  return new QuipuError("INVALID_ARGUMENT", "shard 0 has the system database, and so a replica on every node");
+/** Returns the configuration without the members of a node, unless that would leave no voter. */
+function without(configuration: Configuration, node: number): Configuration {
+  const { voters, outgoing, learners, learnersNext } = configuration;
+  const staying = (members: readonly MemberId[]): readonly MemberId[] =>
+    members.filter((each) => nodeOf(each) !== node);
+  if (staying(voters).length === 0) return configuration;
+  return {
+    voters: staying(voters),
+    outgoing: staying(outgoing),
+    learners: staying(learners),
+    learnersNext: staying(learnersNext),
+  };
 }

@@ -13,7 +13,7 @@ async function plan(nextShard: number): Promise<number[]> {
     .announce(0, SlotSet.of([[1, 100]]), true)
     .divide(1)
     .with({ nextShard });
-  const placement = { isEverywhere: true, nodes, leaving: [], drained: [], pinnedFor: 0 };
+  const placement = { phase: "everywhere", nodes, leaving: [], drained: [] };
   const members = { voters: nodes, outgoing: [], learners: [], learnersNext: [] };
   const node = { labels: {}, isAlive: true, sinceMs: 1e9, isDraining: false, cpuShare: 0, diskRoomBytes: Infinity };
   const shard = { bytes: 0, diskBytes: 0, commandsPerSecond: 0, busiestSlots: [], isBusy: false, serving: nodes };

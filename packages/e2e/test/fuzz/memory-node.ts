@@ -3,14 +3,7 @@
  * told to.
  */
 import { Duplex } from "node:stream";
-import {
-  ClusterHandler,
-  ClusterNode,
-  type ClusterNodeSettings,
-  requestMerge,
-  requestSplit,
-  watchedShards,
-} from "@quipu/cluster";
+import { ClusterHandler, ClusterNode, type ClusterNodeSettings, requestMerge, watchedShards } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
@@ -280,7 +273,8 @@ export class MemoryNode {
     const [shard, slot] = [this.shardOf(key), keySlot(bytesOf(key))];
     const leaving = map.slotsOf(shard).without(SlotSet.of(slot === 0 ? [] : [[0, slot - 1]]));
     if (map.refusalOfSplit(shard, leaving) !== undefined) return false;
-    await this.#finish(requestSplit(node, shard, leaving), "a split");
+    const request = node.topology?.change({ type: "requestSplit", shard, leaving, isPlanned: false });
+    await this.#finish(Promise.resolve(request), "a split");
     const isDone = (): boolean => node.shards.map.shards.length > map.shards.length && node.isServing;
     if (!(await this.#until(isDone, 20_000, 0))) throw new Failure("answered", "a split does not end");
     // The metadata of the cluster learn of the new shard a moment later.

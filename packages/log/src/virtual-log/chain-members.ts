@@ -1,7 +1,6 @@
 /** The interface through which a virtual log asks about the cluster members that store it. */
 import type { Configuration } from "@quipu/consensus";
 import type { Lsn } from "@quipu/core";
-import type { LogletName } from "../loglet.ts";
 
 /** The facts that the members of a cluster have agreed on outside the log. */
 export interface ChainMembers {
@@ -20,15 +19,8 @@ export interface ChainMembers {
    */
   haveAll?(upTo: Lsn): boolean;
   /**
-   * The key of the register that holds the log's placement. A segment is not dropped if that register has changed since
-   * this node read it.
-   */
-  readonly placementKey?: string;
-  /**
    * False if the records up to `upTo` are still needed for something other than the state, such as an archive. If
    * absent, they may be dropped.
    */
   mayDrop?(upTo: Lsn): boolean;
-  /** True if all members that a prepared loglet names may still store the log. If absent, they may. */
-  mayKeep?(next: LogletName): boolean;
 }

@@ -248,8 +248,7 @@ class ChainedLog implements VirtualLog {
     await this.#exclusively(async () => {
       await this.#refresh();
       // A loglet prepared before another node's switch is never used after it: engines number their loglets in order.
-      const isFresh = this.#last() === last && this.#options.members?.mayKeep?.(next) !== false;
-      if (isFresh && this.#chain.next === undefined) await this.#announce(next);
+      if (this.#last() === last && this.#chain.next === undefined) await this.#announce(next);
       else await target.discard(next.parameters);
       await this.#refresh();
       await this.#complete();
@@ -278,7 +277,7 @@ class ChainedLog implements VirtualLog {
       if (needed <= 0) return;
       const chain = without(this.#chain, needed);
       // The store fails if another node changed the chain or the placement first. The next trim retries.
-      if (await this.#store(chain, members?.placementKey)) await this.#adopt(chain);
+      if (await this.#store(chain)) await this.#adopt(chain);
     });
   }
 
@@ -444,10 +443,10 @@ class ChainedLog implements VirtualLog {
     return tail;
   }
 
-  async #store(chain: Chain, unchanged?: string): Promise<boolean> {
+  async #store(chain: Chain): Promise<boolean> {
     const { metadata, key, failpoint } = this.#options;
     const seen = failpoint === "chain-not-conditional" ? (await metadata.get(key))?.version : undefined;
-    return metadata.compareAndSet(key, seen ?? chain.version - 1, encodeChain(chain), unchanged);
+    return metadata.compareAndSet(key, seen ?? chain.version - 1, encodeChain(chain));
   }
 
   /** Adopts the newest stored chain. */

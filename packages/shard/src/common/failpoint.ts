@@ -50,10 +50,6 @@ export type ClusterFailpoint =
   | "rolled-back-disk-trusted"
   /** Node 1 loses the bounds of a key when the key is set; the simulator's own check of the state is switched off. */
   | "state-drifts-on-one-node"
-  /**
-   * A node deletes its replica of a log as soon as its clients no longer use it, while the group still counts on it.
-   */
-  | "forgets-while-it-votes"
   /** A node rejoins a group after it has deleted all its data of that group. */
   | "comes-back-without-memory"
   /** A move counts as complete although the old replicas are still in the group. */
@@ -62,8 +58,6 @@ export type ClusterFailpoint =
   | "moves-before-copied"
   /** Segments of a log are dropped before the shard's new nodes have their content. */
   | "drops-what-is-not-copied"
-  /** A node counts as drained although shards have replicas on it. */
-  | "leaves-with-its-shards"
   /** A node may be switched off although a log still counts on it. */
   | "leaves-while-a-log-needs-it"
   /** After a split, the parent is stored without the slots that have left, before the child is in any store. */

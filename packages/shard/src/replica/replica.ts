@@ -7,7 +7,7 @@
  */
 import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
-import type { ShardMerge, ShardSplit } from "@quipu/routing";
+import type { ShardMerge, SlotSet } from "@quipu/routing";
 import { ApplyFailure, type CounterMachine, readRecordId, withShortages } from "@quipu/state";
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "../common/limits.ts";
 import {
@@ -570,16 +570,15 @@ export async function drainInTime(
 const pauseMs = 2;
 
 /**
- * Copies the entries that an announced split will move while the replica serves (docs/design/sharding.md#splits), so
+ * Copies the entries that a requested split will move while the replica serves (docs/design/sharding.md#splits), so
  * that the split is a short pause.
  */
 class SplitPreparer {
   readonly #machine: CounterMachine;
   readonly #clock: Pick<Clock, "setTimer">;
   readonly #isStopped: () => boolean;
-  #isWorking = false;
-  /** The epoch of the last split whose copy has caught up with the clients. */
-  #readyFor = 0;
+  /** The copy in progress, for the split that follows `epoch`. */
+  #copy: { readonly leaving: SlotSet; readonly epoch: number; isWorking: boolean; isReady: boolean } | undefined;
 
   constructor(machine: CounterMachine, clock: Pick<Clock, "setTimer">, isStopped: () => boolean) {
     this.#machine = machine;
@@ -588,20 +587,26 @@ class SplitPreparer {
   }
 
   /**
-   * Starts the copy, or copies what has changed since. Call it repeatedly until the split. Returns true if little is
-   * left to copy.
+   * Starts to copy the slots of the shard's next split, or copies what has changed since. Call it repeatedly until the
+   * split, and with undefined while there is none. Returns true if little is left to copy.
    */
-  prepare(split: ShardSplit): boolean {
-    if (!this.#isWorking) this.#work(split);
-    return this.#readyFor === split.epoch;
-  }
-
-  #work(split: ShardSplit): void {
-    const machine = this.#machine;
-    this.#isWorking = false;
-    if (this.#isStopped() || machine.isSplitting || machine.epoch + 1 !== split.epoch) return;
-    this.#isWorking = machine.prepareSplit(split.leaving, entriesPerTurn);
-    if (this.#isWorking) this.#clock.setTimer(pauseMs, () => this.#work(split));
-    else this.#readyFor = split.epoch;
+  prepare(leaving: SlotSet | undefined): boolean {
+    const { epoch } = this.#machine;
+    if (this.#copy !== undefined && (this.#copy.epoch !== epoch || leaving?.equals(this.#copy.leaving) !== true)) {
+      if (this.#machine.isSplitting) return false;
+      this.#machine.abandonSplit();
+      this.#copy = undefined;
+    }
+    if (leaving === undefined) return false;
+    const copy = (this.#copy ??= { leaving, epoch, isWorking: false, isReady: false });
+    const work = (): void => {
+      const isOver =
+        this.#copy !== copy || this.#isStopped() || this.#machine.isSplitting || this.#machine.epoch !== epoch;
+      copy.isWorking = !isOver && this.#machine.prepareSplit(leaving, entriesPerTurn);
+      if (copy.isWorking) this.#clock.setTimer(pauseMs, work);
+      else copy.isReady = !isOver;
+    };
+    if (!copy.isWorking) work();
+    return copy.isReady;
   }
 }

@@ -6,7 +6,7 @@ import { AppendChecker } from "./append-checker.ts";
 import { ChainChecker, type ChainCheckerOptions } from "./chain-checker.ts";
 import { MetadataChecker, metadataGroup } from "./metadata-checker.ts";
 import { PlacementChecker } from "./placement-checker.ts";
-import { type StoredMap } from "@quipu/cluster";
+import type { RegisteredNode, StoredMap } from "@quipu/cluster";
 
 export interface ChainCheckersOptions extends Pick<ChainCheckerOptions, "checkerOf"> {
   readonly shards: number;
@@ -24,7 +24,7 @@ export interface ChainCheckersOptions extends Pick<ChainCheckerOptions, "checker
 const chainKeys = "chain/";
 const placementKeys = "replicas/";
 const mapKey = "shards";
-const drainingKey = "draining";
+const registryKey = "nodes";
 /** The size of each shard's range of group numbers. Within a range, later groups have higher numbers. */
 const groupsPerShard = 2 ** 21;
 
@@ -33,8 +33,8 @@ export class ChainCheckers {
   readonly metadata: MetadataChecker;
   readonly appends: AppendChecker = new AppendChecker();
   readonly placements: PlacementChecker;
-  /** The nodes that are being drained. */
-  draining: readonly number[] = [];
+  /** The nodes in the node registry. */
+  registered: readonly number[] = [];
   /** True while a merge is announced. */
   isMerging = false;
   readonly #options: ChainCheckersOptions;
@@ -60,7 +60,10 @@ export class ChainCheckers {
   /** Takes a changed register: of the metadata group, or of the service if the nodes are external-log nodes. */
   stored(key: string, version: number, value: Uint8Array): void {
     if (key.startsWith(placementKeys)) this.placements.stored(Number(key.slice(placementKeys.length)), value);
-    if (key === drainingKey) this.draining = JSON.parse(new TextDecoder().decode(value)) as number[];
+    if (key === registryKey) {
+      const { nodes = [] } = JSON.parse(new TextDecoder().decode(value)) as { nodes?: readonly RegisteredNode[] };
+      this.registered = nodes.map(({ node }) => node);
+    }
     if (key === mapKey) this.#mapStored(JSON.parse(new TextDecoder().decode(value)) as StoredMap);
     if (!key.startsWith(chainKeys)) return;
     const chain = this.of(Number(key.slice(chainKeys.length)));

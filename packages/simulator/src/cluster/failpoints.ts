@@ -310,7 +310,6 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
     { nodes: 3, initialMembers: 3, wipes: 0, kills: 0, crashEveryEvents: 0, goes: 400 },
   ],
   "incarnation-not-raised": ["fatal-without-fault", kills],
-  "forgets-while-it-votes": ["placement", moves],
   "comes-back-without-memory": [
     "fatal-without-fault",
     { ...noOtherFaults, ...moves, plans: false, thinkUs: 100_000, tickMs: 50, kills: 0 },
@@ -335,7 +334,6 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
       },
     },
   ],
-  "leaves-with-its-shards": ["placement", { ...calm, ...shrinks, placements: 3_000, thinkUs: 200_000 }],
   "leaves-while-a-log-needs-it": ["placement", shrinks],
   "drops-what-is-not-copied": ["trimmed-too-far", { ...moves, switches: 2_000, engines: ["raft"] }],
 };

@@ -238,7 +238,7 @@ export class Healing {
   /** True if no register names a node that has left. */
   #areNodesThere(): boolean {
     const { hosts, chains } = this.#options;
-    const named = [...chains.placements.nodes, ...chains.draining];
+    const named = [...chains.placements.nodes, ...chains.registered];
     return !hosts.some(({ node, hasLeft }) => hasLeft && named.includes(node));
   }
 

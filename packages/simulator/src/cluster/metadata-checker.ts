@@ -32,34 +32,32 @@ export class MetadataChecker {
     if (entry.kind !== "record") return;
     const command = decodeCommand(entry.data);
     if (command === undefined) return;
-    const version = this.#versions.get(command.key) ?? 0;
-    if (version !== command.expectedVersion) return;
-    const { guard } = command;
-    if (guard !== undefined && (this.#versions.get(guard.key) ?? 0) !== guard.version) return;
-    this.#versions.set(command.key, version + 1);
-    this.#changed(command.key, version + 1, command.value);
+    if (command.versions.some(([key, version]) => (this.#versions.get(key) ?? 0) !== version)) return;
+    for (const [key, value] of command.values) {
+      const version = value === undefined ? 0 : (this.#versions.get(key) ?? 0) + 1;
+      this.#versions.set(key, version);
+      if (value !== undefined) this.#changed(key, version, value);
+    }
   }
 }
 
 interface Command {
-  readonly key: string;
-  readonly expectedVersion: number;
-  readonly value: Uint8Array;
-  readonly guard: { readonly key: string; readonly version: number } | undefined;
+  readonly versions: readonly (readonly [key: string, version: number])[];
+  /** A register without a value is deleted. */
+  readonly values: readonly (readonly [key: string, value: Uint8Array | undefined])[];
 }
 
 function decodeCommand(bytes: Uint8Array): Command | undefined {
   const reader = new ByteReader();
   reader.reset(bytes);
+  const list = <Value>(read: () => Value): readonly (readonly [string, Value])[] =>
+    Array.from({ length: reader.itemCount(bytes.length, 2) }, () => [new TextDecoder().decode(reader.bytes()), read()]);
   try {
     reader.u8();
     reader.f64();
-    const key = new TextDecoder().decode(reader.bytes());
-    const expectedVersion = reader.varint();
-    const value = reader.bytes().slice();
-    const guard =
-      reader.remaining === 0 ? undefined : { key: new TextDecoder().decode(reader.bytes()), version: reader.varint() };
-    return reader.remaining === 0 ? { key, expectedVersion, value, guard } : undefined;
+    const versions = list(() => reader.varint());
+    const values = list(() => (reader.u8() === 0 ? undefined : reader.bytes().slice()));
+    return reader.remaining === 0 ? { versions, values } : undefined;
   } catch (error) {
     if (error instanceof DecodeError) return undefined;
     throw error;

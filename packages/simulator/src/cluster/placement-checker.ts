@@ -8,11 +8,10 @@ import { check } from "../failure.ts";
 import type { ConsensusChecker } from "./checker.ts";
 
 export interface TrackedPlacement {
-  readonly isEverywhere?: boolean;
+  readonly phase: string;
   readonly nodes: readonly number[];
   readonly leaving?: readonly number[];
   readonly drained?: readonly number[];
-  readonly isCopied?: boolean;
   readonly reason: string;
   readonly settled?: readonly [group: number, index: number];
 }
@@ -28,6 +27,8 @@ export class PlacementChecker {
   readonly #placements = new Map<number, TrackedPlacement>();
   /** For each shard, the nodes on which it was last settled. */
   readonly #settledNodes = new Map<number, string>();
+  /** The shards whose old nodes may have given up their replicas. */
+  readonly #wereListed = new Set<number>();
   /** The last placements of merged shards. */
   readonly #ended = new Map<number, TrackedPlacement | undefined>();
 
@@ -68,9 +69,7 @@ export class PlacementChecker {
 
   /** True if no replica is being added or removed. */
   get areSettled(): boolean {
-    return [...this.#placements.values()].every(
-      ({ leaving = [], drained = [], isCopied }) => isCopied === true && leaving.length + drained.length === 0,
-    );
+    return [...this.#placements.values()].every(({ phase }) => phase === "placed");
   }
 
   /** The nodes that some placement names, for a current or a former replica. */
@@ -89,16 +88,26 @@ export class PlacementChecker {
   /** Records and checks a placement that the cluster has committed. */
   stored(shard: number, value: Uint8Array): void {
     const placement = JSON.parse(new TextDecoder().decode(value)) as TrackedPlacement;
-    if (this.hasEnded(shard)) return void this.#ended.set(shard, placement);
     const before = this.of(shard);
-    if (placement.isEverywhere === true) {
-      return check(before === undefined, "placement", () => `shard ${shard} is on all nodes again, without a move`);
+    if (placement.phase === "everywhere") {
+      // Only a first move can be cancelled back to all nodes, and only while no node has given up its replica.
+      const mayReturn = before === undefined || (before.phase === "copying" && !this.#wereListed.has(shard));
+      check(mayReturn, "placement", () => `shard ${shard} is on all nodes again, without a move`);
+      return void this.#placements.delete(shard);
     }
+    if (this.hasEnded(shard)) return void this.#ended.set(shard, placement);
+    if (placement.phase !== "copying") this.#wereListed.add(shard);
     this.#placements.set(shard, placement);
     const isPlanned = placement.nodes.join() !== before?.nodes.join() && !otherReasons.test(placement.reason);
     if (isPlanned) this.#effects.count("planner changed a placement");
     const { settled } = placement;
-    if (settled === undefined || JSON.stringify(settled) === JSON.stringify(before?.settled)) return;
+    // A placement inherits the record of the log on all nodes.
+    if (
+      placement.phase !== "placed" ||
+      settled === undefined ||
+      JSON.stringify(settled) === JSON.stringify(before?.settled)
+    )
+      return;
     const [group, index] = settled;
     const configuration = this.#checkerOf(group)?.configuration;
     const others = [...(configuration?.voters ?? []), ...(configuration?.outgoing ?? [])].filter(

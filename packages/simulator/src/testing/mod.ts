@@ -3,3 +3,4 @@ export { OperatedCluster } from "./operated-cluster.ts";
 export { PlacedCluster } from "./placed-cluster.ts";
 export { TestCluster, TestHost } from "./test-cluster.ts";
 export { clockOfProcess, EventClock, RunningClock } from "./clocks.ts";
+export { announceSplit, skipShardNumbers } from "./splits.ts";

@@ -1,5 +1,5 @@
 /** A cluster of several shards whose replicas are on some of its nodes, in memory. */
-import { place, type Placement } from "@quipu/cluster";
+import type { Placement } from "@quipu/cluster";
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { invariant } from "@quipu/core";
@@ -47,8 +47,8 @@ export class PlacedCluster extends TestCluster {
 
   /** Changes the placement of a shard through node `through`, as an operator does. */
   async place(shard: number, nodes: readonly number[], through = 1): Promise<void> {
-    const request = { nodes, reason: "test", nowMs: 1 };
-    await this.result(this.host(through).up.topology?.changePlacement(shard, (present) => place(present, request)));
+    const move = { type: "moveShard", shard, nodes, reason: "test", nowMs: 1 } as const;
+    await this.result(this.host(through).up.topology?.change(move));
   }
 
   placement(shard: number, number = 1): Placement {

@@ -534,6 +534,12 @@ export class CounterMachine extends MachineView {
     return this.#preparationOf(leaving).next(count);
   }
 
+  /** Drops the copy of {@link prepareSplit}, because that split will not happen. */
+  abandonSplit(): void {
+    this.#preparation?.close();
+    this.#preparation = undefined;
+  }
+
   #preparationOf(leaving: SlotSet): SplitPreparation<CounterMachine> {
     if (this.#preparation?.leaving.equals(leaving) === true) return this.#preparation;
     this.#preparation?.close();

@@ -1,0 +1,42 @@
+/** Implements `quipu shards cancel`. */
+import { refuse } from "../topology/state.ts";
+import { type AdminOperation, shardField } from "./operation.ts";
+
+/** Cancels the shard's split, merge or move, unless that has passed its point of no return. */
+export interface CancelShardWorkRequest {
+  readonly type: "cancelShardWork";
+  readonly shard: number;
+}
+
+export const cancelShardWork: AdminOperation<CancelShardWorkRequest> = {
+  type: "cancelShardWork",
+  fields: { shard: shardField },
+  runsOn: ["cluster", "single"],
+  async run({ shard }, { topology, clock }) {
+    await topology.sync();
+    const { phase, split } = topology.placementOf(shard);
+    const merge = topology.map?.mergeOf(shard);
+    const planner = topology.planning.isPaused ? "" : ". The planner may begin it again, unless it is off";
+    const cancelled = (work: string) => ({ text: `the ${work} was cancelled${planner}` });
+    const tooLate = (work: string) => refuse(`it is too late to cancel the ${work}`);
+    // A merge goes first, since its shards may be moving too.
+    if (merge !== undefined && (merge.phase === "copying" || phase !== "copying")) {
+      const work = `merge of shard ${merge.source} into shard ${merge.target}`;
+      const { map } = await topology.change({ type: "cancelMerge", id: merge.id, reason: "an operator cancelled it" });
+      if (map?.hasEnded(merge.source) === true || map?.mergeOf(shard)?.phase === "certain") throw tooLate(work);
+      return cancelled(work);
+    }
+    if (split !== undefined || topology.map?.splitOf(shard) !== undefined) {
+      const epoch = topology.map?.epochOf(shard);
+      const { map } = await topology.change({ type: "cancelSplit", shard });
+      if (map?.epochOf(shard) !== epoch) throw tooLate(`split of shard ${shard}`);
+      return cancelled(`split of shard ${shard}`);
+    }
+    if (phase !== "copying" && phase !== "releasing")
+      throw refuse(`shard ${shard} is not being split, merged or moved`);
+    const { origin } = topology.placementOf(shard);
+    const after = await topology.change({ type: "cancelMove", shard, nowMs: clock.wallMs() });
+    if (after.placementOf(shard).nodes.join() !== origin.join()) throw tooLate(`move of shard ${shard}`);
+    return cancelled(`move of shard ${shard}`);
+  },
+};

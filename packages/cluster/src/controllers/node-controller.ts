@@ -1,0 +1,93 @@
+/**
+ * Carries out the drains and removals that are stored in the node registry (topology/node-life.ts). Runs on the leader
+ * of the metadata group. Each pass derives its work from the topology, so the next leader continues it.
+ */
+import { type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { Controller } from "@quipu/shard";
+import { metadataGroup } from "../metadata/group-numbers.ts";
+import { nextNodeStep } from "../topology/node-life.ts";
+import { isDeparting } from "../topology/node-registry.ts";
+import { drainMoves } from "../topology/shard-steps.ts";
+import type { ClusterControllerContext } from "./controller-context.ts";
+import { bestSuccessor } from "./leader-spread.ts";
+
+const checkIntervalMs = 500;
+/** The interval while a node departs, for which an operator is waiting. */
+const departureIntervalMs = 50;
+
+/** The background task that empties draining nodes, and takes departing ones out of the cluster. */
+export class NodeController {
+  readonly #options: ClusterControllerContext;
+  readonly #loop: Controller;
+
+  constructor(options: ClusterControllerContext) {
+    this.#options = options;
+    this.#loop = new Controller(options, {
+      name: "drains and removals",
+      intervalMs: () =>
+        options.topology.registry?.nodes.some(isDeparting) === true ? departureIntervalMs : checkIntervalMs,
+      reconcile: () => this.#reconcile(),
+    });
+  }
+
+  /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
+  close(): void {
+    void this.#loop.close();
+  }
+
+  async #reconcile(): Promise<void> {
+    const { groups, topology, clock } = this.#options;
+    const [group, departing] = [groups.group(metadataGroup), topology.registry?.nodes.find(isDeparting)?.node];
+    if (group?.leadership.role !== "leader" || (departing === undefined && topology.draining.length === 0)) return;
+    const view = group.inspect();
+    const successor = this.#successor(view, departing);
+    if (successor !== undefined) return group.transferLeadership(successor);
+    const running = runningMembers(view).map(nodeOf);
+    for (const node of topology.draining) {
+      await this.#loop.attempt(async () => {
+        const request = { node, running, replicas: topology.replicas, nowMs: clock.wallMs() };
+        for (const move of drainMoves(topology.state, request)) await topology.change(move);
+      });
+    }
+    await this.#takeOut();
+  }
+
+  /** Returns the member that should lead the cluster instead, if this node is being drained or departs. */
+  #successor(view: CoreView, departing: number | undefined): MemberId | undefined {
+    const { draining } = this.#options.topology;
+    const own = nodeOf(view.member);
+    const unwanted = view.configuration.voters.filter((voter) => [...draining, departing].includes(nodeOf(voter)));
+    if (own !== departing && !draining.includes(own)) return undefined;
+    return bestSuccessor(view, unwanted) ?? (own === departing ? bestSuccessor(view) : undefined);
+  }
+
+  async #takeOut(): Promise<void> {
+    const { groups, topology } = this.#options;
+    if (nextNodeStep(topology.state, []) === undefined) return;
+    // This shows that no later leader has changed the members, and that this node has applied every earlier change.
+    await topology.sync();
+    const group = groups.group(metadataGroup);
+    const view = group?.inspect();
+    if (view?.role !== "leader" || isJoint(view.configuration) || view.configurationIndex > view.committed) return;
+    const step = nextNodeStep(topology.state, membersOf(view.configuration).map(nodeOf));
+    if (step === undefined) return;
+    if (step.type !== "finishLeaving" && (step.node === nodeOf(view.member) || lackOfVoters(view, step.node))) return;
+    if (step.type !== "removeMembers") return void (await topology.change(step));
+    const stays = (member: MemberId): boolean => nodeOf(member) !== step.node;
+    await group?.changeMembers(view.configuration.voters.filter(stays), view.configuration.learners.filter(stays));
+  }
+}
+
+/** Returns the leader of a group, whose view this is, and the members that it has heard from recently. */
+export function runningMembers({ member, progress }: CoreView): readonly MemberId[] {
+  return [member, ...progress.filter(({ active }) => active).map((each) => each.member)];
+}
+
+/** Describes why the metadata group would have no running majority without the node. Undefined if it would have one. */
+export function lackOfVoters(view: CoreView, node: number): string | undefined {
+  const voters = view.configuration.voters.filter((member) => nodeOf(member) !== node);
+  if (voters.length === 0) return "it is the last voter of the cluster. Let another node join first";
+  const running = runningMembers(view).filter((member) => voters.includes(member));
+  if (running.length * 2 > voters.length) return undefined;
+  return `only ${running.length} of the ${voters.length} voters that would remain are running. Start them first`;
+}
