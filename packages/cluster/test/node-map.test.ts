@@ -23,7 +23,7 @@ test("a split child that is not stored blocks the checkpoint of its parent, also
   const staying = map.slotsOf(0).without(leaving);
   const child = Promise.resolve(new CounterMachine());
   expect(parent.isHeld()).toBe(false);
-  parent.applied({ split: { type: "split", child: 1, epoch: 2, base: 100, leaving, staying }, takenBack: [], child });
+  parent.applied({ split: { type: "split", child: 1, epoch: 2, base: 100, leaving, staying }, returned: [], child });
   await child;
   nodeMap.stop();
   expect(parent.isHeld()).toBe(true);

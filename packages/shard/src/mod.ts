@@ -59,7 +59,7 @@ export { LogClock, type VotersClocks } from "./replica/log-clock.ts";
 export { ReadQueue } from "./replica/read-queue.ts";
 export type { ReplicaOptions, WriterIdentity } from "./replica/replica-options.ts";
 export { drainInTime, Replica } from "./replica/replica.ts";
-export { splitState, refuseAll, type SplitApplied, type TakenBack } from "./replica/taken-back.ts";
+export { splitState, refuseAll, type SplitApplied, type ReturnedRequest } from "./replica/returned-requests.ts";
 export { storeVoided, VoidedCommands, voidedKey } from "./replica/voided-commands.ts";
 export {
   type AddRequest,

@@ -75,9 +75,9 @@ test.each([
   const transactions = new Coordinator({ shards, clock, random: new SeededRandom(1), identity, protocol });
   const router = new Router({ shards, transactions, clock });
   let sentAgain = 0;
-  shards.sendAgain = (takenBack, slots): void => {
-    sentAgain += takenBack.length;
-    router.sendAgain(takenBack, slots);
+  shards.sendAgain = (returned, slots): void => {
+    sentAgain += returned.length;
+    router.sendAgain(returned, slots);
   };
   if (isSplit) shards.split(0, SlotSet.of([[8_192, 16_383]]));
   const commandsOf = (user: string): readonly Command[] => {

@@ -5,7 +5,7 @@
 import { type AnnouncedMerge, ShardMap, type SlotSet } from "@quipu/routing";
 import { CounterMachine, type MachineOptions, type MergeStep } from "@quipu/state";
 import { Replica, type ReplicaLimits, type ShardSet } from "../src/mod.ts";
-import type { SplitApplied, TakenBack } from "../src/replica/taken-back.ts";
+import type { SplitApplied, ReturnedRequest } from "../src/replica/returned-requests.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { ScriptedLog } from "./scripted-log.ts";
@@ -24,7 +24,7 @@ export interface MemoryShards extends ShardSet {
   /** Merges two shards that have no request in flight. */
   merge(source: number, target: number): Promise<void>;
   /** Set by the router. Gets the requests that were in flight when a shard was split. */
-  sendAgain: (takenBack: readonly TakenBack[], slots: SlotSet) => void;
+  sendAgain: (returned: readonly ReturnedRequest[], slots: SlotSet) => void;
 }
 
 export interface MemoryShardsOptions {
@@ -83,11 +83,11 @@ export async function memoryShards(count: number, options: MemoryShardsOptions =
   const replicas = logs.map((_, shard) => replicaOf(shard));
   handlers.push(...replicas);
 
-  const divided = ({ split: { child, base, leaving, staying }, takenBack, child: state }: SplitApplied): void => {
+  const divided = ({ split: { child, base, leaving, staying }, returned, child: state }: SplitApplied): void => {
     const handler = new WaitingHandler();
     handlers[child] = handler;
     map = map.divide(child);
-    shards.sendAgain(takenBack, leaving.with(staying));
+    shards.sendAgain(returned, leaving.with(staying));
     void state.then(async (machine) => {
       machines[child] = machine as CounterMachine;
       const log = new ScriptedLog(base);

@@ -27,7 +27,7 @@ async function world(count: number) {
   const transactions = new Coordinator({ shards, clock, random: new SeededRandom(1), identity, protocol: "two" });
   onTestFinished(() => transactions.close());
   const router = new Router({ shards, transactions, clock });
-  shards.sendAgain = (takenBack, slots): void => router.sendAgain(takenBack, slots);
+  shards.sendAgain = (returned, slots): void => router.sendAgain(returned, slots);
   const deadlineMs = router.stampNowMs() + 60_000;
   const replicaOf = (key: string) => shards.handler(shards.map.shardOf(keySlot(text(key))));
   const apply = (key: string, command: Command): Promise<void> => {

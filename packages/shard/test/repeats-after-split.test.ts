@@ -33,7 +33,7 @@ async function world(random = new SeededRandom(1), limits = {}) {
   const identity = { node: 1, incarnation: 1 };
   const transactions = new Coordinator({ shards, clock: shards.clock, random, identity, protocol: "two", limits });
   const router = new Router({ shards, transactions, clock: shards.clock });
-  shards.sendAgain = (takenBack, slots): void => router.sendAgain(takenBack, slots);
+  shards.sendAgain = (returned, slots): void => router.sendAgain(returned, slots);
   const ask = async (command: OnceCommand["command"], number: number, terms = {}): Promise<string> => {
     const caller = new RecordingCaller();
     const id = bytes(`request ${number}`);

@@ -35,7 +35,7 @@ const inBatch = (expiresAtMs: number, ...operations: Operation[]): Command => ({
 async function world() {
   const shards = await memoryShards(1);
   const router = new Router({ shards, transactions: new ScratchRunner(shards), clock: shards.clock });
-  shards.sendAgain = (takenBack, slots): void => router.sendAgain(takenBack, slots);
+  shards.sendAgain = (returned, slots): void => router.sendAgain(returned, slots);
   const deadlineMs = router.stampNowMs() + 60_000;
   const step = (command: Command, shard = 0): void =>
     shards.handler(shard).submit(new RecordingCaller(), 0, { type: "write", command });
@@ -161,7 +161,7 @@ test("reads go on waiting on the new shard after a split, in their order", async
   expect(shards.fatal).toEqual([]);
 });
 
-test("a pipeline that a split sends back leaves no barrier on the old shard", async () => {
+test("a pipeline that a split returns leaves no barrier on the old shard", async () => {
   const { send, shards } = await world();
   const submit = vi.spyOn(shards.handler(0), "submit");
   const slot = keySlot(text("a"));

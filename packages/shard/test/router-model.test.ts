@@ -195,7 +195,7 @@ test.each(Array.from({ length: 2 * seeds }, (_, seed) => seed))("splits, seed %i
     protocol: "two",
   });
   const router = new Router({ shards, transactions, clock: shards.clock });
-  shards.sendAgain = (takenBack, slots): void => router.sendAgain(takenBack, slots);
+  shards.sendAgain = (returned, slots): void => router.sendAgain(returned, slots);
   const one = await memoryShards(1);
   for (const log of shards.logs) log.automatic = false;
   const each = Array.from({ length: callers }, (_, database) => ({

@@ -338,7 +338,7 @@ describe("whole databases", () => {
 
   test("a MULTI of DBSIZE and FLUSHDB runs once on each shard, also if one is split meanwhile", async () => {
     const { shards, router, add } = await world(2);
-    shards.sendAgain = (takenBack, slots) => router.sendAgain(takenBack, slots);
+    shards.sendAgain = (returned, slots) => router.sendAgain(returned, slots);
     const caller = new RecordingCaller();
     for (let number = 0; number < 40; number++) add(new RecordingCaller(), 0, `k${number}`);
     await shards.clock.settle();

@@ -21,7 +21,7 @@ import {
   type RequestHandler,
   Router,
   type ShardSet,
-  type TakenBack,
+  type ReturnedRequest,
 } from "@quipu/shard";
 import { ApplyFailure, type CounterMachine, isRead, mergeIn } from "@quipu/state";
 import { type StateStore, Workspace } from "@quipu/store";
@@ -656,7 +656,7 @@ class StandbyShard implements ReplicaHandler {
   readonly #applier: Applier;
   readonly #reads: ReadQueue;
   /** The requests that wait while the state is being split, or is frozen. Undefined at other times. */
-  #held: TakenBack[] | undefined;
+  #held: ReturnedRequest[] | undefined;
   /** Cancels the deadline of the requests that wait for a takeover. */
   #cancelDeadline: (() => void) | undefined;
   /** The log time of the last record that had commands. */
@@ -716,7 +716,7 @@ class StandbyShard implements ReplicaHandler {
 
   /** Makes requests wait while the shard's slots change. */
   hold(): void {
-    this.#held ??= [...this.#applier.owed.takeBack(), ...this.#reads.takeBack()];
+    this.#held ??= [...this.#applier.owed.returnAll(), ...this.#reads.returnAll()];
     if (!this.machine.isFrozen || this.#held.length === 0) return;
     // The takeover never comes if the primary cluster is lost.
     this.#cancelDeadline ??= this.#options.clock.setTimer(readDeadlineMs, () =>
@@ -725,7 +725,7 @@ class StandbyShard implements ReplicaHandler {
   }
 
   /** Returns the requests that waited. The caller must route them again. */
-  release(): readonly TakenBack[] {
+  release(): readonly ReturnedRequest[] {
     const held = this.#held ?? [];
     this.#held = undefined;
     return held;

@@ -43,10 +43,10 @@ export class ClusterHandler {
     // A merged shard has holds in parts and stored outcomes of transactions, which only a coordinator understands.
     if (shards.length > 1 || lastMergeId > 0) this.#route();
     else if (node.openShards !== undefined) {
-      node.openShards.sendAgain = (takenBack, slots): void => {
+      node.openShards.sendAgain = (returned, slots): void => {
         const router = this.#route();
         options.onHandler?.(router);
-        router.sendAgain(takenBack, slots);
+        router.sendAgain(returned, slots);
       };
     }
   }
@@ -71,7 +71,7 @@ export class ClusterHandler {
     this.#transactions = transactions;
     this.#handler = router;
     if (node.openShards !== undefined) {
-      node.openShards.sendAgain = (takenBack, slots): void => router.sendAgain(takenBack, slots);
+      node.openShards.sendAgain = (returned, slots): void => router.sendAgain(returned, slots);
     }
     return router;
   }

@@ -13,14 +13,14 @@ import {
   refuseAll,
   type ShardHandler,
   type ShardSummary,
-  type TakenBack,
+  type ReturnedRequest,
 } from "@quipu/shard";
 import { type Command, isRead, type Operation } from "@quipu/state";
 
 interface HeldRequest {
   readonly caller: Caller;
   readonly tag: number;
-  readonly take: () => TakenBack["request"];
+  readonly take: () => ReturnedRequest["request"];
   readonly sinceMs: number;
 }
 
@@ -79,9 +79,9 @@ export class BufferingHandler implements ShardHandler {
   }
 
   /** Buffers requests that were in flight to the shard. */
-  keep(takenBack: readonly TakenBack[]): void {
+  keep(returned: readonly ReturnedRequest[]): void {
     const sinceMs = this.#clock.monotonicMs();
-    for (const { caller, tag, request } of takenBack) this.#held.push({ caller, tag, take: () => request, sinceMs });
+    for (const { caller, tag, request } of returned) this.#held.push({ caller, tag, take: () => request, sinceMs });
     this.#watchDeadlines();
   }
 
@@ -89,7 +89,7 @@ export class BufferingHandler implements ShardHandler {
    * Removes and returns the buffered requests. Used when the slots of the shard change, since some may then belong to
    * another shard.
    */
-  takeBack(): readonly TakenBack[] {
+  returnAll(): readonly ReturnedRequest[] {
     return this.#held.splice(0).map(({ caller, tag, take }) => ({ caller, tag, request: take() }));
   }
 

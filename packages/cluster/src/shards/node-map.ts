@@ -17,7 +17,7 @@ import {
   type ShardSplits,
   type SplitApplied,
   stopping,
-  type TakenBack,
+  type ReturnedRequest,
 } from "@quipu/shard";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { BufferingHandler } from "./buffering-handler.ts";
@@ -25,7 +25,7 @@ import type { RemoteShards } from "./remote-shards.ts";
 import { SplitChildren } from "./split-children.ts";
 
 /** Resubmits requests that a split has interrupted. `slots` are the slots that the shard had before the split. */
-export type SendAgain = (takenBack: readonly TakenBack[], slots: SlotSet) => void;
+export type SendAgain = (returned: readonly ReturnedRequest[], slots: SlotSet) => void;
 
 export interface NodeMapOptions {
   readonly map: ShardMap;
@@ -67,7 +67,7 @@ export class NodeMap {
   /** The shards whose remote shard is finishing its requests in flight. */
   readonly #retiring = new Set<number>();
   /** By shard, the requests that a forwarding service has refused and that were not resubmitted yet. */
-  readonly #returned = new Map<number, readonly TakenBack[]>();
+  readonly #returned = new Map<number, readonly ReturnedRequest[]>();
   /** For each shard that was split or merged, its slots before the last change. */
   readonly #slotsBefore = new Map<number, SlotSet>();
   #mapWaiters: (() => void)[] = [];
@@ -150,19 +150,19 @@ export class NodeMap {
   }
 
   /** Updates the map, so that this node's clients use the new shard, and resubmits the interrupted requests. */
-  #divide({ shard, child }: ShardSplit, takenBack: readonly TakenBack[]): void {
-    this.#switchTo(this.#map.divide(child), [[shard, takenBack]]);
+  #divide({ shard, child }: ShardSplit, returned: readonly ReturnedRequest[]): void {
+    this.#switchTo(this.#map.divide(child), [[shard, returned]]);
     // The new shard may itself have been split already.
     this.#followForwarder(child);
     if (this.#options.shardOf(child)?.isServing === true) void this.#followReplica(child);
   }
 
   /** Adopts a map in which these shards have other slots, and resubmits all requests that were meant for them. */
-  #switchTo(map: ShardMap, changed: readonly (readonly [shard: number, takenBack: readonly TakenBack[]])[]): void {
-    const interrupted = changed.map(([shard, takenBack]) => {
+  #switchTo(map: ShardMap, changed: readonly (readonly [shard: number, returned: readonly ReturnedRequest[]])[]): void {
+    const interrupted = changed.map(([shard, returned]) => {
       const slots = this.#map.slotsOf(shard);
-      const buffered = [this.#held, this.#paused].flatMap((handlers) => handlers.get(shard)?.takeBack() ?? []);
-      const requests = [...takenBack, ...(this.#returned.get(shard) ?? []), ...buffered];
+      const buffered = [this.#held, this.#paused].flatMap((handlers) => handlers.get(shard)?.returnAll() ?? []);
+      const requests = [...returned, ...(this.#returned.get(shard) ?? []), ...buffered];
       this.#returned.delete(shard);
       this.#slotsBefore.set(shard, slots);
       if (this.#forwards(shard) || this.#epochHere(shard) <= map.epochOf(shard)) this.#paused.delete(shard);
@@ -190,26 +190,26 @@ export class NodeMap {
   // Merges
 
   /** Called when a local replica has frozen for a merge, or has got the slots of its source. */
-  #merged(shard: number, merge: ShardMerge, takenBack: readonly TakenBack[]): void {
+  #merged(shard: number, merge: ShardMerge, returned: readonly ReturnedRequest[]): void {
     const isSource = shard === merge.source;
     const isNew =
       !this.#map.hasEnded(shard) && this.#map.epochOf(shard) < (isSource ? merge.sourceEpoch : merge.targetEpoch);
     // The record may arrive before the metadata.
     if (isNew) this.#map = this.#map.learnMerges([merge]);
-    if (isNew && !this.#forwards(shard)) this.#pause(shard, takenBack);
-    else this.sendAgain(takenBack, isSource ? merge.sourceSlots : merge.targetSlots);
+    if (isNew && !this.#forwards(shard)) this.#pause(shard, returned);
+    else this.sendAgain(returned, isSource ? merge.sourceSlots : merge.targetSlots);
     this.#followMerges();
   }
 
-  #pause(shard: number, takenBack: readonly TakenBack[]): void {
+  #pause(shard: number, returned: readonly ReturnedRequest[]): void {
     const { clock, shardOf, remoteShards } = this.#options;
-    if (this.#isStopped) return refuseAll(takenBack);
+    if (this.#isStopped) return refuseAll(returned);
     if (!this.#paused.has(shard)) {
       const before = this.#forwards(shard) ? remoteShards.of(shard) : shardOf(shard)?.handler;
       this.#paused.set(shard, new BufferingHandler(clock, () => before?.stampNowMs() ?? 0));
       this.handlersChanged();
     }
-    this.#paused.get(shard)?.keep([...takenBack, ...(this.#held.get(shard)?.takeBack() ?? [])]);
+    this.#paused.get(shard)?.keep([...returned, ...(this.#held.get(shard)?.returnAll() ?? [])]);
   }
 
   #followMerges(): void {
@@ -226,17 +226,17 @@ export class NodeMap {
     if (!this.#paused.has(source)) {
       const isFrozen = isDone || this.#epochHeard(source) >= merge.sourceEpoch;
       if (isFrozen && this.#forwards(source))
-        return this.#changeOver(source, (takenBack) => this.#pause(source, takenBack));
+        return this.#changeOver(source, (returned) => this.#pause(source, returned));
       // A replica that serves pauses when it applies the freeze.
       if (!isFrozen || this.#options.shardOf(source)?.isServing === true) return;
       this.#pause(source, []);
     }
     if (!isNext(target) || !isDone) return;
-    if (this.#forwards(target)) this.#changeOver(target, (takenBack) => this.#join(merge, takenBack));
+    if (this.#forwards(target)) this.#changeOver(target, (returned) => this.#join(merge, returned));
     else if (this.#paused.has(target)) this.#join(merge, []);
   }
 
-  #join({ id, source, target }: ShardMerge, ofTarget: readonly TakenBack[]): void {
+  #join({ id, source, target }: ShardMerge, ofTarget: readonly ReturnedRequest[]): void {
     this.#switchTo(this.#map.join(id), [
       [target, ofTarget],
       [source, []],
@@ -257,13 +257,13 @@ export class NodeMap {
         return isStored ? undefined : await this.#initialStateOf(shard);
       },
       applied: (applied) => this.#applied(shard, applied),
-      merged: (merge, takenBack) => this.#merged(shard, merge, takenBack),
+      merged: (merge, returned) => this.#merged(shard, merge, returned),
       reached: (epoch, isServing) => this.#reached(shard, epoch, isServing),
       isHeld: () => this.#options.failpoint !== "old-half-stored-first" && this.#states.blocksCheckpoint(shard),
     };
   }
 
-  #applied(shard: number, { split: { child, epoch, leaving, staying }, takenBack, child: state }: SplitApplied): void {
+  #applied(shard: number, { split: { child, epoch, leaving, staying }, returned, child: state }: SplitApplied): void {
     const { elsewhere, takesPart } = this.#options;
     const split = { shard, child, epoch, leaving };
     const slots = leaving.with(staying);
@@ -273,7 +273,7 @@ export class NodeMap {
     if (isNext) this.#map = this.#map.learn({ past: [], splits: [split] });
     const divided = this.#states.divide(split, state);
     if (elsewhere.has(shard)) {
-      this.sendAgain(takenBack, slots);
+      this.sendAgain(returned, slots);
       void divided.then(() => this.#followForwarder(shard));
     } else if (isNext) {
       // A child replica that is ahead of the map would accept commands for slots that it has given away. It serves only
@@ -281,8 +281,8 @@ export class NodeMap {
       const isAhead = (this.#options.shardOf(child)?.machine.epoch ?? 0) > epoch;
       if (isAhead) elsewhere.add(child);
       else if (takesPart(child)) this.#hold(child, shard, divided);
-      this.#divide(split, takenBack);
-    } else this.sendAgain(takenBack, slots);
+      this.#divide(split, returned);
+    } else this.sendAgain(returned, slots);
   }
 
   /**
@@ -383,16 +383,16 @@ export class NodeMap {
     // A shard that is not in the map yet is handled after its parent's split.
     const split = this.#map.shards.includes(shard) ? this.#map.splitOf(shard) : undefined;
     if (split === undefined || !this.#forwards(shard) || this.#retiring.has(shard) || !this.#isSplit(split)) return;
-    this.#changeOver(shard, (takenBack) => this.#divide(split, takenBack));
+    this.#changeOver(shard, (returned) => this.#divide(split, returned));
   }
 
   /** Calls `change` when the remote shard has no record of the old epoch in flight, with the requests that are left. */
-  #changeOver(shard: number, change: (takenBack: readonly TakenBack[]) => void): void {
+  #changeOver(shard: number, change: (returned: readonly ReturnedRequest[]) => void): void {
     const { elsewhere, shardOf, remoteShards, serveHere } = this.#options;
-    const changeOver = (takenBack: readonly TakenBack[]): void => {
+    const changeOver = (returned: readonly ReturnedRequest[]): void => {
       this.#retiring.delete(shard);
-      if (this.#isStopped) return refuseAll(takenBack);
-      change(takenBack);
+      if (this.#isStopped) return refuseAll(returned);
+      change(returned);
       this.#followForwarder(shard);
       this.#followMerges();
       if (elsewhere.has(shard) && shardOf(shard)?.isServing === true) serveHere(shard);
@@ -407,10 +407,10 @@ export class NodeMap {
    * Takes back requests that a forwarding service has refused because `epoch` is outdated. They are resubmitted once
    * the map has the split or the merge.
    */
-  returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void {
+  returned(shard: number, epoch: number, returned: readonly ReturnedRequest[]): void {
     const slots = this.#slotsBefore.get(shard);
-    if (slots !== undefined && this.#map.epochOf(shard) > epoch) return this.sendAgain(takenBack, slots);
-    const kept = [...(this.#returned.get(shard) ?? []), ...takenBack];
+    if (slots !== undefined && this.#map.epochOf(shard) > epoch) return this.sendAgain(returned, slots);
+    const kept = [...(this.#returned.get(shard) ?? []), ...returned];
     this.#returned.set(shard, kept);
     // Refuse the requests after a timeout, because this node may be cut off from the cluster's metadata.
     this.#options.clock.setTimer(heldMsMax, () => {

@@ -22,7 +22,7 @@ import {
   type ShardSet,
   SlotSampler,
   type SnapshotLink,
-  type TakenBack,
+  type ReturnedRequest,
   type WatchedShards,
 } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
@@ -272,8 +272,8 @@ export class NodeShards implements ShardSet {
   }
 
   /** Takes back requests that a forwarding service has refused, because the shard was split since `epoch`. */
-  returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void {
-    this.#nodeMap.returned(shard, epoch, takenBack);
+  returned(shard: number, epoch: number, returned: readonly ReturnedRequest[]): void {
+    this.#nodeMap.returned(shard, epoch, returned);
   }
 
   // The shards

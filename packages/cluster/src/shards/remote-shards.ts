@@ -11,7 +11,7 @@ import {
   type ReplicaLimits,
   type Shard,
   type ShardOptions,
-  type TakenBack,
+  type ReturnedRequest,
 } from "@quipu/shard";
 import type { LogBackend } from "../backends/log-backend.ts";
 
@@ -21,7 +21,7 @@ interface ShardsOfNode {
   handlersChanged(): void;
   find(shard: number): Pick<Shard, "isServing" | "parts"> | undefined;
   /** Takes back requests that a forwarding service has refused, because the shard was split since `epoch`. */
-  returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void;
+  returned(shard: number, epoch: number, returned: readonly ReturnedRequest[]): void;
 }
 
 export interface RemoteShardsOptions {
@@ -67,7 +67,7 @@ export class RemoteShards {
         return others.length === 0 && shards()?.find(shard)?.isServing === true ? [link.member] : others;
       },
       epoch: () => shards()?.map.epochOf(shard) ?? firstEpoch,
-      onSentBack: (epoch, takenBack) => shards()?.returned(shard, epoch, takenBack),
+      onReturned: (epoch, returned) => shards()?.returned(shard, epoch, returned),
       // Use the clock of the first shard: every node has a replica of it, and log time follows the cluster's clocks in
       // all shards.
       logClock: () => {

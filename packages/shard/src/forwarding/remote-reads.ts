@@ -8,7 +8,7 @@
 import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
 import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/state";
 import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
-import type { TakenBack } from "../replica/taken-back.ts";
+import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import type { Caller } from "../requests/caller.ts";
 import type { ServiceLink } from "./service-link.ts";
 
@@ -57,7 +57,7 @@ export interface RemoteReadsOptions {
   readonly epoch: () => number;
   /** Returns the position up to which clients of this node have seen the state. */
   readonly seen: () => number;
-  readonly onSentBack: (epoch: number, takenBack: readonly TakenBack[]) => void;
+  readonly onReturned: (epoch: number, returned: readonly ReturnedRequest[]) => void;
   readonly limits: RemoteShardLimits;
   readonly deadlineMs: number;
   readonly late: (text: string) => QuipuError;
@@ -179,7 +179,7 @@ export class RemoteReads {
   /** Sends a group, and answers its callers. `waits` is true if the service may let the reads wait. */
   async #send(group: Group, waits: boolean): Promise<void> {
     const answer = await this.#ask(group, waits);
-    if (answer === "returned") return this.#sendBack(group);
+    if (answer === "returned") return this.#return(group);
     this.#options.onPosition(answer.position);
     let at = 0;
     for (const { queue, count } of group.parts) {
@@ -215,17 +215,17 @@ export class RemoteReads {
   }
 
   /** Returns all reads of the group's callers to the router, including those that were not sent yet. */
-  #sendBack({ parts, epoch }: Group): void {
-    const takenBack = parts.flatMap(({ queue: { caller, reads } }) =>
-      reads.map(({ tag, operation, after }): TakenBack => ({
+  #return({ parts, epoch }: Group): void {
+    const returned = parts.flatMap(({ queue: { caller, reads } }) =>
+      reads.map(({ tag, operation, after }): ReturnedRequest => ({
         caller,
         tag,
         request: after === undefined ? { type: "read", operation } : { type: "readAfter", position: after, operation },
       })),
     );
     for (const { queue } of parts) this.#queues.delete(queue.caller);
-    this.#count -= takenBack.length;
-    this.#options.onSentBack(epoch, takenBack);
+    this.#count -= returned.length;
+    this.#options.onReturned(epoch, returned);
   }
 
   /** Answers the first reads of a queue, one for each outcome. */

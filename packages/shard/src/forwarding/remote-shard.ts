@@ -50,7 +50,7 @@ import {
 } from "../replica/forwarding-limits.ts";
 import type { StampClock } from "../replica/log-clock.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
-import type { TakenBack } from "../replica/taken-back.ts";
+import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import type { Caller, HandlerRequest, ShardHandler, ShardSummary } from "../requests/caller.ts";
 import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
@@ -79,7 +79,7 @@ export interface RemoteShardOptions {
    * Called with requests that were sent under `epoch` and refused because the shard was split. If the list is empty,
    * the owner must call {@link RemoteShard.changeOver}.
    */
-  readonly onSentBack: (epoch: number, takenBack: readonly TakenBack[]) => void;
+  readonly onReturned: (epoch: number, returned: readonly ReturnedRequest[]) => void;
   /**
    * Called when a later writer of this node has begun, so that the records of this one are void. The remote shard has
    * stopped, and the owner opens a new one.
@@ -120,7 +120,7 @@ export class RemoteShard implements ShardHandler {
   readonly #forgottenBy = new Map<number, Set<MemberId>>();
   /** The service has reported that records above this number are void, because the shard was split. */
   #voidAbove = Infinity;
-  #onChangeOver: ((takenBack: readonly TakenBack[]) => void) | undefined;
+  #onChangeOver: ((returned: readonly ReturnedRequest[]) => void) | undefined;
   #deliveringLsn: Lsn = lsn(0);
   /**
    * The highest position that a reply to a client of this node has reflected. Reads never see an older state, whichever
@@ -180,8 +180,8 @@ export class RemoteShard implements ShardHandler {
     });
     const deadlineMs = limits.requestDeadlineMs;
     const onPosition = (position: Lsn): void => this.#delivers(position);
-    const { epoch, onSentBack } = options;
-    const ofReads = { epoch, onSentBack, limits: remoteShardLimits, deadlineMs, late, onPosition };
+    const { epoch, onReturned } = options;
+    const ofReads = { epoch, onReturned, limits: remoteShardLimits, deadlineMs, late, onPosition };
     this.#reads = new RemoteReads({ link: this.#link, clock, seen: () => this.seen, ...ofReads });
     this.#waiting = new WaitingCommands({
       link: this.#link,
@@ -296,7 +296,7 @@ export class RemoteShard implements ShardHandler {
    * Called after the shard was split. When no record of the old epoch is in flight any more, calls `finish` with all
    * commands that were not executed. The clients of this node must use the new map when `finish` returns.
    */
-  changeOver(finish: (takenBack: readonly TakenBack[]) => void): void {
+  changeOver(finish: (returned: readonly ReturnedRequest[]) => void): void {
     void this.#batcher.hold();
     this.#onChangeOver = finish;
     this.#checkChangeOver();
@@ -308,7 +308,7 @@ export class RemoteShard implements ShardHandler {
     if (this.#batcher.proposer.unresolved.some(({ number }) => number <= this.#voidAbove)) return;
     this.#onChangeOver = undefined;
     this.#voidAbove = Infinity;
-    finish(this.#batcher.takeBack(this.#options.epoch()));
+    finish(this.#batcher.returnAll(this.#options.epoch()));
     this.#batcher.resume();
   }
 
@@ -356,7 +356,7 @@ export class RemoteShard implements ShardHandler {
     this.#reads.close(reason);
     this.#waiting.close();
     this.#link.close(reason);
-    // All callers have been answered, so there is nothing to take back.
+    // All callers have been answered, so there is nothing to return.
     changeOver?.([]);
   }
 
@@ -378,7 +378,7 @@ export class RemoteShard implements ShardHandler {
       if (answer.type === "split") {
         // The record stays unresolved until the clients of this node have the new map.
         this.#voidAbove = answer.lastNumber;
-        this.#options.onSentBack(id.epoch, []);
+        this.#options.onReturned(id.epoch, []);
       } else if (!this.#isStopped) this.#results.set(number, this.#resultsOf(number, answer, service));
     }
     this.#applyReady();

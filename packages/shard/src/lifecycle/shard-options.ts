@@ -17,7 +17,7 @@ import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { GroupCommit } from "../replica/group-commit.ts";
 import type { NodeTime, VotersClocks } from "../replica/log-clock.ts";
 import type { ReplicaOptions, WriterIdentity } from "../replica/replica-options.ts";
-import type { SplitApplied } from "../replica/taken-back.ts";
+import type { SplitApplied } from "../replica/returned-requests.ts";
 import type { VoidedCommands } from "../replica/voided-commands.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";

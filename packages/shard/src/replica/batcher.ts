@@ -24,7 +24,7 @@ import type { BatchQueue } from "./batch-queue.ts";
 import type { GroupCommit } from "./group-commit.ts";
 import { Proposer, type ProposerLog } from "./proposer.ts";
 import type { WriterIdentity } from "./replica-options.ts";
-import { requestsOf, type TakenBack } from "./taken-back.ts";
+import { requestsOf, type ReturnedRequest } from "./returned-requests.ts";
 
 type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
 
@@ -235,10 +235,10 @@ export class Batcher implements Admitted {
   // Splits
 
   /** Called after the shard was split. Removes and returns all unanswered requests, in order. */
-  takeBack(epoch: number): readonly TakenBack[] {
+  returnAll(epoch: number): readonly ReturnedRequest[] {
     const { node, incarnation } = this.proposer.identity;
-    const taken = [...this.#applier.owed.takeBack()];
-    for (const batch of this.proposer.takeBack()) {
+    const taken = [...this.#applier.owed.returnAll()];
+    for (const batch of this.proposer.returnAll()) {
       for (const request of requestsOf(batch, batch.record)) taken.push(request);
       this.#batches.finished(batch);
     }

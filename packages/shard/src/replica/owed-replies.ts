@@ -21,7 +21,7 @@ import {
 import { type Caller, type ReadRequest, type RunResult, runResult, valueAt } from "../requests/caller.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";
 import { type HeldReads, keysOfRead, reservedError } from "./held-reads.ts";
-import type { TakenBack } from "./taken-back.ts";
+import type { ReturnedRequest } from "./returned-requests.ts";
 
 /** The reply to one request of a caller. */
 export type Reply =
@@ -72,7 +72,7 @@ export class OwedReplies {
   #size = 0;
   #lastNumber = 0;
   /** Commands that a split has returned, and the reads behind them. */
-  readonly #takenBack: (TakenBack & Pick<Owed, "number">)[] = [];
+  readonly #returned: (ReturnedRequest & Pick<Owed, "number">)[] = [];
 
   constructor(machine: AppliedCommands, nowMs: () => number, heldReads: HeldReads | undefined) {
     this.#heldReads = heldReads;
@@ -174,22 +174,25 @@ export class OwedReplies {
     return owed;
   }
 
-  /** Removes and returns the requests that a split has sent back, in their order. */
-  takeBack(): readonly TakenBack[] {
+  /** Removes the requests that a split has interrupted, and returns them in their order. */
+  returnAll(): readonly ReturnedRequest[] {
     const reads = [...this.#held];
     this.#forgetHeld();
-    this.#sendBack([], reads);
-    return this.#takenBack.splice(0).sort((left, right) => left.number - right.number);
+    this.#return([], reads);
+    return this.#returned.splice(0).sort((left, right) => left.number - right.number);
   }
 
-  /** Keeps commands and reads for {@link OwedReplies.takeBack}, together with the reads that follow them. */
-  #sendBack(commands: readonly { owed: Owed; request: TakenBack["request"] }[], first: readonly WaitingRead[]): void {
+  /** Keeps commands and reads for {@link OwedReplies.returnAll}, together with the reads that follow them. */
+  #return(
+    commands: readonly { owed: Owed; request: ReturnedRequest["request"] }[],
+    first: readonly WaitingRead[],
+  ): void {
     const reads = new Set(first);
     for (const read of reads) for (const follower of read.followers.splice(0)) reads.add(follower);
     for (const { owed, keys } of reads) for (const key of keys) this.#lastReads.get(owed.caller)?.delete(key);
     const gone = [...commands, ...[...reads].filter(({ owed }) => owed.reply === undefined)];
     for (const { owed, request } of gone) {
-      this.#takenBack.push({ ...owed, request });
+      this.#returned.push({ ...owed, request });
       owed.reply = { type: "none" };
     }
     for (const { owed } of gone) this.#deliver(owed);
@@ -200,13 +203,13 @@ export class OwedReplies {
     this.#heldReads?.clear();
   }
 
-  #returned(text: string, bytes: Uint8Array): void {
+  #commandReturned(text: string, bytes: Uint8Array): void {
     const command = commandOf(bytes);
     const callers = this.#commands.get(text) ?? [];
     this.#commands.delete(text);
     const reads = this.#reads.get(text) ?? [];
     this.#reads.delete(text);
-    this.#sendBack(
+    this.#return(
       callers.map((owed) => ({ owed, request: { type: "write", command } })),
       reads,
     );
@@ -215,7 +218,7 @@ export class OwedReplies {
   /** Called right after a waiting command was executed, and before any command behind it. */
   resumed(resumed: Resumed): void {
     const text = commandPlaceText(resumed);
-    if (resumed.type === "returned") return this.#returned(text, resumed.bytes);
+    if (resumed.type === "returned") return this.#commandReturned(text, resumed.bytes);
     const callers = this.#commands.get(text) ?? [];
     this.#commands.delete(text);
     const run = resumed.type === "run" ? runResult(resumed.run, 0) : undefined;

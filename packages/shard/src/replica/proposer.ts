@@ -200,7 +200,7 @@ export class Proposer {
    * Removes and returns the unresolved batches after a split, which has voided their records. The next record reuses
    * the number of the first one.
    */
-  takeBack(): readonly Batch[] {
+  returnAll(): readonly Batch[] {
     this.#retryTimer?.();
     this.#retryTimer = undefined;
     this.#failure = undefined;

@@ -6,7 +6,7 @@ import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { CounterMachine, ReadOperation } from "@quipu/state";
 import { stepsPerTurn } from "../common/limits.ts";
 import type { Caller, ReadRequest } from "../requests/caller.ts";
-import type { TakenBack } from "./taken-back.ts";
+import type { ReturnedRequest } from "./returned-requests.ts";
 
 interface WaitingRead {
   readonly caller: Caller;
@@ -169,7 +169,7 @@ export class ReadQueue {
   }
 
   /** Removes and returns all reads after a split, so that they can be routed again. */
-  takeBack(): readonly TakenBack[] {
+  returnAll(): readonly ReturnedRequest[] {
     const reads = [...this.#groups.flatMap((group) => group.reads), ...this.#waiting];
     this.#groups = [];
     this.#waiting = [];

@@ -9,7 +9,7 @@ import type { WriteTimes } from "../requests/write-times.ts";
 import type { ForwardingLimits } from "./forwarding-limits.ts";
 import type { GroupCommit } from "./group-commit.ts";
 import type { ClockDoubt, NodeTime, TimeSource, VotersClocks } from "./log-clock.ts";
-import type { SplitApplied, TakenBack } from "./taken-back.ts";
+import type { SplitApplied, ReturnedRequest } from "./returned-requests.ts";
 import { type ShardMerge } from "@quipu/routing";
 
 export interface WriterIdentity {
@@ -76,7 +76,7 @@ export interface ReplicaOptions {
    */
   readonly onSplit?: ((applied: SplitApplied) => void) | undefined;
   /** Called when a merge has frozen the shard or given it more slots, with the requests that were in flight. */
-  readonly onMerge?: ((merge: ShardMerge, takenBack: readonly TakenBack[]) => void) | undefined;
+  readonly onMerge?: ((merge: ShardMerge, returned: readonly ReturnedRequest[]) => void) | undefined;
   /** Called after each record, whether or not it changed anything. */
   readonly onApplied?: (position: Lsn) => void;
   /** Called with each record that was applied. */

@@ -30,7 +30,7 @@ import { LogClock, type StampClock } from "./log-clock.ts";
 import { ReadQueue } from "./read-queue.ts";
 import { RememberedRecords } from "./remembered-records.ts";
 import type { ReplicaOptions, ReplicaStatistics } from "./replica-options.ts";
-import { entriesPerTurn, refuseAll, splitState } from "./taken-back.ts";
+import { entriesPerTurn, refuseAll, splitState } from "./returned-requests.ts";
 import { refusedTickDelayMs, Ticker } from "./ticker.ts";
 
 export class Replica implements ReplicaHandler {
@@ -71,7 +71,7 @@ export class Replica implements ReplicaHandler {
   #isStarted = false;
   readonly #onSplit: ReplicaOptions["onSplit"];
   readonly #onMerge: ReplicaOptions["onMerge"];
-  /** True once a merge has ended the shard, and its node has got back all requests. */
+  /** True once a merge has ended the shard, and all requests are returned. */
   #isFrozen: boolean;
   /** True while the state is being split. Nothing is applied meanwhile. */
   #isSplitting = false;
@@ -456,10 +456,10 @@ export class Replica implements ReplicaHandler {
 
   /** Returns the requests of the old epoch, after a record that has frozen the shard or given it more slots. */
   #merged(merge: ShardMerge): void {
-    const takenBack = [...this.#batcher.takeBack(this.machine.epoch), ...this.#reads.takeBack()];
+    const returned = [...this.#batcher.returnAll(this.machine.epoch), ...this.#reads.returnAll()];
     this.#isFrozen = this.machine.isFrozen;
-    if (this.#onMerge !== undefined) this.#onMerge(merge, takenBack);
-    else refuseAll(takenBack);
+    if (this.#onMerge !== undefined) this.#onMerge(merge, returned);
+    else refuseAll(returned);
   }
 
   /** Carries out the split that the last record has ordered. */
@@ -469,14 +469,14 @@ export class Replica implements ReplicaHandler {
     this.#reads.hold();
     const { machine } = this;
     const { split } = machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>;
-    const takenBack = [...this.#batcher.takeBack(split.epoch), ...this.#reads.takeBack()];
+    const returned = [...this.#batcher.returnAll(split.epoch), ...this.#reads.returnAll()];
     const child = splitState(machine, this.#clock, () => this.#stoppedBecause !== undefined).catch(
       (error: unknown): undefined => {
         this.#failed(machine.failed("the split of the shard", error));
       },
     );
-    if (this.#onSplit !== undefined) this.#onSplit({ split, takenBack, child });
-    else refuseAll(takenBack);
+    if (this.#onSplit !== undefined) this.#onSplit({ split, returned, child });
+    else refuseAll(returned);
     void child.then(() => this.#divided());
   }
 

@@ -39,7 +39,7 @@ export interface Caller {
    * Called if the request was not executed because its shard was split while it was in flight. `slots` are the slots
    * that the shard had before. If absent, the router sends the request again.
    */
-  sentBack?(request: HandlerRequest<Lsn>, slots: SlotSet): void;
+  returned?(request: HandlerRequest<Lsn>, slots: SlotSet): void;
   /** Delivers the reply to one addition. This is the hot path, so no object is allocated. */
   deliverInteger(tag: number, value: Int64): void;
   /** Delivers any other reply, including that to a refused addition. `outcome` never changes, so it may be kept. */
@@ -261,7 +261,7 @@ export function refusal({ rejection: code, detail }: Pick<RunOutcome, "rejection
  * certainly not executed. The router and the transaction coordinators resend them according to the new map, so clients
  * do not see this error.
  */
-export class SentBack extends QuipuError {
+export class ReturnedError extends QuipuError {
   constructor() {
     super("OVERLOADED", "the shard was split or merged while the command was on its way; nothing was changed, retry");
   }

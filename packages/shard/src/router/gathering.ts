@@ -10,7 +10,7 @@ import {
   type ReadOperation,
   type SessionCommand,
 } from "@quipu/state";
-import { type Caller, type HandlerRequest, SentBack } from "../requests/caller.ts";
+import { type Caller, type HandlerRequest, ReturnedError } from "../requests/caller.ts";
 import { itemsOf } from "../transactions/outcome-parts.ts";
 import { isOnOneKey, shardOfKey } from "./reach.ts";
 
@@ -68,12 +68,12 @@ export class Gathering<Request> {
   }
 
   /** Called if the shard was split before it executed its part. */
-  sentBack(index: number, request: HandlerRequest<Lsn>, slots: SlotSet): void {
+  returned(index: number, request: HandlerRequest<Lsn>, slots: SlotSet): void {
     const answered = (outcome: OutcomeValue | QuipuError): void => {
       this.answered(index, outcome);
       this.flush();
     };
-    if (this.#askAgain === undefined) answered(new SentBack());
+    if (this.#askAgain === undefined) answered(new ReturnedError());
     else this.#askAgain(request, slots, answered);
   }
 
@@ -92,11 +92,11 @@ export type AskAgain = (
 /** A caller that receives the answer of one shard. */
 class ShardCaller implements Caller {
   readonly user: string | undefined;
-  readonly #gathering: Pick<Gathering<unknown>, "answered" | "flush" | "sentBack">;
+  readonly #gathering: Pick<Gathering<unknown>, "answered" | "flush" | "returned">;
   readonly #index: number;
 
   constructor(
-    gathering: Pick<Gathering<unknown>, "answered" | "flush" | "sentBack">,
+    gathering: Pick<Gathering<unknown>, "answered" | "flush" | "returned">,
     index: number,
     user: string | undefined,
   ) {
@@ -123,8 +123,8 @@ class ShardCaller implements Caller {
     this.#gathering.flush();
   }
 
-  sentBack(request: HandlerRequest<Lsn>, slots: SlotSet): void {
-    this.#gathering.sentBack(this.#index, request, slots);
+  returned(request: HandlerRequest<Lsn>, slots: SlotSet): void {
+    this.#gathering.returned(this.#index, request, slots);
   }
 }
 

@@ -9,7 +9,7 @@ import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import { type OnceCommand, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import { keysOfRead } from "../replica/held-reads.ts";
-import type { TakenBack } from "../replica/taken-back.ts";
+import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import type { Caller, HandlerRequest, ShardHandler } from "../requests/caller.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
 import { hasStoredOutcomes } from "../transactions/reply-plan.ts";
@@ -26,7 +26,7 @@ export interface ReplyQueueOwner {
    */
   flushLater(replyQueue: ReplyQueue): void;
   /** See {@link Router.sendAgain}. */
-  sendAgain(takenBack: readonly TakenBack[], slots: SlotSet): void;
+  sendAgain(returned: readonly ReturnedRequest[], slots: SlotSet): void;
   /** Gives the request at `place` to the coordinator. */
   coordinate(replyQueue: ReplyQueue, place: number, command: OnceCommand): void;
 }
@@ -204,15 +204,15 @@ export class ReplyQueue implements Caller {
     }
   }
 
-  // Commands that a split has sent back
+  // Commands that a split has returned
 
-  /** Called for each request that has come back. A read needs no barrier until it is sent again. */
-  cameBack(place: number): void {
+  /** Called for each returned request. A read needs no barrier until it is sent again. */
+  noteReturned(place: number): void {
     this.#openReads?.end(place);
   }
 
   /**
-   * Sends the command at `place`, or a part of it, when no earlier one is sent alone. For commands that were sent back,
+   * Sends the command at `place`, or a part of it, when no earlier one is sent alone. For returned commands,
    * and for those that had to wait for their turn.
    */
   sendInTurn(place: number, send: () => void): void {
@@ -220,7 +220,7 @@ export class ReplyQueue implements Caller {
     if (!this.#isBehindAlone(place) && (next === undefined || this.#isBefore(place, next.place))) return send();
     const last = this.#waiting.at(-1);
     if (last === undefined || !this.#isBefore(place, last.place)) return void this.#waiting.push({ place, send });
-    // A part may come back after later commands.
+    // A part may be returned after later commands.
     const later = this.#waiting.findIndex((other) => this.#isBefore(place, other.place));
     this.#waiting.splice(later, 0, { place, send });
   }
@@ -417,7 +417,7 @@ class OpenRead implements Caller {
   flush(): void {}
 
   /** If the read has no answer, it is sent again too, and gets a new barrier. */
-  sentBack(): void {}
+  returned(): void {}
 }
 
 /**

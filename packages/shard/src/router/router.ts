@@ -27,7 +27,7 @@ import {
   type ReadOperation,
   type SessionCommand,
 } from "@quipu/state";
-import type { TakenBack } from "../replica/taken-back.ts";
+import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import {
   type AddRequest,
   type Caller,
@@ -35,7 +35,7 @@ import {
   type OnceAddRequest,
   type ReadRequest,
   type RequestHandler,
-  SentBack,
+  ReturnedError,
   type ShardHandler,
   type ShardPositions,
   type ShardSummary,
@@ -279,7 +279,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       // If a shard does not answer, fail now, so that the caller's commands on its holds do not time out one after
       // another.
       const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
-      if (failure === undefined || failure instanceof SentBack) this.#alone(replyQueue, place, copy);
+      if (failure === undefined || failure instanceof ReturnedError) this.#alone(replyQueue, place, copy);
       else replyQueue.fail(place, failure);
       cross([], () => replyQueue.crossed([]));
     };
@@ -440,8 +440,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
    * Resends the requests that were in flight to a shard when it was split. The map must be the new one already. `slots`
    * are those of the shard before the split.
    */
-  sendAgain(takenBack: readonly TakenBack[], slots: SlotSet): void {
-    sendAgain(this.#routes, takenBack, slots);
+  sendAgain(returned: readonly ReturnedRequest[], slots: SlotSet): void {
+    sendAgain(this.#routes, returned, slots);
   }
 
   /** Returns the function that resends parts of the command at `place`, if their shards are split meanwhile. */
@@ -573,7 +573,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       toEveryShard: (operations, answered) => {
         const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(replyQueue, operation));
         const finish = guarded(replyQueue, (answers) => {
-          if (answers.some(({ outcome }) => outcome instanceof SentBack)) routes.toEveryShard(operations, answered);
+          if (answers.some(({ outcome }) => outcome instanceof ReturnedError))
+            routes.toEveryShard(operations, answered);
           else answered(joinAnswers(answers, !operations.every(isRead), combine));
         });
         new Gathering(requests, finish, () => undefined, this.#askAgain(replyQueue, place)).ask(
@@ -602,7 +603,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     if (requests.length === 0) return begin();
     const finish = guarded(replyQueue, (answers) => {
       const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
-      if (failure === undefined || failure instanceof SentBack) replyQueue.sendInTurn(place, begin);
+      if (failure === undefined || failure instanceof ReturnedError) replyQueue.sendInTurn(place, begin);
       else replyQueue.fail(place, failure);
     });
     new Gathering(requests, finish, () => replyQueue.flush()).ask(replyQueue.user, (shard, from, read) =>
@@ -733,7 +734,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   ): void {
     const finish = guarded(replyQueue, (answers) => {
       // One of the shards was split.
-      if (again !== undefined && answers.some(({ outcome }) => outcome instanceof SentBack)) return again();
+      if (again !== undefined && answers.some(({ outcome }) => outcome instanceof ReturnedError)) return again();
       const joined = join(answers);
       if (joined instanceof QuipuError) replyQueue.fail(place, joined);
       else replyQueue.deliver(place, joined);

@@ -12,8 +12,8 @@ import {
   type OutcomeValue,
   type SessionCommand,
 } from "@quipu/state";
-import { isOfNode, type TakenBack } from "../replica/taken-back.ts";
-import { type Caller, type HandlerRequest, SentBack } from "../requests/caller.ts";
+import { isOfNode, type ReturnedRequest } from "../replica/returned-requests.ts";
+import { type Caller, type HandlerRequest, ReturnedError } from "../requests/caller.ts";
 import { isHoldCommand } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { slotNone } from "./cross-shard-order.ts";
@@ -53,13 +53,13 @@ export interface Routes {
 }
 
 /** Resends the requests. `slots` are those that the shard had before the split. */
-export function sendAgain(routes: Routes, takenBack: readonly TakenBack[], slots: SlotSet): void {
+export function sendAgain(routes: Routes, returned: readonly ReturnedRequest[], slots: SlotSet): void {
   // Do this first, or a resent write would log a barrier for a later read on the shard that no longer has its keys.
-  for (const { caller, tag } of takenBack) if (caller instanceof ReplyQueue) caller.cameBack(tag);
-  for (const { caller, tag, request } of takenBack) {
-    if (caller.sentBack !== undefined && request.type !== "refused") caller.sentBack(request, slots);
+  for (const { caller, tag } of returned) if (caller instanceof ReplyQueue) caller.noteReturned(tag);
+  for (const { caller, tag, request } of returned) {
+    if (caller.returned !== undefined && request.type !== "refused") caller.returned(request, slots);
     else if (isOfNode(request)) {
-      caller.fail(tag, new SentBack());
+      caller.fail(tag, new ReturnedError());
       caller.flush();
     } else if (caller instanceof ReplyQueue && caller.owner !== routes.owner) {
       // Redis Cluster clients have a router of their own.
@@ -103,7 +103,7 @@ interface AskingAgainOptions {
   readonly user: string | undefined;
 }
 
-/** Calls `ask` when it is the command's turn among the caller's commands that were sent back. */
+/** Calls `ask` when it is the command's turn among the caller's returned commands. */
 type InTurn = (ask: () => void) => void;
 
 /**
@@ -124,7 +124,7 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
   };
   const again: AskAgain = (request, slots, answered) => {
     inTurn(() => {
-      if (!askNow(request, slots, answered)) answered(new SentBack());
+      if (!askNow(request, slots, answered)) answered(new ReturnedError());
     });
   };
   const askNow = (request: HandlerRequest<Lsn>, slots: SlotSet, answered: Answered): boolean => {

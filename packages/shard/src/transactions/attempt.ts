@@ -17,7 +17,7 @@ import {
   type TransactionOnce,
 } from "@quipu/state";
 import type { Branch } from "./branches.ts";
-import { isSentBack, type StepResult, type Steps } from "./steps.ts";
+import { isReturned, type StepResult, type Steps } from "./steps.ts";
 import type { Tidying } from "./tidying.ts";
 
 /** The reason why an attempt failed. No shard has changed anything, and none will. */
@@ -321,7 +321,7 @@ export function failureOf(result: StepResult): AttemptFailure {
       if (result.code === "CONFLICT") return { type: "again", because: "conflict" };
       return { type: "refused", place: 0, code: result.code };
     case "lost":
-      if (isSentBack(result)) return { type: "again", because: "loss" };
+      if (isReturned(result)) return { type: "again", because: "loss" };
       // The attempt never sends a lost prepare again; a new attempt has a new transaction id.
       if (result.error.outcome === "definite") return { type: "failed", error: result.error };
       return { type: "again", because: "loss" };

@@ -10,7 +10,7 @@ import {
   type TransactionCommand,
   type TransactionStep,
 } from "@quipu/state";
-import { type Caller, SentBack, type ShardHandler, summaryOf } from "../requests/caller.ts";
+import { type Caller, ReturnedError, type ShardHandler, summaryOf } from "../requests/caller.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { itemsOf } from "./outcome-parts.ts";
@@ -26,8 +26,8 @@ export function isTooLong(result: StepResult): boolean {
 }
 
 /** True if the shard was split, and the step was certainly not executed. */
-export function isSentBack(result: StepResult): boolean {
-  return result.type === "lost" && result.error instanceof SentBack;
+export function isReturned(result: StepResult): boolean {
+  return result.type === "lost" && result.error instanceof ReturnedError;
 }
 
 /** A caller that receives the answer to one step. Outcomes never change, so the answer may be kept. */
@@ -59,8 +59,8 @@ class StepCaller implements Caller {
   flush(): void {}
 
   /** Other shards may own the step's keys now, so the transaction is divided again. */
-  sentBack(): void {
-    this.#failed(new SentBack());
+  returned(): void {
+    this.#failed(new ReturnedError());
   }
 }
 
@@ -142,7 +142,7 @@ export class Steps {
 
   /**
    * Sends a step with the work of a branch. If its slots are on several shards by now, no single shard can do the work,
-   * and the result is `lost` with SentBack, as after a split. So it is if shards were merged since the map `planned`,
+   * and the result is `lost` with ReturnedError, as after a split. So it is if shards were merged since the map `planned`,
    * because two branches might then meet on one shard.
    */
   sendWork(
@@ -155,7 +155,7 @@ export class Steps {
     const isWhole = slot !== undefined && slots.every((other) => this.shardOf(other) === this.shardOf(slot));
     return isWhole && planned.mergeCount === this.map.mergeCount
       ? this.send(slot, step, user)
-      : Promise.resolve({ type: "lost", error: new SentBack() });
+      : Promise.resolve({ type: "lost", error: new ReturnedError() });
   }
 
   /**
@@ -242,7 +242,7 @@ export class Steps {
   async insist(slot: number, step: TransactionStep, untilMs: number): Promise<StepResult> {
     for (;;) {
       const result = await this.#repeat(slot, step, untilMs);
-      if (!isSentBack(result)) return result;
+      if (!isReturned(result)) return result;
       await this.pause(0);
     }
   }
@@ -255,7 +255,7 @@ export class Steps {
     const groups = slots.length === 1 ? [slots] : this.byShard(slots);
     if (groups.length !== 1) return (await Promise.all(groups.map((own) => this.insistAll(own, step, untilMs)))).flat();
     const result = await this.#repeat(slots[0] as number, step, untilMs);
-    if (!isSentBack(result)) return [result];
+    if (!isReturned(result)) return [result];
     await this.pause(0);
     return await this.insistAll(slots, step, untilMs);
   }
@@ -264,7 +264,7 @@ export class Steps {
   async #repeat(slot: number, step: TransactionStep, untilMs: number): Promise<StepResult> {
     for (;;) {
       const result = await this.send(slot, step);
-      if (isSentBack(result)) return result;
+      if (isReturned(result)) return result;
       if ((result.type !== "lost" && result.type !== "failed") || isTooLong(result)) return result;
       if (this.#isClosed || this.#clock.monotonicMs() + this.#repeatMs > untilMs) return result;
       await this.pause(this.#repeatMs);

@@ -137,7 +137,7 @@ export class ForwardingWorld {
       logClock: () => ({ nowMs: () => this.clock.wallMs(), clockMs: () => 0, isClockHeard: false }),
       replicas: () => this.hosts.map((host) => host.member),
       epoch: () => this.epoch,
-      onSentBack: (epoch) => this.epochsRefused.push(epoch),
+      onReturned: (epoch) => this.epochsRefused.push(epoch),
       onReplaced: () => this.fatal.push(new Error(`guest ${member} was replaced`)),
       failpoint: remoteShardFailpoint,
     });

@@ -5,7 +5,7 @@ import { type Command, type OutcomeValue, ownedId, resourceBits } from "@quipu/s
 import { afterEach, expect, test } from "vitest";
 import type { RemoteShard } from "../../src/forwarding/remote-shard.ts";
 import { decodeAnswer } from "../../src/forwarding/requests.ts";
-import type { TakenBack } from "../../src/replica/taken-back.ts";
+import type { ReturnedRequest } from "../../src/replica/returned-requests.ts";
 import { RecordingCaller } from "../../src/testing/recording-caller.ts";
 import { finishStep, prepareStep } from "../prepared-steps.ts";
 import { get, text } from "../replica-world.ts";
@@ -210,7 +210,7 @@ test("the leader of the shard becomes the host", async () => {
   }
 });
 
-test("after a split of the shard, commands that were routed before come back once the node has the new map", async () => {
+test("after a split of the shard, commands that were routed before are returned once the node has the new map", async () => {
   await open();
   const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
@@ -223,13 +223,13 @@ test("after a split of the shard, commands that were routed before come back onc
   add(remoteShard, caller, 2, "a");
   await world.pass(3_000, () => world.epochsRefused.length > 0);
   expect(remoteShard.serviceEpoch).toBe(2);
-  const takenBack: TakenBack[] = [];
+  const returned: ReturnedRequest[] = [];
   remoteShard.changeOver((commands) => {
-    takenBack.push(...commands);
+    returned.push(...commands);
     world.epoch = 2;
   });
-  await world.pass(3_000, () => takenBack.length > 0);
-  expect(takenBack.map(({ tag, request }) => [tag, request.type])).toEqual([[2, "write"]]);
+  await world.pass(3_000, () => returned.length > 0);
+  expect(returned.map(({ tag, request }) => [tag, request.type])).toEqual([[2, "write"]]);
   add(remoteShard, caller, 3, "a");
   await world.pass(3_000, () => caller.replies.length === 2);
   expect(caller.replies).toEqual(["1:1", "3:2"]);

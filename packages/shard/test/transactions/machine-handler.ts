@@ -15,7 +15,7 @@ import {
   type RunOutcome,
 } from "@quipu/state";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../../src/mod.ts";
-import { SentBack } from "../../src/requests/caller.ts";
+import { ReturnedError } from "../../src/requests/caller.ts";
 
 export class MachineHandler {
   readonly machine: CounterMachine;
@@ -58,7 +58,7 @@ export class MachineHandler {
       return;
     }
     this.#append((outcome) => {
-      if (outcome instanceof SentBack) caller.fail(tag, outcome);
+      if (outcome instanceof ReturnedError) caller.fail(tag, outcome);
       else caller.deliver(tag, outcome);
     });
   }
@@ -78,7 +78,7 @@ export class MachineHandler {
     const { machine } = this;
     const position = machine.appliedLsn + 1;
     const admission = machine.beginRecord(position as Lsn, record);
-    if (admission === "void") return answer(new SentBack());
+    if (admission === "void") return answer(new ReturnedError());
     if (admission !== "apply") throw new Error(`record ${position} is ${admission}`);
     const told: (() => void)[] = [];
     if (machine.remainingCommands > 0) {
@@ -100,10 +100,10 @@ export class MachineHandler {
   }
 }
 
-type Answer = (outcome: OutcomeValue | SentBack) => void;
+type Answer = (outcome: OutcomeValue | ReturnedError) => void;
 
-function outcomeOf(resumed: Resumed): OutcomeValue | SentBack {
-  if (resumed.type === "returned") return new SentBack();
+function outcomeOf(resumed: Resumed): OutcomeValue | ReturnedError {
+  if (resumed.type === "returned") return new ReturnedError();
   return resumed.type === "run" ? single(resumed.run) : resumed.outcome;
 }
 

@@ -4,10 +4,10 @@
  */
 import type { Clock, Lsn, QuipuError } from "@quipu/core";
 import { commandsOf, type CounterMachine, isRead, isSlotChange, isStep, type SplitCommand } from "@quipu/state";
-import { type Caller, type HandlerRequest, SentBack } from "../requests/caller.ts";
+import { type Caller, type HandlerRequest, ReturnedError } from "../requests/caller.ts";
 import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
 
-export interface TakenBack {
+export interface ReturnedRequest {
   readonly caller: Caller;
   readonly tag: number;
   /** `refused`: the reply is known, but has to wait for the caller's earlier commands. */
@@ -17,7 +17,7 @@ export interface TakenBack {
 /** Describes a split that a replica has applied. */
 export interface SplitApplied {
   readonly split: SplitCommand;
-  readonly takenBack: readonly TakenBack[];
+  readonly returned: readonly ReturnedRequest[];
   /**
    * Resolves to the state of the split child, once it is separated from the parent's. Undefined if the replica was
    * stopped before that.
@@ -26,9 +26,9 @@ export interface SplitApplied {
 }
 
 /** Rebuilds the requests of a batch. `record` is the record that the batch has written, or would have written. */
-export function requestsOf(batch: Batch, record: Uint8Array): readonly TakenBack[] {
+export function requestsOf(batch: Batch, record: Uint8Array): readonly ReturnedRequest[] {
   const commands = commandsOf(record);
-  const requests: TakenBack[] = [];
+  const requests: ReturnedRequest[] = [];
   let [reads, failures] = [0, 0];
   for (let item = 0; item < batch.itemCount; item++) {
     const [caller, tag, place] = [batch.caller(item), batch.tag(item), batch.place(item)];
@@ -56,7 +56,7 @@ export function requestsOf(batch: Batch, record: Uint8Array): readonly TakenBack
  * True for a request that the node itself has made: a transaction step or another split. Its caller handles the split
  * itself.
  */
-export function isOfNode(request: TakenBack["request"]): boolean {
+export function isOfNode(request: ReturnedRequest["request"]): boolean {
   return request.type === "write" && (isStep(request.command) || isSlotChange(request.command));
 }
 
@@ -64,10 +64,10 @@ export function isOfNode(request: TakenBack["request"]): boolean {
  * Fails all requests with an error that tells their callers to retry. Local replies and earlier refusals are delivered
  * as they are.
  */
-export function refuseAll(takenBack: readonly TakenBack[]): void {
-  for (const { caller, tag, request } of takenBack) {
+export function refuseAll(returned: readonly ReturnedRequest[]): void {
+  for (const { caller, tag, request } of returned) {
     if (request.type === "localReply") caller.localReply(tag);
-    else caller.fail(tag, request.type === "refused" ? request.error : new SentBack());
+    else caller.fail(tag, request.type === "refused" ? request.error : new ReturnedError());
     caller.flush();
   }
 }
