@@ -8,8 +8,6 @@ import path from "node:path";
 interface Layer {
   /** Workspace packages it may import, by folder name. */
   readonly packages: readonly string[];
-  /** Those of `packages` of which it may import only types, so that none of their code is bundled with it. */
-  readonly onlyTypes?: readonly string[];
   /** Modules of Node.js it may import. */
   readonly node: "all" | readonly string[];
 }
@@ -49,8 +47,8 @@ export const layers: Readonly<Record<string, Layer>> = {
     // Hashes, ciphers and decompression are pure functions. Random bytes come from the port.
     node: ["node:crypto", "node:zlib"],
   },
-  // The admin client needs the types of the status and of admin requests.
-  client: { packages: ["core", "routing", "protocol", "cluster"], onlyTypes: ["cluster"], node: "all" },
+  // Applications bundle the SDK, so it knows nothing of the server's state or control plane.
+  client: { packages: ["core", "routing", "protocol"], node: "all" },
   "log-etcd": { packages: ["core", "log"], node: "all" },
   "log-postgresql": { packages: ["core", "log"], node: "all" },
   "log-zookeeper": { packages: ["core", "log"], node: "all" },
@@ -76,7 +74,6 @@ interface Manifest {
 interface Import {
   readonly specifier: string;
   readonly line: number;
-  readonly isType: boolean;
 }
 
 /** Static imports are at the beginning of a line, which excludes examples in comments. Dynamic ones may be anywhere. */
@@ -88,7 +85,6 @@ export function importsOf(source: string): readonly Import[] {
     [...source.matchAll(pattern)].map((match) => ({
       specifier: match[1] as string,
       line: source.slice(0, match.index).split("\n").length,
-      isType: /^\w+ type\b/.test(match[0]),
     })),
   );
 }
@@ -146,14 +142,11 @@ function checkImports(root: string, folder: string, manifests: ReadonlyMap<strin
   for (const part of ["src", "test"] as const) {
     for (const file of typeScriptFiles(path.join(root, "packages", folder, part))) {
       const shown = path.relative(root, file);
-      for (const { specifier, line, isType } of importsOf(readFileSync(file, "utf8"))) {
+      for (const { specifier, line } of importsOf(readFileSync(file, "utf8"))) {
         const problem = specifier.startsWith(".")
           ? checkRelative(root, folder, file, specifier)
           : checkBare(folder, part, shown, specifier, manifests);
         if (problem !== undefined) problems.push(`${shown}:${line}: ${problem}`);
-        if (!isType && layerOf(folder).onlyTypes?.some((other) => specifier === manifests.get(other)?.name) === true) {
-          problems.push(`${shown}:${line}: ${folder} may import only types of ${specifier}; use import type`);
-        }
       }
     }
   }

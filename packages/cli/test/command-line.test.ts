@@ -1,7 +1,7 @@
 /** Usage of the command line, run in this process: help, hints, exit codes. */
 import { type AddressInfo, createServer } from "node:net";
 import { freePort } from "@quipu/processes";
-import { respAddressOf } from "quipudb-client/admin";
+import { respAddressOf } from "quipudb/admin/endpoint";
 import { describe, expect, test, vi } from "vitest";
 import { runCommandLine } from "../src/command-line.ts";
 

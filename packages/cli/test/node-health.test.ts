@@ -5,8 +5,8 @@
 import type { ClusterPeerStatus, ClusterShardStatus, ClusterStatus, NodeStatus, ShardStatus } from "@quipu/cluster";
 import type { Replica } from "@quipu/shard";
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
+import { healthOf } from "quipudb/admin/node-health";
 import { memoryReplica } from "quipudb/embedded/memory-replica";
-import { healthOf } from "quipudb-client/admin";
 import { Metrics } from "quipudb/metrics/metrics";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { runCommandLine } from "../src/command-line.ts";

@@ -10,8 +10,10 @@ import { type Address, defaultUser, type Endpoint, endpointName, parseAddress } 
 import { nodePorts } from "./node-ports.ts";
 import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
+export { connectParsed } from "./client.ts";
 export { type Address, parseAddress } from "./endpoints.ts";
 export { itemsOf } from "./operations.ts";
+export { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
 const limits = {
   /** A server without TLS never answers a client with TLS. */

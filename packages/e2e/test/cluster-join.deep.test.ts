@@ -10,7 +10,7 @@ import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { askCluster, fetchStatus } from "quipudb-client/admin";
+import { askCluster, fetchStatus } from "quipudb/admin/endpoint";
 import { afterEach, expect, test } from "vitest";
 
 /** Long enough for a busy machine. */

@@ -5,7 +5,7 @@
 import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Cluster, Redis } from "ioredis";
-import { askCluster } from "quipudb-client/admin";
+import { askCluster } from "quipudb/admin/endpoint";
 import { createCluster } from "redis";
 import { afterAll, beforeAll, expect, test } from "vitest";
 

@@ -6,7 +6,7 @@ import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { fetchStatus } from "quipudb-client/admin";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { expect, onTestFinished, test } from "vitest";
 import { quipuCommand } from "quipudb/quipu-command";
 

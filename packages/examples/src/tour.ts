@@ -7,7 +7,7 @@ import type { ClusterRequest } from "@quipu/cluster";
 import { type EngineName, QuipuError } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
 import type { Services } from "@quipu/testkit/services";
-import { askCluster } from "quipudb-client/admin";
+import { askCluster } from "quipudb/admin/endpoint";
 import type { Act, Stage } from "./acts.ts";
 
 /** The time for which the cluster runs on the new engine before the next event. */

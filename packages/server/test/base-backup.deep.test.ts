@@ -6,8 +6,9 @@ import { takeDataDirectory, restoreBegun } from "@quipu/platform/data-directory/
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { askCluster, healthOf } from "quipudb-client/admin";
 import { expect, test } from "vitest";
+import { askCluster } from "../src/admin/endpoint.ts";
+import { healthOf } from "../src/admin/node-health.ts";
 import { placeOf } from "../src/backup/place.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import type { Configuration } from "../src/config/settings.ts";

@@ -4,8 +4,8 @@ import { silentLog } from "@quipu/platform/process/log";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { askCluster } from "quipudb-client/admin";
 import { expect, onTestFinished, test } from "vitest";
+import { askCluster } from "../src/admin/endpoint.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
 

@@ -6,8 +6,8 @@ import path from "node:path";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePort } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { askCluster } from "quipudb-client/admin";
 import { expect, onTestFinished, test } from "vitest";
+import { askCluster } from "../src/admin/endpoint.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
 

@@ -6,8 +6,8 @@ import type { NodeStatus } from "@quipu/cluster";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { healthOf } from "quipudb-client/admin";
 import { expect, test } from "vitest";
+import { healthOf } from "../src/admin/node-health.ts";
 import type { Configuration } from "../src/config/settings.ts";
 import type { QuipuServer } from "../src/node/node.ts";
 

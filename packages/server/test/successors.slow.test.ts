@@ -8,9 +8,9 @@ import { ManualClock } from "@quipu/shard/testing";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, type ClientOptions, connect } from "quipudb-client";
-import { askCluster } from "quipudb-client/admin";
 import { parseAddress, Pipeline } from "quipudb-client/pipeline";
 import { expect, onTestFinished, test } from "vitest";
+import { askCluster } from "../src/admin/endpoint.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
 

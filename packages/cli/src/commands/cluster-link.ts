@@ -5,7 +5,7 @@
 import type { ClusterAnswer, ClusterRequest, ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { nodesIn, requireCluster, urlOf, withoutParameters } from "@quipu/connectors/gateway/discovery";
 import { ClusterPin, QuipuError } from "@quipu/core";
-import { askCluster, type ClientEnvironment, fetchStatus } from "quipudb-client/admin";
+import { askCluster, type ClientEnvironment, fetchStatus } from "quipudb/admin/endpoint";
 
 export class ClusterLink {
   readonly #told: readonly string[];

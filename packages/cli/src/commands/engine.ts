@@ -2,7 +2,7 @@
 import type { NodeStatus } from "@quipu/cluster";
 import { engineDescriptions, type EngineName, engineNames } from "@quipu/core";
 import { Command, Option } from "commander";
-import { fetchStatus } from "quipudb-client/admin";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { endpointOption, type NodeOptions, outputOption, printResult, withRequest } from "./output.ts";
 
 export function engineCommand(): Command {

@@ -10,7 +10,7 @@ import { fileProblem } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount } from "@quipu/platform/terminal/table";
 import { Command, Option } from "commander";
-import { respAddressOf } from "quipudb-client/admin";
+import { respAddressOf } from "quipudb/admin/endpoint";
 import { databaseCount } from "quipudb/common/limits";
 import { databaseIn, databaseOption, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
 import { endpointOption } from "./output.ts";

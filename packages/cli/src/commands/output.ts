@@ -1,7 +1,7 @@
 /** Options and output that client commands share: the server's address, and a table for people or JSON for scripts. */
 import type { ClusterRequest } from "@quipu/cluster";
 import { type Command, InvalidArgumentError, Option } from "commander";
-import { askCluster, defaultEndpoint, requestDocument } from "quipudb-client/admin";
+import { askCluster, defaultEndpoint, requestDocument } from "quipudb/admin/endpoint";
 
 export const outputForms = ["table", "json"] as const;
 export type OutputForm = (typeof outputForms)[number];

@@ -8,9 +8,9 @@ import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import { replyText, type ReplyValue } from "@quipu/protocol";
+import { respAddressOf } from "quipudb/admin/endpoint";
 import type { WatchOptions } from "quipudb-client";
-import { connectParsed, respAddressOf } from "quipudb-client/admin";
-import { type Address, parseAddress, Pipeline } from "quipudb-client/pipeline";
+import { type Address, connectParsed, parseAddress, Pipeline } from "quipudb-client/pipeline";
 import { changesOf, checkDatabaseAddress, leadUntilStopped, type LeadWorkOptions, whenReachable } from "./lead-work.ts";
 
 export interface ChangesOptions {

@@ -8,7 +8,7 @@ import { type LineOutput, standardLines } from "@quipu/platform/process/line-out
 import { handleSignals } from "@quipu/platform/process/signals";
 import { Screen } from "@quipu/platform/terminal/screen";
 import { TemporaryDirectory } from "@quipu/processes";
-import { askCluster } from "quipudb-client/admin";
+import { askCluster } from "quipudb/admin/endpoint";
 import { describeCluster } from "./status.ts";
 
 export interface DevOptions {

@@ -2,7 +2,7 @@
 import { readHistory } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { describeError, exitFailure } from "@quipu/platform/process/exit";
-import { openStream } from "quipudb-client/admin";
+import { openStream } from "quipudb/admin/endpoint";
 import { openPlace } from "quipudb/backup/place";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
 import { archivedName, wrongName } from "quipudb/history/history-reader";

@@ -13,8 +13,8 @@ import { AlreadyReported } from "@quipu/platform/process/exit";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { respAddressOf } from "quipudb/admin/endpoint";
 import { type Client, connect } from "quipudb-client";
-import { respAddressOf } from "quipudb-client/admin";
 import { databaseIn, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
 import { type OutputForm, printResult } from "./output.ts";
 

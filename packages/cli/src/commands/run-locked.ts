@@ -8,8 +8,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { isatty } from "node:tty";
 import { QuipuError } from "@quipu/core";
 import { ExitWith } from "@quipu/platform/process/exit";
+import { connectTo } from "quipudb/admin/endpoint";
 import type { Lock } from "quipudb-client";
-import { connectTo } from "quipudb-client/admin";
 
 export interface LockedOptions {
   readonly endpoint: string;

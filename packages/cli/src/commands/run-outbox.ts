@@ -5,9 +5,9 @@ import { PostgresRows, schema } from "@quipu/connectors/outbox/postgres-rows";
 import { serveTable, Waker } from "@quipu/connectors/outbox/serve-table";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
+import { respAddressOf } from "quipudb/admin/endpoint";
 import type { Lock } from "quipudb-client";
-import { connectParsed, respAddressOf } from "quipudb-client/admin";
-import { parseAddress, Pipeline } from "quipudb-client/pipeline";
+import { connectParsed, parseAddress, Pipeline } from "quipudb-client/pipeline";
 import { changesOf, checkDatabaseAddress, leadUntilStopped, whenReachable } from "./lead-work.ts";
 
 export interface CommandsOptions {

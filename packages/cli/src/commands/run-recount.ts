@@ -9,8 +9,8 @@ import { AlreadyReported } from "@quipu/platform/process/exit";
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { connectParsed, respAddressOf } from "quipudb-client/admin";
-import { parseAddress } from "quipudb-client/pipeline";
+import { respAddressOf } from "quipudb/admin/endpoint";
+import { connectParsed, parseAddress } from "quipudb-client/pipeline";
 import { type OutputForm, printResult } from "./output.ts";
 
 export interface RecountCommandOptions {

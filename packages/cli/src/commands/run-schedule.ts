@@ -14,9 +14,9 @@ import {
 import { ClusterPin, QuipuError } from "@quipu/core";
 import { describeError } from "@quipu/platform/process/exit";
 import { countOf } from "@quipu/platform/terminal/table";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { openPlace } from "quipudb/backup/place";
 import { requireCluster } from "@quipu/connectors/gateway/discovery";
-import { fetchStatus } from "quipudb-client/admin";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { runCreate } from "./run-backup.ts";
 

@@ -13,7 +13,7 @@ import {
 } from "@quipu/page";
 import { type Block, fitBlocks, Screen, wrapLine } from "@quipu/platform/terminal/screen";
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
-import { type ClientEnvironment, openStream, requestDocument } from "quipudb-client/admin";
+import { type ClientEnvironment, openStream, requestDocument } from "quipudb/admin/endpoint";
 
 /** The timeout of the stream. The server sends something every five seconds. */
 const silenceMsMax = 15_000;

@@ -6,7 +6,7 @@ import type { ClusterShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } 
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { keySlot, shardNumberMax, slotCount } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { fetchStatus } from "quipudb-client/admin";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { parseNodeName } from "quipudb/config/cluster-settings";
 import {
   commandFor,

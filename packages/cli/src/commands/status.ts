@@ -3,7 +3,8 @@ import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
-import { fetchStatus, healthOf, isArchiveBehind } from "quipudb-client/admin";
+import { fetchStatus } from "quipudb/admin/endpoint";
+import { healthOf, isArchiveBehind } from "quipudb/admin/node-health";
 import { drainedLines, endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 export function statusCommand(): Command {

@@ -8,7 +8,7 @@ import type { Log } from "@quipu/platform/process/log";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { type Balancer, createBalancer, type PolicyName } from "@quipu/routing";
 import { Controller } from "@quipu/shard";
-import { fetchStatus } from "quipudb-client/admin";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { type NodeAddresses, nodesIn, requireCluster, urlOf, withoutParameters } from "./discovery.ts";
 import { discoveryMs, probeMs, probeTimeoutMs } from "./limits.ts";
 

@@ -7,7 +7,7 @@ import { takeDataDirectory } from "@quipu/platform/data-directory/data-directory
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { type Exit, freePort, ServerProcess } from "@quipu/processes";
-import { fetchStatus } from "quipudb-client/admin";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { quipuCommand } from "quipudb/quipu-command";
 
 export interface LocalClusterOptions {

@@ -1,8 +1,8 @@
 /** `npm run example -- bench`: a quick load test through the SDK. `npm run bench` measures more carefully. */
 import { formatCount, formatPairs } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError } from "commander";
+import { connectTo } from "quipudb/admin/endpoint";
 import type { Client } from "quipudb-client";
-import { connectTo } from "quipudb-client/admin";
 import { LatencyHistogram } from "./latency-histogram.ts";
 import { endpointOption, type OutputForm, outputOption, printResult } from "./options.ts";
 

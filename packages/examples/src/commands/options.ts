@@ -1,6 +1,6 @@
 /** The options and the output that the example programs share. */
 import { Option } from "commander";
-import { defaultEndpoint } from "quipudb-client/admin";
+import { defaultEndpoint } from "quipudb/admin/endpoint";
 
 export type OutputForm = "table" | "json";
 

@@ -5,7 +5,7 @@
 import { type Chunks, type FollowedCluster, type OpenedState, readFrames } from "@quipu/backup";
 import type { NodeStatus } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDocument } from "quipudb-client/admin";
+import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../admin/endpoint.ts";
 
 /** The idle timeout of a stream. A node that is silent this long will not send the rest. */
 const silenceMsMax = 20_000;

@@ -9,7 +9,7 @@ import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { DiskFigures } from "@quipu/platform/data-directory/disk-usage";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import { healthOf } from "quipudb-client/admin";
+import { healthOf } from "../admin/node-health.ts";
 import type { ServerStatistics } from "../resp/base/statistics.ts";
 import type { Users } from "../users/users.ts";
 import { families, type Family, type MetricDescription, type Rows } from "./families.ts";

@@ -3,7 +3,7 @@ import type { Clock, Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { slotCount } from "@quipu/routing";
 import type { KeyEvents, RequestHandler } from "@quipu/shard";
-import { waitingForOf } from "quipudb-client/admin";
+import { waitingForOf } from "../admin/node-health.ts";
 import type { SharedClients } from "../clients/shared-clients.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { HistoryReader } from "../history/history-reader.ts";

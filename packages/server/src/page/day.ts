@@ -5,7 +5,7 @@
 import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
 import type { ClusterEvent } from "@quipu/page";
 import type { WriteTimes } from "@quipu/shard";
-import { healthOf } from "quipudb-client/admin";
+import { healthOf } from "../admin/node-health.ts";
 import { Curve, type Sample } from "./curve.ts";
 import { FollowedCounters, type FollowedCountersOptions } from "./followed-counters.ts";
 

@@ -29,7 +29,7 @@ import {
   type OutcomeValue,
   OwnerUsage,
 } from "@quipu/state";
-import { healthOf, isArchiveBehind, warningsOfStatus } from "quipudb-client/admin";
+import { healthOf, isArchiveBehind, warningsOfStatus } from "../admin/node-health.ts";
 import type { OpenTransactions } from "../common/open-transactions.ts";
 import { exactText, fieldsOf, integerText, listedHold } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";

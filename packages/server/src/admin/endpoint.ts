@@ -4,8 +4,8 @@
  */
 import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
 import { clusterHeader, ClusterPin, errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
-import { type Client, connect } from "../client.ts";
-import { isNobodyThere, isUnresolved } from "../reply-errors.ts";
+import { type Client, connect } from "quipudb-client";
+import { isNobodyThere, isUnresolved } from "quipudb-client/pipeline";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";
 
