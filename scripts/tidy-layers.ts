@@ -23,12 +23,11 @@ const belowServer: readonly string[] = [
 /** Tests of any layer may run on the simulator's faulty disk, clock and store, or start real servers. */
 const forAllTests: readonly string[] = ["simulator", "processes", "connectors", "testkit"];
 /** Only tests, benchmarks and demos use these. */
-const notShipped: readonly string[] = ["simulator", "testkit", "examples", "e2e"];
+const notShipped: readonly string[] = ["processes", "simulator", "testkit", "examples", "e2e"];
 
 /** From the lowest layer up: a package imports only packages above it in this list, and only those that it needs. */
 export const layers: Readonly<Record<string, Layer>> = {
   core: { packages: [], node: pure },
-  processes: { packages: [], node: "all" },
   routing: { packages: ["core"], node: pure },
   lua: { packages: ["core"], node: pure },
   tables: { packages: ["core", "routing"], node: pure },
@@ -56,8 +55,9 @@ export const layers: Readonly<Record<string, Layer>> = {
   page: { packages: [], node: pure },
   platform: { packages: ["core", "state", "protocol", "log", "store", "shard", "page"], node: "all" },
   server: { packages: belowServer, node: "all" },
-  connectors: { packages: [...belowServer, "processes", "server"], node: "all" },
-  cli: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
+  connectors: { packages: [...belowServer, "server"], node: "all" },
+  cli: { packages: [...belowServer, "server", "connectors"], node: "all" },
+  processes: { packages: ["platform"], node: "all" },
   simulator: { packages: [...belowServer, "server"], node: checksumOnly },
   testkit: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
   examples: { packages: [...belowServer, "processes", "server", "connectors", "testkit"], node: "all" },

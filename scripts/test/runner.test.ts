@@ -22,7 +22,7 @@ describe("the deep tests", () => {
   test("a quick file takes part if it or one of its helpers scales its effort", () => {
     expect(files).toContain("packages/log/test/write-ahead-log-crash.test.ts");
     expect(files).toContain("packages/state/test/machine.property.test.ts");
-    expect(files).not.toContain("packages/processes/test/free-port.test.ts");
+    expect(files).not.toContain("packages/platform/test/free-port.test.ts");
   });
 });
 

@@ -1,10 +1,10 @@
 /** Starts Debian's etcd on this machine. Every write is synced by a majority of its members. */
 import { existsSync } from "node:fs";
 import path from "node:path";
+import { freePorts } from "@quipu/platform/process/free-port";
+import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 import { accepts } from "./ask.ts";
 import { LocalService } from "./local-service.ts";
-import { freePorts } from "./ports.ts";
-import { TemporaryDirectory } from "./temporary-directory.ts";
 
 export interface EtcdOptions {
   /** Default: 1. */

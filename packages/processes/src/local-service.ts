@@ -1,6 +1,6 @@
 /** Several servers of one service on this machine, which can be killed, paused and restarted one by one. */
-import { type ProcessOptions, ServerProcess } from "./server-process.ts";
-import type { TemporaryDirectory } from "./temporary-directory.ts";
+import { type ProcessOptions, ServerProcess } from "@quipu/platform/process/server-process";
+import type { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 
 export interface MemberOptions extends ProcessOptions {
   /**

@@ -1,11 +1,13 @@
 /**
- * Servers on this machine, for `quipu dev`, demo, tests and benchmarks: free ports, child processes, etcd, ZooKeeper,
- * Redis, PostgreSQL, Swift, Prometheus.
+ * Other people's servers on this machine, for tests, benchmarks and demos: etcd, ZooKeeper, Redis, PostgreSQL, Swift,
+ * Prometheus. It also passes on what they are started with, because tests below `platform` may not import that package.
  */
+export { freePort, freePorts } from "@quipu/platform/process/free-port";
+export { type Exit, findProgram, type ProcessOptions, ServerProcess } from "@quipu/platform/process/server-process";
+export { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 export { askRedis } from "./ask.ts";
 export { etcdMissing, type EtcdOptions, startEtcd } from "./etcd.ts";
 export type { LocalService } from "./local-service.ts";
-export { freePort, freePorts } from "./ports.ts";
 export {
   type PgBouncer,
   pgBouncerMissing,
@@ -17,7 +19,5 @@ export {
 } from "./postgres.ts";
 export { type Alert, Prometheus, prometheusMissing, type PrometheusOptions } from "./prometheus.ts";
 export { type RedisOptions, startRedis } from "./redis.ts";
-export { type Exit, findProgram, type ProcessOptions, ServerProcess } from "./server-process.ts";
 export { startSwift, swiftCredentials, swiftMissing } from "./swift.ts";
-export { TemporaryDirectory } from "./temporary-directory.ts";
 export { startZooKeeper, zooKeeperLeader, zooKeeperMissing, type ZooKeeperOptions } from "./zookeeper.ts";

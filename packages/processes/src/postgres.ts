@@ -6,9 +6,9 @@ import { execFile } from "node:child_process";
 import { chown, cp, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { freePort, freePorts } from "./ports.ts";
-import { findProgram, ServerProcess } from "./server-process.ts";
-import { TemporaryDirectory } from "./temporary-directory.ts";
+import { freePort, freePorts } from "@quipu/platform/process/free-port";
+import { findProgram, ServerProcess } from "@quipu/platform/process/server-process";
+import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 
 export interface PostgresOptions {
   /** Default: false. */

@@ -1,9 +1,9 @@
 /** Starts Debian's Prometheus on this machine, to scrape the metrics of Quipu servers. */
 import { writeFileSync } from "node:fs";
 import path from "node:path";
+import { freePort } from "@quipu/platform/process/free-port";
+import { ServerProcess } from "@quipu/platform/process/server-process";
 import { missing } from "./etcd.ts";
-import { freePort } from "./ports.ts";
-import { ServerProcess } from "./server-process.ts";
 
 const program = "/usr/bin/prometheus";
 const startTimeoutMs = 60_000;

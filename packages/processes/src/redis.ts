@@ -1,10 +1,10 @@
 /** Starts Debian's redis-server on this machine: a single server, or a primary with replicas. */
 import { mkdirSync } from "node:fs";
 import path from "node:path";
+import { freePorts } from "@quipu/platform/process/free-port";
+import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 import { askRedis } from "./ask.ts";
 import { LocalService } from "./local-service.ts";
-import { freePorts } from "./ports.ts";
-import { TemporaryDirectory } from "./temporary-directory.ts";
 
 export interface RedisOptions {
   /** Default: 0. */

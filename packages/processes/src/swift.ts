@@ -4,10 +4,10 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { userInfo } from "node:os";
 import path from "node:path";
 import { promisify } from "node:util";
+import { freePorts } from "@quipu/platform/process/free-port";
+import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 import { missing } from "./etcd.ts";
 import { LocalService } from "./local-service.ts";
-import { freePorts } from "./ports.ts";
-import { TemporaryDirectory } from "./temporary-directory.ts";
 
 const run = promisify(execFile);
 

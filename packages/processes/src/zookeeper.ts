@@ -1,11 +1,11 @@
 /** Starts Debian's ZooKeeper on this machine. Every write is synced by a majority (forceSync is its default). */
 import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { freePorts } from "@quipu/platform/process/free-port";
+import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 import { ask } from "./ask.ts";
 import { missing } from "./etcd.ts";
 import { LocalService } from "./local-service.ts";
-import { freePorts } from "./ports.ts";
-import { TemporaryDirectory } from "./temporary-directory.ts";
 
 export interface ZooKeeperOptions {
   /** Default: 1. */

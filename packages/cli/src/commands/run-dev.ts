@@ -7,7 +7,7 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { type LineOutput, standardLines } from "@quipu/platform/process/line-output";
 import { handleSignals } from "@quipu/platform/process/signals";
 import { Screen } from "@quipu/platform/terminal/screen";
-import { TemporaryDirectory } from "@quipu/processes";
+import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 import { askCluster } from "quipudb/admin/endpoint";
 import { describeCluster } from "./status.ts";
 

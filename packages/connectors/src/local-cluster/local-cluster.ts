@@ -6,7 +6,8 @@ import { type ClusterStatus, type NodeStatus, prepareAlone } from "@quipu/cluste
 import { takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
-import { type Exit, freePort, ServerProcess } from "@quipu/processes";
+import { freePort } from "@quipu/platform/process/free-port";
+import { type Exit, ServerProcess } from "@quipu/platform/process/server-process";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { quipuCommand } from "quipudb/quipu-command";
 

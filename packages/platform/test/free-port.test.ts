@@ -3,10 +3,10 @@ import { createServer } from "node:net";
 import path from "node:path";
 import { promisify } from "node:util";
 import { expect, test } from "vitest";
-import { freePort, freePorts } from "../src/mod.ts";
+import { freePort, freePorts } from "../src/process/free-port.ts";
 
 test("processes that ask at the same time are never given the same port", { timeout: 60_000 }, async () => {
-  const module = path.resolve(import.meta.dirname, "../dist/mod.js");
+  const module = path.resolve(import.meta.dirname, "../dist/process/free-port.js");
   const script = `const { freePorts } = await import(${JSON.stringify(module)});
     console.log(JSON.stringify(await freePorts(250)));
     // Until all have theirs: a block is free again when its process ends.

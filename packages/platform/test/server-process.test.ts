@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect, test } from "vitest";
-import { findProgram, ServerProcess } from "../src/mod.ts";
+import { findProgram, ServerProcess } from "../src/process/server-process.ts";
 
 const node = process.execPath;
 
@@ -32,7 +32,7 @@ test("a process that is not ready in time is killed", async () => {
 
 /** Without setpriv, a parent that is killed with SIGKILL leaves its children behind. */
 test.skipIf(findProgram("/usr/bin/setpriv") === undefined)("ends with its parent, also after kill -9", async () => {
-  const module = path.resolve(import.meta.dirname, "../dist/mod.js");
+  const module = path.resolve(import.meta.dirname, "../dist/process/server-process.js");
   const parent = script(`const { ServerProcess } = await import(${JSON.stringify(module)});
     const child = new ServerProcess({ name: "child", program: "sleep", arguments: ["600"] });
     console.log(child.pid);
