@@ -112,7 +112,7 @@ describe("refused nodes get a reason", () => {
     await refusal(n1, await startNode("n2", { self: { name: "n2", cluster: 1, node: 1 } }), /node number 1/);
   });
 
-  test("no common version; otherwise the highest common one is used", async () => {
+  test("no common version; one common version is enough", async () => {
     const n1 = await startNode("n1", { protocol: { min: 1, max: 2 } });
     const n2 = await startNode("n2", { protocol: { min: 2, max: 9 } });
     n2.transport.setPeers(new Map([["n1", addressOf(n1)]]));
@@ -152,8 +152,8 @@ describe("bad input closes one connection", () => {
     const { n1, n2 } = await pair();
     for (const bytes of [
       Buffer.from("GET / HTTP/1.1\r\n\r\n"),
-      Buffer.of(255, 255, 255, 255, 1),
-      Buffer.of(1, 0, 0, 0, 16, 9),
+      Buffer.of(255, 255, 255, 255, 1, 0, 0),
+      Buffer.of(1, 0, 0, 0, 16, 0, 0, 9),
     ]) {
       const socket = net.connect(n1.transport.port, "127.0.0.1");
       socket.write(bytes);

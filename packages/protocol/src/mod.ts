@@ -22,7 +22,6 @@ export {
   controlBytesMax,
   decodeControl,
   encodeControl,
-  hasCheckedHeaders,
   LinkFrameParser,
   linkHeaderBytes,
   linkKind,

@@ -18,11 +18,11 @@ interface Frame {
   readonly payload: Uint8Array;
 }
 
-function bytesOf(frames: readonly Frame[], isChecked = true): Uint8Array {
+function bytesOf(frames: readonly Frame[]): Uint8Array {
   return Uint8Array.from(
     frames.flatMap(({ kind, payload }) => {
-      const header = new Uint8Array(linkHeaderBytes(isChecked));
-      writeLinkHeader(header, 0, payload.length, kind, isChecked);
+      const header = new Uint8Array(linkHeaderBytes);
+      writeLinkHeader(header, 0, payload.length, kind);
       return [...header, ...payload];
     }),
   );
@@ -33,10 +33,9 @@ interface Parsed {
   readonly fault?: string;
 }
 
-function parse(stream: Uint8Array, cuts: readonly number[], isOpen = true, isChecked = true): Parsed {
+function parse(stream: Uint8Array, cuts: readonly number[], isOpen = true): Parsed {
   const parser = new LinkFrameParser();
   parser.isOpen = isOpen;
-  parser.isChecked = isChecked;
   const frames: Frame[] = [];
   const ends = [...new Set([...cuts.map((cut) => cut % (stream.length + 1)), stream.length])].sort((a, b) => a - b);
   let start = 0;
@@ -61,14 +60,9 @@ const frameArbitrary: fc.Arbitrary<Frame> = fc.oneof(
 
 test("any frames, cut anywhere, come out whole, and stay as they are", () => {
   fc.assert(
-    fc.property(
-      fc.array(frameArbitrary, { maxLength: 40 }),
-      fc.array(fc.nat(), { maxLength: 20 }),
-      fc.boolean(),
-      (frames, cuts, isChecked) => {
-        expect(parse(bytesOf(frames, isChecked), cuts, true, isChecked)).toEqual({ frames });
-      },
-    ),
+    fc.property(fc.array(frameArbitrary, { maxLength: 40 }), fc.array(fc.nat(), { maxLength: 20 }), (frames, cuts) => {
+      expect(parse(bytesOf(frames), cuts)).toEqual({ frames });
+    }),
     { seed: 4 },
   );
 });
@@ -79,9 +73,8 @@ test("any bytes at all give frames or a fault, cut or not", () => {
       fc.uint8Array({ maxLength: 200 }),
       fc.array(fc.nat(), { maxLength: 9 }),
       fc.boolean(),
-      fc.boolean(),
-      (bytes, cuts, open, isChecked) => {
-        expect(parse(bytes, cuts, open, isChecked)).toEqual(parse(bytes, [], open, isChecked));
+      (bytes, cuts, open) => {
+        expect(parse(bytes, cuts, open)).toEqual(parse(bytes, [], open));
       },
     ),
     { seed: 5 },
@@ -90,8 +83,8 @@ test("any bytes at all give frames or a fault, cut or not", () => {
 
 test("a header is judged before anything is allocated for it", () => {
   const header = (length: number, kind: number, isOpen: boolean): string | undefined => {
-    const bytes = new Uint8Array(linkHeaderBytes(true));
-    writeLinkHeader(bytes, 0, length, kind, true);
+    const bytes = new Uint8Array(linkHeaderBytes);
+    writeLinkHeader(bytes, 0, length, kind);
     return parse(bytes, [], isOpen).fault;
   };
   expect(header(16 * 1024 * 1024, linkKind.datagram, true)).toBeUndefined();
@@ -104,7 +97,7 @@ test("a header is judged before anything is allocated for it", () => {
 });
 
 test("up to three changed bits of a header are found before its payload is waited for", () => {
-  const header = bytesOf([{ kind: linkKind.datagram, payload: new Uint8Array(60) }]).slice(0, linkHeaderBytes(true));
+  const header = bytesOf([{ kind: linkKind.datagram, payload: new Uint8Array(60) }]).slice(0, linkHeaderBytes);
   const bits = header.length * 8;
   for (let first = 0; first < bits; first++) {
     for (let second = first; second < bits; second++) {
@@ -118,10 +111,16 @@ test("up to three changed bits of a header are found before its payload is waite
   }
 });
 
+test("a hello has a check too, and a stranger is told that this is another protocol", () => {
+  const hello = bytesOf([{ kind: linkKind.hello, payload: new Uint8Array(60) }]);
+  hello[0] = 61;
+  expect(parse(hello, [], false).fault).toMatch(/wrong checksum/);
+  expect(parse(new TextEncoder().encode("GET / HTTP/1.1"), [], false).fault).toMatch(/does not speak the protocol/);
+});
+
 test("no payload that lies in one chunk is copied", () => {
   const parser = new LinkFrameParser();
   parser.isOpen = true;
-  parser.isChecked = true;
   const chunk = bytesOf([
     { kind: linkKind.datagram, payload: new Uint8Array(60) },
     { kind: linkKind.datagram, payload: new Uint8Array(5000) },

@@ -40,10 +40,9 @@ export function isProof(proof: Uint8Array, role: LinkRole, secret: Uint8Array, t
   return proof.length === expected.length && timingSafeEqual(proof, expected);
 }
 
-/** Returns the highest version that both nodes support, or an error text if there is none. */
-export function agreeVersion(own: LinkHello, other: LinkHello): number | string {
-  const version = Math.min(own.versionMax, other.versionMax);
-  if (version >= Math.max(own.versionMin, other.versionMin)) return version;
+/** Returns an error text if the two nodes have no version of the stream in common. */
+export function versionProblem(own: LinkHello, other: LinkHello): string | undefined {
+  if (Math.min(own.versionMax, other.versionMax) >= Math.max(own.versionMin, other.versionMin)) return undefined;
   const range = ({ versionMin, versionMax }: LinkHello): string =>
     versionMin === versionMax ? `${versionMin}` : `${versionMin} to ${versionMax}`;
   return `no common version: ${other.name} speaks ${range(other)}, ${own.name} speaks ${range(own)}`;

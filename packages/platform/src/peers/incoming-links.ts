@@ -1,7 +1,7 @@
 /** All connections that other nodes opened: unauthenticated ones, and one link for each node name. */
 import type { Socket } from "node:net";
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
-import { agreeVersion, isProof, printable, proofOf, type Transcript } from "./handshake.ts";
+import { isProof, printable, proofOf, type Transcript, versionProblem } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { bindingOf } from "./tls.ts";
@@ -144,9 +144,8 @@ class IncomingLink {
     this.hello = hello;
     const acceptorHello = encodeHello(this.#own);
     this.connection.post(linkKind.hello, acceptorHello);
-    const version = agreeVersion(this.#own, hello);
-    if (typeof version === "string") return this.refuse(version);
-    this.connection.speak(version);
+    const problem = versionProblem(this.#own, hello);
+    if (problem !== undefined) return this.refuse(problem);
     const binding = bindingOf(this.connection.socket);
     this.#transcript = { diallerHello: payload, acceptorHello, binding };
   }

@@ -5,7 +5,7 @@
  */
 import type { PeerAddress } from "@quipu/core";
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
-import { agreeVersion, isProof, printable, proofOf, type Transcript } from "./handshake.ts";
+import { isProof, printable, proofOf, type Transcript, versionProblem } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { bindingOf, dialPeer } from "./tls.ts";
@@ -154,10 +154,9 @@ export class OutgoingLink {
     const hello = attempt.hello === undefined ? decodeHello(payload) : undefined;
     if (hello === undefined) return connection.refuse("sent an invalid hello, or a second one");
     attempt.hello = hello;
-    const version = agreeVersion(own, hello);
+    const problem = versionProblem(own, hello);
     // The other node finds the same mismatch; it does not matter which one closes first.
-    if (typeof version === "string") return connection.refuse(version);
-    connection.speak(version);
+    if (problem !== undefined) return connection.refuse(problem);
     const binding = bindingOf(connection.socket);
     attempt.transcript = { diallerHello: attempt.ownBytes, acceptorHello: payload, binding };
     connection.post(linkKind.proof, proofOf("dialler", this.#owner.secret, attempt.transcript));

@@ -3,10 +3,9 @@
  * reason why it ended.
  */
 import type { Socket } from "node:net";
-import { type Clock, invariant, type Traffic } from "@quipu/core";
+import { type Clock, type Traffic } from "@quipu/core";
 import {
   encodeUtf8,
-  hasCheckedHeaders,
   LinkFrameParser,
   linkHeaderBytes,
   linkKind,
@@ -79,13 +78,6 @@ export class PeerConnection {
     return this.#batch.bytes + this.socket.writableLength;
   }
 
-  /** Called after both hellos: from the next frame on, both directions use the headers of `version`. */
-  speak(version: number): void {
-    this.flush();
-    this.#batch.isChecked = hasCheckedHeaders(version);
-    this.#parser.isChecked = hasCheckedHeaders(version);
-  }
-
   /** Called when both sides are authenticated. */
   open(traffic: Traffic): void {
     traffic.bytesSent += this.traffic.bytesSent;
@@ -108,7 +100,7 @@ export class PeerConnection {
     this.#hasSent ||= kind === linkKind.datagram;
     this.#batch.add(kind, payload);
     this.traffic.framesSent++;
-    this.traffic.bytesSent += linkHeaderBytes(this.#batch.isChecked) + payload.length;
+    this.traffic.bytesSent += linkHeaderBytes + payload.length;
     if (this.#isFlushWaiting) return;
     this.#isFlushWaiting = true;
     this.#services.flusher.soon(this);
@@ -233,17 +225,6 @@ class FrameBatch {
   readonly #payloads: Uint8Array[] = [];
   #copiedBytes = 0;
   #bytes = 0;
-  /** True if the headers of new frames have a checksum. May change only while the batch is empty. */
-  #isChecked = false;
-
-  get isChecked(): boolean {
-    return this.#isChecked;
-  }
-
-  set isChecked(isChecked: boolean) {
-    invariant(this.#kinds.length === 0, `${this.#kinds.length} frames wait with other headers`);
-    this.#isChecked = isChecked;
-  }
 
   /** Size of all frames since the last write, including headers. */
   get bytes(): number {
@@ -253,16 +234,14 @@ class FrameBatch {
   add(kind: number, payload: Uint8Array): void {
     this.#kinds.push(kind);
     this.#payloads.push(payload);
-    const headerBytes = linkHeaderBytes(this.#isChecked);
-    this.#copiedBytes += headerBytes + (payload.length <= copiedBytesMax ? payload.length : 0);
-    this.#bytes += headerBytes + payload.length;
+    this.#copiedBytes += linkHeaderBytes + (payload.length <= copiedBytesMax ? payload.length : 0);
+    this.#bytes += linkHeaderBytes + payload.length;
   }
 
   /** Writes all frames at once. The socket owns their payloads from then on. */
   writeTo(socket: Socket): void {
     const count = this.#kinds.length;
     if (count === 0) return;
-    const headerBytes = linkHeaderBytes(this.#isChecked);
     const copied = Buffer.allocUnsafe(this.#copiedBytes);
     // A corked socket sends several buffers in one system call.
     if (this.#bytes > this.#copiedBytes) socket.cork();
@@ -270,8 +249,8 @@ class FrameBatch {
     let end = 0;
     for (let index = 0; index < count; index++) {
       const payload = this.#payloads[index] as Uint8Array;
-      writeLinkHeader(copied, end, payload.length, this.#kinds[index] as number, this.#isChecked);
-      end += headerBytes;
+      writeLinkHeader(copied, end, payload.length, this.#kinds[index] as number);
+      end += linkHeaderBytes;
       if (payload.length <= copiedBytesMax) {
         copied.set(payload, end);
         end += payload.length;

@@ -3,8 +3,7 @@
  * docs/design/consensus.md#peer-transport explains the kinds.
  *
  * The check is a CRC-16 of length and kind. Without it, a single changed bit in a length would make the receiver treat
- * the next megabytes of the stream as one payload: the link would look alive but deliver nothing. The first frame of
- * each side, its hello, has no check, and neither have frames between nodes that agree on version 1 of the stream.
+ * the next megabytes of the stream as one payload: the link would look alive but deliver nothing.
  */
 import { crc32 } from "../crc32.ts";
 import { invariant } from "@quipu/core";
@@ -12,16 +11,8 @@ import { decodeUtf8, encodeUtf8 } from "../utf8.ts";
 import { peerFrameBytesMax } from "./peer-limits.ts";
 
 /** Versions of the stream that this code supports; both sides use the highest common one. */
-export const linkVersionMin = 1;
+export const linkVersionMin = 2;
 export const linkVersionMax = 2;
-
-/** The first version whose headers carry a check. */
-const checkedHeadersVersion = 2;
-
-/** True if the frames after the hellos have checked headers in `version` of the stream. */
-export function hasCheckedHeaders(version: number): boolean {
-  return version >= checkedHeadersVersion;
-}
 
 /** These numbers are on the wire: never reuse one. Kinds below 16 are used before both sides are authenticated. */
 export const linkKind = {
@@ -40,11 +31,8 @@ export const linkKind = {
 
 /** Length and kind. */
 const plainHeaderBytes = 5;
-const checkBytes = 2;
-
-export function linkHeaderBytes(isChecked: boolean): number {
-  return isChecked ? plainHeaderBytes + checkBytes : plainHeaderBytes;
-}
+/** Length, kind and check. */
+export const linkHeaderBytes: number = plainHeaderBytes + 2;
 
 /** A hello takes about 80 bytes; the rest is reserved for fields of later versions. */
 export const helloBytesMax = 512;
@@ -91,13 +79,12 @@ function headerFault(length: number, kind: number, isOpen: boolean): string | un
   return undefined;
 }
 
-export function writeLinkHeader(into: Uint8Array, at: number, length: number, kind: number, isChecked: boolean): void {
+export function writeLinkHeader(into: Uint8Array, at: number, length: number, kind: number): void {
   into[at] = length;
   into[at + 1] = length >>> 8;
   into[at + 2] = length >>> 16;
   into[at + 3] = length >>> 24;
   into[at + 4] = kind;
-  if (!isChecked) return;
   const check = headerCheck(into, at);
   into[at + plainHeaderBytes] = check;
   into[at + plainHeaderBytes + 1] = check >>> 8;
@@ -131,15 +118,13 @@ const nothing = new Uint8Array(0);
 export class LinkFrameParser {
   /** True once both sides are authenticated. */
   isOpen = false;
-  /** True if headers have a check from the next one on. */
-  isChecked = false;
   /** The current frame, after `next()` has returned true. */
   kind = 0;
   payload: Uint8Array = nothing;
 
   #chunk: Uint8Array = nothing;
   #position = 0;
-  readonly #header = new Uint8Array(linkHeaderBytes(true));
+  readonly #header = new Uint8Array(linkHeaderBytes);
   #headerLength = 0;
   /** A payload that is spread over several chunks. */
   #partial: Uint8Array | undefined;
@@ -168,9 +153,10 @@ export class LinkFrameParser {
       ((header[0] as number) | ((header[1] as number) << 8) | ((header[2] as number) << 16)) +
       (header[3] as number) * 0x100_0000;
     const kind = header[4] as number;
-    this.#fault = this.#isHeaderDamaged()
-      ? "a frame header with a wrong checksum"
-      : headerFault(length, kind, this.isOpen);
+    const fault = headerFault(length, kind, this.isOpen);
+    // Before the link is open, the other side is more likely to speak another protocol than to be damaged.
+    const isDamaged = (this.isOpen || fault === undefined) && this.#isHeaderDamaged();
+    this.#fault = isDamaged ? "a frame header with a wrong checksum" : fault;
     if (this.#fault !== undefined) return this.#nothingMore();
     this.kind = kind;
     this.#headerLength = 0;
@@ -192,15 +178,13 @@ export class LinkFrameParser {
   }
 
   #readHeader(): boolean {
-    const headerBytes = linkHeaderBytes(this.isChecked);
-    while (this.#headerLength < headerBytes && this.#position < this.#chunk.length) {
+    while (this.#headerLength < linkHeaderBytes && this.#position < this.#chunk.length) {
       this.#header[this.#headerLength++] = this.#chunk[this.#position++] as number;
     }
-    return this.#headerLength === headerBytes;
+    return this.#headerLength === linkHeaderBytes;
   }
 
   #isHeaderDamaged(): boolean {
-    if (!this.isChecked) return false;
     const header = this.#header;
     const check = (header[plainHeaderBytes] as number) | ((header[plainHeaderBytes + 1] as number) << 8);
     return check !== headerCheck(header, 0);

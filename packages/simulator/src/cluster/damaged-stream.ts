@@ -5,21 +5,17 @@
 import { LinkFrameParser, linkHeaderBytes, linkKind, writeLinkHeader } from "@quipu/protocol";
 
 export class DamagedStream {
-  readonly #isChecked: boolean;
   readonly #parser = new LinkFrameParser();
 
-  constructor(isChecked: boolean) {
-    this.#isChecked = isChecked;
+  constructor() {
     this.#parser.isOpen = true;
-    this.#parser.isChecked = isChecked;
   }
 
   /** Returns the bytes that are sent for a frame: a header and the frame. */
-  static encode(frame: Uint8Array, isChecked: boolean): Uint8Array {
-    const headerBytes = linkHeaderBytes(isChecked);
-    const bytes = new Uint8Array(headerBytes + frame.length);
-    writeLinkHeader(bytes, 0, frame.length, linkKind.datagram, isChecked);
-    bytes.set(frame, headerBytes);
+  static encode(frame: Uint8Array): Uint8Array {
+    const bytes = new Uint8Array(linkHeaderBytes + frame.length);
+    writeLinkHeader(bytes, 0, frame.length, linkKind.datagram);
+    bytes.set(frame, linkHeaderBytes);
     return bytes;
   }
 
@@ -33,10 +29,5 @@ export class DamagedStream {
       frames.push(this.#parser.payload.slice());
     }
     return this.#parser.fault === undefined ? frames : undefined;
-  }
-
-  /** Returns an empty stream with the same settings, for a new connection. */
-  renewed(): DamagedStream {
-    return new DamagedStream(this.#isChecked);
   }
 }

@@ -14,7 +14,6 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   readonly archive?: ArchiveFailpoint;
   readonly recovery?: RecoveryFailpoint;
   /** A failpoint in the streams between nodes. */
-  readonly link?: LinkFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";
 }
@@ -22,6 +21,3 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
 export type SdkFailpoint = NonNullable<ClientPorts["failpoint"]>;
 
 export type RecoveryFailpoint = NonNullable<RecoverClusterOptions["failpoint"]>;
-
-/** A failpoint of links: frame headers carry no check of their length. */
-export type LinkFailpoint = "length-unchecked";

@@ -28,7 +28,7 @@ import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
 import { externalLogSwarm } from "./external-log-swarm.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
-import type { ClusterFailpointSet, LinkFailpoint, RecoveryFailpoint, SdkFailpoint } from "./failpoint-set.ts";
+import type { ClusterFailpointSet, RecoveryFailpoint, SdkFailpoint } from "./failpoint-set.ts";
 import {
   calm,
   changes,
@@ -130,14 +130,6 @@ const engine: Readonly<Record<Exclude<GroupFailpoint, "reader-passes-seal">, Tra
   "sleeps-deaf": ["not-live", { ...elections, thinkUs: 500_000 }],
   // Caught if neither of the two nodes that cannot reach each other becomes the leader.
   "no-relays": ["not-live", { ...noOtherFaults, linkStaysCut: "both ways", goes: 60 }],
-};
-
-/** Failpoints of links. Almost every flipped bit is in a length, and no other fault ends the connection. */
-const link: Readonly<Record<LinkFailpoint, Trap>> = {
-  "length-unchecked": [
-    "not-live",
-    { ...noOtherFaults, streamDamaged: 200, kills: 0, partitions: 0, linkStaysCut: "none" },
-  ],
 };
 
 const onPaxos: Favours = { initialEngine: "multi-paxos", engines: ["multi-paxos"], wipes: 0, memberChanges: 0 };
@@ -660,7 +652,6 @@ function casesOf<Name extends string>(
 export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(core, (name) => ({ core: name })),
   ...casesOf(engine, (name) => ({ engine: name })),
-  ...casesOf(link, (name) => ({ link: name })),
   ...casesOf(multiPaxos, (name) => ({ multiPaxos: name }), "multi-paxos: "),
   ...casesOf(chain, (name) => ({ chain: name })),
   ...casesOf(external, (name) => ({ external: name }), "service: "),

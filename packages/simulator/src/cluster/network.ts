@@ -11,7 +11,6 @@
 import type { Network, Random } from "@quipu/core";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import { DamagedStream } from "./damaged-stream.ts";
-import type { LinkFailpoint } from "./failpoint-set.ts";
 import type { DirectedLink } from "./partitions.ts";
 import type { ClusterSwarm, NetworkRates } from "./swarm.ts";
 
@@ -27,7 +26,6 @@ export interface SimulatedNetworkOptions {
   readonly onSend: (node: number, from: number, to: number, frame: Uint8Array) => void;
   /** Called for every frame that arrives at a listening process. */
   readonly onArrival: (node: number, from: number, frame: Uint8Array) => void;
-  readonly failpoint?: LinkFailpoint | undefined;
 }
 
 interface Listener {
@@ -121,7 +119,7 @@ export class SimulatedNetwork {
       this.#listeners.delete(member);
       for (const other of this.#listeners.values()) this.#reportDown(member, other, "port of a dead node refused");
       for (const link of this.#links.values()) {
-        if (link.ends.includes(listener.node)) link.stream = link.stream.renewed();
+        if (link.ends.includes(listener.node)) link.stream = new DamagedStream();
       }
     }
   }
@@ -238,7 +236,7 @@ export class SimulatedNetwork {
   /** Encodes a frame for the stream, and sometimes flips one bit. */
   #inStream(link: Link, frame: Uint8Array): Uint8Array {
     const { random, rates, faulty, met } = this.#options;
-    const chunk = DamagedStream.encode(frame, this.#isChecked);
+    const chunk = DamagedStream.encode(frame);
     if (!faulty() || random.below(perTenThousand) >= rates.streamDamaged) return chunk;
     met("stream damaged", link.ends[0]);
     // The header is short, so aim at it half of the time.
@@ -251,7 +249,7 @@ export class SimulatedNetwork {
     const { scheduler, random } = this.#options;
     const frames = link.stream.receive(chunk);
     if (frames?.every((frame) => this.#arrive(from, to, frame)) === true) return;
-    link.stream = link.stream.renewed();
+    link.stream = new DamagedStream();
     link.brokenUntilUs = scheduler.nowUs + random.below(reconnectUsMax);
   }
 
@@ -291,7 +289,7 @@ export class SimulatedNetwork {
     const key = (from << 16) | to;
     const known = this.#links.get(key);
     if (known !== undefined) return known;
-    const stream = new DamagedStream(this.#isChecked);
+    const stream = new DamagedStream();
     const link: Link = {
       ends: [from, to],
       stream,
@@ -303,9 +301,5 @@ export class SimulatedNetwork {
     };
     this.#links.set(key, link);
     return link;
-  }
-
-  get #isChecked(): boolean {
-    return this.#options.failpoint !== "length-unchecked";
   }
 }

@@ -21,7 +21,7 @@ import { Healing } from "../cluster/healing.ts";
 import { ClusterHost } from "../cluster/host.ts";
 import type { Load, LoadOptions } from "../cluster/load.ts";
 import { metadataGroup } from "../cluster/metadata-checker.ts";
-import type { ClusterFailpointSet, LinkFailpoint } from "../cluster/failpoint-set.ts";
+import type { ClusterFailpointSet } from "../cluster/failpoint-set.ts";
 import { SimulatedNetwork } from "../cluster/network.ts";
 import { PaxosChecker } from "../cluster/paxos-checker.ts";
 import { PeerPorts } from "../cluster/peer-ports.ts";
@@ -137,7 +137,7 @@ export class ClusterSimulation {
       },
     });
     this.#promises = new Promises((group) => this.#groupCheckers.get(group));
-    this.#network = this.#makeNetwork(split(), options.failpoints?.link);
+    this.#network = this.#makeNetwork(split());
     this.#service = this.#makeService(options.failpoints?.external);
     this.#archive = this.#makeArchive();
     this.#enrolment = new Enrolment(this.#swarm, this.#effects);
@@ -298,9 +298,8 @@ export class ClusterSimulation {
 
   // The parts
 
-  #makeNetwork(random: Random, failpoint: LinkFailpoint | undefined): SimulatedNetwork {
+  #makeNetwork(random: Random): SimulatedNetwork {
     return new SimulatedNetwork({
-      failpoint,
       scheduler: this.#scheduler,
       random,
       rates: this.#swarm,
