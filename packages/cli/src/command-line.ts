@@ -1,9 +1,9 @@
 /**
  * The `quipu` command: parses the command line, runs the command, and turns an error into one line and an exit code.
  */
+import { version } from "@quipu/core";
 import { AlreadyReported, describeError, exitCodeOf, exitUsage } from "@quipu/platform/process/exit";
 import { Command, CommanderError } from "commander";
-import { version } from "quipudb/version";
 
 /**
  * The commands, in the order of the help. Each is loaded only if the command line names it, because loading all of them

@@ -219,7 +219,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   STATE_DIVERGED: definite(
     503,
     "OVERLOADED",
-    "The state of this node differs from that of a majority; the node copies theirs before it serves requests again.",
+    "The state of this node differs from that of a majority, and the node copies theirs before it serves requests again; or a replay has computed another state than its log names.",
   ),
   REPLICA_STOPPED: definite(
     503,

@@ -1,16 +1,18 @@
-/** The minimum Node.js version in the code equals the one in every package.json. */
+/** The versions of Quipu and of Node.js in the code equal those in every package.json. */
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { nodeVersionMin, nodeVersionProblem } from "../src/node-version.ts";
+import { version as ownVersion } from "../src/version.ts";
 
 const root = path.resolve(import.meta.dirname, "../../..");
 
-test("every package.json names the same version", () => {
+test("every package.json names the same versions", () => {
   const packages = readdirSync(path.join(root, "packages")).map((name) => path.join("packages", name));
   for (const directory of [".", ...packages]) {
     const text = readFileSync(path.join(root, directory, "package.json"), "utf8");
-    const { engines } = JSON.parse(text) as { readonly engines?: { readonly node?: string } };
+    const { engines, version } = JSON.parse(text) as { engines?: { node?: string }; version?: string };
+    if (directory !== ".") expect(version, directory).toBe(ownVersion);
     expect(engines?.node, directory).toBe(`>=${nodeVersionMin}`);
   }
 });

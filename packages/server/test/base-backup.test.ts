@@ -82,6 +82,14 @@ test("a backup of the same cluster is enough if the archive goes on from it", as
   expect(await lookAt(await placeWith("other", "8", [[8, 40]]))).toMatchObject({ made: 1 });
 });
 
+test("a backup of another version is replaced, and the archive counts as restorable meanwhile", async () => {
+  const blobs = await placeWith("upgraded", "7", [[8, 40]]);
+  const { base, warnings } = await lookAt(blobs, { place: { ...placeOf(blobs), version: "9.0.0" } });
+  await until(() => (base.check(), warnings.length > 0));
+  expect(warnings).toEqual([expect.stringContaining("the server starts")]);
+  expect(base.missingMs).toBe(0);
+});
+
 test("a gap that was found before a restart still needs a new backup", async () => {
   const pieces = [
     [8, 10],

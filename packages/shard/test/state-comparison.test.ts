@@ -51,20 +51,14 @@ test("a replica that detects that it differs sends its hash to the others before
 });
 
 test.each([10, 40])("with %i new keys in each millisecond, no record hashes many of them", (keys) => {
-  const [machine, ignore] = [new CounterMachine(), (): undefined => undefined];
-  const comparison = new StateComparison({
-    ...{ shard: 0, link: { member: first, near: () => [], send: ignore }, clock: new ManualClock() },
-    ...{ configuration: ignore, onDiverged: ignore, onReport: ignore, onFeatureLevel: ignore, onRound: ignore },
-  });
-  comparison.begin(machine, 1);
+  const machine = new CounterMachine();
   let hashedMax = 0;
   for (let number = 1; number <= 1_000; number++) {
     const builder = new RecordBuilder();
     for (let at = 0; at < keys; at++)
       builder.command({ type: "add", database: 0, key: Buffer.from(`${number}:${at}`), delta: 1 }, 1_000_000);
+    const pending = machine.hashPendingCount + keys;
     machine.apply(number as Lsn, builder.finish({ node: 1, incarnation: 1, number }, 7_000 + number));
-    const pending = machine.hashPendingCount;
-    comparison.applied(number as Lsn);
     hashedMax = Math.max(hashedMax, pending - machine.hashPendingCount);
   }
   expect(machine.hashPendingCount).toBe(0);

@@ -54,6 +54,7 @@ export {
   CounterMachine,
   type MachineOptions,
 } from "./machine/machine.ts";
+export { HashMismatch } from "./machine/replay-check.ts";
 export type { MachineStatistics } from "./machine/machine-view.ts";
 export type {
   CounterFailpoint,
@@ -84,10 +85,14 @@ export { type ThrottleRate } from "./operations/counters.ts";
 export { outcomeBytes, type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 export { commandOf, commandsOf, eachKeyIn, featureLevelOf, RecordBuilder } from "./record/record.ts";
 export {
+  type EndHash,
+  type LoggedHash,
   readRecordId,
   recordFeatureLevel,
   recordHeaderBytes,
   type RecordId,
+  type RecordOrigin,
+  withEndHash,
   withoutCommands,
   withVoided,
 } from "@quipu/tables/common/record-header";

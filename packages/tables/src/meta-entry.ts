@@ -28,8 +28,8 @@ export interface Meta {
   slots: SlotSet | undefined;
 }
 
-/** The header of a record has 16 bits for the level. */
-const featureLevelEnd = 0xffff;
+/** The header of a record has 8 bits for the level. */
+const featureLevelEnd = 0xff;
 
 /** First byte of the key. */
 export const metaPrefix = 0x6d; // m

@@ -10,9 +10,9 @@ import { isLogBeginning, type NodeShards } from "@quipu/cluster";
 import { type Clock, lsn, QuipuError, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type ArchiveFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
-import { readRecordId } from "@quipu/state";
+import { type EndHash, readRecordId } from "@quipu/state";
 import { ChunkBuilder } from "../format/backup.ts";
-import { type LogPiece, readSome } from "./log-reader.ts";
+import { type LogPiece, prepareEndHash, readSome } from "./log-reader.ts";
 
 /**
  * A node's report of how far a shard is archived: the archive has all records that were written before `untilMs`, by
@@ -353,8 +353,10 @@ export class LogArchiver {
   async #archiveShard(shard: number, round: Round): Promise<void> {
     const { shards, sink, failpoint } = this.#options;
     const progress = this.#progressOf(shard);
+    if (this.#leads(shard)) await prepareEndHash(shards.find(shard));
     const applied = this.#appliedOf(shard);
     if (applied === undefined) return;
+    const endHash = shards.find(shard)?.parts.replica?.endHash();
     const { confirmedMs, hasLed, appliedAtCheck } = progress;
     const isLeader = this.#leads(shard);
     const isLeaving = progress.offeredUpTo < (progress.leaving?.upTo ?? 0);
@@ -385,7 +387,7 @@ export class LogArchiver {
     if (!isDue && missing.end === Infinity && missing.after >= appliedAtCheck) return;
     if (!isLeader && failpoint === "only-leaders-archive") return;
     const rangesBefore = progress.ranges;
-    const isRead = await this.#storeMissing(shard, applied.position, isLeader);
+    const isRead = await this.#storeMissing(shard, applied.position, isLeader, endHash);
     if (isLeader) this.#awaitOthers(shard, round);
     if (!isRead) {
       if (isLeader) round.isComplete = false;
@@ -433,7 +435,7 @@ export class LogArchiver {
    * Stores the records up to `upTo` that the log has and the archive lacks. Resolves to false if the log does not
    * deliver them.
    */
-  async #storeMissing(shard: number, upTo: number, isLeader: boolean): Promise<boolean> {
+  async #storeMissing(shard: number, upTo: number, isLeader: boolean, endHash: EndHash | undefined): Promise<boolean> {
     const { shards, logOf, sink, clock } = this.#options;
     const progress = this.#progressOf(shard);
     const note = (range: ArchivedPiece): void => void (progress.ranges = mergeRanges([...progress.ranges, range]));
@@ -446,7 +448,7 @@ export class LogArchiver {
       if (read === undefined) return false;
       let last: number | undefined = read.trimmedUpTo;
       if (last === undefined) {
-        const piece = chunksOf(read.deliveries, end, (at, record) => shards.markVoided(shard, at, record));
+        const piece = chunksOf(read.deliveries, end, endHash, (at, record) => shards.markVoided(shard, at, record));
         last = piece.last;
         await sink.write(shard, { after, end: last }, piece.chunks, piece.tag);
         if (this.#isGivenUp) throw new QuipuError("SHUTTING_DOWN", "the server is stopping");
@@ -507,6 +509,7 @@ function setBack(shard: number, position: number): QuipuError {
 function chunksOf(
   deliveries: LogPiece["deliveries"],
   end: number,
+  endHash: EndHash | undefined,
   markVoided: (position: number, record: Uint8Array) => Uint8Array,
 ): { readonly last: number; readonly tag: RecordTag | undefined; readonly chunks: readonly Uint8Array[] } {
   const chunks: Uint8Array[] = [];
@@ -518,7 +521,7 @@ function chunksOf(
       last = Math.min(first + index, end);
       if (first + index > end) break;
       stored = [last, record];
-      chunk.record(lsn(last), markVoided(last, record));
+      chunk.record(lsn(last), markVoided(last, record), endHash);
       if (chunk.isFull) chunks.push(chunk.take());
     }
   }

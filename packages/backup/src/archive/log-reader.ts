@@ -1,6 +1,12 @@
 /** Reads a log in pieces of limited size. A plain subscription delivers as fast as it can, even to a slow reader. */
 import { type Clock, lsn, type Lsn } from "@quipu/core";
 import type { LogDelivery, VirtualLog } from "@quipu/log";
+import type { Shard } from "@quipu/shard";
+
+/** If much has changed, hashes that in slices, so that the replica can give the hash for the end of a copy. */
+export async function prepareEndHash(shard: Shard | undefined): Promise<void> {
+  if (shard?.isServing === true && !shard.machine.check.isCheap) await shard.parts.checkpointer?.prepareHash();
+}
 
 export interface LogPiece {
   /** At least one delivery, unless the log was trimmed. The last one may go beyond the requested end. */

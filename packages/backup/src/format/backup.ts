@@ -1,7 +1,7 @@
 /** Types of a backup, and the interfaces of its source and its store (docs/design/backup.md#backups). */
 import type { StoredMap } from "@quipu/cluster";
 import { ByteReader, ByteWriter, DecodeError, type Lineage, lsn, type Lsn, QuipuError } from "@quipu/core";
-import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
+import { type Command, type CounterMachine, type EndHash, systemDatabase, withEndHash } from "@quipu/state";
 import type { Checkpoint, StateFile } from "@quipu/store";
 
 /**
@@ -199,9 +199,10 @@ export class ChunkBuilder {
     return this.#writer.length === 0;
   }
 
-  record(position: Lsn, record: Uint8Array): void {
+  /** Adds a record, with `endHash` if that is the hash at its position. */
+  record(position: Lsn, record: Uint8Array, endHash?: EndHash): void {
     this.#writer.varint(position);
-    this.#writer.bytesWithLength(record);
+    this.#writer.bytesWithLength(endHash?.position === position ? withEndHash(record, endHash) : record);
   }
 
   /** Returns the current chunk and begins the next one. */

@@ -1,7 +1,8 @@
 /**
  * Ensures that the archive has a base backup. An archive can only be replayed on top of a backup of the same cluster,
  * so a server with --archive makes one if there is none: in a new cluster, in a restored one, in a promoted standby,
- * and after a gap in the archive.
+ * and after a gap in the archive. It also makes one after an upgrade, so that a restore seldom replays the log of
+ * another version.
  */
 import { QuipuError, withTimeout } from "@quipu/core";
 import type { ControllerHealth, ControllerMonitor } from "@quipu/shard";
@@ -67,7 +68,7 @@ export class BaseBackup {
   #isClosed = false;
   #isWarned = false;
   /** The backup from which a restore would start, and the times at which it and the archive were last verified. */
-  #base: { readonly id: string; presentMs: number; readonly wholeMs: number } | undefined;
+  #base: { readonly id: string; readonly version: string; presentMs: number; readonly wholeMs: number } | undefined;
 
   constructor(options: BaseBackupOptions) {
     this.#options = options;
@@ -95,8 +96,14 @@ export class BaseBackup {
   /** Starts a background check that makes a backup if there is none. Called after each round of the archiver. */
   check(): void {
     if (this.#checking !== undefined || this.#nowMs < this.#notBeforeMs) return;
-    const checking = this.#neededSinceMs === undefined ? this.#verify() : this.#findOrMake();
+    const checking = this.#neededSinceMs === undefined && !this.#isOutdated ? this.#verify() : this.#findOrMake();
     this.#checking = checking.finally(() => (this.#checking = undefined));
+  }
+
+  /** True if changes can be restored, but this node has to replace a base backup of another version. */
+  get #isOutdated(): boolean {
+    const { place, isMaker } = this.#options;
+    return this.#neededSinceMs === undefined && this.#base?.version !== place.version && isMaker();
   }
 
   /** Verifies that the base backup and the archive after it still exist. */
@@ -121,8 +128,8 @@ export class BaseBackup {
     this.#neededSinceMs ??= base.wholeMs;
   }
 
-  #found(id: string): void {
-    this.#base = { id, presentMs: this.#nowMs, wholeMs: this.#nowMs };
+  #found(id: string, version: string): void {
+    this.#base = { id, version, presentMs: this.#nowMs, wholeMs: this.#nowMs };
   }
 
   /** Aborts a backup in progress. It is made again after the next start. */
@@ -140,7 +147,7 @@ export class BaseBackup {
         this.#backOff();
         return;
       }
-      if (found !== "sound" || gaps > 0) {
+      if (found !== "sound" || gaps > 0 || this.#isOutdated) {
         if (gaps === 0 && !this.#isMine(found)) {
           // A search for gaps lists the whole archive.
           if (found === "gap") this.#backOff();
@@ -168,7 +175,7 @@ export class BaseBackup {
    * are short, because most causes pass: a shard was split, or another node has not stored its first round.
    */
   #backOff(): number {
-    const delayMs = Math.min(this.#options.retryMs ?? retryMsDefault, this.missingMs);
+    const delayMs = Math.min(this.#options.retryMs ?? retryMsDefault, this.#isOutdated ? Infinity : this.missingMs);
     this.#notBeforeMs = this.#nowMs + delayMs;
     return delayMs;
   }
@@ -191,7 +198,7 @@ export class BaseBackup {
         Infinity,
       );
       if (problems.length === 0) {
-        this.#found(newest.id);
+        this.#found(newest.id, newest.version);
         return "sound";
       }
     }
@@ -219,11 +226,11 @@ export class BaseBackup {
   }
 
   async #make(): Promise<void> {
-    const { source, log } = this.#options;
+    const { place, source, log } = this.#options;
     const writer = this.#files.create();
     try {
       await createBackup(source, this.#untilClosed(writer));
-      this.#found(writer.id);
+      this.#found(writer.id, place.version);
       log.info({ backup: writer.id, bytes: writer.byteLength }, "made a backup, with which the archive begins");
     } catch (error) {
       await writer.discard().catch(() => undefined);

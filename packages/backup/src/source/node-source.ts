@@ -5,7 +5,7 @@ import type { VirtualLog } from "@quipu/log";
 import { notYet, type Replica, replicaStopped } from "@quipu/shard";
 import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
-import { readSome } from "../archive/log-reader.ts";
+import { prepareEndHash, readSome } from "../archive/log-reader.ts";
 import { ancestorsOf, ChunkBuilder, type FollowedCluster, mergedAway, type OpenedState } from "../format/backup.ts";
 
 /** The interval at which a replica's progress is polled. */
@@ -90,28 +90,27 @@ export class NodeBackupSource implements FollowedCluster {
 
   async *readLog(shard: number, after: number, pastMs: number): AsyncIterableIterator<Uint8Array> {
     await this.#passTime(shard, pastMs);
-    const end = await this.#appliedTail(shard);
-    yield* this.#records(shard, after, end, (trimmedUpTo) => {
+    await this.#appliedTail(shard);
+    await prepareEndHash(this.#options.shards.find(shard));
+    yield* this.#records(shard, after, (trimmedUpTo) => {
       const text = `the log was trimmed up to position ${trimmedUpTo} before the backup had read it; start it again`;
       return new QuipuError("OVERLOADED", text);
     });
   }
 
   async *readApplied(shard: number, after: number): AsyncIterableIterator<Uint8Array> {
-    const end = this.#replica(shard).machine.appliedLsn;
+    this.#replica(shard);
     this.#options.shards.expectAgain(shard, after);
-    yield* this.#records(shard, after, end, (trimmedUpTo) => {
+    yield* this.#records(shard, after, (trimmedUpTo) => {
       return new QuipuError("NOT_FOUND", `the log of shard ${shard} begins after position ${trimmedUpTo}`);
     });
   }
 
-  async *#records(
-    shard: number,
-    after: number,
-    end: Lsn,
-    trimmed: (upTo: Lsn) => QuipuError,
-  ): AsyncIterableIterator<Uint8Array> {
-    const chunk = new ChunkBuilder();
+  /** Yields the records above position `after` that the replica has applied, the last one with the hash of its state. */
+  async *#records(shard: number, after: number, trimmed: (upTo: Lsn) => QuipuError): AsyncIterableIterator<Uint8Array> {
+    const [replica, chunk] = [this.#replica(shard), new ChunkBuilder()];
+    const end = replica.machine.appliedLsn;
+    const endHash = end > after ? replica.endHash() : undefined;
     for (let next = after + 1; next <= end;) {
       const { logOf, clock } = this.#options;
       const read = await readSome(logOf(shard), next, end, aheadBytesMax, { clock, msMax: timeoutMs });
@@ -121,7 +120,7 @@ export class NodeBackupSource implements FollowedCluster {
       for (const { first, records } of deliveries) {
         for (const [index, record] of records.entries()) {
           if (first + index > end) break;
-          chunk.record(lsn(first + index), this.#options.shards.markVoided(shard, first + index, record));
+          chunk.record(lsn(first + index), this.#options.shards.markVoided(shard, first + index, record), endHash);
           if (chunk.isFull) yield chunk.take();
         }
         next = first + records.length;
@@ -144,16 +143,12 @@ export class NodeBackupSource implements FollowedCluster {
     throw found?.failure === undefined ? notYet() : new QuipuError("OVERLOADED", replicaStopped(found.failure).message);
   }
 
-  /**
-   * Waits until this node has applied everything that was acknowledged before the call, and returns the applied
-   * position.
-   */
-  async #appliedTail(shard: number): Promise<Lsn> {
+  /** Waits until this node has applied everything that was acknowledged before the call. */
+  async #appliedTail(shard: number): Promise<void> {
     this.#requirePresent(shard);
     const { tail } = await this.#options.logOf(shard).tail();
     const hasAll = (): boolean => this.#replica(shard).nextPosition >= tail;
     if (!(await waitUntil(this.#options.clock, { timeoutMs, pollMs: checkIntervalMs }, hasAll))) throw stalled(shard);
-    return this.#replica(shard).machine.appliedLsn;
   }
 
   /** Writes ticks until the shard's log time is after `pastMs`. Rejects with OVERLOADED if that takes too long. */

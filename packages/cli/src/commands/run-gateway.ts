@@ -1,4 +1,5 @@
 /** Runs `quipu gateway` until a signal ends it. */
+import { version } from "@quipu/core";
 import { type GatewayOptions, startGateway } from "@quipu/connectors/gateway/gateway";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
@@ -6,7 +7,6 @@ import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import { handleSignals } from "@quipu/platform/process/signals";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import { version } from "quipudb/version";
 
 export interface GatewayFlags extends Pick<
   GatewayOptions,

@@ -4,13 +4,12 @@
 import { promisify } from "node:util";
 import { brotliCompress, brotliCompressSync, type BrotliOptions, constants } from "node:zlib";
 import type { BackupKey, BackupPlace } from "@quipu/backup";
-import { QuipuError } from "@quipu/core";
+import { QuipuError, version } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { readSecretFile } from "../config/cluster-settings.ts";
-import { version } from "../version.ts";
 
 /** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
 const keyCharactersMin = 32;

@@ -43,6 +43,7 @@ import {
   type Lineage,
   type PeerStatus,
   QuipuError,
+  version,
 } from "@quipu/core";
 import { type DataDirectory, takeDataDirectory, withAdvice } from "@quipu/platform/data-directory/data-directory";
 import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
@@ -64,7 +65,6 @@ import {
   RuntimeStart,
   sharedLimitsOf,
 } from "../runtime/runtime-start.ts";
-import { version } from "../version.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { mastersOf, redisClusterOf } from "./redis-cluster.ts";
 import { ScanCoverage } from "./scan-coverage.ts";

@@ -1,6 +1,6 @@
 /** Quipu inside an application: a node in this process, on disk or in memory, with the SDK's client and without open ports. */
 import { setImmediate } from "node:timers";
-import { checkOptions, type Clock, type OptionNames, QuipuError as NodeError } from "@quipu/core";
+import { checkOptions, type Clock, type OptionNames, QuipuError as NodeError, version } from "@quipu/core";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
@@ -18,7 +18,6 @@ import { embeddedRespServer } from "../resp/resp-server.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { Users } from "../users/users.ts";
-import { version } from "../version.ts";
 import { DirectSocket } from "./direct-socket.ts";
 import { memoryReplica } from "./memory-replica.ts";
 import { checkedTimeMs, TestTime } from "./test-time.ts";

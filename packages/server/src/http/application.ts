@@ -1,7 +1,7 @@
 /** Sets up Fastify: types and OpenAPI from zod, problem documents for all errors, and limits. */
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import swaggerPlugin from "@fastify/swagger";
-import { clusterHeader, ClusterPin, type Lineage, QuipuError } from "@quipu/core";
+import { clusterHeader, ClusterPin, type Lineage, QuipuError, version } from "@quipu/core";
 import { docsPage, type OpenApiDocument } from "@quipu/page";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
@@ -24,7 +24,6 @@ import { logInternalError } from "../common/internal-error.ts";
 import type { Turns } from "../common/turns.ts";
 import { refusalOfBody } from "./json-limits.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
-import { version } from "../version.ts";
 import { admitClients, type HttpClients } from "./client-connections.ts";
 import { commandPath, countConnection, hasUser, identify, identifyAgain, openPaths } from "./request-user.ts";
 import { type InTurn, requestTurns } from "./request-turns.ts";

@@ -5,7 +5,7 @@
  * replica measures them anyway.
  */
 import { propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
-import type { Int64, QuipuError } from "@quipu/core";
+import { type Int64, type QuipuError, version } from "@quipu/core";
 import {
   type Caller,
   DelegatingHandler,
@@ -17,7 +17,6 @@ import {
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { codeOf } from "../clients/http-problem.ts";
-import { version } from "../version.ts";
 
 const spans = new WeakMap<FastifyRequest, Span>();
 

@@ -5,7 +5,7 @@
 import path from "node:path";
 import { PromotionWatch } from "@quipu/backup";
 import { CapacityWatch, type ListenAddress, type NodeEndpoints, type NodeStatus } from "@quipu/cluster";
-import { DiskError, isLoopback, QuipuError, withTimeout } from "@quipu/core";
+import { DiskError, isLoopback, QuipuError, withTimeout, version } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
@@ -34,7 +34,6 @@ import { SettingsController } from "../shared-settings/settings-controller.ts";
 import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
 import { LimitController } from "../users/limit-controller.ts";
 import { Users } from "../users/users.ts";
-import { version } from "../version.ts";
 import { Outlets } from "./outlets.ts";
 import { openRespServers, type RespServers } from "./resp-servers.ts";
 

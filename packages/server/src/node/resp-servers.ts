@@ -1,5 +1,5 @@
 /** The two RESP ports of a node: one for all clients, and one for Redis Cluster clients. */
-import type { Clock, Random } from "@quipu/core";
+import { type Clock, type Random, version } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { slotCount } from "@quipu/routing";
 import type { KeyEvents, RequestHandler } from "@quipu/shard";
@@ -11,7 +11,6 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import { type RespServer, type RespServerOptions, startRespServer } from "../resp/resp-server.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { Users } from "../users/users.ts";
-import { version } from "../version.ts";
 
 export interface RespServersSetup {
   readonly runtime: NodeRuntime;

@@ -1,11 +1,11 @@
 /** Runs `quipu start`: one durable node, until a signal ends it. */
+import { version } from "@quipu/core";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import { describeError, exitFailure } from "@quipu/platform/process/exit";
 import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type Log } from "@quipu/platform/process/log";
 import { type EndingSignal, handleSignals } from "@quipu/platform/process/signals";
 import { loadConfiguration, readConfigurationFile } from "../config/load.ts";
-import { version } from "../version.ts";
 import { openNode, type QuipuServer } from "./node.ts";
 
 /** A cancelled startup has nothing to save, but gets this much time to close its files and connections. */

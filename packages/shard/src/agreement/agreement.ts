@@ -65,7 +65,7 @@ export class Agreement {
       link,
       clock,
       configuration,
-      onDiverged: ({ holders }) => this.#diverged(holders[0] as MemberId),
+      onDiverged: ({ holders }) => this.diverged(holders[0] as MemberId),
       onReport: (report: DivergenceReport) => {
         this.#reports += 1;
         onReport(report);
@@ -102,12 +102,18 @@ export class Agreement {
     this.#comparison.applied(position);
   }
 
+  /** The newest position at which a majority had the state of this node; 0 if there is none yet. */
+  get agreedUpTo(): number {
+    return this.#comparison.agreedUpTo;
+  }
+
   get status(): Omit<AgreementStatus, "featureLevel"> {
     const { agreedUpTo, undecided } = this.#comparison;
     return { comparedUpTo: agreedUpTo, undecided, divergences: this.#divergences, reports: this.#reports };
   }
 
-  #diverged(source: MemberId): void {
+  /** Handles a state that differs from that of a majority. `source` is the first replica to ask for another one. */
+  diverged(source: MemberId): void {
     this.#divergences += 1;
     const mayFetch = !this.#isSecondTry || this.#comparison.agreements >= agreementsToForgive;
     this.#isSecondTry = true;

@@ -3,13 +3,12 @@
  * others its state hashes at agreed positions and the feature level that it understands. Reports when a majority has
  * another state than this replica.
  *
- * Cost: one state hash per second, which takes about 0.1 µs for each entry that changed since the last one. If these
- * are many, one hash in eight seconds. The records before a hash share its work. Nothing for a log that only one node stores.
+ * The machines choose the positions (state/machine/replay-check.ts). An idle replica also hashes at the end of the log.
  */
 import { type Configuration, isQuorum, type MemberId } from "@quipu/consensus";
 import type { Clock, Lsn } from "@quipu/core";
 import type { PeerMessage, StateHash, StateHashes } from "@quipu/protocol";
-import type { CounterMachine } from "@quipu/state";
+import type { CounterMachine, LoggedHash } from "@quipu/state";
 
 /** A difference, for logs and metrics. */
 export interface DivergenceReport extends Difference {
@@ -47,15 +46,12 @@ const eagerRounds = 10;
 const idleRoundMs = 30_000;
 /** Each hash is sent in this many messages, because messages can get lost. */
 const hashesPerMessage = 8;
-/** Hashing this many entries takes one or two milliseconds; larger hashes are not computed every second. */
-const cheapEntriesMax = 16_384;
 /** An undecided difference is reported after this many rounds, when the third replica had time to send its hash. */
 const timeoutRounds = 5;
 
 interface ComparedReplica {
   readonly machine: CounterMachine;
   readonly incarnation: number;
-  last: Moment;
   /** Position of the state at the last round. */
   roundPosition: Lsn;
   /** Number of rounds since the last change. */
@@ -89,8 +85,7 @@ export class StateComparison {
     this.#verdict = { type: "unknown" };
     this.#undecidedRounds = 0;
     this.#agreements = 0;
-    const last = { position: machine.appliedLsn, logTimeMs: machine.logTimeMs };
-    this.#replica = { machine, incarnation, last, roundPosition: machine.appliedLsn, idleRounds: 0 };
+    this.#replica = { machine, incarnation, roundPosition: machine.appliedLsn, idleRounds: 0 };
     this.#roundLater(roundMs);
     this.#send(this.#replica);
   }
@@ -120,12 +115,8 @@ export class StateComparison {
     const replica = this.#replica;
     if (replica === undefined) return;
     if (this.#isResting) this.#hasten(replica);
-    const { machine, last } = replica;
-    const now = { position, logTimeMs: machine.logTimeMs };
-    const occasion = occasionOf(last, now);
-    replica.last = now;
-    if (occasion === "no") return hashAhead(machine, now);
-    if (occasion === "seldom" || machine.hashPendingCount <= cheapEntriesMax) this.#take(replica);
+    const { newest } = replica.machine.check;
+    if (newest?.position === position) this.#add(newest);
   }
 
   onMessage(from: MemberId, message: StateHashes): void {
@@ -139,13 +130,9 @@ export class StateComparison {
     this.#send(this.#replica);
   }
 
-  /**
-   * Hashes the state. Skipped while the loaded state is still being hashed, which would take too long (other replicas
-   * compare these positions), and while a split is being carried out, because the state then changes without a record.
-   */
-  #take({ machine }: ComparedReplica): void {
-    if (machine.hasBacklog || machine.isSplitting) return;
-    this.#recentHashes.addOwn(machine.appliedLsn, machine.stateHash());
+  #add(own: LoggedHash | undefined): void {
+    if (own === undefined) return;
+    this.#recentHashes.addOwn(own.position, own.hash);
     this.#judge();
   }
 
@@ -169,7 +156,8 @@ export class StateComparison {
     const isSettled = replica.idleRounds >= eagerRounds && this.#verdict.type === "agreed";
     this.#roundLater(isSettled ? idleRoundMs : roundMs);
     // The shard is idle, so all replicas that have applied everything are at this position too.
-    if (appliedLsn === replica.roundPosition && this.#recentHashes.newestOwn < appliedLsn) this.#take(replica);
+    if (appliedLsn === replica.roundPosition && this.#recentHashes.newestOwn < appliedLsn)
+      this.#add(replica.machine.check.take(appliedLsn));
     replica.roundPosition = appliedLsn;
     if (this.#verdict.type !== "undecided") this.#undecidedRounds = 0;
     else if (++this.#undecidedRounds === timeoutRounds) this.#report("undecided", this.#verdict, []);
@@ -216,60 +204,6 @@ export class StateComparison {
     const { position, own, others } = difference;
     this.#options.onReport({ whose, position, own, others, members });
   }
-}
-
-/** State of a replica between two records. */
-interface Moment {
-  readonly position: Lsn;
-  readonly logTimeMs: number;
-}
-
-/** `seldom`: replicas hash here even if that is expensive. These positions are a subset of those for cheap hashes. */
-type Occasion = "no" | "often" | "seldom";
-
-const oftenMs = 1_000;
-/** Hashing 100,000 changed entries takes 10 ms or more; once in this time, that is acceptable. */
-const seldomMs = 8_000;
-/** Logs grow by a few thousand records per second at most, so the time limits usually apply first. */
-const oftenPositions = 4_096;
-const seldomPositions = 32_768;
-
-/**
- * Decides at which positions replicas hash their state, so that the hashes can be compared. The decision depends only
- * on the log, so all replicas choose the same positions, wherever they started to read.
- *
- * The log contains log time. The record that moves log time into a new second is such a position: one per second under
- * load, and every record of a nearly idle log. In addition, the state is hashed at fixed intervals of LSNs: a replica
- * with a wrong log time would otherwise never hash where the others do. If a log becomes idle, the idle rule covers the
- * records after the last such position : all replicas that have applied everything hash at the end of
- * the log.
- *
- * `before` is the state before the last record, and `after` the one that may be hashed.
- */
-function occasionOf(before: Moment, after: Moment): Occasion {
-  const crosses = (ms: number, positions: number): boolean =>
-    Math.floor(before.logTimeMs / ms) !== Math.floor(after.logTimeMs / ms) ||
-    Math.floor(before.position / positions) !== Math.floor(after.position / positions);
-  if (!crosses(oftenMs, oftenPositions)) return "no";
-  return crosses(seldomMs, seldomPositions) ? "seldom" : "often";
-}
-
-/** The number of entries that are hashed ahead for each millisecond or record: about a tenth of a millisecond. */
-const entriesPerStep = 256;
-/** The most that one record hashes ahead. */
-const aheadEntriesMax = 4_096;
-
-/**
- * Hashes changed entries as the next occasion comes near, so that few are left for it. Doing so earlier would hash busy
- * keys again and again.
- */
-function hashAhead(machine: CounterMachine, { logTimeMs, position }: Moment): void {
-  const pending = machine.hashPendingCount;
-  if (pending <= entriesPerStep || machine.isSplitting) return;
-  const [ms, positions] = pending <= cheapEntriesMax ? [oftenMs, oftenPositions] : [seldomMs, seldomPositions];
-  const stepsLeft = Math.min(ms - (logTimeMs % ms), positions - (position % positions));
-  const excess = pending - stepsLeft * entriesPerStep;
-  if (excess > 0) machine.hashChanges(Math.min(excess, aheadEntriesMax));
 }
 
 /** A position at which other replicas have another state than this one. */

@@ -381,6 +381,11 @@ export class Checkpointer {
     this.#checkpointedAtMs = clock.wallMs();
   }
 
+  /** Hashes the changes so far in slices, so that a hash of the state is cheap afterwards. */
+  prepareHash(): Promise<void> {
+    return this.#hashChanges(this.#pauses(1, 1));
+  }
+
   /** Hashes the backlog and the changes so far in slices, so that the state hash causes no pause afterwards. */
   async #hashChanges(pause: () => Promise<void> | undefined): Promise<void> {
     for (; this.#machine.hasBacklog; await pause()) this.#machine.workOffBacklog(entriesPerStep);

@@ -456,10 +456,23 @@ export class Shard {
       ...(this.#isShared ? {} : { raiseIncarnation: async (above) => (this.#identity = await nextIdentity(above)) }),
       markVoided: voided && ((position, record) => voided.mark(shard, position, record)),
       onApplyFailure: (failure) => this.#applyFailed(failure),
+      onMismatch: (failure) => this.#mismatched(failure),
+      agreedUpTo: () => this.#agreement.agreedUpTo,
       onApplied: (position) => this.#agreement.applied(position),
       onFatal: (error) => this.#fail(error),
       ...(this.#isOnlyCopy ? {} : { onGap: (upTo) => this.#lacks(undefined, upTo) }),
     });
+  }
+
+  /**
+   * Handles a state that differs from a hash in the log. During a replay the store is kept (H4): after an upgrade all
+   * replicas may differ, and the earlier version can still start from it.
+   */
+  #mismatched(failure: ApplyFailure): void {
+    const { link } = this.#options;
+    if (!this.isServing || this.#isOnlyCopy) return this.#applyFailed(failure);
+    this.#options.onApplyFailure?.(this.#options.shard, failure);
+    this.#agreement.diverged(peerAfter(link.peers(), link.member));
   }
 
   /** Handles a state that differs from that of a majority. It is neither served nor stored from here on. */

@@ -8,7 +8,7 @@
 import { type Clock, invariant, InvariantViolation, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { firstEpoch } from "@quipu/routing";
-import { type CounterMachine, type RecordId, withoutCommands } from "@quipu/state";
+import { type CounterMachine, type RecordId, type RecordOrigin, withoutCommands } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
 import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import type { Batch } from "./batch.ts";
@@ -99,7 +99,7 @@ export class Proposer {
 
   /** Sets the writer identity. Allowed only before the first record. */
   beginAs(identity: WriterIdentity): void {
-    invariant(!this.#hasBegun, "the identity of a writer changes before its first record only");
+    invariant(!this.hasBegun, "the identity of a writer changes before its first record only");
     this.#identity = identity;
   }
 
@@ -111,17 +111,17 @@ export class Proposer {
   checkAlone(machine: CounterMachine): void {
     const { node, incarnation } = this.#identity;
     const used = machine.currentIncarnation(node);
-    if (used > incarnation && this.#hasBegun) throw notAlone(node, used, incarnation);
+    if (used > incarnation && this.hasBegun) throw notAlone(node, used, incarnation);
   }
 
   /** Returns the number of a record that this incarnation has written, or undefined for a record of another writer. */
   ownNumber({ node, incarnation, number, isRemote }: RecordId): number | undefined {
-    const isOwn = this.#hasBegun && node === this.#identity.node && incarnation === this.#identity.incarnation;
+    const isOwn = this.hasBegun && node === this.#identity.node && incarnation === this.#identity.incarnation;
     return isOwn && isRemote !== true ? number : undefined;
   }
 
   /** True after the first record was submitted. During the replay, no record can be from this incarnation. */
-  get #hasBegun(): boolean {
+  get hasBegun(): boolean {
     return this.#nextNumber > 1;
   }
 
@@ -153,14 +153,15 @@ export class Proposer {
       epoch = firstEpoch,
       shortages = 0,
       stepsMax,
-    }: { readonly level: number; readonly stepsMax: number; readonly shortages?: number; readonly epoch?: number },
+      hash,
+    }: { readonly level: number; readonly stepsMax: number } & Pick<RecordOrigin, "shortages" | "epoch" | "hash">,
     clock: Pick<LogClock, "clockMs" | "isClockHeard">,
   ): void {
     invariant(this.hasRoom, `no room: ${this.#unresolved.length} records in flight`);
     batch.number = this.#nextNumber++;
     // With a spread, V8 would make new hidden classes for each record, which then slow down every young collection.
     const { node, incarnation, isRemote = false } = this.#identity;
-    const id = { node, incarnation, isRemote, number: batch.number, epoch, shortages, stepsMax };
+    const id = { node, incarnation, isRemote, number: batch.number, epoch, shortages, stepsMax, hash };
     batch.record = batch.builder.finish(id, stampMs, level, clock.clockMs(), clock.isClockHeard);
     batch.submittedMs = this.#clock.monotonicMs();
     this.#unresolved.push(batch);

@@ -88,6 +88,13 @@ export interface ReplicaOptions {
    * failure is fatal.
    */
   readonly onApplyFailure?: (failure: ApplyFailure) => void;
+  /**
+   * Called if other nodes write to the log too, and the state is not the one that a record names. The replica has
+   * stopped, and its state must not be stored. Otherwise, or if absent, such a difference is fatal.
+   */
+  readonly onMismatch?: (failure: ApplyFailure) => void;
+  /** Returns the newest position at which a majority of the replicas had this replica's state. Default: none. */
+  readonly agreedUpTo?: () => number;
   /** Called for a broken invariant or a lost log. The replica has already stopped, and the owner ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */

@@ -8,7 +8,15 @@
 import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
 import type { ShardMerge, SlotSet } from "@quipu/routing";
-import { ApplyFailure, type CounterMachine, readRecordId, withShortages } from "@quipu/state";
+import {
+  ApplyFailure,
+  type CounterMachine,
+  type EndHash,
+  HashMismatch,
+  type LoggedHash,
+  readRecordId,
+  withShortages,
+} from "@quipu/state";
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "../common/limits.ts";
 import {
   gapWithoutPeers,
@@ -50,6 +58,10 @@ export class Replica implements ReplicaHandler {
   readonly #inFlightMaxShared: number;
   readonly #onFatal: (error: unknown) => void;
   readonly #onApplyFailure: ReplicaOptions["onApplyFailure"];
+  readonly #onMismatch: ReplicaOptions["onMismatch"];
+  readonly #agreedUpTo: ReplicaOptions["agreedUpTo"];
+  /** The position of the last hash that this replica has put into a record, or that of its first state. */
+  #hashedUpTo: number;
   readonly #markVoided: ReplicaOptions["markVoided"];
   readonly #onGap: ((trimmedUpTo: Lsn) => void) | undefined;
   readonly #onApplied: ((position: Lsn) => void) | undefined;
@@ -96,6 +108,9 @@ export class Replica implements ReplicaHandler {
     this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing, this.#stepsMax);
     this.#onFatal = options.onFatal;
     this.#onApplyFailure = options.onApplyFailure;
+    this.#onMismatch = options.onMismatch;
+    this.#agreedUpTo = options.agreedUpTo;
+    this.#hashedUpTo = options.machine.appliedLsn;
     this.#markVoided =
       options.failpoint === "own-shortage-decides"
         ? (_, record) => withShortages(record, this.#gate?.shortages ?? 0)
@@ -392,6 +407,10 @@ export class Replica implements ReplicaHandler {
       this.#onApplyFailure(error);
       return this.#stop(replicaStopped(error));
     }
+    if (error instanceof HashMismatch && this.#sharing.isShared && this.#onMismatch !== undefined) {
+      this.#onMismatch(this.machine.failure as ApplyFailure);
+      return this.#stop(error);
+    }
     const startFailed = this.#startFailed;
     startFailed?.(error);
     this.#startFailed = undefined;
@@ -419,6 +438,8 @@ export class Replica implements ReplicaHandler {
     const id = readRecordId(record, this.machine.featureLevelMax);
     // A later version of Quipu has written this record. Skipping it would lose acknowledged changes.
     if (id === undefined) throw recordNotUnderstood(position, record, this.machine.featureLevelMax);
+    // A machine with a backlog compares no hashes, and here no other replica would notice a difference later.
+    if (!this.#sharing.isShared && !this.#batcher.proposer.hasBegun) this.machine.workOffBacklog(Infinity);
     const verdict = this.machine.beginRecord(position, record);
     const { proposer } = this.#batcher;
     const own = proposer.ownNumber(id);
@@ -496,13 +517,29 @@ export class Replica implements ReplicaHandler {
   }
 
   #submit(batch: Batch, stampMs: number): void {
-    const { level } = this.#knownLevel;
+    const [{ level }, hash] = [this.#knownLevel, this.#hashToLog()];
     this.#batcher.proposer.submit(
       batch,
       stampMs,
-      { level, epoch: this.machine.epoch, shortages: this.#gate?.shortages ?? 0, stepsMax: this.#stepsMax() },
+      { level, epoch: this.machine.epoch, shortages: this.#gate?.shortages ?? 0, stepsMax: this.#stepsMax(), hash },
       this.#logClock,
     );
+  }
+
+  /** Returns the newest hash that a majority has, unless the log has it already (H2). */
+  #hashToLog(): LoggedHash | undefined {
+    const { check } = this.machine;
+    const position = (this.#sharing.isShared ? this.#agreedUpTo?.() : check.newest?.position) ?? 0;
+    if (position <= Math.max(this.#hashedUpTo, check.loggedUpTo)) return undefined;
+    this.#hashedUpTo = position;
+    return check.at(position);
+  }
+
+  /** Returns the hash of the present state, for the end of a copy of the log. Undefined if it would take long. */
+  endHash(): EndHash | undefined {
+    const { check, appliedLsn, failure } = this.machine;
+    const hash = failure === undefined && !this.isStopped && check.isCheap ? check.present(appliedLsn) : undefined;
+    return hash && { ...hash, isConfirmed: !this.#sharing.isShared || this.#agreedUpTo?.() === appliedLsn };
   }
 
   #stop(error: QuipuError): void {

@@ -104,7 +104,7 @@ export class SimulatedArchive {
 
   #store(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): void {
     const records = chunks.flatMap((chunk) => [...recordsOf(chunk)]);
-    for (const [position, record] of records) this.#options.histories[shard]?.observe(position, record);
+    for (const [position, record] of records) this.#options.histories[shard]?.observeCopy(position, record);
     this.#pieces.push({ shard, ...piece, positions: records.map(([position]) => position) });
   }
 

@@ -4,7 +4,15 @@
  */
 import { invariant, lsn as toLsn } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
-import { commandsOf, CounterMachine, eachKey, type MachineOptions, operationsOf, systemDatabase } from "@quipu/state";
+import {
+  commandsOf,
+  CounterMachine,
+  eachKey,
+  type MachineOptions,
+  operationsOf,
+  readRecordId,
+  systemDatabase,
+} from "@quipu/state";
 import { check } from "../failure.ts";
 import { isSameBytes } from "../text.ts";
 import type { CommitTimes } from "./commit-times.ts";
@@ -155,6 +163,16 @@ export class RecordHistory {
       this.#onSplit?.(stateSplit.split.child, stateSplit.child);
     }
     this.#records.set(lsn, { bytes: bytes.slice(), stateHash: this.reference.stateHash() });
+  }
+
+  /** Like {@link RecordHistory.observe}, for a record of a copy of the log, to which a node may have added a hash. */
+  observeCopy(lsn: number, bytes: Uint8Array): void {
+    const { endHash } = readRecordId(bytes) ?? {};
+    if (endHash === undefined) return this.observe(lsn, bytes);
+    const logged = Uint8Array.from(bytes.subarray(0, -(25 + endHash.version.length)));
+    this.observe(lsn, logged.with(3, (logged[3] as number) & 1));
+    const expected = this.hashAt(lsn);
+    check(endHash.hash === expected, "state-hash", () => `a copy ends at ${lsn} with ${endHash.hash}, not ${expected}`);
   }
 
   /** The epoch of a shard that a merge has frozen; otherwise undefined. */

@@ -99,7 +99,7 @@ export class KeyHistory {
     return this.#machine;
   }
 
-  /** True if keys in other slots affect this history. The caller must start again with `isWhole`. */
+  /** True if keys in other slots affect this history, or its check. The caller must start again with `isWhole`. */
   get isTied(): boolean {
     return this.#isTied;
   }
@@ -151,6 +151,8 @@ export class KeyHistory {
     if (machine.beginRecord(position, record) !== "apply") return;
     this.#reader.reset(record);
     this.#header.read(this.#reader, Infinity);
+    // Only a replay of all slots shows whether this version computes the same numbers as the one that wrote the log.
+    if (!this.#options.isWhole && machine.check.isOfOtherVersion(this.#header)) this.#isTied = true;
     this.#users = undefined;
     // Among many other holds, one may have ended some records later than here, and kept its amount until then.
     const mayBeLate = this.#passedHoldBytes > (machine.hasMoreToEnd ? 0 : holdBytesAtOnce);

@@ -225,7 +225,10 @@ export function hashChanges(state: State, count: number): void {
 }
 
 export function hashPendingCountOf(state: State): number {
-  return trackersOf(state).reduce((sum, tracker) => sum + tracker.hashPendingCount, 0);
+  // This runs after each record, so it creates no list of the trackers.
+  let count = 0;
+  for (const { entries } of storedTables(state)) count += entries.tracker.hashPendingCount;
+  return count;
 }
 
 /** Returns the state hash as 16 hexadecimal digits. It covers all entries, log time and slots, but not the position. */

@@ -6,9 +6,9 @@
  * until remainingCommands is 0, endRecord. Replay uses apply.
  *
  * An exception in any of these methods is a bug. It is thrown as an {@link ApplyFailure}, and the machine applies and
- * stores nothing after it.
+ * stores nothing after it. The same goes for a {@link HashMismatch}: the state is not the one that a record names.
  */
-import { ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
+import { ByteReader, DecodeError, invariant, type Lsn, QuipuError, version as ownVersion } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import type { CounterFailpoint } from "@quipu/tables/common/failpoint";
 import { featureLevelMax as versionsFeatureLevelMax } from "@quipu/tables/common/feature-level";
@@ -66,6 +66,7 @@ import {
 import { timeBroughtBy } from "./cut.ts";
 import { endDue, endFreedGrants, endLeftovers, keepUp } from "./end-due.ts";
 import { MachineView } from "./machine-view.ts";
+import { HashMismatch, ReplayCheck } from "./replay-check.ts";
 
 /** Results of applyNext, which say where the outcome is. */
 export const commandWasRun = 0;
@@ -96,6 +97,8 @@ export interface MachineOptions extends Partial<MachineLimits> {
   readonly seed?: number;
   /** The highest feature level that this machine understands. Tests set it to act as other versions. */
   readonly featureLevelMax?: number;
+  /** The version of Quipu that this machine names in its hashes. Tests set it to act as other versions. */
+  readonly version?: string;
   /** Tests only. */
   readonly failpoint?: CounterFailpoint;
   /** Tests only: called with each command that has just been applied, so that it can throw like a bug. */
@@ -111,6 +114,7 @@ export interface MachineOptions extends Partial<MachineLimits> {
 export class CounterMachine extends MachineView {
   readonly #options: MachineOptions;
   readonly featureLevelMax: number;
+  readonly check: ReplayCheck;
   readonly #reader = new ByteReader();
   readonly #header = new RecordHeader();
   #remaining = 0;
@@ -150,7 +154,8 @@ export class CounterMachine extends MachineView {
   #holdCostBefore = 0;
 
   constructor(options: MachineOptions = {}) {
-    const { seed = 0, failpoint, beforeApply, checker, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
+    const { seed = 0, failpoint, beforeApply, checker, ...rest } = options;
+    const { featureLevelMax = versionsFeatureLevelMax, version = ownVersion, ...limits } = rest;
     super(new State({ ...defaultLimits, ...limits }, seed, failpoint));
     this.#options = options;
     this.#beforeApply = beforeApply;
@@ -159,6 +164,7 @@ export class CounterMachine extends MachineView {
     this.#scriptRunner = new StateScriptRunner(this.state);
     this.state.scripts.runner = this.#scriptRunner;
     this.featureLevelMax = featureLevelMax;
+    this.check = new ReplayCheck(this.state, version);
   }
 
   /**
@@ -192,6 +198,13 @@ export class CounterMachine extends MachineView {
     this.#inRecord = true;
     this.#remaining = 0;
     return (this.#failure ??= new ApplyFailure(this.#appliedLsn, work, cause));
+  }
+
+  /** Notes an exception outside the commands of a record, and returns the error to throw. */
+  #ownWorkFailed(cause: unknown): Error {
+    if (!(cause instanceof HashMismatch)) return this.failed(endingWork, cause);
+    this.failed(cause.comparison, cause);
+    return cause;
   }
 
   #commandFailed(place: CommandPlace, bytes: Uint8Array, cause: unknown): ApplyFailure {
@@ -233,18 +246,22 @@ export class CounterMachine extends MachineView {
     invariant(!this.#inRecord, `record ${position} begins inside another`);
     invariant(this.state.split === undefined, `record ${position} begins before the state is divided`);
     invariant(position > this.#appliedLsn, `position went back: ${this.#appliedLsn} -> ${position}`);
+    const previous = this.#appliedLsn;
     this.#appliedLsn = position;
     try {
-      return this.#begin(position, record);
+      this.#reader.reset(record);
+      this.state.appliedMerge = undefined;
+      if (!this.#header.read(this.#reader, this.featureLevelMax)) return "void";
+      this.check.beforeRecord(previous, this.#header);
+      const admission = this.#begin(position, record);
+      if (admission !== "apply") this.check.afterRecord(position, this.#header);
+      return admission;
     } catch (error) {
-      throw this.failed(endingWork, error);
+      throw this.#ownWorkFailed(error);
     }
   }
 
   #begin(position: Lsn, record: Uint8Array): Admission {
-    this.#reader.reset(record);
-    this.state.appliedMerge = undefined;
-    if (!this.#header.read(this.#reader, this.featureLevelMax)) return "void";
     const state = this.state;
     // Check the epoch before the record's number, because the writer reuses the number of such a record.
     const isVoid = this.#header.epoch !== state.epoch && state.failpoint !== "older-epoch-applied";
@@ -498,7 +515,8 @@ export class CounterMachine extends MachineView {
     return undefined;
   }
 
-  endRecord(): void {
+  /** Ends the record. `isWhole` is false if its last commands were left out, so that no other machine has this state. */
+  endRecord(isWhole: boolean = true): void {
     invariant(this.#inRecord && this.#remaining === 0, `record ended with ${this.#remaining} commands left`);
     if (this.#failure !== undefined) throw this.#failure;
     try {
@@ -511,8 +529,9 @@ export class CounterMachine extends MachineView {
       this.#crossings.endRecord();
       this.#watch?.endRecord();
       if (this.state.context.publications.length > 0) this.state.context.publications.length = 0;
+      if (isWhole) this.check.afterRecord(this.#appliedLsn, this.#header);
     } catch (error) {
-      throw this.failed(endingWork, error);
+      throw this.#ownWorkFailed(error);
     }
   }
 
@@ -557,7 +576,8 @@ export class CounterMachine extends MachineView {
     if (this.#stateSplit?.split !== split) this.#stateSplit = undefined;
     if (split !== undefined && !this.#inRecord && this.#stateSplit === undefined) {
       try {
-        this.#stateSplit = new StateSplit(this.state, split, this.#preparationOf(split.leaving));
+        const onDivided = (): void => this.check.afterRecord(this.#appliedLsn, this.#header);
+        this.#stateSplit = new StateSplit(this.state, split, this.#preparationOf(split.leaving), onDivided);
       } catch (error) {
         throw this.failed("the split of the shard", error);
       }
@@ -601,7 +621,7 @@ export class CounterMachine extends MachineView {
     while (this.#remaining > 0 && timeBroughtBy(this.#reader) <= untilMs) this.applyNext();
     const isWhole = this.#remaining === 0;
     this.#remaining = 0;
-    this.endRecord();
+    this.endRecord(isWhole);
     return isWhole;
   }
 

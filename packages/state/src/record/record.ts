@@ -14,6 +14,7 @@ import {
   recordHeaderBytes,
   type RecordOrigin,
   usersLengthBytes,
+  writeHash,
   writeHeader,
 } from "@quipu/tables/common/record-header";
 import { opcodeRun, readRun, runCountOffset, writeRun } from "@quipu/tables/common/run-layout";
@@ -145,7 +146,16 @@ export class RecordBuilder {
    * in force. For `clockMs` and `isClockHeard`, see {@link RecordHeader}.
    */
   finish(
-    { node, incarnation, number, epoch = firstEpoch, isRemote = false, shortages = 0, stepsMax = 0 }: RecordOrigin,
+    {
+      node,
+      incarnation,
+      number,
+      epoch = firstEpoch,
+      isRemote = false,
+      shortages = 0,
+      stepsMax = 0,
+      hash,
+    }: RecordOrigin,
     stampMs: number,
     level: number = firstFeatureLevel,
     clockMs: number = 0,
@@ -158,6 +168,7 @@ export class RecordBuilder {
       this.#writer.raw(this.#users.bytes);
       this.#writer.u32(usersBytes);
     }
+    if (hash !== undefined) writeHash(this.#writer, hash);
     if (clockMs > 0) this.#writer.f64(clockMs);
     const record = this.#writer.copy();
     this.reset();
@@ -176,6 +187,7 @@ export class RecordBuilder {
       hasExhausted,
       shortages,
       stepsMax,
+      hash,
     };
     writeHeader(record, header);
     return record;

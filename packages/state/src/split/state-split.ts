@@ -84,12 +84,14 @@ export class StateSplit<Child extends NewShard> {
   readonly child: Child;
   readonly #state: State;
   readonly #prepared: SplitPreparation<Child>;
+  readonly #onDivided: () => void;
   readonly #slices: Iterator<void> = this.#divide();
   /** Entries that the present slice may still move. */
   #left = 0;
 
   /** `prepared` must be for the slots of `split`; it need not have copied anything yet. */
-  constructor(state: State, split: SplitCommand, prepared: SplitPreparation<Child>) {
+  constructor(state: State, split: SplitCommand, prepared: SplitPreparation<Child>, onDivided: () => void) {
+    this.#onDivided = onDivided;
     this.split = split;
     this.child = prepared.child;
     this.#state = state;
@@ -138,6 +140,7 @@ export class StateSplit<Child extends NewShard> {
     if (state.failpoint !== "split-forgets-requests") retained.shareWith(prepared.childState.retained);
     state.split = undefined;
     state.noteOverdue();
+    this.#onDivided();
   }
 
   /**

@@ -1,12 +1,14 @@
 /**
- * The header of a record, 40 bytes, little-endian: `u8 format | u8 flags | u16 feature level | u32 node | u32
- * incarnation | f64 number | f64 timestamp in ms | u32 command count | u32 epoch | u32 steps of each request`.
+ * The header of a record, 40 bytes, little-endian: `u8 format | u8 flags | u8 feature level | u8 flags of hashes | u32
+ * node | u32 incarnation | f64 number | f64 timestamp in ms | u32 command count | u32 epoch | u32 steps of each request`.
  *
  * Flags add trailers after the commands, in this order:
  * - `hasUsers`: `marks of users (record-users.ts) | u32 their length`.
+ * - `hasHash`: `f64 position | state hash, 16 characters | version | u8 its length` (docs/design/replays.md).
  * - `hasClock`: `f64 the writer's clock in ms`; with `isHeard` too, the time by the clocks of other nodes.
  * - `hasVoided`: `(f64 position | u32 index) of each voided command | u32 their number`. No log contains this flag: a
  *   node adds it when it reads the record (docs/design/state-machine.md#failed-commands).
+ * - `hasEndHash`: like `hasHash`, for the state after this record. A node adds it to the last record of a copy.
  */
 import { ByteReader, ByteWriter, type Lsn } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
@@ -34,6 +36,14 @@ const ofExhausted = 32;
 /** The two highest flags are the `shortageBits` of the writer (shortage.ts). */
 const shortageFlags = 192;
 const shortageShift = 2;
+// The flags of hashes.
+const hasHash = 1;
+const hasEndHash = 2;
+/** No majority is known to have the end hash. */
+const isUnconfirmed = 4;
+const hashCharacters = 16;
+/** The size of a hash in a record, without its version. */
+const hashBytesMin = 8 + hashCharacters + 1;
 const voidedBytes = 12;
 const voidedCountBytes = 4;
 const noneVoided: readonly CommandPlace[] = [];
@@ -42,9 +52,23 @@ export const usersLengthBytes = 4;
 
 const flagsOffset = 1;
 const featureLevelOffset = 2;
+const hashFlagsOffset = 3;
 const commandCountOffset = 28;
 const epochOffset = 32;
 const stepsOffset = 36;
+
+/** The statement that this version of Quipu had this state hash after the record at `position`. */
+export interface LoggedHash {
+  readonly position: number;
+  readonly hash: string;
+  readonly version: string;
+}
+
+/** The hash of the state after the last record of a copy of the log. */
+export interface EndHash extends LoggedHash {
+  /** True if a majority of the shard's replicas has it. */
+  readonly isConfirmed: boolean;
+}
 
 /** The permanently unique id of a record: its node, the node's incarnation, and a number that starts at 1. */
 export interface RecordId {
@@ -63,6 +87,8 @@ export interface RecordOrigin extends RecordId {
   readonly shortages?: number;
   /** See {@link RecordHeader.stepsMax}. */
   readonly stepsMax?: number;
+  /** See {@link RecordHeader.hash}. */
+  readonly hash?: LoggedHash | undefined;
 }
 
 /** A header read in place; reused. */
@@ -95,16 +121,21 @@ export class RecordHeader {
   shortages = 0;
   /** The commands to skip while this record is applied: its own, or earlier ones that resume during it. */
   voided: readonly CommandPlace[] = noneVoided;
+  /** The hash of an earlier state, which a majority of the shard's replicas has. */
+  hash: LoggedHash | undefined = undefined;
+  endHash: EndHash | undefined = undefined;
 
   /**
    * Reads the header, and leaves the reader at the first command. False if it is invalid, or its level is above
    * `levelMax`.
    */
   read(reader: ByteReader, levelMax: number): boolean {
+    this.hash = this.endHash = undefined;
     if (reader.remaining < recordHeaderBytes) return false;
     const format = reader.u8();
     const flags = reader.u8();
-    this.featureLevel = reader.u16();
+    this.featureLevel = reader.u8();
+    const hashFlags = reader.u8();
     this.node = reader.u32();
     this.incarnation = reader.u32();
     this.number = reader.f64();
@@ -112,7 +143,7 @@ export class RecordHeader {
     this.commandCount = reader.u32();
     this.epoch = reader.u32();
     this.stepsMax = reader.u32();
-    if (format !== recordFormat || !areFlags(flags)) return false;
+    if (format !== recordFormat || !areFlags(flags) || hashFlags > (hasHash | hasEndHash | isUnconfirmed)) return false;
     if (this.featureLevel < firstFeatureLevel || this.featureLevel > levelMax) return false;
     if (this.stepsMax > requestStepsRange.max) return false;
     if (!Number.isSafeInteger(this.number) || this.number < 1) return false;
@@ -121,8 +152,14 @@ export class RecordHeader {
     this.isClockHeard = (flags & isHeard) !== 0;
     this.isRemote = (flags & ofForwarder) !== 0;
     this.voided = noneVoided;
+    if ((hashFlags & hasEndHash) !== 0) {
+      const hash = takeHash(reader);
+      if (hash === undefined) return false;
+      this.endHash = { ...hash, isConfirmed: (hashFlags & isUnconfirmed) === 0 };
+    }
     if ((flags & hasVoided) !== 0 && !this.#readVoided(reader)) return false;
     if ((flags & hasClock) !== 0 && !this.#readClock(reader)) return false;
+    if ((hashFlags & hasHash) !== 0 && (this.hash = takeHash(reader)) === undefined) return false;
     this.usersBytes = 0;
     this.shortages = (flags & shortageFlags) << shortageShift;
     this.hasExhausted = (flags & ofExhausted) !== 0;
@@ -168,18 +205,36 @@ export class RecordHeader {
   }
 }
 
+/** Reads the hash at the end, and removes it from the reader. Undefined if it is invalid. */
+function takeHash(reader: ByteReader): LoggedHash | undefined {
+  const { source, position: from, end } = reader;
+  const start = end - hashBytesMin - (source[end - 1] ?? 0);
+  if (start < from) return undefined;
+  reader.reset(source, start, end);
+  const position = reader.f64();
+  const text = String.fromCharCode(...source.subarray(reader.position, end - 1));
+  reader.reset(source, from, start);
+  if (!Number.isSafeInteger(position) || position < 0) return undefined;
+  return { position, hash: text.slice(0, hashCharacters), version: text.slice(hashCharacters) };
+}
+
+/** Appends a hash to the trailers of a record. */
+export function writeHash(writer: ByteWriter, { position, hash, version }: LoggedHash): void {
+  writer.f64(position);
+  for (const character of hash + version) writer.u8(character.charCodeAt(0));
+  writer.u8(version.length);
+}
+
 function areFlags(flags: number): boolean {
   const clock = flags & ~(ofForwarder | hasUsers | hasVoided | ofExhausted | shortageFlags);
   return clock === 0 || clock === hasClock || clock === (hasClock | isHeard);
 }
 
-/** The id of the record. Undefined if its header is invalid, or its level is above `levelMax`. */
+/** The id of the record, with the rest of its header. Undefined if that is invalid, or its level is above `levelMax`. */
 export function readRecordId(
   record: Uint8Array,
   levelMax: number = featureLevelMax,
-):
-  | (RecordId & Pick<RecordHeader, "stampMs" | "clockMs" | "isClockHeard" | "isRemote" | "commandCount" | "epoch">)
-  | undefined {
+): Readonly<Omit<RecordHeader, "read">> | undefined {
   const header = new RecordHeader();
   const reader = new ByteReader();
   reader.reset(record);
@@ -193,6 +248,7 @@ export function readRecordId(
 export function withoutCommands(record: Uint8Array): Uint8Array {
   const empty = record.slice(0, recordHeaderBytes);
   empty[flagsOffset] = (record[flagsOffset] as number) & ofForwarder;
+  empty[hashFlagsOffset] = 0;
   new DataView(empty.buffer).setUint32(commandCountOffset, 0, true);
   return empty;
 }
@@ -214,15 +270,29 @@ export function withVoided(record: Uint8Array, voided: readonly CommandPlace[]):
   return marked;
 }
 
+/** Returns a copy of a record, with its marks of voided commands, that also has the hash of the state after it. */
+export function withEndHash(record: Uint8Array, endHash: EndHash): Uint8Array {
+  const writer = new ByteWriter(record.length + hashBytesMin + endHash.version.length);
+  writer.raw(record);
+  writeHash(writer, endHash);
+  const marked = writer.copy();
+  marked[hashFlagsOffset] =
+    (record[hashFlagsOffset] as number) | hasEndHash | (endHash.isConfirmed ? 0 : isUnconfirmed);
+  return marked;
+}
+
 /** Returns the feature level needed to read the record, or undefined if it is not a record of this format. */
 export function recordFeatureLevel(record: Uint8Array): number | undefined {
   if (record.length < recordHeaderBytes || record[0] !== recordFormat) return undefined;
   if (!areFlags(record[flagsOffset] as number)) return undefined;
-  return new DataView(record.buffer, record.byteOffset).getUint16(featureLevelOffset, true);
+  return record[featureLevelOffset];
 }
 
 /** Writes the header of a record whose other bytes are complete. */
-export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHeader, "read" | "voided">>): void {
+export function writeHeader(
+  record: Uint8Array,
+  header: Readonly<Omit<RecordHeader, "read" | "voided" | "endHash">>,
+): void {
   const { clockMs, isClockHeard, isRemote, featureLevel, node, incarnation, number, stampMs, commandCount, epoch } =
     header;
   const view = new DataView(record.buffer, record.byteOffset);
@@ -230,7 +300,8 @@ export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHead
   const clock = clockMs === 0 ? 0 : isClockHeard ? hasClock | isHeard : hasClock;
   const users = (header.usersBytes > 0 ? hasUsers : 0) | (header.hasExhausted ? ofExhausted : 0);
   view.setUint8(flagsOffset, clock | (isRemote ? ofForwarder : 0) | users | (header.shortages >>> shortageShift));
-  view.setUint16(featureLevelOffset, featureLevel, true);
+  view.setUint8(featureLevelOffset, featureLevel);
+  view.setUint8(hashFlagsOffset, header.hash === undefined ? 0 : hasHash);
   view.setUint32(4, node, true);
   view.setUint32(8, incarnation, true);
   view.setFloat64(12, number, true);
