@@ -43,6 +43,42 @@ export interface ConnectionOwner extends ServerServices {
   connectionStalled(connection: Connection): void;
 }
 
+/**
+ * The life of a connection. It only moves down this list, and may skip steps. Unless it is open, the socket is closed when
+ * all commands that it still runs have their replies.
+ */
+type Life =
+  | "open"
+  /** The client has closed its side. The commands that have arrived still run. */
+  | "ended"
+  /** No more commands run. */
+  | "closing"
+  /** Like "closing", after an exception. Later replies may fail only because of that one, so they are not reported. */
+  | "aborted";
+
+/** What the connection does with its input. */
+type Input =
+  /** All complete commands have started. */
+  | "idle"
+  | "running"
+  /**
+   * It waits for one of {@link waitsFor}, or because too many replies are pending or unsent. The socket is usually
+   * paused.
+   */
+  | "blocked";
+
+/** The reasons to wait that a connection has to remember, as bits of a set. */
+const waitsFor = {
+  /** The parser's current command could not start, and is tried again. */
+  retry: 1,
+  /** The connection must not continue before {@link Connection.takeTurn}. */
+  turn: 2,
+  /** The handshake waits until the node serves. The socket is read meanwhile, to notice if the client gives up. */
+  loading: 4,
+  /** The last command is in the wait queue of long scripts. It counts as pending, and no later one may overtake it. */
+  scriptQueue: 8,
+} as const;
+
 export class Connection implements RespConnection, HotConnection, Caller, MemoryHolder, TurnTaker {
   readonly client: ClientState;
   readonly server: ConnectionOwner;
@@ -60,6 +96,11 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   user: Caller["user"];
   subscriptions: RespConnection["subscriptions"];
 
+  #life: Life = "open";
+  #input: Input = "idle";
+  /** A set of {@link waitsFor}. */
+  #waits = 0;
+
   #replica: RequestHandler;
   readonly #socket: ClientStream;
   readonly #parser = new RespRequestParser();
@@ -69,11 +110,6 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #settled = 0;
   /** The turns of long scripts in progress, oldest first. Each ends when `#settled` reaches its `settled`. */
   readonly #turns: { readonly turn: Turn; readonly settled: number }[] = [];
-  /**
-   * True while the last command is in the wait queue of long scripts. It counts as pending, and no later one may
-   * overtake it.
-   */
-  #isQueued = false;
   #reading: Reading;
   #hotPath: HotPath;
   /** Chunks that arrived while a command was waiting. */
@@ -90,26 +126,11 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #silence = 0;
   /** The tag of the current command. */
   #command = 0;
-  #isRunning = false;
-  /** True if the parser's current command waits to be tried again. */
-  #isHeld = false;
   /** The words of the command that waits to be tried again, if they were copied. */
   #heldWords: CommandArguments | undefined;
-  /**
-   * True while input waits, because a command waits, or too many replies are pending or unsent. The socket is then
-   * usually paused.
-   */
-  #isBlocked = false;
   #isResumeScheduled = false;
   #afterReads: (() => void) | undefined;
   #afterDrain: (() => void) | undefined;
-  /** True if the connection must not continue before {@link Connection.takeTurn}. */
-  #waitsForTurn = false;
-  /**
-   * True while the handshake waits until the node serves. The socket is read meanwhile, to notice if the client gives
-   * up.
-   */
-  #waitsUntilLoaded = false;
   /** The bytes received while the connection has had no user. */
   #unauthenticatedBytes = 0;
   countedPending = 0;
@@ -120,14 +141,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   isCounted = true;
   /** The monotonic time in ms since which this connection waits for an overloaded replica, or 0 if it does not. */
   stalledSinceMs = 0;
-  /** True while a read is being submitted to the replica, when a failure means that the read was refused. */
-  #isReading = false;
-  #readRefusal: QuipuError | undefined;
-  /** True if the connection reads no more commands, and closes when all replies are sent. */
-  #isClosing = false;
-  /** True if the client has closed its side. */
-  #hasEnded = false;
-  #isAborted = false;
+  /** Set while a read is being submitted to the replica, when a failure means that it was refused: then to that error. */
+  #newRead: "submitting" | QuipuError | undefined;
   #cancelHeartbeat: (() => void) | undefined;
 
   constructor(server: ConnectionOwner, socket: ClientStream, id: number) {
@@ -284,9 +299,9 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     const { scriptQueue } = this.server;
     if (!this.#countCost(command) || !scriptQueue.concerns(command)) return this.#replica.submit(this, tag, request);
     const silence = this.#silence;
-    this.#isQueued = true;
+    this.#waits |= waitsFor.scriptQueue;
     scriptQueue.enter(this, this.client.user?.owner, command, (turn) => {
-      this.#isQueued = false;
+      this.#waits &= ~waitsFor.scriptQueue;
       this.#turns.push({ turn, settled: this.#settled + this.pendingOrdered });
       const later = this.#silence;
       // A refusal comes at once, and is silent if its command is.
@@ -324,11 +339,15 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   waitForTurn(): void {
-    this.#waitsForTurn = true;
+    this.#waits |= waitsFor.turn;
   }
 
   waitUntilLoaded(): void {
-    this.#waitsUntilLoaded = true;
+    this.#waits |= waitsFor.loading;
+  }
+
+  #isWaiting(reasons: number): boolean {
+    return (this.#waits & reasons) !== 0;
   }
 
   onLeave(left: () => void): () => void {
@@ -336,8 +355,16 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   closeWhenAnswered(): void {
-    this.#isClosing = true;
+    this.#endCommands();
     this.#closeIfAnswered();
+  }
+
+  get #runsCommands(): boolean {
+    return this.#life === "open" || this.#life === "ended";
+  }
+
+  #endCommands(): void {
+    if (this.#runsCommands) this.#life = "closing";
   }
 
   destroy(): void {
@@ -345,9 +372,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   abort(error: unknown): void {
-    // Later replies may fail only because of the first exception.
-    if (this.#isAborted) return;
-    this.#isAborted = true;
+    if (this.#life === "aborted") return;
+    this.#life = "aborted";
     this.server.statistics.failed("INTERNAL");
     this.server.logInternalError(error, this.client);
     this.evict(`-${failureText(new InternalError(error, "unknown"))}\r\n`);
@@ -372,8 +398,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   evict(why: string = evictedText): void {
     const hasOutput = this.#socket.writableLength + this.#replies.writer.length > 0;
     const mayAnswer = this.pendingOrdered + this.pendingReads === 0 && !hasOutput;
-    this.#isClosing = true;
-    this.#isBlocked = false;
+    this.#endCommands();
+    if (this.#input === "blocked") this.#input = "idle";
     this.#parser.drop();
     this.#backlog.clear();
     this.#backlogBytes = 0;
@@ -405,7 +431,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   fail(tag: number, error: QuipuError): void {
     if (error instanceof InternalError) this.server.logInternalError(error, this.client);
     // Earlier reads may still be waiting, so nothing is written here.
-    if (this.#isReading) return void (this.#readRefusal = error);
+    if (this.#newRead !== undefined) return void (this.#newRead = error);
     this.#settle();
     try {
       this.#replies.fail(tag, error, false);
@@ -415,7 +441,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   refuse(tag: number, error: QuipuError): void {
-    if (this.#isReading) return this.fail(tag, error);
+    if (this.#newRead !== undefined) return this.fail(tag, error);
     this.#settle();
     this.replyLocally((reply) => this.#replies.failNewest(reply, tag, error));
   }
@@ -432,10 +458,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       this.#afterReads = undefined;
     }
     // The end of the connection's own turn sends the replies.
-    if (this.#isRunning) return;
+    if (this.#input === "running") return;
     this.server.turns.countPending(this);
     this.#replies.send();
-    if (!this.#isWindowFull() && this.#isBlocked) this.#scheduleResume();
+    if (!this.#isWindowFull() && this.#input === "blocked") this.#scheduleResume();
     this.#closeIfAnswered();
   }
 
@@ -450,11 +476,11 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   /** Retries the input that had to wait. */
   resume(): void {
-    if (this.#isBlocked && !this.#waitsForTurn) this.#run();
+    if (this.#input === "blocked" && !this.#isWaiting(waitsFor.turn)) this.#run();
   }
 
   takeTurn(): undefined {
-    this.#waitsForTurn = false;
+    this.#waits &= ~waitsFor.turn;
     this.resume();
   }
 
@@ -478,7 +504,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#backlog.push(chunk);
     this.#backlogBytes += chunk.length;
     this.server.memory.grew(chunk.length);
-    if (!this.#isBlocked) this.#run();
+    if (this.#input !== "blocked") this.#run();
     else if (this.#backlogBytes > this.server.limits.outputPauseBytes) this.#socket.pause();
     if (this.client.user === undefined) this.#countUnauthenticated(chunk.length);
     if (this.client.heartbeatMs > 0) this.#scheduleHeartbeat();
@@ -489,7 +515,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#cancelHeartbeat ??= this.server.clock.setTimer(this.client.heartbeatMs, () => {
       this.#cancelHeartbeat = undefined;
       if (this.client.heartbeatMs === 0 || this.#socket.writableEnded) return;
-      const owesReply = this.#isBlocked || this.pendingOrdered + this.pendingReads > 0;
+      const owesReply = this.#input === "blocked" || this.pendingOrdered + this.pendingReads > 0;
       // An incomplete command gets heartbeats only as long as more of it arrives.
       if (owesReply) this.#scheduleHeartbeat();
       else if (this.#parser.bufferedBytes === 0) return;
@@ -508,13 +534,12 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#unauthenticatedBytes += bytes;
     if (this.#unauthenticatedBytes <= unauthenticatedBytesMax) return;
     // Its login may be among the commands that wait.
-    if (this.#waitsForTurn || this.#waitsUntilLoaded) this.#socket.pause();
+    if (this.#isWaiting(waitsFor.turn | waitsFor.loading)) this.#socket.pause();
     else this.evict("-NOAUTH Authentication required.\r\n");
   }
 
   #ended(): void {
-    this.#hasEnded = true;
-    if (this.#waitsUntilLoaded) this.#isClosing = true;
+    if (this.#life === "open") this.#life = this.#isWaiting(waitsFor.loading) ? "closing" : "ended";
     this.#closeIfAnswered();
   }
 
@@ -541,9 +566,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   /** Runs commands until there are none or one has to wait, then sends the replies. */
   #run(): void {
-    if (this.#isRunning || this.#socket.destroyed) return;
-    this.#isRunning = true;
-    this.#waitsUntilLoaded = false;
+    if (this.#input === "running" || this.#socket.destroyed) return;
+    const wasBlocked = this.#input === "blocked";
+    this.#input = "running";
+    this.#waits &= ~waitsFor.loading;
     this.#reading.beginTurn();
     const { cluster, settings } = this.server;
     this.#isWatchful = (cluster !== undefined && !cluster.isWhole) || settings.notesFastCommands;
@@ -553,17 +579,16 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     } catch (error) {
       this.abort(error);
     } finally {
-      this.#isRunning = false;
+      this.#input = isBlocked ? "blocked" : "idle";
       this.server.statistics.byCommand.endTurn();
       this.#replies.send();
       this.server.turns.countPending(this);
     }
-    if (isBlocked !== this.#isBlocked) {
-      this.#isBlocked = isBlocked;
-      if (isBlocked && !this.transaction.isListening && !this.#waitsUntilLoaded) this.#socket.pause();
+    if (isBlocked !== wasBlocked) {
+      if (isBlocked && !this.transaction.isListening && !this.#isWaiting(waitsFor.loading)) this.#socket.pause();
       else this.#socket.resume();
     }
-    if (this.#waitsForTurn) this.server.turns.wait(this, this.client.user?.name);
+    if (this.#isWaiting(waitsFor.turn)) this.server.turns.wait(this, this.client.user?.name);
     this.#closeIfAnswered();
   }
 
@@ -574,15 +599,17 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     const { commandsMax } = turns;
     const takenBefore = turns.taken;
     const pendingMax = Math.min(turns.pendingMax, limits.pendingCommandsMax);
-    while (!this.#isClosing && !this.#socket.destroyed) {
+    while (this.#runsCommands && !this.#socket.destroyed) {
       if (replies.writer.length > limits.outputPauseBytes) replies.send();
-      if (replies.isFull || replies.isWaitingFull || this.#isQueued || this.#afterReads !== undefined) return false;
+      if (replies.isFull || replies.isWaitingFull) return false;
+      if (this.#isWaiting(waitsFor.scriptQueue) || this.#afterReads !== undefined) return false;
       if (this.pendingOrdered + this.pendingReads >= pendingMax) return false;
       if (turns.taken - takenBefore >= commandsMax || turns.isOver) {
-        this.#waitsForTurn = true;
+        this.waitForTurn();
         return false;
       }
-      if (!this.#isHeld) {
+      if (this.#isWaiting(waitsFor.retry)) this.#waits &= ~waitsFor.retry;
+      else {
         const event = this.#parser.next();
         if (event === "more") {
           const chunk = this.#backlog.shift();
@@ -600,8 +627,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
         statistics.commands += 1;
         turns.taken += 1;
       }
-      this.#isHeld = this.#isWindowFull() || !this.#startCommand();
-      if (this.#isHeld) return false;
+      if (this.#isWindowFull() || !this.#startCommand()) {
+        this.#waits |= waitsFor.retry;
+        return false;
+      }
     }
     return true;
   }
@@ -611,7 +640,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     if (this.pendingReads > 0) return false;
     this.#silence = 0;
     this.replyLocally((reply) => reply.error(this.#parser.errorText ?? "ERR Protocol error"));
-    this.#isClosing = true;
+    this.#endCommands();
     return true;
   }
 
@@ -674,12 +703,12 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     }
     this.pendingReads += 1;
     this.#countCost(operation);
-    this.#readRefusal = undefined;
-    this.#isReading = true;
+    this.#newRead = "submitting";
     if (this.#reading.isLinearizable) this.#replica.submit(this, tag, { type: "read", operation });
     else this.#replica.submit(this, tag, { type: "readAfter", position: this.#reading.position(), operation });
-    this.#isReading = false;
-    return this.#readRefusal === undefined || this.#refuseRead(tag, this.#readRefusal);
+    const result = this.#newRead as "submitting" | QuipuError;
+    this.#newRead = undefined;
+    return result === "submitting" || this.#refuseRead(tag, result);
   }
 
   /**
@@ -696,8 +725,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   #closeIfAnswered(): void {
-    if (this.#isRunning || this.pendingOrdered + this.pendingReads > 0) return;
-    if (!this.#isClosing && (!this.#hasEnded || this.#isBlocked)) return;
+    if (this.#life === "open" || this.#input === "running" || this.pendingOrdered + this.pendingReads > 0) return;
+    if (this.#life === "ended" && this.#input === "blocked") return;
     this.#replies.sendAll();
     this.#socket.destroySoon();
   }
