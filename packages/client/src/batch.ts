@@ -32,6 +32,23 @@ export interface Lane {
   wake(): void;
 }
 
+/** The life of a batch. It goes from "queued" to "sent" and back until it is divided or settled. */
+type Phase =
+  /** It waits to be sent, for the first time or again. */
+  | { readonly type: "queued" }
+  | { readonly type: "sent" }
+  /** Its transactions are sent alone. `parts` are those that are not settled. */
+  | { readonly type: "divided"; readonly parts: Set<Batch> }
+  | { readonly type: "settled" };
+
+/** The form in which a batch is sent. Retries keep it, so that their bytes are the same. */
+export type Form =
+  /** One complete command, as it is and without a session: see `commands.ts`. */
+  | { readonly type: "command" }
+  /** Plain GETs, without a session. */
+  | { readonly type: "reads"; readonly keys: readonly string[] }
+  | { readonly type: "numbered"; readonly session: Session; readonly number: number; readonly lowestOpen: number };
+
 export class Batch {
   readonly lane: Lane;
   /** Takes the function that tells the callers. Undefined if they are told at once. */
@@ -47,23 +64,13 @@ export class Batch {
   bytes = 0;
   /** The sum of {@link Operation.stepShare}. */
   stepShare = 0;
-  settled = false;
-  /** The session and numbers of the first attempt. Retries keep all three, so that their bytes are the same. */
-  session: Session | undefined = undefined;
-  number = 0;
-  lowestOpen = 0;
-  /** True if the batch is sent as plain GETs, without a session. */
-  plain = false;
-  /** True if the batch is one complete command, sent as it is and without a session: see `commands.ts`. */
-  isCommand = false;
+  phase: Phase = { type: "queued" };
+  /** Undefined until it is chosen, and again when the batch has given up its number. */
+  form: Form | undefined = undefined;
   /** Its transactions, if they are of the kind that is sent as one (`sharing.ts`). */
   sharers: TransactionWords[] | undefined = undefined;
-  /** After {@link divide}: the parts that are not settled. */
-  parts: Set<Batch> | undefined = undefined;
   /** The batch of which this one is a part. */
   whole: Batch | undefined = undefined;
-  /** True while the batch waits to be sent, for the first time or again. */
-  queued = true;
   /** The latest attempt. Undefined if the batch was never sent. */
   attempt: Attempt | undefined = undefined;
   /** Number of attempts that have not ended. */
@@ -91,7 +98,16 @@ export class Batch {
 
   /** True if the batch is never sent again, and no answer to it counts. */
   get isOver(): boolean {
-    return this.settled || this.parts !== undefined;
+    return this.isSettled || this.phase.type === "divided";
+  }
+
+  get isSettled(): boolean {
+    return this.phase.type === "settled";
+  }
+
+  /** The batches that have its callers: the unsettled parts if it is divided, otherwise itself. */
+  get parts(): Iterable<Batch> {
+    return this.phase.type === "divided" ? this.phase.parts : [this];
   }
 
   /** True if several transactions are sent as one. */
@@ -101,7 +117,7 @@ export class Batch {
 
   /** True if the batch is sent as a single transaction or command. */
   get isAlone(): boolean {
-    return this.isCommand || this.#asked[0] === transaction;
+    return this.form?.type === "command" || this.#asked[0] === transaction;
   }
 
   /** See {@link Operation.waitsForKeys}. */
@@ -150,7 +166,7 @@ export class Batch {
    * but the transactions of a shared batch may have to be sent again. Only other sharers need not wait for that.
    */
   holdsUp(lane: Lane, isSharer: boolean): boolean {
-    if (this.settled) return false;
+    if (this.isSettled) return false;
     return this.lane !== lane || this.#awaited !== undefined || (!isSharer && this.mayBeDivided);
   }
 
@@ -160,7 +176,7 @@ export class Batch {
   }
 
   #end(): void {
-    this.settled = true;
+    this.phase = { type: "settled" };
     this.#awaited = undefined;
     this.#waitingLanes?.forEach((lane) => lane.wake());
   }
@@ -178,7 +194,7 @@ export class Batch {
   }
 
   /** Gives each transaction a batch of its own. They take the place of this one, which ends with the last of them. */
-  divide(): ReadonlySet<Batch> {
+  divide(): void {
     const { lane, sequence, deadlineMs, sharers = [] } = this;
     const rejects = this.#rejects.splice(0);
     const parts = this.#resolves.splice(0).map((resolve, at) => {
@@ -190,12 +206,12 @@ export class Batch {
       part.lastRefusal = this.lastRefusal;
       return part;
     });
-    return (this.parts = new Set(parts));
+    this.phase = { type: "divided", parts: new Set(parts) };
   }
 
   /** Resolves or rejects each operation with its reply. `replies` has one per operation, or one if it {@link isShared}. */
   settle(replies: readonly ReplyValue[]): void {
-    if (this.settled) return;
+    if (this.isSettled) return;
     this.#end();
     if (this.answerLater === undefined) this.#answer(replies);
     else {
@@ -236,10 +252,10 @@ export class Batch {
     message: string,
     more: { readonly cause?: unknown; readonly refusal?: QuipuError["refusal"] },
   ): void {
-    if (this.settled) return;
+    if (this.isSettled) return;
     this.#end();
     this.answerLater?.(() => undefined);
-    const isRead = this.#readKeys !== undefined || (this.isCommand && this.#asked[0]?.isRead === true);
+    const isRead = this.#readKeys !== undefined || (this.form?.type === "command" && this.#asked[0]?.isRead === true);
     const outcome: Outcome = this.#isUnknown && !isRead ? "unknown" : "definite";
     for (const reject of this.#rejects) reject(new QuipuError(code, message, { outcome, ...more }));
   }
@@ -269,11 +285,11 @@ export class Attempt implements Expectation {
     this.link = link;
     this.sentAtMs = sentAtMs;
     this.#owner = owner;
-    this.#reads = batch.plain ? [] : undefined;
+    this.#reads = batch.form?.type === "reads" ? [] : undefined;
   }
 
   receive(reply: ReplyValue): boolean {
-    if (this.batch.isCommand) {
+    if (this.batch.form?.type === "command") {
       // Even "sold out" counts as a refusal of this attempt only: the server forgets it after a minute, and a late copy
       // of the request may then still be applied. So it is definite only if there are no other attempts.
       if (reply instanceof ReplyError) this.#owner.refused(this, reply);
@@ -357,7 +373,7 @@ export class BatchQueue {
    */
   openFor(operation: Operation, words: number, characters: number, isAlone: boolean, begin: () => Batch): Batch {
     const open = this.#open.batch;
-    if (!isAlone && open !== undefined && !open.settled && open.takes(operation)) {
+    if (!isAlone && open !== undefined && !open.isSettled && open.takes(operation)) {
       const bytes = this.words.length + characters * utf8BytesPerUnitMax;
       if (bytes < batchBodyBytesMax && open.words + words <= batchWordsMax) return open;
     }
@@ -367,7 +383,7 @@ export class BatchQueue {
   /** Like {@link openFor}, for a transaction that shares a batch of at most `sharersMax`. */
   openForSharer(sharersMax: number, begin: () => Batch): Batch {
     const open = this.#open.batch;
-    if (open !== undefined && !open.settled && open.operations < sharersMax) return open;
+    if (open !== undefined && !open.isSettled && open.operations < sharersMax) return open;
     const batch = this.#begin(begin);
     batch.sharers = [];
     batch.words = 1;
@@ -419,14 +435,15 @@ export class BatchQueue {
 
   shift(): void {
     const batch = this.#passed === 0 ? this.#waiting.shift() : this.#waiting.splice(this.#passed, 1)[0];
-    if (batch !== undefined) batch.queued = false;
+    if (batch?.phase.type === "queued") batch.phase = { type: "sent" };
   }
 
   /** Puts a batch back in its place, to be sent again. */
   putBack(batch: Batch): void {
+    invariant(!batch.isOver, "a batch is queued after its end");
     let index = 0;
     while (index < this.#waiting.length && (this.#waiting[index] as Batch).sequence < batch.sequence) index++;
     this.#waiting.splice(index, 0, batch);
-    batch.queued = true;
+    batch.phase = { type: "queued" };
   }
 }

@@ -12,7 +12,7 @@
 import { Buffer } from "node:buffer";
 import { type ErrorCode, invariant, QuipuError } from "@quipu/core";
 import { appendCommand, type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
-import { Attempt, type AttemptOwner, Batch, BatchQueue, type Lane, type Reject } from "./batch.ts";
+import { Attempt, type AttemptOwner, Batch, BatchQueue, type Form, type Lane, type Reject } from "./batch.ts";
 import type { Connection } from "./connection.ts";
 import { Backoff, type Link } from "./link.ts";
 import { type Operation, transaction } from "./operations.ts";
@@ -129,7 +129,7 @@ export class Dispatcher implements AttemptOwner, Lane {
       sending === "sharer"
         ? this.#queue.openForSharer(this.#sharingLimit.value, this.#newBatch)
         : this.#queue.openFor(operation, words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
-    batch.isCommand = isCommand;
+    if (isCommand) batch.form = { type: "command" };
     for (const each of earlier) batch.follow(each);
     batch.bytes += bytes;
     return batch;
@@ -148,7 +148,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#cancelDeadline?.();
     this.#cancelOverdue?.();
     for (const batch of this.#unsettled)
-      for (const part of batch.parts ?? [batch]) this.#fail(part, "CONNECTION_LOST", "the client was closed");
+      for (const part of batch.parts) this.#fail(part, "CONNECTION_LOST", "the client was closed");
   }
 
   /** Resolves when the first session is open; rejects if the server does not support sessions. */
@@ -192,7 +192,7 @@ export class Dispatcher implements AttemptOwner, Lane {
       else this.#stopSharing(batch);
     }
     if (isPassing) {
-      if (batch.parts === undefined) this.#queue.putBack(batch);
+      if (!batch.isOver) this.#queue.putBack(batch);
       if (!this.route.refused(attempt.link, this.#options.ports.clock.monotonicMs())) this.#pause();
       else {
         this.#moveDue = true;
@@ -201,9 +201,9 @@ export class Dispatcher implements AttemptOwner, Lane {
       return;
     }
     // An earlier attempt may still return the actual result.
-    if (batch.pending > 0 || batch.parts !== undefined) return;
-    if (code === "SESSION_EXPIRED" && batch.session !== undefined) {
-      this.#sessions.expired(batch.session);
+    if (batch.pending > 0 || batch.isOver) return;
+    if (code === "SESSION_EXPIRED" && batch.form?.type === "numbered") {
+      this.#sessions.expired(batch.form.session);
       if (!batch.inDoubt) {
         // Every attempt was refused, so the batch was never applied and may be sent in another session.
         this.#closeNumber(batch);
@@ -235,7 +235,8 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#sharingLimit.failed();
     if (!batch.isShared || this.#options.ports.failpoint === "sharers-fail-together") return;
     this.#closeNumber(batch);
-    for (const part of batch.divide()) this.#queue.putBack(part);
+    batch.divide();
+    for (const part of batch.parts) this.#queue.putBack(part);
     this.wake();
   }
 
@@ -249,7 +250,7 @@ export class Dispatcher implements AttemptOwner, Lane {
 
   /** True if a later attempt is in flight or queued. */
   #isInProgress(batch: Batch): boolean {
-    return batch.queued || this.#inFlight.has(batch);
+    return batch.phase.type === "queued" || this.#inFlight.has(batch);
   }
 
   readonly #newBatch = (): Batch => {
@@ -286,12 +287,14 @@ export class Dispatcher implements AttemptOwner, Lane {
     if (this.#sessions.wanted()) this.#requestSession(connection);
     for (let batch = this.#queue.first(); batch !== undefined; batch = this.#queue.next()) {
       if (!this.#hasRoomFor(batch)) break;
-      if (!this.#mayWrite(batch)) break;
+      const form = (batch.form ??= this.#chooseForm(batch));
+      if (form === undefined) break;
       if (!this.#countSending(batch, nowMs)) {
         this.#pause();
         break;
       }
-      this.#write(batch, link, connection, nowMs);
+      writeBatch(this.#out, batch, form);
+      this.#beginAttempt(batch, link, connection, nowMs);
       this.#queue.shift();
       this.#inFlight.add(batch);
     }
@@ -305,20 +308,17 @@ export class Dispatcher implements AttemptOwner, Lane {
     return batch.isAlone ? alone < aloneInFlightMax : size - alone < batchesInFlightMax;
   }
 
-  /** Assigns a session and a number to the batch. Returns false if there is no session yet. */
-  #mayWrite(batch: Batch): boolean {
-    if (batch.session !== undefined || batch.isCommand) return true;
-    if (batch.readKeys !== undefined && (batch.plain || this.#numbered === 0)) {
-      batch.plain = true;
-      return true;
-    }
+  /**
+   * Returns the form of a batch, or undefined if it needs a session and there is none yet. Reads that follow no write of
+   * this client need no number, because repeating them is harmless.
+   */
+  #chooseForm({ readKeys }: Batch): Form | undefined {
+    if (readKeys !== undefined && this.#numbered === 0) return { type: "reads", keys: readKeys };
     const session = this.#sessions.usable();
-    if (session === undefined) return false;
-    batch.session = session;
-    batch.number = session.open();
-    batch.lowestOpen = session.lowestOpen;
+    if (session === undefined) return undefined;
     this.#numbered++;
-    return true;
+    const number = session.open();
+    return { type: "numbered", session, number, lowestOpen: session.lowestOpen };
   }
 
   /** Returns false for a repetition while the retry budget is used up: it must wait for a pause. */
@@ -329,10 +329,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     return true;
   }
 
-  #write(batch: Batch, link: Link, connection: Connection, nowMs: number): void {
-    if (batch.isCommand) writeWhole(this.#out, batch);
-    else if (batch.plain && batch.readKeys !== undefined) writeReads(this.#out, batch.readKeys);
-    else writeNumbered(this.#out, batch);
+  #beginAttempt(batch: Batch, link: Link, connection: Connection, nowMs: number): void {
     const attempt = new Attempt(batch, link, nowMs, this);
     batch.attempt = attempt;
     batch.pending++;
@@ -401,7 +398,7 @@ export class Dispatcher implements AttemptOwner, Lane {
           this.#watchDeadline(batch.deadlineMs - now);
           return;
         }
-        for (const part of batch.parts ?? [batch]) this.#expire(part);
+        for (const part of batch.parts) this.#expire(part);
       }
     });
   }
@@ -429,8 +426,10 @@ export class Dispatcher implements AttemptOwner, Lane {
   #forget(batch: Batch): void {
     this.#closeNumber(batch);
     const { whole = batch } = batch;
-    whole.parts?.delete(batch);
-    if ((whole.parts?.size ?? 0) > 0) return;
+    if (whole.phase.type === "divided") {
+      whole.phase.parts.delete(batch);
+      if (whole.phase.parts.size > 0) return;
+    }
     this.#unsettled.delete(whole);
     this.#open.release(whole);
     if (whole !== batch) whole.settle([]);
@@ -438,9 +437,9 @@ export class Dispatcher implements AttemptOwner, Lane {
 
   /** Releases the batch's number in its session, because its reply will not be requested again. */
   #closeNumber(batch: Batch): void {
-    if (batch.session === undefined) return;
-    batch.session.close(batch.number);
-    batch.session = undefined;
+    if (batch.form?.type !== "numbered") return;
+    batch.form.session.close(batch.form.number);
+    batch.form = undefined;
     this.#numbered--;
   }
 }
@@ -485,32 +484,25 @@ export class InFlight implements Iterable<Batch> {
   }
 }
 
-/** Encodes a batch with its session and number; the bytes are the same each time. */
-function writeNumbered(out: RespWriter, batch: Batch): void {
-  const { body, session } = batch;
+/** Encodes a batch; the bytes are the same each time. */
+function writeBatch(out: RespWriter, { body, words }: Batch, form: Form): void {
   invariant(body !== undefined, "a batch is sent before it is sealed");
-  invariant(session !== undefined, "a batch is sent before it has a number");
-  out.arrayHeader(4 + batch.words);
-  out.bulkText("Q.BATCH");
-  out.bulkText(session.id);
-  out.bulkInteger(batch.number);
-  out.bulkInteger(batch.lowestOpen);
+  switch (form.type) {
+    case "reads":
+      for (const key of form.keys) appendCommand(out, ["GET", key]);
+      return;
+    case "command":
+      out.arrayHeader(words);
+      break;
+    case "numbered":
+      out.arrayHeader(4 + words);
+      out.bulkText("Q.BATCH");
+      out.bulkText(form.session.id);
+      out.bulkInteger(form.number);
+      out.bulkInteger(form.lowestOpen);
+      break;
+  }
   out.raw(body);
-}
-
-/** Encodes a batch that is one complete command, without a session; the bytes are the same each time. */
-export function writeWhole(out: RespWriter, { body, words }: Batch): void {
-  invariant(body !== undefined, "a command is sent before it is sealed");
-  out.arrayHeader(words);
-  out.raw(body);
-}
-
-/**
- * Encodes reads as plain GETs. Reads that follow no write of this client need no number, because repeating them is
- * harmless.
- */
-function writeReads(out: RespWriter, keys: readonly string[]): void {
-  for (const key of keys) appendCommand(out, ["GET", key]);
 }
 
 /** Counts the unanswered operations of all sessions of a client, and enforces their limits. */

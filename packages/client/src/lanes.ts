@@ -187,7 +187,7 @@ export class Lanes {
   #coordinating(): Dispatcher | undefined {
     const last = this.#lastTransaction;
     const isBusy = this.#overlaps;
-    this.#overlaps = last?.settled === false;
+    this.#overlaps = last?.isSettled === false;
     if (!isBusy && !this.#overlaps) return undefined;
     return this.#lanes.find((lane) => lane === last?.lane && lane.route.leader !== undefined);
   }
