@@ -85,7 +85,7 @@ test("a checkpoint on a full disk is abandoned and repeated later; the log is no
   expect(log.trims).toEqual([2]);
   expect(await world.stored()).toBe(machine.stateHash());
   expect(world.fatal).toEqual([]);
-  await checkpointer.stop();
+  await checkpointer.retire();
 });
 
 test.each([
@@ -102,7 +102,7 @@ test.each([
   world.log.failure = undefined;
   await world.interval();
   expect(world.log.trims).toEqual([1]);
-  await world.checkpointer.stop();
+  await world.checkpointer.retire();
 });
 
 test("the last checkpoint does not wait for trims", async () => {
@@ -175,7 +175,7 @@ test("simultaneous checkpoints run one after another; stop waits for them and ig
   world.write("b");
   failWrites(disk, "ENOSPC");
   const failing = expect(checkpointer.checkpoint()).rejects.toMatchObject({ code: "DISK_FULL" });
-  await checkpointer.stop();
+  await checkpointer.retire();
   await failing;
 });
 
@@ -192,7 +192,7 @@ test("a state store that has lost the hash of its state, or has that of an earli
     await store.update(0, (present) => ({ ...(present as Manifest), stateHash }));
     await expect(world.stored()).rejects.toMatchObject({ code: "STORE_CORRUPT" });
   }
-  await checkpointer.stop();
+  await checkpointer.retire();
 });
 
 test("a few long entries start a checkpoint before its interval is over", async () => {
@@ -226,7 +226,7 @@ test("checkpoints do not grow without end if clients change more in each turn th
     dirtyMax = Math.max(dirtyMax, machine.dirtyCount);
     await new Promise<void>(soon);
   }
-  await checkpointer.stop();
+  await checkpointer.retire();
   expect(dirtyMax).toBeLessThan(4_000);
   expect(world.fatal).toEqual([]);
 });

@@ -116,6 +116,14 @@ const backlogEntriesPerSlice = 10_000;
 /** The number of entries hashed between two checks of the clock. */
 const entriesPerStep = 256;
 
+/** The life of a checkpointer. It only moves down this list. */
+type Phase =
+  | { readonly type: "running" }
+  /** The last checkpoint was asked for. A trim may wait for other nodes, so only a node that is alone still trims. */
+  | { readonly type: "stopping"; readonly isAlone: boolean }
+  /** No checkpoint or trim begins any more. */
+  | { readonly type: "retired" };
+
 export class Checkpointer {
   readonly #options: CheckpointerOptions;
   readonly #machine: CounterMachine;
@@ -127,10 +135,7 @@ export class Checkpointer {
   /** The size of the state when the last checkpoint began. */
   #lastBytes: number;
   #cancelTimer: (() => void) | undefined;
-  #stopped = false;
-  #isRetired = false;
-  /** True once the last checkpoint was asked for. */
-  #isLast = false;
+  #phase: Phase = { type: "running" };
   readonly #abandoned = new AbortController();
   readonly #compactor: Compactor;
   /** The files that a split child shares with its parent, until it has a manifest. */
@@ -146,17 +151,10 @@ export class Checkpointer {
   #checkpoints = 0;
   /** The wall-clock time at which the last checkpoint ended. */
   #checkpointedAtMs: number | undefined;
-  #hasEndedTrims = false;
-  #endTrims = (): void => undefined;
-  readonly #trimsEnded: Promise<void>;
+  /** Ends the wait for the trim in progress. */
+  #leaveTrim: (() => void) | undefined;
 
   constructor(options: CheckpointerOptions) {
-    this.#trimsEnded = new Promise((resolve) => {
-      this.#endTrims = (): void => {
-        this.#hasEndedTrims = true;
-        resolve();
-      };
-    });
     this.#options = options;
     this.#machine = options.machine;
     this.#storedLogStart = options.logStart?.stored;
@@ -199,7 +197,7 @@ export class Checkpointer {
         if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerSlice);
         if (this.#isDue()) this.#run().catch((error: unknown) => this.#failed(error));
         if (this.#options.isStoreMissing?.() !== true) this.#compactor.poll();
-        if (!this.#stopped) this.start();
+        if (!this.#isRetired) this.start();
       },
       "periodic",
     );
@@ -216,12 +214,11 @@ export class Checkpointer {
 
   /**
    * Like {@link Checkpointer.checkpoint}, for an orderly stop. Skipped while a split child is not in the store, because
-   * that shard is stopping too. Unless `isAlone`, the log is no longer trimmed, because a trim may wait for other
-   * nodes.
+   * that shard is stopping too.
    */
   async lastCheckpoint(isAlone = false): Promise<void> {
-    this.#isLast = true;
-    if (!isAlone) this.#endTrims();
+    if (this.#phase.type === "running") this.#phase = { type: "stopping", isAlone };
+    if (!isAlone) this.#leaveTrim?.();
     if (!this.#isHeld()) await this.checkpoint();
   }
 
@@ -258,21 +255,11 @@ export class Checkpointer {
     return this.#storedLogStart === undefined && this.#options.logStart?.at(this.#checkpointedUpTo) !== undefined;
   }
 
-  /** Stops periodic checkpoints, and waits for the one in progress. */
-  async stop(): Promise<void> {
-    this.#stopped = true;
+  /** Refuses further checkpoints, and waits for the one in progress. Then nothing of this machine is written to the store. */
+  async retire(): Promise<void> {
+    this.#phase = { type: "retired" };
     this.#cancelTimer?.();
     await this.#compactor.stop();
-    await this.#running;
-  }
-
-  /**
-   * Like {@link Checkpointer.stop}, but also refuses explicit checkpoints. After it resolves, nothing of this machine
-   * is written to the store.
-   */
-  async retire(): Promise<void> {
-    this.#isRetired = true;
-    await this.stop();
     while (this.#running !== undefined) await this.#running;
     this.#inherited.release();
   }
@@ -281,9 +268,12 @@ export class Checkpointer {
   abandon(): void {
     this.#abandoned.abort(new QuipuError("STATE_DIVERGED", "this state is not to be stored"));
     void this.#compactor.stop();
-    this.#isRetired = true;
-    this.#stopped = true;
+    this.#phase = { type: "retired" };
     this.#cancelTimer?.();
+  }
+
+  get #isRetired(): boolean {
+    return this.#phase.type === "retired";
   }
 
   #isHeld(): boolean {
@@ -291,7 +281,7 @@ export class Checkpointer {
   }
 
   #isDue(): boolean {
-    if (this.#running !== undefined || this.#stopped) return false;
+    if (this.#running !== undefined || this.#isRetired) return false;
     const { store, clock, isStoreMissing } = this.#options;
     const { appliedLsn } = this.#machine;
     if ((appliedLsn === this.#trimmedUpTo && !this.#mustRewrite) || isStoreMissing?.() === true || this.#isHeld())
@@ -336,13 +326,14 @@ export class Checkpointer {
   async #write(): Promise<void> {
     if (!this.#isStored) await this.#writeChanges();
     const position = lsn(Math.min(this.#checkpointedUpTo, this.#options.trimLimit?.() ?? Infinity));
-    if (position <= this.#trimmedUpTo || this.#hasEndedTrims) return;
+    const phase = this.#phase;
+    const mayTrim = phase.type === "running" || (phase.type === "stopping" && phase.isAlone);
+    if (position <= this.#trimmedUpTo || !mayTrim) return;
     try {
-      const trim = this.#options.log.trim(position);
-      // The race below reports a failure, unless the last checkpoint has stopped waiting for the trim.
-      trim.catch(() => undefined);
-      await Promise.race([trim, this.#trimsEnded]);
-      if (!this.#hasEndedTrims) this.#trimmedUpTo = position;
+      this.#trimmedUpTo = await new Promise<Lsn>((resolve, reject) => {
+        this.#leaveTrim = (): void => resolve(this.#trimmedUpTo);
+        this.#options.log.trim(position).then(() => resolve(position), reject);
+      });
     } catch (error) {
       // If the storage of the log or of its chain is unreachable or refuses this node, the next checkpoint trims
       // instead.
@@ -357,7 +348,7 @@ export class Checkpointer {
     await this.#hashChanges(pause);
     while (this.#isHeld()) {
       // The split child is stopping too, and may never be stored.
-      this.#isRetired ||= this.#isLast;
+      if (this.#phase.type === "stopping") this.#phase = { type: "retired" };
       if (this.#isRetired) throw retired();
       await sleep(clock, heldPauseMs);
       // A split leaves entries to sweep.

@@ -115,6 +115,18 @@ export interface LogClockOptions {
 /** The part of {@link LogClock} that is needed to timestamp a record. */
 export type StampClock = Pick<LogClock, "nowMs" | "clockMs" | "isClockHeard">;
 
+/** What a clock remembers after a start, until the wall clock has agreed with this node's time for a while. */
+interface Probation {
+  /** The clocks of the other nodes, as offsets from our monotonic clock. */
+  readonly others: Map<number, number>;
+  /** The median of all plausible clocks, as such an offset, if it says that our clock is wrong. */
+  outvotingOffsetMs: number | undefined;
+  /** True once the wall clock has been set while the process ran. Other clocks may have been set by the same mistake. */
+  wasSet: boolean;
+  /** True while this node's time continues from the last stop, because the wall clock was far from it at the start. */
+  continuesFromStop: boolean;
+}
+
 export class LogClock {
   readonly #clock: TimeSource;
   readonly #voters: VotersClocks | undefined;
@@ -131,19 +143,8 @@ export class LogClock {
   #evenSinceMs: number;
   #lastMonotonicMs: number;
   #asleepMs: number;
-  /**
-   * True once the wall clock has agreed with this node's time for a while after the start. From then on, no jump of it
-   * is trusted.
-   */
-  #hasSettled = false;
-  /**
-   * The clocks of the other nodes, as offsets from our monotonic clock. Used until `#hasSettled`. `#isOutvoted` is true
-   * if their median says that our clock is wrong.
-   */
-  readonly #others = new Map<number, number>();
-  #isOutvoted = false;
-  /** The median of all plausible clocks, as an offset from our monotonic clock. */
-  #medianOffsetMs = 0;
+  /** Undefined once the clock has settled. From then on, no jump of the wall clock is trusted. */
+  #probation: Probation | undefined;
   /**
    * The last observed log time, the time of that observation, and the cluster's time as an offset from our monotonic
    * clock. Undefined until another node writes.
@@ -156,10 +157,6 @@ export class LogClock {
   #lastStampMs = 0;
   /** The time to which this clock has jumped, until log time has followed. Otherwise 0. */
   #jumpedToMs = 0;
-  /** True once the wall clock has been set while the process ran. Other clocks may have been set by the same mistake. */
-  #wasSet = false;
-  /** True while this node's time continues from the last stop, because the wall clock was far from it at the start. */
-  #continuesFromStop: boolean;
   /** Called after a jump, so that a record can bring the new time into the log. */
   onJump: () => void = () => undefined;
 
@@ -189,7 +186,8 @@ export class LogClock {
     const isBelieved = floorMs === 0 || probationMs === 0 || wallMs - floorMs <= aheadAtStartMsMax;
     this.#offsetMs = (isBelieved ? Math.max(wallMs, floorMs) : floorMs) - monotonicMs;
     if (isBelieved && floorMs > 0 && wallMs > floorMs + clocksAgreeMsMax) this.#jumpedToMs = wallMs;
-    this.#continuesFromStop = !isBelieved || (probationMs > 0 && wallMs < floorMs - aheadAtStartMsMax);
+    const continuesFromStop = !isBelieved || (probationMs > 0 && wallMs < floorMs - aheadAtStartMsMax);
+    this.#probation = { others: new Map(), outvotingOffsetMs: undefined, wasSet: false, continuesFromStop };
   }
 
   /** Creates the clock of a replica with these options. */
@@ -201,7 +199,7 @@ export class LogClock {
     // A split or a move is no start: it must not make the node trust a wall clock that was set in the meantime.
     if (settledOffsetMs !== undefined) {
       const monotonicMs = timeSource.monotonicMs();
-      logClock.#hasSettled = true;
+      logClock.#probation = undefined;
       logClock.#jumpTo(Math.max(floorMs, settledOffsetMs + monotonicMs), monotonicMs);
     }
     return logClock;
@@ -262,20 +260,25 @@ export class LogClock {
   /** Reports the time that a record of another node shows. */
   heard(node: number, shownMs: number): void {
     // Time does not go back, so a clock that is behind log time is wrong.
-    if (this.#hasSettled || shownMs < (this.#cluster?.logTimeMs ?? this.#floorMs)) return;
-    this.#others.set(node, shownMs - this.#clock.monotonicMs());
+    if (shownMs < (this.#cluster?.logTimeMs ?? this.#floorMs)) return;
+    this.#probation?.others.set(node, shownMs - this.#clock.monotonicMs());
     this.#compare();
   }
 
   #compare(): void {
-    if (this.#hasSettled || this.#others.size === 0) return;
-    const offsets = [...this.#others.values()];
+    const probation = this.#probation;
+    if (probation === undefined || probation.others.size === 0) return;
+    const offsets = [...probation.others.values()];
     const isBehindLog = this.#wallOffsetMs + this.#clock.monotonicMs() < (this.#cluster?.logTimeMs ?? this.#floorMs);
     if (!isBehindLog) offsets.push(this.#wallOffsetMs);
     offsets.sort((left, right) => left - right);
     // With an even number of clocks, the earlier of the two middle ones counts.
-    this.#medianOffsetMs = offsets[(offsets.length - 1) >>> 1] as number;
-    this.#isOutvoted = Math.abs(this.#wallOffsetMs - this.#medianOffsetMs) > aheadAtStartMsMax;
+    const medianMs = offsets[(offsets.length - 1) >>> 1] as number;
+    probation.outvotingOffsetMs = Math.abs(this.#wallOffsetMs - medianMs) > aheadAtStartMsMax ? medianMs : undefined;
+  }
+
+  get #hasSettled(): boolean {
+    return this.#probation === undefined;
   }
 
   /**
@@ -328,14 +331,14 @@ export class LogClock {
    * our clock is outvoted, it is the median of the clocks.
    */
   clockMs(): number {
-    // A small lead raises no doubt: log time approaches it slowly, as in a process that has run for long.
-    const isNear = !this.#isOutvoted && this.#leadMs >= 0 && this.#leadMs <= this.#smallLeadMsMax;
-    if (this.#hasSettled || isNear) return this.#clockIfSetBack();
-    const shownMs = this.#isOutvoted ? this.#medianOffsetMs : this.#wallOffsetMs;
-    const presentMs = this.#isOutvoted ? (this.#cluster?.offsetMs ?? this.#offsetMs) : this.#offsetMs;
-    const isTogether = Math.abs(shownMs - presentMs) <= disagreementMsMax;
-    if (isTogether) return this.#isOutvoted ? 0 : this.#clockIfSetBack();
-    return Math.max(0, Math.floor(shownMs + this.#clock.monotonicMs()));
+    if (this.#probation === undefined) return this.#clockIfSetBack();
+    const { outvotingOffsetMs } = this.#probation;
+    if (outvotingOffsetMs === undefined) {
+      // A small lead raises no doubt: log time approaches it slowly, as in a process that has run for long.
+      const isNear = this.#leadMs >= 0 && this.#leadMs <= this.#smallLeadMsMax;
+      if (isNear || Math.abs(this.#wallOffsetMs - this.#offsetMs) <= disagreementMsMax) return this.#clockIfSetBack();
+    } else if (Math.abs(outvotingOffsetMs - (this.#cluster?.offsetMs ?? this.#offsetMs)) <= disagreementMsMax) return 0;
+    return Math.max(0, Math.floor((outvotingOffsetMs ?? this.#wallOffsetMs) + this.#clock.monotonicMs()));
   }
 
   /**
@@ -351,7 +354,7 @@ export class LogClock {
 
   /** True if {@link LogClock.clockMs} only repeats the clocks of other nodes, and is not this node's own reading. */
   get isClockHeard(): boolean {
-    return !this.#hasSettled && this.#isOutvoted;
+    return this.#probation?.outvotingOffsetMs !== undefined;
   }
 
   /** The wall clock minus log time. Negative if the wall clock is behind. */
@@ -367,7 +370,7 @@ export class LogClock {
     const leftMs = Math.max(0, Math.ceil(this.#evenSinceMs + this.#probationMs - this.#clock.monotonicMs()));
     return {
       aheadMs,
-      believedInMs: this.#hasSettled || this.#isOutvoted || aheadMs <= this.#smallLeadMsMax ? null : leftMs,
+      believedInMs: this.#hasSettled || this.isClockHeard || aheadMs <= this.#smallLeadMsMax ? null : leftMs,
     };
   }
 
@@ -381,9 +384,10 @@ export class LogClock {
    * log lacks, unless other nodes know better: they have told the time, and do not confirm a correction of our clock.
    */
   get #smallLeadMsMax(): number {
-    if (this.#hasSettled || !this.#continuesFromStop) return aheadAtStartMsMax;
+    const probation = this.#probation;
+    if (probation?.continuesFromStop !== true) return aheadAtStartMsMax;
     const isLacking =
-      this.#cluster === undefined || (this.#wasSet && this.#voters?.agreeOn(this.#wallOffsetMs) === true);
+      this.#cluster === undefined || (probation.wasSet && this.#voters?.agreeOn(this.#wallOffsetMs) === true);
     return isLacking ? clocksAgreeMsMax : aheadAtStartMsMax;
   }
 
@@ -393,7 +397,7 @@ export class LogClock {
    */
   get #isConfirmed(): boolean {
     if (this.#leadMs <= aheadAtStartMsMax) return false;
-    if (!this.#wasSet && this.#voters?.agreeOn(this.#wallOffsetMs) === true) return true;
+    if (this.#probation?.wasSet === false && this.#voters?.agreeOn(this.#wallOffsetMs) === true) return true;
     return this.#cluster === undefined && this.#latest.isConfirmedByUptime?.(this.#wallOffsetMs) === true;
   }
 
@@ -423,27 +427,27 @@ export class LogClock {
     const stepMsMax = this.#hasSettled ? disagreementMsMax : aheadAtStartMsMax;
     if (Math.abs(gainedMs) > stepMsMax + elapsedMs / evenDivisor) {
       this.#evenSinceMs = monotonicMs;
-      this.#wasSet = true;
+      if (this.#probation !== undefined) this.#probation.wasSet = true;
     }
     const evenMs = monotonicMs - this.#evenSinceMs;
     const isProven = evenMs >= this.#probationMs && wallMs >= earliestMs;
     this.#compare();
     // By now the other nodes have trusted their clocks, or never will. Old readings must not keep the time in doubt.
-    if (isProven && this.#isOutvoted && evenMs >= 2 * this.#probationMs) this.#hasSettled = true;
+    if (isProven && this.isClockHeard && evenMs >= 2 * this.#probationMs) this.#probation = undefined;
     if (this.#hasSettled && this.#voters !== undefined && !this.#trustsWallClock) {
       this.#followVoters(this.#voters, monotonicMs, Math.min(elapsedMs, evenMs));
       return;
     }
     const aheadMs = this.#wallOffsetMs - this.#offsetMs;
     if (aheadMs <= disagreementMsMax || this.#trustsWallClock) {
-      if (aheadMs >= -disagreementMsMax && isProven) this.#hasSettled = true;
+      if (aheadMs >= -disagreementMsMax && isProven) this.#probation = undefined;
       this.#offsetMs += Math.max(aheadMs, -elapsedMs / slewDivisor);
     } else if (this.#agrees(wallMs, monotonicMs)) this.#offsetMs = this.#wallOffsetMs;
     else if (!this.#hasSettled) {
-      if (!isProven || this.#isOutvoted) return;
+      if (!isProven || this.isClockHeard) return;
       if (this.#leadMs > this.#smallLeadMsMax) return this.#jumpTo(wallMs, monotonicMs);
       this.#offsetMs = this.#cluster?.offsetMs ?? this.#offsetMs;
-      this.#hasSettled = true;
+      this.#probation = undefined;
     } else {
       // If the clock was just set, count only the time since that was noticed.
       this.#offsetMs += Math.min(aheadMs, this.#sleptMs() + Math.min(elapsedMs, evenMs) / slewDivisor);
@@ -469,7 +473,8 @@ export class LogClock {
   #jumpTo(timeMs: number, monotonicMs: number): void {
     this.#offsetMs = timeMs - monotonicMs;
     this.#jumpedToMs = timeMs;
-    if (Math.abs(this.#wallOffsetMs - this.#offsetMs) <= clocksAgreeMsMax) this.#continuesFromStop = false;
+    const isAtWallClock = Math.abs(this.#wallOffsetMs - this.#offsetMs) <= clocksAgreeMsMax;
+    if (this.#probation !== undefined && isAtWallClock) this.#probation.continuesFromStop = false;
     this.onJump();
     if (this.#cluster === undefined) return;
     this.#cluster = { logTimeMs: Math.floor(timeMs), seenMs: monotonicMs, offsetMs: this.#offsetMs };
