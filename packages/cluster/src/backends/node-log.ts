@@ -263,7 +263,7 @@ async function identify(
   const isInitialMember = bootstrap.type === "create" && damage === undefined;
   invariant(
     !isInitialMember || initialMembers.includes(node),
-    `node ${node} is not among the initial members ${initialMembers.join()}`,
+    `J3: node ${node} is not among the initial members ${initialMembers.join()}`,
   );
   const isOld = isInitialMember || failpoints?.cluster === "rejoin-under-old-identity";
   const generation = isOld ? 0 : newGeneration(random, undefined);

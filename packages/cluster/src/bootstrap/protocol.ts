@@ -7,7 +7,7 @@
  * cluster that is not on its disk must have lost that disk. It joins under a new generation, and never gets the vote of
  * an initial member.
  *
- * At most one proposal is committed:
+ * At most one proposal is committed (J2 in docs/design/membership.md#bootstrap):
  * - A coordinator commits only the proposal that its own disk accepted last.
  * - A coordinator that replaces another's proposal on some node first gets that other coordinator's acceptance.
  * - Acknowledgements count only for the incarnation of the coordinator that asked for them.

@@ -129,7 +129,7 @@ export class PaxosLog {
   /** Replaces the content of the entry's slot. The persist with this token writes it. */
   put(entry: Entry, token: number): void {
     const { index } = entry;
-    if (!(index > this.#committed)) invariant(false, `slot ${index} is written, but ${this.#committed} is chosen`);
+    if (!(index > this.#committed)) invariant(false, `A5: slot ${index} is written, but ${this.#committed} is chosen`);
     const at = index - this.#start.index - 1;
     while (this.#entries.length < at) {
       this.#entries.push(undefined);
@@ -157,7 +157,7 @@ export class PaxosLog {
 
   /** Removes everything from `from` on, none of which is chosen. */
   truncateFrom(from: LogIndex): void {
-    if (!(from > this.#committed)) invariant(false, `truncates from ${from}, but ${this.#committed} is chosen`);
+    if (!(from > this.#committed)) invariant(false, `A5: truncates from ${from}, but ${this.#committed} is chosen`);
     const keep = from - this.#start.index - 1;
     for (let at = keep; at < this.#entries.length; at++) {
       const entry = this.#entries[at];
@@ -178,13 +178,13 @@ export class PaxosLog {
   /** Commits up to `to` or the first seal, whichever comes first. */
   commitTo(to: LogIndex): void {
     if (!(to >= this.#committed && to <= this.last)) {
-      invariant(false, `chosen prefix ${this.#committed} -> ${to}, the log ends at ${this.last}`);
+      invariant(false, `A5: chosen prefix ${this.#committed} -> ${to}, the log ends at ${this.last}`);
     }
     if (this.sealedAt !== undefined) return;
     const end = this.#sealIndex === undefined ? to : lower(to, this.#sealIndex);
     for (let at = this.#committed - this.#start.index; at < end - this.#start.index; at++) {
       const entry = this.#entries[at];
-      if (entry === undefined) invariant(false, `slot ${this.#start.index + 1 + at} is chosen, but empty`);
+      if (entry === undefined) invariant(false, `A5: slot ${this.#start.index + 1 + at} is chosen, but empty`);
       else this.#windowBytes -= entryBytes(entry);
     }
     this.#committed = end;
@@ -215,7 +215,7 @@ export class PaxosLog {
   trim(upTo: LogIndex): LogStart {
     const start = this.startAt(upTo);
     if (start === undefined || upTo > this.#committed) {
-      return invariant(false, `trims up to ${upTo}, chosen is ${this.#committed}`) as never;
+      return invariant(false, `A5: trims up to ${upTo}, chosen is ${this.#committed}`) as never;
     }
     const gone = upTo - this.#start.index;
     for (let at = 0; at < gone; at++) this.#retainedBytes -= entryBytes(this.#entries[at] as Entry);
@@ -230,7 +230,7 @@ export class PaxosLog {
    * not forget them. Returns these entries, which the persist with this token writes again after the new start.
    */
   restart(start: LogStart, token: number, forgets: boolean): readonly Entry[] {
-    invariant(start.index > this.#committed, `restarts at ${start.index}, but ${this.#committed} is chosen`);
+    invariant(start.index > this.#committed, `A5: restarts at ${start.index}, but ${this.#committed} is chosen`);
     const above = this.#entries.slice(Math.max(0, start.index - this.#start.index));
     const kept = forgets ? [] : above.filter((entry) => entry !== undefined);
     this.#start = start;

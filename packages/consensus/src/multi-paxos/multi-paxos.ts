@@ -259,7 +259,7 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
     const { start, committed, last, persisted } = log;
     const isInOrder = start.index <= delivered && delivered <= committed && committed <= last;
     if (isInOrder && delivered <= persisted) return;
-    invariant(false, `out of order: ${start.index}, ${delivered}, ${committed}, ${last}; ${persisted} durable`);
+    invariant(false, `A7: out of order: ${start.index}, ${delivered}, ${committed}, ${last}; ${persisted} durable`);
   }
 }
 

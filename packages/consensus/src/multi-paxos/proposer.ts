@@ -20,7 +20,7 @@ const idleRoundsMax = 2;
 /** Chooses a ballot higher than all it knows, promises it to itself, and asks all other voters to promise it. */
 export function campaign(state: PaxosState): void {
   const ordinal = state.failpoint === "ballot-without-node" ? 0 : state.voters.indexOf(state.member);
-  if (ordinal < 0) invariant(false, `${state.member} campaigns, but has no vote`);
+  if (ordinal < 0) invariant(false, `A1: ${state.member} campaigns, but has no vote`);
   const ballot = state.election.takeOver(state.promised, ordinal);
   if (state.role.role !== "follower") state.becomeFollower(undefined);
   state.promise(ballot);

@@ -80,7 +80,7 @@ export class PaxosState {
     // An entry above the restored promise would mean that another leader could have chosen a different value in its
     // slot.
     const highest = entries.reduce((most, entry) => Math.max(most, entry.term), this.#accepted.ballot as number);
-    invariant(highest <= this.#promised, `restored promise ${this.#promised}, but accepted in ${highest}`);
+    invariant(highest <= this.#promised, `A2: restored promise ${this.#promised}, but accepted in ${highest}`);
   }
 
   get voters(): readonly MemberId[] {
@@ -143,7 +143,7 @@ export class PaxosState {
     const { configuration } = start;
     if (configuration.voters.length === 0) return;
     invariant(configuration.voters.length <= ordinalsMax, `${configuration.voters.length} voters`);
-    invariant(configuration.outgoing.length === 0, "the members of a Multi-Paxos group do not change");
+    invariant(configuration.outgoing.length === 0, "A3: the members of a Multi-Paxos group do not change");
     this.#voters = configuration.voters;
     this.#others = membersOf(configuration).filter((member) => member !== this.member);
     this.#quorums = quorumsOf(this.#voters, this.settings);
@@ -161,7 +161,7 @@ export class PaxosState {
   }
 
   promise(ballot: Term): void {
-    invariant(ballot > this.#promised, `promise went back: ${this.#promised} -> ${ballot}`);
+    invariant(ballot > this.#promised, `A2: promise went back: ${this.#promised} -> ${ballot}`);
     this.#promised = ballot;
     this.#pending = undefined;
     this.election.knows(ballot);
@@ -212,7 +212,7 @@ export class PaxosState {
    * may reappear above what this leader chooses.
    */
   acceptIn(ballot: Term, freeFrom: LogIndex): void {
-    if (!(ballot > this.#accepted.ballot)) invariant(false, `accepts in ${ballot} after ${this.#accepted.ballot}`);
+    if (!(ballot > this.#accepted.ballot)) invariant(false, `A6: accepts in ${ballot} after ${this.#accepted.ballot}`);
     const { log } = this;
     const stale = higher(freeFrom, moved(log.committed, 1));
     if (log.last >= stale && this.failpoint !== "stale-higher-slots-kept") {
@@ -364,7 +364,7 @@ export function quorumsOf(voters: readonly MemberId[], settings: MultiPaxosSetti
   if (size === 0) return { phase1, phase2 };
   invariant(
     phase1 <= size && phase2 <= size && phase1 + phase2 > size,
-    `quorums of ${phase1} and ${phase2} among ${size} voters may not overlap`,
+    `A3: quorums of ${phase1} and ${phase2} among ${size} voters may not overlap`,
   );
   return { phase1, phase2 };
 }

@@ -38,7 +38,7 @@ export class Durability {
 
   /** Records that a persist was issued when the log ended at `end`. */
   issued(token: number, end: LogIndex): void {
-    if (token !== this.#issuedToken + 1) invariant(false, `persist ${token} behind ${this.#issuedToken}`);
+    if (token !== this.#issuedToken + 1) invariant(false, `R2: persist ${token} behind ${this.#issuedToken}`);
     this.#issuedToken = token;
     this.#inProgress.push({ token, end });
   }
@@ -59,7 +59,7 @@ export class Durability {
   /** Records that the disk has completed a persist. `last` is the current end of the log. */
   completed(token: number, last: LogIndex): void {
     if (!(token <= this.#issuedToken))
-      invariant(false, `persist ${token} is durable, the last is ${this.#issuedToken}`);
+      invariant(false, `R2: persist ${token} is durable, the last is ${this.#issuedToken}`);
     if (token <= this.#completedToken) return;
     this.#completedToken = token;
     let done = 0;

@@ -75,7 +75,10 @@ function firstMissing(state: RaftState, message: AppendEntries): LogIndex | unde
  */
 function contradictsCommitted(state: RaftState, index: LogIndex): boolean {
   if (index > state.log.committed) return false;
-  invariant(index <= state.trustedUpTo, `entry ${index} contradicts a leader, but ${state.log.committed} is committed`);
+  invariant(
+    index <= state.trustedUpTo,
+    `R5: entry ${index} contradicts a leader, but ${state.log.committed} is committed`,
+  );
   return true;
 }
 

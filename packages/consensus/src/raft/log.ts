@@ -131,7 +131,7 @@ export class RaftLog {
     let term = this.lastTerm;
     for (const entry of entries) {
       if (entry.index !== expected || entry.term < term) {
-        invariant(false, `append of ${entry.index} (term ${entry.term}) behind ${expected - 1} (term ${term})`);
+        invariant(false, `R3: append of ${entry.index} (term ${entry.term}) behind ${expected - 1} (term ${term})`);
       }
       expected += 1;
       term = entry.term;
@@ -149,7 +149,7 @@ export class RaftLog {
 
   /** Removes entries from `from` on, with their configurations and seal. */
   truncateFrom(from: LogIndex): void {
-    invariant(from > this.#committed, `truncates from ${from}, but ${this.#committed} is committed`);
+    invariant(from > this.#committed, `R4: truncates from ${from}, but ${this.#committed} is committed`);
     invariant(from <= this.last, `truncates from ${from} beyond the last, ${this.last}`);
     const keep = from - this.#start.index - 1;
     for (let at = keep; at < this.#entries.length; at++) {
@@ -164,8 +164,8 @@ export class RaftLog {
   }
 
   commitTo(to: LogIndex): void {
-    if (!(to >= this.#committed)) invariant(false, `commit went back: ${this.#committed} -> ${to}`);
-    if (!(to <= this.last)) invariant(false, `commits ${to}, but the log ends at ${this.last}`);
+    if (!(to >= this.#committed)) invariant(false, `R4: commit went back: ${this.#committed} -> ${to}`);
+    if (!(to <= this.last)) invariant(false, `R6: commits ${to}, but the log ends at ${this.last}`);
     const begin = this.#committed - this.#start.index;
     const end = to - this.#start.index;
     for (let at = begin; at < end; at++) this.#uncommittedBytes -= entryBytes(this.#entries[at] as Entry);
@@ -187,7 +187,7 @@ export class RaftLog {
 
   /** Makes the log begin after `upTo`, which must be committed; undefined if that is not possible. */
   trim(upTo: LogIndex): LogStart | undefined {
-    invariant(upTo <= this.#committed, `trims up to ${upTo}, but only ${this.#committed} is committed`);
+    invariant(upTo <= this.#committed, `R4: trims up to ${upTo}, but only ${this.#committed} is committed`);
     const start = this.startAt(upTo);
     if (start === undefined) return undefined;
     const gone = upTo - this.#start.index;
@@ -203,7 +203,7 @@ export class RaftLog {
 
   /** Empties the log, which now begins after `start`: a state snapshot replaces the old entries. */
   restart(start: LogStart): void {
-    invariant(start.index > this.#committed, `restarts at ${start.index}, but ${this.#committed} is committed`);
+    invariant(start.index > this.#committed, `R4: restarts at ${start.index}, but ${this.#committed} is committed`);
     // The configuration comes from the snapshot, never from the log that it replaces.
     const forgets = this.#failpoint === "restart-forgets-configuration";
     this.#start = forgets ? { ...start, configuration: this.configuration } : start;

@@ -292,7 +292,7 @@ export class Raft implements ConsensusCore<RaftMessage> {
     if (isInOrder && delivered <= durability.persisted) return;
     invariant(
       false,
-      `out of order: ${start.index}, ${delivered}, ${committed}, ${last}; ${durability.persisted} durable`,
+      `R6: out of order: ${start.index}, ${delivered}, ${committed}, ${last}; ${durability.persisted} durable`,
     );
   }
 }

@@ -44,7 +44,7 @@ export class RaftState {
     this.#term = options.restored.hardState.term;
     this.#vote = options.restored.hardState.vote;
     this.#delivered = this.log.start.index;
-    invariant(this.log.lastTerm <= this.#term, `restored term ${this.#term}, but entries of ${this.log.lastTerm}`);
+    invariant(this.log.lastTerm <= this.#term, `R1: restored term ${this.#term}, but entries of ${this.log.lastTerm}`);
     this.role = { role: "follower", leader: undefined, elapsedTicks: 0, timeoutTicks: this.drawTimeoutTicks() };
   }
 
@@ -86,9 +86,9 @@ export class RaftState {
   }
 
   setHardState(term: Term, vote: MemberId | undefined): void {
-    invariant(term >= this.#term, `term went back: ${this.#term} -> ${term}`);
+    invariant(term >= this.#term, `R1: term went back: ${this.#term} -> ${term}`);
     const mayVote = this.#vote === undefined || this.failpoint === "two-votes-per-term";
-    invariant(term > this.#term || mayVote, `second vote in term ${term}: ${this.#vote} -> ${vote}`);
+    invariant(term > this.#term || mayVote, `R1: second vote in term ${term}: ${this.#vote} -> ${vote}`);
     this.#term = term;
     this.#vote = vote;
     // Part of this step's persist, so it is written with or before every entry of the term.
@@ -100,7 +100,7 @@ export class RaftState {
   /** Moves to `term`, ends the current role and follows `leader`, if there is one. */
   becomeFollower(term: Term, leader: MemberId | undefined): void {
     if (term > this.#term) this.setHardState(term, undefined);
-    invariant(term === this.#term, `follows in term ${term}, but is in ${this.#term}`);
+    invariant(term === this.#term, `R1: follows in term ${term}, but is in ${this.#term}`);
     if (this.role.role === "leader") {
       for (const request of this.role.reads.takeAll()) this.outbox.reply(request, "dropped", leader);
     }

@@ -45,7 +45,7 @@ export function decodeChain(key: string, version: number, bytes: Uint8Array): Ch
 /** Asserts that segments are contiguous and only the last one is open. */
 function checkChain(chain: Chain): void {
   const fault = chainFault(chain.segments);
-  invariant(fault === undefined, `${fault}`);
+  invariant(fault === undefined, `V1: ${fault}`);
 }
 
 function chainFault(segments: readonly StoredSegment[]): string | undefined {
@@ -66,14 +66,14 @@ export function bootstrappedChain(base: Lsn, first: LogletName): Chain {
 
 /** The chain with a switch to `next` in progress. */
 export function announced(chain: Chain, next: LogletName): Chain {
-  invariant(chain.next === undefined, "another switch is in progress");
+  invariant(chain.next === undefined, "V3: another switch is in progress");
   return { version: chain.version + 1, segments: chain.segments, next };
 }
 
 /** The chain after a switch: the last segment ends at `end`, and the prepared loglet follows. */
 export function extended(chain: Chain, end: Lsn): Chain {
   const { next } = chain;
-  invariant(next !== undefined, "no successor is prepared");
+  invariant(next !== undefined, "V3: no successor is prepared");
   const closed = chain.segments.map((segment, i) => (i === chain.segments.length - 1 ? { ...segment, end } : segment));
   const { jumpsTo = end, ...name } = next;
   const open = { base: end, ...name, ...(jumpsTo > end && { jumpsTo }) };
@@ -85,7 +85,7 @@ export function extended(chain: Chain, end: Lsn): Chain {
 /** The chain without its first `count` segments, all of which are sealed. */
 export function without(chain: Chain, count: number): Chain {
   const segments = chain.segments.slice(count);
-  invariant(segments.length > 0, "the open segment cannot be removed");
+  invariant(segments.length > 0, "V5: the open segment cannot be removed");
   return { ...chain, version: chain.version + 1, segments };
 }
 

@@ -115,7 +115,7 @@ export class OpenSegment {
     if (this.#loglet === undefined) throw this.#elsewhere();
     await this.#loglet.seal();
     const { tail, sealed } = await this.tail();
-    invariant(sealed, `the segment at ${this.base} is not sealed after its seal`);
+    invariant(sealed, `V2: the segment at ${this.base} is not sealed after its seal`);
     return tail;
   }
 

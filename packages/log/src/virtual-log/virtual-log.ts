@@ -368,7 +368,7 @@ class ChainedLog implements VirtualLog {
 
   #last(): OpenSegment {
     const last = this.#segments.at(-1);
-    invariant(last !== undefined, "a virtual log has a segment");
+    invariant(last !== undefined, "V1: a virtual log has a segment");
     return last;
   }
 
@@ -452,7 +452,7 @@ class ChainedLog implements VirtualLog {
   /** Adopts the newest stored chain. */
   async #refresh(): Promise<void> {
     const stored = await load(this.#options);
-    invariant(stored !== undefined, `the chain ${this.#options.key} is missing`);
+    invariant(stored !== undefined, `V4: the chain ${this.#options.key} is missing`);
     if (stored.version > this.#chain.version) await this.#adopt(stored);
   }
 
@@ -565,7 +565,7 @@ export async function createChain(options: VirtualLogOptions): Promise<Chain> {
   const chain = bootstrappedChain(lsn(1), first);
   if (await metadata.compareAndSet(key, 0, encodeChain(chain))) return chain;
   const stored = await load(options);
-  invariant(stored !== undefined, `the chain ${key} is missing`);
+  invariant(stored !== undefined, `V4: the chain ${key} is missing`);
   // A metadata store may report its own change as another writer's. So check the chain itself.
   if (bootstrap === undefined && !isNamed(stored, first)) await engine.discard(first.parameters);
   return stored;

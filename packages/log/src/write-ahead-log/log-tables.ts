@@ -35,7 +35,7 @@ export class LogTables {
   /** Records that the frame at `position` of `segment` holds records `first` to `last` of `group`. */
   append(group: number, first: number, last: number, segment: Segment, position: number): void {
     const state = this.ensure(group);
-    invariant(first === state.nextIndex, `group ${group}: record ${first} where ${state.nextIndex} is next`);
+    invariant(first === state.nextIndex, `W5: group ${group}: record ${first} where ${state.nextIndex} is next`);
     state.nextIndex = last + 1;
     segment.index.note(group, first, last, position);
   }
@@ -50,7 +50,7 @@ export class LogTables {
    */
   trim(group: number, index: number): void {
     const state = this.ensure(group);
-    invariant(index <= state.nextIndex, `group ${group}: trimmed to ${index}, but ${state.nextIndex} is next`);
+    invariant(index <= state.nextIndex, `W5: group ${group}: trimmed to ${index}, but ${state.nextIndex} is next`);
     state.firstIndex = Math.max(state.firstIndex, index);
   }
 
@@ -60,7 +60,7 @@ export class LogTables {
     const { firstIndex, nextIndex } = state;
     invariant(
       from >= firstIndex && from <= nextIndex,
-      `group ${group}: cut at ${from}, not in ${firstIndex}..${nextIndex}`,
+      `W5: group ${group}: cut at ${from}, not in ${firstIndex}..${nextIndex}`,
     );
     if (from === nextIndex) return;
     state.nextIndex = from;

@@ -58,7 +58,7 @@ export class SegmentPreparer {
     this.#failpoint = failpoint;
     this.#nextNumber = nextNumber;
     if (ready !== undefined) {
-      invariant(ready.number === nextNumber, `prepared segment ${ready.number} where ${nextNumber} is next`);
+      invariant(ready.number === nextNumber, `W1: prepared segment ${ready.number} where ${nextNumber} is next`);
       this.#next = Promise.resolve(ready);
     }
   }

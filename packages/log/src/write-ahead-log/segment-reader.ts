@@ -29,7 +29,7 @@ export async function readRecords(
   from: number,
 ): Promise<readonly Uint8Array[] | undefined> {
   const run = segment.index.runWith(group, from);
-  invariant(run !== undefined, `record ${from} of group ${group} is not in ${segment.path}`);
+  invariant(run !== undefined, `W6: record ${from} of group ${group} is not in ${segment.path}`);
   const start = positionFor(run, from);
   // Bytes beyond this position may be half written at the moment.
   const end = segment.endPosition;
@@ -229,7 +229,7 @@ class RecordCollector {
     for (const [group, { first, records }] of this.#stretches) {
       const next = this.#next.get(group) ?? 0;
       if (first + records.length <= next) continue;
-      invariant(first <= next, `group ${group}: record ${first} where ${next} is next`);
+      invariant(first <= next, `W5: group ${group}: record ${first} where ${next} is next`);
       this.#next.set(group, first + records.length);
       this.#onRecords(group, next, records.slice(next - first));
     }

@@ -193,13 +193,13 @@ export class WriteAheadLog {
     const nextIndex = restartAt ?? this.#queue.nextIndex(group);
     invariant(Number.isSafeInteger(nextIndex) && nextIndex >= 1, `group ${group} restarts at ${nextIndex}`);
     if (trimUpTo !== undefined) {
-      invariant(trimUpTo < nextIndex, `group ${group}: trim to ${trimUpTo} past ${nextIndex - 1}`);
+      invariant(trimUpTo < nextIndex, `W5: group ${group}: trim to ${trimUpTo} past ${nextIndex - 1}`);
       firstIndex = Math.max(firstIndex, trimUpTo + 1);
     }
     const first = truncateFrom ?? nextIndex;
     invariant(
       first >= firstIndex && first <= nextIndex,
-      `group ${group}: cut at ${first} of ${firstIndex}..${nextIndex}`,
+      `W5: group ${group}: cut at ${first} of ${firstIndex}..${nextIndex}`,
     );
     this.#enqueue({
       group,
@@ -245,7 +245,7 @@ export class WriteAheadLog {
    */
   trim(group: number, upTo: number, done: Completion): void {
     const next = Math.min(this.nextIndex(group), this.#queue.nextIndex(group));
-    invariant(upTo < next, `trim of group ${group} to ${upTo} past ${next - 1}`);
+    invariant(upTo < next, `W5: trim of group ${group} to ${upTo} past ${next - 1}`);
     if (upTo < Math.min(this.firstIndex(group), this.#queue.firstIndex(group))) done(undefined);
     else this.#enqueue(trimOf(group, upTo + 1, done));
   }
@@ -268,7 +268,7 @@ export class WriteAheadLog {
         if (state === undefined || from < state.firstIndex || from >= state.nextIndex) return undefined;
         const { replacements } = state;
         const segment = this.#tables.segments.find((one) => (one.index.lastIndex(group) ?? 0) >= from);
-        invariant(segment !== undefined, `record ${from} of group ${group} is in no segment`);
+        invariant(segment !== undefined, `W6: record ${from} of group ${group} is in no segment`);
         const isReplaced = (): boolean =>
           state !== this.#tables.groups.get(group) || replacements !== state.replacements;
         try {
@@ -455,7 +455,7 @@ export class WriteAheadLog {
   /** Makes a prepared segment the active one. Its head holds everything that a later start must know. */
   async #begin(next: PreparedSegment): Promise<void> {
     const head = this.#writing;
-    invariant(head.empty, "a new segment while a frame is being written");
+    invariant(head.empty, "W3: a new segment while a frame is being written");
     addGroups(head, this.#tables.groups);
     const segment: Segment = {
       number: next.number,

@@ -119,7 +119,7 @@ export class WriteQueue {
 
   /** Returns the current frame and its writes, and continues with `next`, an empty frame. */
   take(next: FrameBuilder): { readonly frame: FrameBuilder; readonly writes: QueuedWrite[] } {
-    invariant(next.empty, "the next frame is not empty");
+    invariant(next.empty, "W3: the next frame is not empty");
     const taken = { frame: this.#frame, writes: this.#waiting };
     this.#frame = next;
     this.#waiting = [];

@@ -4,7 +4,7 @@
  * A full disk does not end the process here: the checkpoint is given up, its entries stay dirty, the log is not
  * trimmed, and the next checkpoint comes an interval later. Any other failure of the store or the log is fatal.
  */
-import { type Clock, lsn, type Lsn, QuipuError, sleep } from "@quipu/core";
+import { type Clock, invariant, lsn, type Lsn, QuipuError, sleep } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { CounterMachine } from "@quipu/state";
 import {
@@ -312,6 +312,7 @@ export class Checkpointer {
 
   #exclusively<Result>(action: () => Promise<Result>): Promise<Result> {
     if (this.#isRetired) return Promise.reject(retired());
+    invariant(this.#running === undefined, `F3: shard ${this.#options.shard} begins a second checkpoint`);
     const run = action().finally(() => {
       this.#running = undefined;
       this.#lastMs = this.#options.clock.monotonicMs();

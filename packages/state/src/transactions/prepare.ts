@@ -143,7 +143,7 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
       mode === "write" ? { mode, database, key, entries, holds, room } : { mode, database, key, room: noRoom },
     );
   }
-  for (const { entries } of changes.values()) invariant(entries.length === 0, "changed a key that is not claimed");
+  for (const { entries } of changes.values()) invariant(entries.length === 0, "C4: changed a key that is not claimed");
   for (const [index, operation] of operations.entries()) {
     const outcome = outcomes[index] as OutcomeValue;
     const place = places[index] as number;

@@ -95,7 +95,7 @@ export class BranchStore implements EndingTable {
   #addIntent(branch: Branch, reservation: Reservation): void {
     const { database, key, room, mode } = reservation;
     const intent = this.#intents.ensure(database, key);
-    invariant(intent.admits(mode), "reserved what another transaction claims");
+    invariant(intent.admits(mode), "C4: reserved what another transaction claims");
     intent.mode = mode;
     intent.addOwner(branch);
     if (mode === "add") this.#counters.reserve(database, key, reservation.delta, 1);
@@ -110,7 +110,7 @@ export class BranchStore implements EndingTable {
   release(branch: Branch, reservation: Reservation): KeyIntents {
     const { database, key, room, mode } = reservation;
     const intent = this.#intents.ensure(database, key);
-    invariant(intent.release(branch), "released what was not reserved");
+    invariant(intent.release(branch), "C4: released what was not reserved");
     if (mode === "add") this.#counters.reserve(database, key, reservation.delta, -1);
     this.reservedKeys -= room.keys;
     this.reservedBytes -= room.bytes;

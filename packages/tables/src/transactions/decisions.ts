@@ -115,7 +115,7 @@ export class DecisionStore implements EndingTable {
    */
   complete(decision: Decision, logTimeMs: number): void {
     const commitment = decision.state;
-    invariant(typeof commitment === "object", "completed what is not committed");
+    invariant(typeof commitment === "object", "C6: completed what is not committed");
     this.commitments.delete(decision.entry);
     this.#byteLength -= bytesOf(commitment);
     if (isPendingReply(commitment)) this.#replies.remove(commitment);

@@ -66,7 +66,7 @@ export class Delivery implements ReaderSource {
     };
     for (let index = this.#delivered + 1; index <= upTo; index++) {
       const entry = this.#host.entry(logIndex(index));
-      invariant(entry !== undefined, `entry ${index} is missing, but the log is committed up to ${upTo}`);
+      invariant(entry !== undefined, `G2: entry ${index} is missing, but the log is committed up to ${upTo}`);
       if (entry.kind === "record" && this.#readable(index)) {
         run.push(entry.data);
         bytes += entry.data.length;

@@ -116,7 +116,7 @@ export class NodeGroups {
   open(engine: GroupEngine, parameters: GroupParameters): Promise<GroupLoglet | undefined> {
     const { group } = parameters;
     // A recreated replica would have forgotten its votes and promises.
-    invariant(!this.#gone.has(group), `group ${group} is opened, but was discarded`);
+    invariant(!this.#gone.has(group), `G1: group ${group} is opened, but was discarded`);
     this.#opened.add(group);
     return this.#inTurn(group, async () => {
       const driven = this.get(group) ?? (await this.#drive(engine, parameters, engine === "raft"));

@@ -62,7 +62,7 @@ export class Preparations {
     const text = encodeGroupParameters(parameters);
     const { hub, wal } = this.#options;
     const isFree = wal.hardState(group) === undefined && !this.#groups.isGone(group);
-    invariant(isFree && !this.#inProgress.has(group), `group ${group} is planned, but its number was already used`);
+    invariant(isFree && !this.#inProgress.has(group), `G1: group ${group} is planned, but its number was already used`);
     try {
       if (members.includes(hub.member)) await this.#groups.make(engine, parameters);
       await this.#untilReady(engine, parameters);
