@@ -1,8 +1,9 @@
 /** Shards of a cluster are merged while clients write. */
-import { lsn } from "@quipu/core";
+import { lsn, SeededRandom } from "@quipu/core";
 import { type LogDelivery, memoryEngine } from "@quipu/log";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
+import { SimulatedDisk } from "@quipu/simulator";
 import { announceSplit, skipShardNumbers, PlacedCluster } from "@quipu/simulator/testing";
 import { StateStore } from "@quipu/store";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -72,6 +73,41 @@ test("the two shards may be on different nodes, and a client's node may have nei
     2,
     [1, 2, 3].map((number) => new Counting(cluster, number, `of ${number}`)),
   );
+  cluster.allFine();
+});
+
+test.each([120, 600])("a merge ends beside constant transfers if a sync takes %i ms", async (syncMs) => {
+  const cluster = new PlacedCluster(1, { shards: 2, initialEngine: "local" });
+  cluster.isAlone = true;
+  let delayMs = 0;
+  const complete = (action: () => void): void =>
+    delayMs === 0 ? queueMicrotask(action) : void cluster.clock.setTimer(delayMs, action);
+  cluster.host(1).disk = new SimulatedDisk({ random: new SeededRandom(1), complete });
+  await cluster.startAll();
+  // A write and a sync.
+  delayMs = syncMs / 2;
+  const { handler } = new Counting(cluster, 1, "");
+  const [from, to] = [cluster.keyOf(0), cluster.keyOf(1)];
+  const operations = [from, to].map(
+    (key, at) => ({ type: "add", database: 0, key: bytesOf(key), delta: 2 * at - 1 }) as const,
+  );
+  const command = { type: "transaction", watches: [], conditions: [], atomicity: "all", operations } as const;
+  const callers: RecordingCaller[] = [];
+  const done = (): number => callers.filter(({ replies }) => replies[0]?.includes("[") === true).length;
+  let nextMs = 0;
+  const transfer = (): void => {
+    if (cluster.clock.monotonicMs() < nextMs) return;
+    nextMs = cluster.clock.monotonicMs() + syncMs / 2;
+    callers.push(new RecordingCaller());
+    handler.submit(callers.at(-1) as RecordingCaller, 0, { type: "write", command });
+  };
+  await cluster.until(() => (transfer(), done() > 5));
+  void requestMerge(cluster.host(1).up, 1, 0);
+  await cluster.until(() => (transfer(), cluster.host(1).up.shards.map.shards.length === 1));
+  await cluster.until(() => callers.every(({ replies }) => replies.length > 0));
+  // No transfer is lost or applied in half. With the faster disk, none fails either.
+  if (syncMs === 120) expect(done()).toBe(callers.length);
+  expect([await cluster.read(1, from), await cluster.read(1, to)]).toEqual([`1:${-done()}`, `1:${done()}`]);
   cluster.allFine();
 });
 

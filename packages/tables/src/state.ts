@@ -191,7 +191,7 @@ export class State implements EndContext, Meta {
 
   /** True if the entries of this slot are copies for a merge, which no client may see yet. */
   isImporting(slot: number): boolean {
-    return this.merge.progress.importing?.sourceSlots.has(slot) === true;
+    return this.merge.imported?.sourceSlots.has(slot) === true;
   }
 
   /** True for an entry of the counters that a merge has imported. The system database is in no slot. */
@@ -216,15 +216,15 @@ export class State implements EndContext, Meta {
     const lists = this.counters.slotLists(database);
     let size = this.counters.databaseSize(database);
     if (lists === undefined || database === systemDatabase) return size;
-    for (const [first, last] of this.merge.progress.importing?.sourceSlots.ranges ?? [])
+    for (const [first, last] of this.merge.imported?.sourceSlots.ranges ?? [])
       for (let slot = first; slot <= last; slot++) size -= lists.sizeOf(slot);
     return size;
   }
 
   /** The slots whose entries the shard stores: its own, and those that it imports. Undefined as for `slots`. */
   get storedSlots(): SlotSet | undefined {
-    const { importing } = this.merge.progress;
-    return importing === undefined ? this.slots : importing.targetSlots.with(importing.sourceSlots);
+    const { imported } = this.merge;
+    return imported === undefined ? this.slots : imported.targetSlots.with(imported.sourceSlots);
   }
 
   hasIntent(key: number): boolean {

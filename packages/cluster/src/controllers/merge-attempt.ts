@@ -1,7 +1,8 @@
 /**
  * One attempt to merge a shard, on a node with a replica of the source (docs/design/sharding.md#merges):
  *
- *   begin → send all entries, and again those that change → make the merge certain → freeze the source → send the rest
+ *   begin → send all entries, and again those that change → make the merge certain → drain and freeze the source
+ *     → send the rest
  *
  * An attempt that fails leaves nothing that the next one needs. It begins anew, also if the source is frozen by then.
  */
@@ -38,9 +39,6 @@ const repeatMs = 10;
 const triesMax = 20;
 /** The time for nodes to learn that the merge is certain. They then complete their transactions without delay. */
 const noticeMs = 300;
-/** Transactions are kept away from the source for this long. If one is stuck, the others run for `restMs`. */
-const drainMsMax = 400;
-const restMs = 2_000;
 /**
  * Locks travel while the source is frozen, at about 10 µs each. And after a failed attempt, one record of the target
  * discards all holds and locks. More would make clients time out.
@@ -86,10 +84,9 @@ export class MergeAttempt {
       this.#refuseIfOverrun(entries);
       const { map } = await topology.change({ type: "commitMerge", id: merge.id });
       if (map?.merges.find(({ id }) => id === merge.id)?.phase !== "certain") throw ended("the merge is over");
-      for (let fromMs = clock.monotonicMs() + noticeMs; !(await this.#catchUp(entries));) {
-        const nowMs = clock.monotonicMs();
-        if (nowMs > fromMs + drainMsMax) fromMs = nowMs + restMs;
-        if (nowMs >= fromMs) await this.#send({ type: "freeze", flushes: entries.flushes });
+      for (const fromMs = clock.monotonicMs() + noticeMs; !(await this.#catchUp(entries));) {
+        if (clock.monotonicMs() >= fromMs && !machine.awaitsTransactions)
+          await this.#send({ type: "freeze", flushes: entries.flushes });
         if (!machine.isFrozen) await this.#pause();
       }
     } finally {

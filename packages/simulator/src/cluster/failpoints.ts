@@ -586,7 +586,6 @@ const merging: Readonly<Record<MergeFailpoint, Trap>> = {
   "merge-forgets-requests": ["retry-differs", { ...merges, workloads: ["tallies", "repeats"] }],
   "merge-keeps-one-share": ["applied-too-often", { ...merges, workloads: ["users"] }],
   "merge-misses-changes": ["merge", { ...merges, workloads: ["tallies"] }],
-  "merge-ignores-transactions": ["merge", { ...merges, workloads: ["bank"], clients: 10 }],
   "merge-keeps-own-time": ["state-hash", { ...merges, workloads: ["tallies"], driftPerThousand: 150 }],
   "merge-forgets-rules": ["merge", { ...merges, workloads: ["quotas"], thinkUs: 10_000, goes: 1_500 }],
   "merge-forgets-holds": ["reply-differs", { ...merges, workloads: ["sale"] }],

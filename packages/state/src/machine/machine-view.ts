@@ -20,6 +20,7 @@ import { valueForRead } from "../access/grant-ends.ts";
 import { findForRead } from "../access/overdue.ts";
 import { versionAt } from "../access/version.ts";
 import { scopeOf } from "../apply/apply-once.ts";
+import { awaitsTransactions } from "../merge/apply-merge.ts";
 import { evaluateRead, lookupsOf, type ReadOperation } from "../operations/operations.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import { waitingBefore } from "../transactions/needs.ts";
@@ -87,12 +88,17 @@ export abstract class MachineView {
 
   /** True if a merge has ended the shard. Its keys may have changed in the target since, so it must answer no read. */
   get isFrozen(): boolean {
-    return this.state.merge.progress.frozen !== undefined;
+    return this.state.merge.frozen !== undefined;
   }
 
   /** The merge for which the shard is frozen, if it is. */
   get frozenFor(): ShardMerge | undefined {
-    return this.state.merge.progress.frozen;
+    return this.state.merge.frozen;
+  }
+
+  /** True if it is no use to ask this source of a merge to freeze before some of its open transactions have ended. */
+  get awaitsTransactions(): boolean {
+    return awaitsTransactions(this.state);
   }
 
   /** True if this shard, or one that it was split from, has ever been the target of a merge. */

@@ -3,14 +3,16 @@ import type { ShardMerge } from "@quipu/routing";
 import type { ImportStep, MergeCommand } from "@quipu/tables/common/merge-command";
 import { failure, ok, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import { noMergeProgress } from "@quipu/tables/merge/merge-table";
 import type { State } from "@quipu/tables/state";
 import type { Branch } from "@quipu/tables/transactions/branch";
 import { applyFinish } from "../transactions/finish.ts";
 import { discardImported, importEntries } from "./import-entries.ts";
 
-/** The log time for which a refused freeze keeps new transactions away. It covers the pause until the next try. */
-const drainMs = 100;
+/**
+ * The length of a source's first drain; each further one is twice as long, so any value lets a merge end. A drain ends
+ * with the freeze. So only a stuck transaction makes clients wait this long, which is well within their timeouts.
+ */
+const firstDrainMs = 2_000;
 
 /**
  * Returns ok if the step is done, and 0 if it has to be sent again. Errors: CONFLICT if the attempt cannot go on, and
@@ -28,11 +30,14 @@ export function applyMerge(state: State, { merge, step }: MergeCommand, isAlone:
   if (step.type === "import") return applyImport(state, merge, step);
   // Versions of keys must not go back, so the positions of this log first have to be above those of the source.
   if (step.type === "begin" && state.lsn < merge.base) return zero;
-  state.merge.change({ next: 0, rest: noMergeProgress.rest });
+  state.merge.stopImport();
   if (!discardImported(state)) return zero;
   state.slots = slots;
-  if (step.type === "cancel") state.merge.change({ importing: undefined, cancelledId: merge.id });
-  else state.merge.change({ importing: merge, attempt: step.attempt, next: 1, hasImported: true });
+  if (step.type === "cancel") state.merge.change({ role: { type: "none" }, cancelledId: merge.id });
+  else {
+    const role = { type: "importing", merge, attempt: step.attempt, next: 1, rest: new Uint8Array(0) } as const;
+    state.merge.change({ role, hasImported: true });
+  }
   return ok;
 }
 
@@ -41,29 +46,45 @@ export function flushCountOf({ flushes }: State): number {
   return flushes.reduce((sum, count) => sum + count, 0);
 }
 
-/** A shard freezes only without transactions, so two branches of one transaction never meet in the target. */
+/** A shard freezes only without transactions (M3). While it has some, it drains: it lets no new ones begin. */
 function freeze(state: State, merge: ShardMerge, flushes: number): OutcomeValue {
-  if (flushes !== flushCountOf(state) || state.merge.progress.importing !== undefined) return failure("CONFLICT");
-  if (!state.counters.rules.areWindowsSettled) return zero;
-  const hasTransactions = state.branches.size > 0 || state.decisions.commitments.size > 0;
-  if (hasTransactions && state.failpoint !== "merge-ignores-transactions") {
-    state.merge.change({ drainsUntilMs: state.logTimeMs + drainMs });
+  if (flushes !== flushCountOf(state) || state.merge.imported !== undefined) return failure("CONFLICT");
+  if (!state.counters.rules.areWindowsSettled || awaitsTransactions(state)) return zero;
+  if (state.branches.size > 0 || state.decisions.commitments.size > 0) {
+    const { role } = state.merge.progress;
+    const lengthMs = role.type === "draining" ? 2 * role.lengthMs : firstDrainMs;
+    state.merge.change({ role: { type: "draining", untilMs: state.logTimeMs + lengthMs, lengthMs } });
     return zero;
   }
-  state.merge.change({ frozen: merge });
+  state.merge.change({ role: { type: "frozen", merge } });
   beginEpoch(state, merge);
   return ok;
 }
 
+/**
+ * True while a transaction from before the end of the latest drain is open. No other drain begins until then, so a stuck
+ * transaction keeps the others away only once (M7).
+ */
+export function awaitsTransactions({ merge, branches, decisions, logTimeMs }: State): boolean {
+  const { role } = merge.progress;
+  if (role.type !== "draining") return false;
+  // A start time may be from a shard whose log time is ahead.
+  const beforeMs = merge.isDrainingAt(logTimeMs) ? Infinity : role.untilMs;
+  for (const { head } of branches.all()) if (head.startedAtMs < beforeMs) return true;
+  for (const { startedAtMs } of decisions.commitments.values()) if (startedAtMs < beforeMs) return true;
+  return false;
+}
+
 function applyImport(state: State, merge: ShardMerge, step: ImportStep): OutcomeValue {
-  const { importing, attempt, next } = state.merge.progress;
-  if (importing?.id !== merge.id || attempt !== step.attempt || next === 0) return failure("CONFLICT");
-  if (step.number !== next) return step.number < next ? ok : zero;
+  const { role } = state.merge.progress;
+  if (role.type !== "importing" || role.merge.id !== merge.id || role.attempt !== step.attempt)
+    return failure("CONFLICT");
+  if (step.number !== role.next) return step.number < role.next ? ok : zero;
   if (step.mayRefuse && state.context.exhausted !== 0) return failure("OVERLOADED");
   // If an entry cannot be decoded, the attempt must not go on.
-  state.merge.change({ next: 0 });
+  state.merge.stopImport();
   if (state.failpoint !== "merge-keeps-own-time") state.catchUpWith(step.timeMs);
-  state.merge.change({ next: next + 1, rest: importEntries(state, step) });
+  state.merge.change({ role: { ...role, next: role.next + 1, rest: importEntries(state, role.rest, step) } });
   if (step.isLast) takeOver(state, merge);
   state.noteOverdue();
   return ok;
@@ -71,7 +92,7 @@ function applyImport(state: State, merge: ShardMerge, step: ImportStep): Outcome
 
 function takeOver(state: State, merge: ShardMerge): void {
   const { sourceSlots, targetSlots } = merge;
-  state.merge.change({ importing: undefined });
+  state.merge.change({ role: { type: "none" } });
   state.slots = targetSlots.with(sourceSlots);
   state.retained.takeOver();
   state.holds.takeOver();
@@ -100,9 +121,8 @@ function beginEpoch(state: State, merge: ShardMerge): void {
 /** Takes back this shard's part in an unfinished merge: a source thaws, and a target drops what it has imported. */
 export function abandonMerge(state: State): void {
   if (state.merge.entries.size === 0) return;
-  const { frozen, hasImported } = state.merge.progress;
   while (!discardImported(state));
-  if (frozen !== undefined) state.epoch--;
-  state.merge.change({ ...noMergeProgress, hasImported });
+  if (state.merge.frozen !== undefined) state.epoch--;
+  state.merge.change({ role: { type: "none" }, cancelledId: 0 });
   state.noteOverdue();
 }

@@ -26,8 +26,7 @@ const stepsPerByte = 0.25;
 const reader = new ByteReader();
 
 /** Imports the entries that the step completes, and returns the beginning of the next one. Throws DecodeError. */
-export function importEntries(state: State, step: ImportStep): Uint8Array {
-  const { rest } = state.merge.progress;
+export function importEntries(state: State, rest: Uint8Array, step: ImportStep): Uint8Array {
   const bytes = new Uint8Array(rest.length + step.entries.length);
   bytes.set(rest);
   bytes.set(step.entries, rest.length);
@@ -110,7 +109,7 @@ function importOther(state: State, entry: EntryCursor): void {
     case counters.rules.prefix:
       return counters.rules.import(reader);
     case counters.removals.prefix:
-      return counters.removals.import(slot, reader, state.merge.progress.importing as ShardMerge);
+      return counters.removals.import(slot, reader, state.merge.imported as ShardMerge);
     case fencingTokens.prefix:
       return failpoint === "merge-forgets-tokens"
         ? undefined
@@ -134,7 +133,7 @@ function importOther(state: State, entry: EntryCursor): void {
  */
 export function discardImported(state: State): boolean {
   const { counters, holds, locks, warnings } = state;
-  const { importing } = state.merge.progress;
+  const importing = state.merge.imported;
   if (importing === undefined) return true;
   for (let id = 0; id < holds.idLimit; id++) {
     if (holds.isPresent(id) && holds.isImported(id)) holds.dropEntry(id);

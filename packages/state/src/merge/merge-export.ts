@@ -140,7 +140,7 @@ export class MergeExport {
    * entries. Returns true if the export is up to date. If the source is frozen, it is then complete.
    */
   fill(bytes: number): boolean {
-    const isFrozen = this.#state.merge.progress.frozen !== undefined;
+    const isFrozen = this.#state.merge.frozen !== undefined;
     const newBytes = this.#newRetained.length;
     if (newBytes > 0) this.#retained.push(this.#newRetained.copy());
     this.#newRetained.reset();

@@ -255,7 +255,7 @@ export const flush: WriteKind<Flush> = {
       state.flushes[database] = (state.flushes[database] as number) + 1;
     }
     // The entries that a merge has imported are gone too, so it has to begin again.
-    if (state.merge.progress.importing !== undefined) state.merge.change({ next: 0 });
+    state.merge.stopImport();
     removeSome(counters, noted, state.limits.flushedAtOnceMax);
     return ok;
   },

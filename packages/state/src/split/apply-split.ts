@@ -21,7 +21,7 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
     leaving.size + staying.size === leaving.with(staying).size;
   if (!isValid) return failure("INVALID_ARGUMENT");
   const isPresent = epoch === state.epoch + 1 && (state.slots?.equals(leaving.with(staying)) ?? true);
-  const isMerging = state.merge.progress.importing !== undefined;
+  const isMerging = state.merge.imported !== undefined;
   if (!isPresent || isMerging || isHoldInTransaction(state, new SplitRange(leaving))) return failure("CONFLICT");
   state.waitQueue.returnAll();
   state.locks.answerAll(state);

@@ -25,7 +25,7 @@ function answerOf(state: State, step: TransactionStep): StepAnswer | Stall {
   if ("deadlineMs" in step && step.deadlineMs > state.logTimeMs + state.limits.transactionLifetimeMaxMs) {
     return { type: "failed", code: "INVALID_ARGUMENT" };
   }
-  if (state.merge.progress.drainsUntilMs > state.logTimeMs && isNew(state, step)) return { type: "die" };
+  if (state.merge.isDrainingAt(state.logTimeMs) && isNew(state, step)) return { type: "die" };
   switch (step.type) {
     case "prepare":
       return applyPrepare(state, step);

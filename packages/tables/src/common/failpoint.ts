@@ -104,8 +104,6 @@ export type MergeFailpoint =
   | "merge-keeps-one-share"
   /** An entry that changes after it was sent is not sent again. */
   | "merge-misses-changes"
-  /** The source freezes although transactions are prepared there. */
-  | "merge-ignores-transactions"
   /** The log time of the target may stay behind that of the source. */
   | "merge-keeps-own-time"
   /** The target keeps its rules although those of the source are newer. */

@@ -19,7 +19,10 @@ export type MergeStep =
   | ImportStep
   /** To the target: like `begin`, but no attempt follows. */
   | { readonly type: "cancel" }
-  /** To the source: it changes no more, for good. `flushes` is the number of its flushes that the copy knows of. */
+  /**
+   * To the source: it changes no more, for good; or it drains first, if it has open transactions. `flushes` is the number
+   * of its flushes that the copy knows of.
+   */
   | { readonly type: "freeze"; readonly flushes: number };
 
 /** To the target: the next entries of the source (store-entry.ts). The last step gives the target their slots. */

@@ -142,7 +142,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** True if the hold is a copy for a merge. No client may see it yet, and only its source may end it. */
   isImported(id: number): boolean {
-    return this.#shard.merge.progress.importing?.sourceSlots.has(keySlot(this.name(id))) === true;
+    return this.#shard.merge.imported?.sourceSlots.has(keySlot(this.name(id))) === true;
   }
 
   /** Lets the imported holds count and end, because the shard has got their slots. */

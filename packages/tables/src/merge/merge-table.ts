@@ -11,50 +11,58 @@ import type { EndContext, StateTable } from "../storage/state-table.ts";
 /** First byte of its key in the store. */
 const prefix = 0x67; // g
 
-export interface MergeProgress {
-  /** The merge for which this shard imports entries. They are in its tables, but no client sees them yet. */
-  readonly importing: ShardMerge | undefined;
+/** The states of a target and of a source. The design page has their diagram. */
+export type MergeRole =
+  | { readonly type: "none" }
+  | Importing
+  /** A target whose attempt cannot go on. It still has some imported entries. */
+  | { readonly type: "discarding"; readonly merge: ShardMerge }
+  | Draining
+  /** A source that has ended. */
+  | { readonly type: "frozen"; readonly merge: ShardMerge };
+
+/** A target that takes the entries of the source. They are in its tables, but no client sees them yet. */
+interface Importing {
+  readonly type: "importing";
+  readonly merge: ShardMerge;
   readonly attempt: number;
-  /** The number of the next step of the attempt; 0 if it cannot go on. */
+  /** The number of the next step of the attempt. */
   readonly next: number;
   /** The beginning of an entry that the next step continues. */
   readonly rest: Uint8Array;
+}
+
+/** A source that waits for its open transactions. Its latest drain keeps new ones away until the log time `untilMs`. */
+interface Draining {
+  readonly type: "draining";
+  readonly untilMs: number;
+  readonly lengthMs: number;
+}
+
+interface MergeProgress {
+  readonly role: MergeRole;
   /** Merges up to this id are cancelled, so that their late steps do nothing. */
   readonly cancelledId: number;
   /** True if this shard, or one that it was split from, has ever been a target. */
   readonly hasImported: boolean;
-  /** Until this log time, no transaction over shards begins here, so that the shard can freeze. */
-  readonly drainsUntilMs: number;
-  /** The merge that has ended this shard. */
-  readonly frozen: ShardMerge | undefined;
 }
 
-export const noMergeProgress: MergeProgress = {
-  importing: undefined,
-  attempt: 0,
-  next: 0,
-  rest: new Uint8Array(0),
-  cancelledId: 0,
-  hasImported: false,
-  drainsUntilMs: 0,
-  frozen: undefined,
-};
-
 const progressCodec = codec.struct<MergeProgress>({
-  importing: codec.optional(shardMergeCodec),
-  attempt: codec.varint,
-  next: codec.varint,
-  rest: codec.copiedBytes,
+  role: codec.union<MergeRole>("type", {
+    none: [0, {}],
+    importing: [1, { merge: shardMergeCodec, attempt: codec.varint, next: codec.varint, rest: codec.copiedBytes }],
+    discarding: [2, { merge: shardMergeCodec }],
+    draining: [3, { untilMs: codec.varint, lengthMs: codec.varint }],
+    frozen: [4, { merge: shardMergeCodec }],
+  }),
   cancelledId: codec.varint,
   hasImported: codec.flag,
-  drainsUntilMs: codec.varint,
-  frozen: codec.optional(shardMergeCodec),
 });
 
 export class MergeTable implements StateTable {
   readonly prefix: number = prefix;
   readonly entries: KeptEntries<MergeTable>;
-  #progress = noMergeProgress;
+  #progress: MergeProgress = { role: { type: "none" }, cancelledId: 0, hasImported: false };
 
   constructor(writer: ByteWriter, sum: HashSum) {
     const kind = {
@@ -67,6 +75,30 @@ export class MergeTable implements StateTable {
 
   get progress(): MergeProgress {
     return this.#progress;
+  }
+
+  /** The merge of whose source this shard has entries that no client may see. */
+  get imported(): ShardMerge | undefined {
+    const { role } = this.#progress;
+    return role.type === "importing" || role.type === "discarding" ? role.merge : undefined;
+  }
+
+  /** The merge that has ended this shard. */
+  get frozen(): ShardMerge | undefined {
+    const { role } = this.#progress;
+    return role.type === "frozen" ? role.merge : undefined;
+  }
+
+  /** True if no transaction over shards may begin on this shard at this log time. */
+  isDrainingAt(logTimeMs: number): boolean {
+    const { role } = this.#progress;
+    return role.type === "draining" && logTimeMs < role.untilMs;
+  }
+
+  /** Ends the attempt to import, if there is one. */
+  stopImport(): void {
+    const { role } = this.#progress;
+    if (role.type === "importing") this.change({ role: { type: "discarding", merge: role.merge } });
   }
 
   change(changes: Partial<MergeProgress>): void {
