@@ -16,7 +16,8 @@ const root = path.resolve(import.meta.dirname, "..");
 /** Paths and hosts of one machine or network, which break a clone elsewhere. */
 const forbiddenTexts: readonly { readonly pattern: RegExp; readonly why: string }[] = [
   { pattern: /(?<![\w.~-])\/(?:work|home|Users|root|tmp)\/[\w.]/, why: "a path of one machine" },
-  { pattern: /\bregistry\.[\w-]+\.\w+/, why: "a package registry's host" },
+  // `registry.nodes` is the list in the node registry.
+  { pattern: /\bregistry\.(?!nodes\.)[\w-]+\.\w+/, why: "a package registry's host" },
   { pattern: /"resolved": "https?:/, why: "a lock file must not name hosts (see .npmrc)" },
 ];
 

@@ -48,7 +48,7 @@ function shard(number: number, change: Partial<ClusterShardStatus> = {}): Cluste
     disputed: false,
     move: null,
     split: null,
-    mergesInto: null,
+    merge: null,
   };
   return { shard: number, ...rest, followers, ...change };
 }
@@ -373,8 +373,8 @@ test("/metrics shows leaders, unreachable nodes, lag and differing states, and d
 });
 
 test("quipu status and quipu shards name drained nodes, with a command that works as it is printed", async () => {
-  const cluster = clusterOf([node("n1"), node("n2"), node("n3")]);
-  status = statusOf({ cluster: { ...cluster, planning: { ...cluster.planning, draining: ["n2"] } } });
+  const cluster = clusterOf([node("n1"), node("n2", { state: "draining" }), node("n3")]);
+  status = statusOf({ cluster });
   const { port } = http.application.server.address() as { readonly port: number };
   const endpoint = `http://127.0.0.1:${port}`;
   const written = vi.spyOn(process.stdout, "write").mockReturnValue(true);

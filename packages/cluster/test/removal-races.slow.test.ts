@@ -1,5 +1,7 @@
 /** Drains and removals that meet a restart, a new leader or a move. When they answer, the node can be switched off. */
-import type { OperatedCluster } from "@quipu/simulator/testing";
+import { submit } from "@quipu/shard";
+import { OperatedCluster } from "@quipu/simulator/testing";
+import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { count, isMember, move, remove, restart, stallLog, started } from "./operators.ts";
 
@@ -111,6 +113,54 @@ test("a removal waits for a log that is placed for the first time while it still
   await cluster.result(removal);
   expect(await count(cluster, 1)).toBe("1:2");
 });
+
+test.each(["raft", "multi-paxos"])(
+  "a lost machine is replaced, and its node keeps its shards (%s)",
+  async (initialEngine) => {
+    const cluster = await started({ nodes: 4, initialEngine });
+    await move(cluster, [1, 2, 4]);
+    cluster.crash(4);
+    const address = { host: "elsewhere", port: 1 };
+    expect(await cluster.operate(1, { type: "replace", name: "n4", address, force: true })).toContain(
+      "start n4 at elsewhere:1",
+    );
+    expect([cluster.members("metadata").all, cluster.members(0).all]).toEqual([
+      [1, 2, 3],
+      [1, 2, 3],
+    ]);
+    expect(cluster.host(1).up.topology?.registry?.nodes[3]).toMatchObject({ state: "active", address });
+    expect([cluster.placement(1).nodes, await count(cluster, 3)]).toEqual([[1, 2, 4], "1:2"]);
+  },
+);
+
+test("a running machine with the only copy of a shard is not replaced", async () => {
+  const cluster = await started({ nodes: 3 });
+  await move(cluster, [3]);
+  expect(await cluster.operate(1, { type: "replace", name: "n3", force: true })).toContain("the only copy of shard 1");
+});
+
+test.each(["raft", "multi-paxos"])(
+  "a lost node is removed while a bug has stopped all replicas (%s)",
+  async (initialEngine) => {
+    const beforeApply = (command: Command): void => {
+      if (command.type === "rename") throw new Error("a bug");
+    };
+    const cluster = new OperatedCluster(3, {
+      initialEngine,
+      settings: { machine: { beforeApply } },
+      onApplyFailure: () => undefined,
+    });
+    await cluster.startAll();
+    await cluster.elect("metadata", 1);
+    const key = Uint8Array.of(1);
+    void submit(cluster.host(1).up.handler, { type: "rename", database: 0, key, target: key, ifAbsent: false }).catch(
+      () => undefined,
+    );
+    await cluster.until(() => cluster.hosts.every(({ up }) => up.shard.failure !== undefined));
+    cluster.crash(3);
+    await cluster.result(remove(cluster, 3));
+  },
+);
 
 describe("a learner of a log with fixed members", () => {
   test("can be removed", async () => {

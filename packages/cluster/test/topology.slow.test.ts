@@ -3,6 +3,7 @@ import { membersOf, nodeOf } from "@quipu/consensus";
 import { type ConsensusGroup, memoryEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import { decodePeerFrame } from "@quipu/protocol";
 import { SlotSet } from "@quipu/routing";
+import { ControllerMonitor } from "@quipu/shard";
 import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { IdentityRegister } from "../src/metadata/identity.ts";
@@ -55,6 +56,17 @@ test("changes of one register through several nodes at once are all made", async
   const drain = (node: number): Promise<unknown> => topologyOf(node).change({ type: "drainNode", node });
   await cluster.result(Promise.all([1, 2, 3].map(drain)).then(() => topologyOf(1).sync()));
   expect(new Set(topologyOf(1).draining)).toEqual(new Set([1, 2, 3]));
+});
+
+test("a change that would break an invariant is refused, and raises an alarm", async () => {
+  const alarms: (string | null)[] = [];
+  const monitor = new ControllerMonitor({ monotonicMs: () => 0 }, ({ lastError }) => alarms.push(lastError));
+  const cluster = new TestCluster(1, { monitor });
+  await cluster.startAll();
+  const { topology } = cluster.host(1).up;
+  const created = topology?.change({ type: "createRegistry", registry: registryOf([1, 1]) });
+  await expect(cluster.result(created)).rejects.toMatchObject({ code: "INTERNAL", outcome: "definite" });
+  expect([topology?.registry, alarms]).toEqual([undefined, [expect.stringContaining("the nodes: T1")]]);
 });
 
 test("labels cannot take the room that the shards need in the metadata", async () => {

@@ -309,14 +309,14 @@ function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): 
         <tbody>
           {busiestFirst
             .slice(0, shardsShown)
-            .map(({ shard, leader, move, split, mergesInto, disputed, commandsPerSecond }) => (
+            .map(({ shard, leader, move, split, merge, disputed, commandsPerSecond }) => (
               <tr key={shard}>
                 <th scope="row">{shard}</th>
                 <td class={leader === null ? "empty" : undefined}>{leader ?? "election"}</td>
                 <td>
-                  {move !== null && `moves to ${move.to.join(", ")}`}
-                  {split !== null && ` splits off shard ${split.shard}`}
-                  {mergesInto !== null && ` merges into shard ${mergesInto}`}
+                  {move !== null && `moves to ${move.to.join(", ")} (${move.phase})`}
+                  {split !== null && ` splits (${split.phase})`}
+                  {merge !== null && ` merges into shard ${merge.into} (${merge.phase})`}
                   {disputed && <span class="empty"> replicas differ</span>}
                 </td>
                 <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>

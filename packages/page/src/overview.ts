@@ -85,9 +85,14 @@ export interface ShardRow {
   readonly leader: string | null;
   readonly replicas: readonly string[];
   readonly commandsPerSecond: number;
-  readonly move: { readonly to: readonly string[]; readonly from: readonly string[]; readonly state: string } | null;
-  readonly mergesInto: number | null;
-  readonly split: { readonly shard: number } | null;
+  readonly move: {
+    readonly phase: string;
+    readonly to: readonly string[];
+    readonly from: readonly string[];
+    readonly state: string;
+  } | null;
+  readonly merge: { readonly phase: string; readonly into: number } | null;
+  readonly split: { readonly phase: string } | null;
   readonly disputed: boolean;
 }
 

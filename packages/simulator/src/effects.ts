@@ -12,6 +12,8 @@ export type Effect =
   | "merge announced"
   | "shards merged"
   | "shard moved"
+  | "work on a shard cancelled"
+  | "drain cancelled"
   | "planner changed a placement"
   | "planner split a shard"
   | "planner merged shards"

@@ -24,6 +24,8 @@ test("every two features meet in some seed, except that a service loses batches 
     "merge announced / lost batches refused",
     "shards merged / lost batches refused",
     "shard moved / lost batches refused",
+    "work on a shard cancelled / lost batches refused",
+    "drain cancelled / lost batches refused",
     "planner changed a placement / lost batches refused",
     "planner split a shard / lost batches refused",
     "planner merged shards / lost batches refused",

@@ -196,7 +196,7 @@ export class QuipuCluster implements Peer {
     await this.#request({ type: "mergeShards", shard, into }, this.names[0] ?? "").catch((error: unknown) => {
       if (!String(error).includes("still being merged")) throw error;
     });
-    while ((await this.shards()).some(({ mergesInto }) => mergesInto !== null)) await pause(lookPauseMs);
+    while ((await this.shards()).some(({ merge }) => merge !== null)) await pause(lookPauseMs);
   }
 
   /**

@@ -84,7 +84,7 @@ function nodeCommands(): readonly Command[] {
     withRequest<[string], { cancel: boolean }>(
       named("drain", "move everything that a node has to other nodes, so that you can remove it"),
       ([word], { cancel }) => ({ type: "drain", name: nameOf(word, "drain"), isCancelled: cancel }),
-    ).option("--cancel", "let the node have replicas and leaders again", false),
+    ).option("--cancel", "end the drain, or a removal that has not passed its point of no return", false),
     withRequest<[string], { force: boolean }>(
       named(
         "replace",

@@ -1,4 +1,5 @@
 /** Options and output that client commands share: the server's address, and a table for people or JSON for scripts. */
+import type { ClusterPeerStatus } from "@quipu/cluster";
 import type { ClusterRequest } from "@quipu/cluster";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { askCluster, defaultEndpoint, requestDocument } from "quipudb/admin/endpoint";
@@ -35,10 +36,14 @@ export function commandFor(endpoint: string, command: string): string {
 }
 
 /** Returns a line for each drained node. Such a node looks healthy, but the cluster gives it no work. */
-export function drainedLines(endpoint: string, draining: readonly string[]): readonly string[] {
-  return draining.map(
-    (name) => `${name} is drained; to undo it: ${commandFor(endpoint, `quipu cluster drain ${name} --cancel`)}`,
-  );
+export function drainedLines(endpoint: string, nodes: readonly ClusterPeerStatus[]): readonly string[] {
+  return nodes.flatMap(({ name, state }) => {
+    const cancel = commandFor(endpoint, `quipu cluster drain ${name} --cancel`);
+    if (state === "draining") return `${name} is drained; to undo it: ${cancel}`;
+    if (state === "decommissioning")
+      return `${name} is decommissioning: it leaves when no shard needs it; to cancel that: ${cancel}`;
+    return state === "leaving" ? `${name} is leaving: the logs are dropping it; do not stop it yet` : [];
+  });
 }
 
 /** The options of a command that asks a running node. */

@@ -1,8 +1,8 @@
 /**
  * `quipu shards` shows the slots, leader, replicas and load of each shard. Its subcommands move a shard to other nodes
- * (`move`), split it (`split`), merge it into another (`merge`), or let it skip a command that has stopped it (`void`).
+ * (`move`), split it (`split`), merge it into another (`merge`), cancel any of these (`cancel`), or let it skip a command that has stopped it (`void`).
  */
-import type { ClusterShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } from "@quipu/cluster";
+import type { ClusterShardStatus, NodeStatus, ShardMoveStatus } from "@quipu/cluster";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { keySlot, shardNumberMax, slotCount } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
@@ -35,20 +35,27 @@ Examples:
   quipu shards split 0                 # half of its slots get a shard of their own, while clients read and write
   quipu shards split 0 --key stock:7   # the slot of this key gets one
   quipu shards merge 3 --into 0        # shard 0 gets its slots and keys, while clients read and write
-  quipu shards move 3 --to n4,n5,n6    # while clients read and write`,
+  quipu shards move 3 --to n4,n5,n6    # while clients read and write
+  quipu shards cancel 3                # it stays where it was`,
     )
     .action(async ({ endpoint, output }: NodeOptions) => {
       const status = await fetchStatus(endpoint, process.env);
       const shards = shardsOf(status);
-      printResult(output, shards, () =>
-        [describe(shards), ...describePlanning(endpoint, status.cluster?.planning)].join("\n"),
-      );
+      printResult(output, shards, () => [describe(endpoint, shards), ...describePlanning(endpoint, status)].join("\n"));
     });
   return command
     .addCommand(moveCommand())
     .addCommand(splitCommand())
     .addCommand(mergeCommand())
+    .addCommand(cancelCommand())
     .addCommand(voidCommand());
+}
+
+function cancelCommand(): Command {
+  const command = new Command("cancel")
+    .description("cancel the move, split or merge of a shard while its data is still being copied")
+    .argument("<SHARD>", "number of the shard", parseShard);
+  return withRequest<[number]>(command, ([shard]) => ({ type: "cancelShardWork", shard }));
 }
 
 function voidCommand(): Command {
@@ -147,7 +154,7 @@ function shardsOf({ cluster, shards }: NodeStatus): readonly ClusterShardStatus[
     replicas: [],
     move: null,
     split: null,
-    mergesInto: null,
+    merge: null,
     commandsPerSecond: 0,
     followers: [],
     divergences: 0,
@@ -157,29 +164,34 @@ function shardsOf({ cluster, shards }: NodeStatus): readonly ClusterShardStatus[
 }
 
 /** Returns the lines about the planner that follow the table. */
-function describePlanning(endpoint: string, planning: PlanningStatus | undefined): readonly string[] {
-  if (planning === undefined) return [];
-  const { isPaused, remarks, draining } = planning;
+function describePlanning(endpoint: string, { cluster }: NodeStatus): readonly string[] {
+  if (cluster === null) return [];
+  const { isPaused, remarks } = cluster.planning;
   const goOn = commandFor(endpoint, "quipu cluster planner on");
   const paused = isPaused ? [`the planner is paused, and moves nothing; to let it go on: ${goOn}`] : [];
-  const lines = [...drainedLines(endpoint, draining), ...paused, ...remarks];
+  const lines = [...drainedLines(endpoint, cluster.nodes), ...paused, ...remarks];
   return lines.length === 0 ? [] : ["", ...lines];
 }
 
-function describe(shards: readonly ClusterShardStatus[]): string {
+function describe(endpoint: string, shards: readonly ClusterShardStatus[]): string {
   if (shards.length === 0)
     return "no shards are known yet, because the node is waiting for its cluster; see quipu status";
-  const moves = shards.flatMap(({ shard, move }) => (move === null ? [] : [`shard ${shard} ${describeMove(move)}`]));
-  const splits = shards.flatMap(({ shard, split }) => (split === null ? [] : [describeSplit(shard, split)]));
-  const merges = shards.flatMap(({ shard, mergesInto }) =>
-    mergesInto === null ? [] : [`shard ${shard} is being merged into shard ${mergesInto}`],
-  );
-  const lines = [...moves, ...splits, ...merges];
+  const lines = shards.flatMap(({ shard, move, split, merge }) => {
+    const cancel = `; to cancel it: ${commandFor(endpoint, `quipu shards cancel ${shard}`)}`;
+    const line = ({ phase }: { readonly phase: string }, text: string): string =>
+      `shard ${shard} ${text}${phase === "copying" || phase === "preparing" ? cancel : ""}`;
+    return [
+      move && line(move, describeMove(move)),
+      split && line(split, describeSplit(split)),
+      merge && line(merge, `is being merged into shard ${merge.into} (${merge.phase})`),
+    ].filter((each) => each !== null);
+  });
   return [describeShards(shards), ...(lines.length === 0 ? [] : ["", ...lines])].join("\n");
 }
 
-function describeSplit(shard: number, { shard: child, slots }: NonNullable<ClusterShardStatus["split"]>): string {
-  return `shard ${shard} is being split: the slots ${describeSlots(slots)} go to the new shard ${child}`;
+function describeSplit({ phase, shard, slots }: NonNullable<ClusterShardStatus["split"]>): string {
+  const child = shard === null ? "a new shard" : `the new shard ${shard}`;
+  return `is being split (${phase}): the slots ${describeSlots(slots)} go to ${child}`;
 }
 
 function describeSlots(slots: readonly SlotRange[]): string {

@@ -73,7 +73,7 @@ function describe(status: NodeStatus, endpoint: string): string {
   pairs.push(...lineageLines(status), ...capacityLines(status), ...restoreLines(status), ...settingLines(status));
   const { cluster } = status;
   if (cluster === null) return formatPairs(pairs);
-  const drained = drainedLines(endpoint, cluster.planning.draining);
+  const drained = drainedLines(endpoint, cluster.nodes);
   return [describeCluster(cluster), ...(drained.length === 0 ? [] : [drained.join("\n")]), formatPairs(pairs)].join(
     "\n\n",
   );

@@ -9,6 +9,7 @@ import { z } from "zod";
 import { lackOfVoters, runningMembers } from "../controllers/node-controller.ts";
 import { shardThatNeeds } from "../topology/node-life.ts";
 import { isDeparting, nodeNumbered, type RegisteredNode } from "../topology/node-registry.ts";
+import { hasReplicaOn } from "../topology/placement.ts";
 import { drainMoves } from "../topology/shard-steps.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
@@ -94,7 +95,10 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
     const { configuration, member: leader } = admin.requireLeader().view;
     const old = [...configuration.voters, ...configuration.learners].find((member) => nodeOf(member) === node);
     if (old === leader) throw refuse(`${name} leads, so it is alive; it need not be replaced`);
-    if (admin.nodes.running.includes(node) && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
+    if (admin.nodes.running.includes(node)) {
+      if (!force) throw refuse(`${name} is alive; stop it first, or add --force`);
+      requireCopies(admin, node);
+    }
     await decommission(admin, node, address ?? former);
     const { voters, learners } = admin.topology.members;
     if (old !== undefined && [...voters, ...learners].includes(old))
@@ -125,6 +129,15 @@ function decommission(admin: AdminContext, node: number, replacedAt: PeerAddress
       );
     });
   });
+}
+
+/** Throws INVALID_ARGUMENT if the node may have the only copy of a shard with listed nodes, which its replacement would lose. */
+function requireCopies({ topology, nameOf }: AdminContext, node: number): void {
+  const shard = topology.map?.shards.find((each) => {
+    const placement = topology.state.placementOf(each);
+    return placement.phase === "copying" ? hasReplicaOn(placement, node) : placement.nodes.join() === `${node}`;
+  });
+  if (shard !== undefined) throw refuse(`${nameOf(node)} may have the only copy of shard ${shard}; drain it first`);
 }
 
 function requireOthers(admin: AdminContext, node: number): void {

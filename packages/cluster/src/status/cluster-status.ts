@@ -4,12 +4,12 @@
  */
 import { type Configuration, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { clusterText, formatAddress, type PeerAddress } from "@quipu/core";
-import type { ShardMap, SlotRange } from "@quipu/routing";
+import type { ShardSplit, SlotRange } from "@quipu/routing";
 import { moveText } from "../admin/move-shard.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ReachedPeer } from "../peers/control-channel.ts";
 import type { NodeReport } from "../peers/node-report.ts";
-import type { RegisteredNode } from "../topology/node-registry.ts";
+import type { NodeState, RegisteredNode } from "../topology/node-registry.ts";
 import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
 import { noPlanning } from "../topology/planning.ts";
 import type {
@@ -78,7 +78,10 @@ function nodesOf(parts: ClusterStatusParts): readonly ClusterPeerStatus[] {
 
 function nodeStatus(
   parts: ClusterStatusParts,
-  known: Pick<RegisteredNode, "name" | "node" | "labels"> & { readonly address: PeerAddress | undefined },
+  known: Pick<RegisteredNode, "name" | "node" | "labels"> & {
+    readonly address: PeerAddress | undefined;
+    readonly state?: NodeState;
+  },
   link: ReachedPeer | undefined,
 ): ClusterPeerStatus {
   const { view, own, reports } = parts;
@@ -98,6 +101,7 @@ function nodeStatus(
     address: known.address === undefined ? null : formatAddress(known.address),
     ...(known.labels === undefined || known.labels.length === 0 ? {} : { labels: known.labels }),
     membership: view === undefined ? "none" : membershipOf(view.configuration, member),
+    ...(known.state === undefined || known.state === "active" ? {} : { state: known.state }),
     isLeader: member !== undefined && view?.leader === member,
     isReachable,
     through: link?.through ?? null,
@@ -215,6 +219,7 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
       placement.phase === "everywhere"
         ? (node.logOf(shard).members ?? voters).map(nameOf)
         : replicaNodes(placement).map(nameOfNode);
+    const merge = node.topology?.map?.merges.find(({ source }) => source === shard);
     const agreement = shards.find(shard)?.status.agreement;
     return {
       shard,
@@ -223,8 +228,8 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
       term,
       replicas: replicas.sort((left, right) => left.localeCompare(right)),
       move: isMoving(placement) ? moveOf(placement, nameOfNode, running) : null,
-      split: splitOf(shards.map, shard),
-      mergesInto: node.topology?.map?.merges.find(({ source }) => source === shard)?.target ?? null,
+      split: splitOf(node.topology?.map?.splitOf(shard) ?? shards.map.splitOf(shard), placement),
+      merge: merge === undefined ? null : { phase: merge.phase, into: merge.target },
       commandsPerSecond: loads.get(shard) ?? 0,
       followers: followersOf(node, shard).map(({ member, lag }) => ({ name: nameOf(member), lag })),
       divergences: agreement?.divergences ?? 0,
@@ -233,10 +238,10 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
   });
 }
 
-function splitOf(map: ShardMap, shard: number): ClusterShardStatus["split"] {
-  const split = map.splitOf(shard);
-  if (split === undefined) return null;
-  return { shard: split.child, slots: split.leaving.ranges.map(([first, last]) => ({ first, last })) };
+function splitOf(announced: ShardSplit | undefined, { split }: Placement): ClusterShardStatus["split"] {
+  const slots = (announced ?? split)?.leaving.ranges.map(([first, last]) => ({ first, last }));
+  if (slots === undefined) return null;
+  return { phase: announced === undefined ? "preparing" : "announced", shard: announced?.child ?? null, slots };
 }
 
 /** Returns the leader of a shard's log. If all replicas are on other nodes, it relies on their latest reports. */
@@ -280,7 +285,8 @@ function moveOf(
 ): ShardMoveStatus {
   const { nodes, leaving, drained, reason, sinceMs } = placement;
   const state = moveText(placement, nameOf, (node) => running.has(node));
-  return { to: nodes.map(nameOf), from: [...leaving, ...drained].map(nameOf), state, reason, sinceMs };
+  const phase = placement.phase === "copying" ? "copying" : "releasing";
+  return { phase, to: nodes.map(nameOf), from: [...leaving, ...drained].map(nameOf), state, reason, sinceMs };
 }
 
 /**

@@ -40,6 +40,8 @@ export interface ClusterPeerStatus {
    * the configuration.
    */
   readonly membership: "voter" | "learner" | "none";
+  /** The state of the node in the registry. Absent if it is active. */
+  readonly state?: "joining" | "draining" | "decommissioning" | "leaving";
   readonly isLeader: boolean;
   /** False if the node has not been heard for some seconds. Always true for the answering node. */
   readonly isReachable: boolean;
@@ -66,6 +68,8 @@ export interface ClusterPeerStatus {
 }
 
 export interface ShardMoveStatus {
+  /** While it is `copying`, the move can be cancelled. */
+  readonly phase: "copying" | "releasing";
   /** The names of the nodes that should have a replica. */
   readonly to: readonly string[];
   /** The names of the nodes that give up their replica. */
@@ -88,11 +92,13 @@ export interface ClusterShardStatus {
   readonly replicas: readonly string[];
   /** The move of the shard's replicas that is in progress, or null. */
   readonly move: ShardMoveStatus | null;
-  /** The shard into which this one is being merged, or null. */
-  readonly mergesInto: number | null;
-  /** The split that is in progress, with the new shard and its slots, or null. */
+  /** The merge of this shard into another one that is in progress, or null. While it is `copying`, it can be cancelled. */
+  readonly merge: { readonly phase: "copying" | "certain" | "cancelled"; readonly into: number } | null;
+  /** The split that is in progress, or null. While it is `preparing`, it can be cancelled. */
   readonly split: {
-    readonly shard: number;
+    readonly phase: "preparing" | "announced";
+    /** The new shard. Null until the split is announced. */
+    readonly shard: number | null;
     readonly slots: readonly { readonly first: number; readonly last: number }[];
   } | null;
   /** The average over the last few seconds, summed over all reachable nodes. */

@@ -43,7 +43,7 @@ export function writesOf(
 ): TopologyWrites {
   const writes = rules(state, change);
   if (writes === noWrites) return writes;
-  if (new TextEncoder().encode(JSON.stringify(writes.registry ?? "")).length > registryBytesMax) {
+  if (writes.registry !== undefined && Buffer.byteLength(JSON.stringify(writes.registry)) > registryBytesMax) {
     const what = `the names, addresses and labels of all nodes may have ${registryBytesMax / 1024} KiB together`;
     throw refuse(`${what}. Use fewer or shorter labels`);
   }

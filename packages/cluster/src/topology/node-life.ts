@@ -64,7 +64,9 @@ export type NodeChange =
     }
   /** With `replacedAt`, the node keeps its name and its placements for another machine at that address. */
   | { readonly type: "decommissionNode"; readonly node: number; readonly replacedAt?: PeerAddress | undefined }
-  | { readonly type: "drainNode" | "cancelDrain" | "beginLeaving" | "finishLeaving"; readonly node: number };
+  | { readonly type: "drainNode" | "cancelDrain" | "beginLeaving"; readonly node: number }
+  /** The metadata group has dropped the node. It has no effect on the machine of a later replacement. */
+  | { readonly type: "finishLeaving"; readonly node: number; readonly replacements: number };
 
 /** Returns the writes of a change of the node registry. Throws as {@link writesOf} describes. */
 export function changeNode(state: TopologyState, change: NodeChange): TopologyWrites {
@@ -101,9 +103,15 @@ export function changeNode(state: TopologyState, change: NodeChange): TopologyWr
       return { ...become({ state: "leaving" }), ...askLogs(state, node.node, true) };
     case "finishLeaving":
       if (node.state !== "leaving" || shardThatNeeds(state, node) !== undefined) return noWrites;
-      if (node.replacedAt !== undefined)
-        return become({ state: "active", address: node.replacedAt, replacedAt: undefined });
-      return { registry: { ...registry, nodes: registry.nodes.filter((each) => each !== node) } };
+      if (change.replacements !== (node.replacements ?? 0)) return noWrites;
+      if (node.replacedAt === undefined)
+        return { registry: { ...registry, nodes: registry.nodes.filter((each) => each !== node) } };
+      return become({
+        state: "active",
+        address: node.replacedAt,
+        replacedAt: undefined,
+        replacements: change.replacements + 1,
+      });
     default:
       return unreachable(change);
   }
@@ -111,7 +119,7 @@ export function changeNode(state: TopologyState, change: NodeChange): TopologyWr
 
 /** The next step of the node that is being removed or replaced. */
 export type NodeStep =
-  | { readonly type: "beginLeaving" | "finishLeaving"; readonly node: number }
+  | Extract<NodeChange, { node: number }>
   /** The leader takes the node out of the metadata group. */
   | { readonly type: "removeMembers"; readonly node: number };
 
@@ -122,9 +130,9 @@ export type NodeStep =
 export function nextNodeStep(state: TopologyState, members: readonly number[]): NodeStep | undefined {
   const departing = state.registry?.nodes.find(isDeparting);
   if (departing === undefined || shardThatNeeds(state, departing) !== undefined) return undefined;
-  const { node } = departing;
+  const { node, replacements = 0 } = departing;
   if (departing.state === "decommissioning") return { type: "beginLeaving", node };
-  return members.includes(node) ? { type: "removeMembers", node } : { type: "finishLeaving", node };
+  return members.includes(node) ? { type: "removeMembers", node } : { type: "finishLeaving", node, replacements };
 }
 
 /** Returns a shard that has not given up the node yet. One with listed nodes keeps a node that is being replaced. */

@@ -20,6 +20,8 @@ export interface RegisteredNode {
   /** The node's labels as `key=value`, sorted. */
   readonly labels?: readonly string[] | undefined;
   readonly state: NodeState;
+  /** Counts the completed replacements of its machine. Absent if there were none. */
+  readonly replacements?: number | undefined;
   /** Set while the node is departing only to be replaced: the address of the machine that takes its place. */
   readonly replacedAt?: PeerAddress | undefined;
 }
@@ -40,6 +42,7 @@ export const registrySchema: z.ZodType<NodeRegistry> = z.object({
       address: addressSchema,
       labels: z.array(z.string()).optional(),
       state: z.enum(nodeStates),
+      replacements: z.number().int().optional(),
       replacedAt: addressSchema.optional(),
     }),
   ),

@@ -82,6 +82,7 @@ const clusterSchema = z
         member: count.nullable(),
         address: z.string().nullable().describe("For other nodes; null: the node is alone, and listens for none"),
         membership: z.enum(["voter", "learner", "none"]),
+        state: z.enum(["joining", "draining", "decommissioning", "leaving"]).exactOptional().describe("Absent: active"),
         isLeader: z.boolean(),
         isReachable: z.boolean(),
         through: z
@@ -126,6 +127,7 @@ const clusterSchema = z
         replicas: z.array(z.string()),
         move: z
           .object({
+            phase: z.enum(["copying", "releasing"]).describe("While it is copying, it can be cancelled"),
             to: z.array(z.string()),
             from: z.array(z.string()),
             state: z.string().describe("What it waits for"),
@@ -135,10 +137,20 @@ const clusterSchema = z
           .nullable()
           .describe("Its replicas are being moved to other nodes; null: they are not"),
         split: z
-          .object({ shard: count, slots: z.array(z.object({ first: count, last: count })) })
+          .object({
+            phase: z.enum(["preparing", "announced"]).describe("While it is preparing, it can be cancelled"),
+            shard: count.nullable().describe("The new shard; null: it has no number yet"),
+            slots: z.array(z.object({ first: count, last: count })),
+          })
           .nullable()
           .describe("These slots are leaving for a new shard; null: none are"),
-        mergesInto: count.nullable().describe("The shard into which it is being merged; null: it is not"),
+        merge: z
+          .object({
+            phase: z.enum(["copying", "certain", "cancelled"]).describe("While it is copying, it can be cancelled"),
+            into: count,
+          })
+          .nullable()
+          .describe("It is being merged into another shard; null: it is not"),
         commandsPerSecond: count.describe("Over the last few seconds, at all nodes that can be reached"),
         followers: z
           .array(z.object({ name: z.string(), lag: count }))

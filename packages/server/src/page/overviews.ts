@@ -291,8 +291,8 @@ function clusterSection({
       };
     }),
     shards: (cluster?.shards ?? []).map(
-      ({ shard, leader, replicas, commandsPerSecond, move, split, mergesInto, disputed }) => {
-        return { shard, leader, replicas, commandsPerSecond, move, split, mergesInto, disputed };
+      ({ shard, leader, replicas, commandsPerSecond, move, split, merge, disputed }) => {
+        return { shard, leader, replicas, commandsPerSecond, move, split, merge, disputed };
       },
     ),
   };

@@ -51,6 +51,7 @@ const flapUsMax = 200_000;
 const slowUsMax = 700_000;
 /** The expected duration of an engine switch: that of a few elections. */
 const switchUsMax = 1_000_000;
+const cancelUsMax = 400_000;
 /**
  * The limit on failed switches. Each leaves a group behind until a later one succeeds, and a simulated node has room
  * for 32 groups, not for 4,096.
@@ -432,6 +433,7 @@ export class Chaos {
       .slice(0, count)
       .map(({ node }) => nameOf(node));
     host.operate("move of a shard", { type: "moveShard", shard, to });
+    this.#mayCancel(shard);
   }
 
   /** Splits a random range of slots, or a single slot, off a random shard. */
@@ -453,6 +455,7 @@ export class Chaos {
     // Shard 0 may lose all its slots.
     const all = shard === 0 && from % 4 === 0 ? ranges.map(([first, last]) => ({ first, last })) : undefined;
     host.operate("split of a shard", { type: "splitShard", shard, slots: all ?? slots });
+    this.#mayCancel(shard);
   }
 
   #merge(host: ClusterHost): void {
@@ -466,6 +469,16 @@ export class Chaos {
     // A new shard may be the planner's, which merges it by itself.
     if (swarm.plansShards && shard >= swarm.shards) return;
     host.operate("merge of shards", { type: "mergeShards", shard, into });
+    this.#mayCancel(shard);
+  }
+
+  /** Sometimes cancels the work that was just requested for a shard, before or after its point of no return. */
+  #mayCancel(shard: number): void {
+    const { random, scheduler, isOn } = this.#options;
+    if (!random.chance(1, 5)) return;
+    scheduler.schedule(random.below(cancelUsMax), undefined, () => {
+      if (isOn()) this.#anyHost().operate("cancel", { type: "cancelShardWork", shard }, "work on a shard cancelled");
+    });
   }
 
   /** Asks the cluster to switch the engine of all its logs, or to change its leader. */

@@ -95,6 +95,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "merge announced": hasMerges,
   "shards merged": hasMerges,
   "shard moved": ({ placements }) => placements > 0,
+  "work on a shard cancelled": ({ placements }) => placements > 0,
+  "drain cancelled": ({ grows }) => grows,
   "planner changed a placement": ({ plans }) => plans,
   "planner split a shard": ({ plansShards }) => plansShards,
   "planner merged shards": ({ plansShards, grows }) => plansShards && grows,

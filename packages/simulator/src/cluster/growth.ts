@@ -28,6 +28,7 @@ export interface GrowthOptions {
 
 /** The time by which all new nodes have been started. */
 const joinUsMax = 1_000_000;
+const cancelUsMax = 2_000_000;
 const lookEveryUs = 100_000;
 /** The longest time for which a removed node keeps running. */
 const farewellUsMax = 1_000_000;
@@ -112,6 +113,11 @@ export class Growth {
       return isHeard;
     };
     leaving.isLeaving = true;
+    // Another operator disagrees, in whichever phase. The request then fails, and is made again.
+    if (random.chance(1, 8)) {
+      const cancel = { type: "drain", name: nameOf(leaving.node), isCancelled: true } as const;
+      scheduler.schedule(random.below(cancelUsMax), undefined, () => host.operate("cancel", cancel, "drain cancelled"));
+    }
     remove(host.process, nameOf(leaving.node)).then(
       () => {
         if (!isAnswered()) return;

@@ -1,0 +1,65 @@
+/** Operators cancel a move, a split or a merge before its point of no return, and not afterwards. */
+import { SlotSet } from "@quipu/routing";
+import { announceSplit, type OperatedCluster } from "@quipu/simulator/testing";
+import { describe, expect, test, vi } from "vitest";
+import { count, move, started } from "./operators.ts";
+
+const cancel = (cluster: OperatedCluster, shard = 1): Promise<string | undefined> =>
+  cluster.operate(1, { type: "cancelShardWork", shard });
+
+describe.each(["raft", "multi-paxos"])("a move (%s)", (initialEngine) => {
+  test.each([
+    ["all nodes", undefined],
+    ["the listed nodes", [2, 3]],
+  ])("returns to %s", async (_, before) => {
+    const cluster = await started({ nodes: 4, initialEngine });
+    if (before !== undefined) await move(cluster, before);
+    const held = cluster.holdFrames({ from: 4, type: "stored" });
+    await cluster.run(6_000);
+    const moved = cluster.request(1, { type: "moveShard", shard: 1, to: ["n1", "n4"] });
+    await cluster.run(2_000);
+    expect(await cancel(cluster)).toContain("the move of shard 1 was cancelled");
+    expect(await cluster.result(moved)).toContain("an operator cancelled its move");
+    held.release();
+    await cluster.untilMoved(1, before ?? [1, 2, 3, 4]);
+    expect([await count(cluster, 4), await count(cluster, 2)]).toEqual(["1:2", "1:3"]);
+    expect(await cancel(cluster)).toContain("is not being split, merged or moved");
+  });
+});
+
+test("a move is not cancelled once the old nodes are giving up their replicas", async () => {
+  const cluster = await started({ nodes: 3 });
+  cluster.holdFrames({ from: 3, log: "metadata" });
+  await cluster.place(1, [2, 1]);
+  await cluster.until(() => cluster.placement(1).phase === "releasing");
+  expect(await cancel(cluster)).toContain("too late");
+});
+
+test("a split is cancelled while its data is copied, and the copy is dropped", async () => {
+  const cluster = await started({ nodes: 3 });
+  const machines = [1, 2, 3].map((number) => cluster.host(number).up.openShards?.of(1).machine ?? expect.fail());
+  const copying = machines.map((machine) => vi.spyOn(machine, "prepareSplit").mockReturnValue(true));
+  const dropping = machines.map((machine) => vi.spyOn(machine, "abandonSplit"));
+  const split = cluster.request(1, { type: "splitShard", shard: 1, slots: null });
+  await cluster.run(1_000);
+  expect(await cancel(cluster)).toContain("the split of shard 1 was cancelled");
+  expect(await cluster.result(split)).toBe("CONFLICT: the split was cancelled, and nothing has changed");
+  await cluster.until(() => dropping.every(({ mock }) => mock.calls.length === 1));
+  for (const slow of copying) slow.mockRestore();
+  expect(await cluster.operate(1, { type: "splitShard", shard: 1, slots: null })).toContain("shard 2 is new");
+  await cluster.result(announceSplit(cluster.host(1).up, 0, SlotSet.of([[0, 0]])));
+  expect(await cancel(cluster, 0)).toContain("too late");
+});
+
+test("a merge is cancelled while it copies, and can begin again", async () => {
+  const cluster = await started({ nodes: 3 });
+  const merge = { type: "mergeShards", shard: 1, into: 0 } as const;
+  const jump = cluster.holdFrames({ type: "groupMade" });
+  const merged = cluster.request(1, merge);
+  await cluster.until(() => jump.messages.length > 0);
+  expect(await cancel(cluster, 0)).toContain("the merge of shard 1 into shard 0 was cancelled");
+  jump.release();
+  expect(await cluster.result(merged)).toContain("an operator cancelled it");
+  expect(await count(cluster, 2)).toBe("1:2");
+  expect(await cluster.operate(1, merge)).toContain("which has ended");
+});
