@@ -186,14 +186,3 @@ test.each([{}, { describes: true }])("a repeat under a lock on the shard of its 
   expect(await ask(near, 3, terms)).toBe(repeated);
   transactions.close();
 });
-
-test("a lookup finds the reply of an earlier request, but executes and stores nothing", async () => {
-  const { shards, transactions, ask } = await world();
-  shards.split(0, slotOf("a"));
-  await shards.clock.settle();
-  const command = multi(add("a"), add("b"));
-  expect(await ask(command, 1, { isLookup: true })).toContain("OVERLOADED");
-  expect(await ask(command, 1)).toBe("0:[1 1]");
-  expect(await ask(command, 1, { isLookup: true })).toBe("0:[1 1]");
-  transactions.close();
-});

@@ -35,7 +35,16 @@ export {
   firstFieldDatabase,
   writeFieldKey,
 } from "@quipu/tables/common/field-name";
-export { refusalOfRenamedKeys } from "./operations/rename.ts";
+export { bytesOf, itemsOf, numberOf } from "./common/outcome-parts.ts";
+export type { CommandPlan, ReplyPlan } from "@quipu/tables/common/reply-plan";
+export {
+  isCheckedByKind,
+  isWholeOrNothing,
+  refusalOf,
+  refusalOfRename,
+  replyOf,
+  type Shares,
+} from "./transactions/reply-plan.ts";
 export { decodeMoved } from "./access/moved-collection.ts";
 export { collectionValue } from "@quipu/tables/common/counter-entry";
 export { type Database, type KeyName, keyText, type Position } from "@quipu/tables/common/keys";
@@ -77,7 +86,6 @@ export {
   type ReadOperation,
   type WriteOperation,
   writeOperation,
-  isRefusedOperation,
 } from "./operations/operations.ts";
 export type { ExpireConditions } from "./operations/keys.ts";
 export { pairsByKey } from "./operations/strings.ts";

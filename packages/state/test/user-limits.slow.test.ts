@@ -266,7 +266,7 @@ test("transactions over shards that a user begins at once all keep their replies
   const begun = Array.from({ length: 30 }, (_, n) => onceOf("a", n));
   expect(begun.filter((each) => answerOnce(state, 0, each) !== null)).toEqual([]);
   const reply = { type: "array", items: [{ type: "bytes", value: new Uint8Array(100) }] } as const;
-  for (const each of begun) storeOnce(state, 0, each, reply);
+  for (const each of begun) storeOnce(state, 0, each, reply, false);
   expect(answerOnce(state, 0, onceOf("b", 0))).toBeNull();
   const repeated = begun.map((each) => answerOnce(state, 0, each));
   expect(repeated).toEqual(begun.map(() => reply));

@@ -38,6 +38,8 @@ export class ApplyContext {
 
   /** The `resourceBits` that the sender has exhausted, and the `shortageBits`. */
   exhausted = 0;
+  /** Set by each write that neither fails nor finds its condition unmet. Whoever wants to know clears it before. */
+  hasEffects = false;
   /** Bytes that the outcome may still take: see `MachineLimits.outcomeBytesMax`. */
   outcomeBytesLeft = 0;
   /** Bytes that the transaction copies between slots: see `MachineLimits.copiedBytesMax`. */

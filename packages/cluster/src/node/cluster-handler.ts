@@ -40,7 +40,7 @@ export class ClusterHandler {
     const { node } = options;
     this.#handler = node.handler;
     const { shards, lastMergeId } = node.shards.map;
-    // A merged shard has holds in parts and stored outcomes of transactions, which only a coordinator understands.
+    // A merged shard has holds in parts, which only a coordinator understands.
     if (shards.length > 1 || lastMergeId > 0) this.#route();
     else if (node.openShards !== undefined) {
       node.openShards.sendAgain = (returned, slots): void => {

@@ -4,6 +4,7 @@ import { keySlot, type ShardMap, type SlotSet } from "@quipu/routing";
 import {
   defaultLimits,
   eachKey,
+  itemsOf,
   type Operation,
   outcomeBytes,
   type OutcomeValue,
@@ -11,7 +12,6 @@ import {
   type SessionCommand,
 } from "@quipu/state";
 import { type Caller, type HandlerRequest, ReturnedError } from "../requests/caller.ts";
-import { itemsOf } from "../transactions/outcome-parts.ts";
 import { isOnOneKey, shardOfKey } from "./reach.ts";
 
 // Combines the answers of several shards into one reply.

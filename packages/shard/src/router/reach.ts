@@ -111,14 +111,3 @@ export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type:
   }
   return request.operation;
 }
-
-/**
- * True for a request with an idempotency key that may repeat one over several shards, although it needs only one. A
- * coordinator has stored the outcomes then, and only a coordinator can make the reply. The shards may have been merged
- * since, or the first request had a lock on another shard: locks are not part of the fingerprint.
- */
-export function mayRepeatTransaction(map: ShardMap, command: Command): command is OnceCommand {
-  if (command.type !== "once") return false;
-  if (map.lastMergeId > 0) return !isOnOneKey(command.command);
-  return command.command.type === "transaction" && command.command.conditions.some(({ type }) => type === "locked");
-}

@@ -7,14 +7,11 @@
  */
 import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
 import type { ShardMap, SlotSet } from "@quipu/routing";
-import { type OnceCommand, type OutcomeValue, type ReadOperation } from "@quipu/state";
+import type { OutcomeValue, ReadOperation } from "@quipu/state";
 import { keysOfRead } from "../replica/held-reads.ts";
 import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import type { Caller, HandlerRequest, ShardHandler } from "../requests/caller.ts";
-import { Copier } from "../transactions/flat-transaction.ts";
-import { hasStoredOutcomes } from "../transactions/reply-plan.ts";
 import { CrossShardOrder, slotMany, slotNone } from "./cross-shard-order.ts";
-import { mayRepeatTransaction } from "./reach.ts";
 
 export interface ReplyQueueOwner {
   readonly map: ShardMap;
@@ -27,8 +24,6 @@ export interface ReplyQueueOwner {
   flushLater(replyQueue: ReplyQueue): void;
   /** See {@link Router.sendAgain}. */
   sendAgain(returned: readonly ReturnedRequest[], slots: SlotSet): void;
-  /** Gives the request at `place` to the coordinator. */
-  coordinate(replyQueue: ReplyQueue, place: number, command: OnceCommand): void;
 }
 
 const localReply = Symbol("localReply");
@@ -59,8 +54,6 @@ export class ReplyQueue implements Caller {
   #crossShard: CrossShardOrder | undefined;
   /** Created at the first `readInOrder`. */
   #openReads: OpenReads | undefined;
-  /** Copies of the requests that a shard may answer with stored outcomes ({@link mayRepeatTransaction}), by place. */
-  #repeating: Map<number, OnceCommand> | undefined;
   /** The commands that wait behind one that is sent alone, in order. */
   #waiting: { readonly place: number; readonly send: () => void }[] = [];
   /** The commands that are sent alone, by place. The value is undefined once the command has been sent. */
@@ -158,9 +151,6 @@ export class ReplyQueue implements Caller {
       if (request.ifReserved === undefined)
         (this.#openReads ??= new OpenReads()).add(place, this.user, handler, slot, request.operation);
     } else if (request.type !== "read" && request.type !== "readAfter") this.beforeWrite(slot);
-    if (request.type === "write" && mayRepeatTransaction(this.#owner.map, request.command)) {
-      (this.#repeating ??= new Map()).set(place, new Copier().copy(request.command));
-    }
     handler.submit(this, place, request);
   }
 
@@ -269,19 +259,11 @@ export class ReplyQueue implements Caller {
   }
 
   deliver(place: number, outcome: OutcomeValue): void {
-    const repeating = this.#repeating?.get(place);
-    this.#repeating?.delete(place);
-    // A shard also answers OVERLOADED while a transaction with this idempotency key is incomplete. The coordinator
-    // completes it. It must not execute the request, because later ones of this caller may have been executed by now.
-    const mayBePending = outcome.type === "error" && outcome.code === "OVERLOADED" && outcome.detail === undefined;
-    if (repeating !== undefined && (mayBePending || hasStoredOutcomes(outcome)))
-      return this.#owner.coordinate(this, place, { ...repeating, isLookup: true });
     this.#answer(place, this.#openReads?.end(place) ?? outcome);
   }
 
   fail(place: number, error: QuipuError): void {
     this.#openReads?.end(place);
-    this.#repeating?.delete(place);
     this.#answer(place, error);
   }
 

@@ -20,7 +20,6 @@ import {
   isSlotChange,
   isStep,
   type KeyName,
-  type OnceCommand,
   type Operation,
   operationsOf,
   type OutcomeValue,
@@ -430,10 +429,6 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       this.#unflushed = [];
       for (const each of replyQueues) each.flushNow();
     });
-  }
-
-  coordinate(replyQueue: ReplyQueue, place: number, command: OnceCommand): void {
-    this.#run(replyQueue, place, command, () => undefined);
   }
 
   /**

@@ -26,15 +26,7 @@ import {
   type ShardAnswer,
   type Share,
 } from "./gathering.ts";
-import {
-  commandOf,
-  isWhole,
-  mayRepeatTransaction,
-  onlyShard,
-  reachOf,
-  type Request,
-  type TransactionalCommand,
-} from "./reach.ts";
+import { commandOf, isWhole, onlyShard, reachOf, type Request, type TransactionalCommand } from "./reach.ts";
 import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { spreadTogether } from "./whole-in-multi.ts";
 import { type Spread, spread } from "./whole-operations.ts";
@@ -149,7 +141,7 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
       return true;
     }
     const only = onlyShard(reachOf(map(), command));
-    if (only !== undefined && !mayRepeatTransaction(map(), command)) {
+    if (only !== undefined) {
       ask([{ shard: only, request: command }], ([answer]) => outcomeOf(answer), answered);
     } else if (command.type === "session") {
       const shares = sessionShares(map(), command);

@@ -9,11 +9,11 @@ import { QuipuError } from "@quipu/core";
 import {
   type DatabaseOperation,
   isRead,
+  itemsOf,
   type Operation,
   type OutcomeValue,
   type TransactionCommand,
 } from "@quipu/state";
-import { itemsOf } from "../transactions/outcome-parts.ts";
 import { joinAnswers } from "./gathering.ts";
 import { isWhole } from "./reach.ts";
 import type { Spread } from "./whole-operations.ts";

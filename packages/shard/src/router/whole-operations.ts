@@ -3,9 +3,16 @@
  * shard, and the answers are combined to what one machine would reply. They are not atomic.
  */
 import { keySlot, type ShardMap, slotCount, type SlotRange, type SlotSet } from "@quipu/routing";
-import { type DatabaseOperation, type Operation, type OutcomeValue, scanCursor, slotOfCursor } from "@quipu/state";
+import {
+  type DatabaseOperation,
+  itemsOf,
+  numberOf,
+  type Operation,
+  type OutcomeValue,
+  scanCursor,
+  slotOfCursor,
+} from "@quipu/state";
 import type { CallerClient } from "../requests/caller.ts";
-import { itemsOf, numberOf } from "../transactions/outcome-parts.ts";
 
 export interface Spread<Request = Operation> {
   readonly requests: readonly { readonly shard: number; readonly request: Request }[];

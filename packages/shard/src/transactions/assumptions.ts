@@ -12,11 +12,17 @@
  * what it has learned. The keys stay reserved, so the first wrong assumption is then correct.
  */
 import type { ErrorCode } from "@quipu/core";
-import { isTimeInDoubt, type Operation, type ScriptOperation } from "@quipu/state";
+import {
+  type CommandPlan,
+  isTimeInDoubt,
+  isWholeOrNothing,
+  type Operation,
+  refusalOf,
+  type ScriptOperation,
+} from "@quipu/state";
 import type { AttemptFailure, Votes } from "./attempt.ts";
 import { hasSameShares, type Probed } from "./command-shares.ts";
 import { type Assumption, type FlatTransaction, nothingAssumed } from "./flat-transaction.ts";
-import { isWholeOrNothing, refusalOf, type ReplyPlan } from "./reply-plan.ts";
 import { isSharedScript, type ScriptPass } from "./script-shares.ts";
 
 /** True if the coordinator has to see the outcomes of all shards before the transaction may commit. */
@@ -42,17 +48,11 @@ export interface Revision {
  */
 export function revise(flat: FlatTransaction, outcomes: Votes, isAtLimit: boolean, scripts?: ScriptPass): Revision {
   let attemptFailure: AttemptFailure | undefined;
-  let place = 0;
   let hasNewRun = false;
   const assumptions = flat.commands.map(({ operation, assumption }, index) => {
-    const plan = flat.replies[index] as ReplyPlan;
-    const voted = {
-      assumption,
-      plan,
-      place,
-      own: outcomes.slice(place, (place += plan.count)),
-      isAll: flat.atomicity === "all",
-    };
+    const plan = flat.replies[index] as CommandPlan;
+    const own = outcomes.slice(plan.place, plan.place + plan.count);
+    const voted = { assumption, plan, own, isAll: flat.atomicity === "all" };
     const isScript = scripts !== undefined && isSharedScript(operation);
     if (!isScript) scripts?.skip(operation);
     // Its votes lack the changes of that script. They could undo what an earlier attempt has learned, again and again.
@@ -67,11 +67,10 @@ export function revise(flat: FlatTransaction, outcomes: Votes, isAtLimit: boolea
   return { assumptions, attemptFailure };
 }
 
-/** A command with the outcomes of its operations, which begin at `place`. */
+/** A command with the outcomes of its operations. */
 interface Voted {
   readonly assumption: Assumption;
-  readonly plan: ReplyPlan;
-  readonly place: number;
+  readonly plan: CommandPlan;
   readonly own: Votes;
   /** True if its error refuses the whole transaction. */
   readonly isAll: boolean;
@@ -81,11 +80,7 @@ type Revised = readonly [Assumption, AttemptFailure | undefined];
 
 export const wrongAssumption: AttemptFailure = { type: "again", because: "assumption" };
 
-function reviseShares(
-  operation: Operation,
-  { assumption, plan, place, own, isAll }: Voted,
-  isAtLimit: boolean,
-): Revised {
+function reviseShares(operation: Operation, { assumption, plan, own, isAll }: Voted, isAtLimit: boolean): Revised {
   const probed = own.slice(0, plan.probes) as Probed;
   const isAsAssumed =
     plan.probes === 0 || hasSameShares(operation, assumption.probed, probed, assumption.isOnOneShard === true);
@@ -103,22 +98,18 @@ function reviseShares(
   const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];
   const revised = { probed: isAsAssumed ? assumption.probed : probed, withheld };
   const error = unprobed ?? (isAll || isShardFull || isOverBudget ? refusal : undefined);
-  if (error?.type === "error") return [revised, { ...error, type: "refused", place }];
+  if (error?.type === "error") return [revised, { ...error, type: "refused", place: plan.place }];
   return [revised, isAsAssumed && withheld.join() === assumption.withheld.join() ? undefined : wrongAssumption];
 }
 
-function reviseScript(
-  call: ScriptOperation,
-  { assumption, plan, place, own, isAll }: Voted,
-  scripts: ScriptPass,
-): Revised {
+function reviseScript(call: ScriptOperation, { assumption, plan, own, isAll }: Voted, scripts: ScriptPass): Revised {
   // A shard has no room or no steps left, while others may have accepted their changes.
   const refusal = refusalOf(plan, own);
-  if (refusal !== undefined) return [nothingAssumed, { ...refusal, type: "refused", place }];
+  if (refusal !== undefined) return [nothingAssumed, { ...refusal, type: "refused", place: plan.place }];
   const run = scripts.run(call, assumption.run, own);
   if (run === undefined) return [nothingAssumed, { type: "again", because: "conflict" }];
   if (run.reply.type === "error" && (isAll || isTimeInDoubt(run.reply)))
-    return [nothingAssumed, { ...run.reply, type: "refused", place }];
+    return [nothingAssumed, { ...run.reply, type: "refused", place: plan.place }];
   return run === assumption.run ? [assumption, undefined] : [{ run, ...nothingAssumed }, wrongAssumption];
 }
 
@@ -126,6 +117,6 @@ function reviseScript(
  * True if the error means that the request has used up its steps or the size of its reply. In an MSET, VALUE_TOO_LARGE is
  * about one value.
  */
-function isBudgetError({ type }: ReplyPlan, code: ErrorCode): boolean {
+function isBudgetError({ type }: CommandPlan, code: ErrorCode): boolean {
   return code === "TOO_MANY_STEPS" || (code === "VALUE_TOO_LARGE" && (type === "hold" || type === "settle"));
 }

@@ -28,7 +28,7 @@ export type AttemptFailure =
    */
   | { readonly type: "again"; readonly because: "conflict" | "late" | "loss" | "assumption" }
   | { readonly type: "changed" }
-  /** There is nothing to commit: each command of a MULTI has failed, or a script has changed nothing. */
+  /** There is nothing to commit: a script without an idempotency key has changed nothing. */
   | { readonly type: "unchanged"; readonly reply: OutcomeValue }
   | Extract<StepAnswer, { readonly type: "refused" }>
   | Extract<StepAnswer, { readonly type: "replied" | "pending" }>
@@ -71,8 +71,6 @@ export interface AttemptOptions {
    * Resolves to a reason to stop, to other work, or to undefined if the transaction may commit.
    */
   readonly review: ((outcomes: Votes) => Promise<AttemptFailure | Amendment | undefined>) | undefined;
-  /** Returns the value to store under the idempotency key if the transaction commits with these outcomes. */
-  readonly toStore: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
 }
 
 /**
@@ -243,21 +241,21 @@ export class Attempt {
     };
     const all = this.#holders.map((branch) => ({ branch, finished: finishOne(branch) }));
     await Promise.all(all.filter(({ branch }) => !branch.isReadOnly).map(({ finished }) => finished));
-    const outcomes = this.#known;
+    const result = this.#result();
     void Promise.all(all.map(({ finished }) => finished)).then(() => {
       if (!isEverywhere) return;
       const remembering = once === null && protocol === "two" ? [] : this.participants.slice(1);
-      tidying.add({ transaction, reply: once === null ? null : this.options.toStore(outcomes), remembering });
+      tidying.add({
+        transaction,
+        outcomes: once === null || result.type !== "done" ? null : result.outcomes,
+        remembering,
+      });
     });
-    return this.#result();
-  }
-
-  get #known(): readonly OutcomeValue[] {
-    return this.#outcomes.filter((outcome) => outcome !== undefined);
+    return result;
   }
 
   #result(): AttemptResult {
-    const outcomes = this.#known;
+    const outcomes = this.#outcomes.filter((outcome) => outcome !== undefined);
     if (outcomes.length === this.#outcomes.length) return { type: "done", outcomes };
     return this.doubt("the transaction is committed, but a shard did not send its results in time");
   }

@@ -6,7 +6,17 @@
  * are built for the outcomes that the probes are assumed to have (see `revise`).
  */
 import type { Int64 } from "@quipu/core";
-import { decodeMoved, eachKey, type Operation, type OutcomeValue, pairsByKey } from "@quipu/state";
+import {
+  decodeMoved,
+  eachKey,
+  itemsOf,
+  numberOf,
+  type Operation,
+  type OutcomeValue,
+  pairsByKey,
+  refusalOfRename,
+  type Shares,
+} from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import {
   askHold,
@@ -17,8 +27,6 @@ import {
   shareRelease,
   shareSettle,
 } from "./hold-shares.ts";
-import { itemsOf, numberOf } from "./outcome-parts.ts";
-import { refusalOfRename, type Shares } from "./reply-plan.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
 
@@ -105,11 +113,10 @@ function shareRename(operation: Variant<"rename">, probed: Probed, isOnOneShard:
   const [, ofTarget, description] = probed;
   const isTaken = ifAbsent && ofTarget?.type === "integer";
   if (description?.type !== "array" || isTaken || refusalOfRename(probed) !== undefined) {
-    return { operations: [], reply };
+    return { operations: [], reply, isRefused: true };
   }
-  // The shard moves the value itself. Two operations here too, so that stored outcomes have the same places after a
-  // split.
-  if (isOnOneShard) return { operations: [{ type: "typeOf", database, key }, operation], reply };
+  // The shard moves the value itself.
+  if (isOnOneShard) return { operations: [operation], reply };
   const [value, expiry, collection] = itemsOf(description);
   const entry = {
     value: value?.type === "bytes" ? value.value : (integerOf(value) ?? 0),

@@ -11,7 +11,7 @@
  *                          │                                         prepare   reserves b, votes yes
  *                          │       decide    sets a, commits
  *                          ▼                                         finish    sets b
- *   reply-plan.ts        reply     OK · OK  →  OK
+ *   request.ts           reply     OK · OK  →  OK
  *   tidying.ts             ▼       complete                          forget
  *
  * `request.ts` makes attempts until one succeeds or is refused. The coordinator stores nothing that is needed later:
@@ -158,8 +158,6 @@ export class Coordinator implements TransactionRunner {
     const untilMs = clock.monotonicMs() + this.#limits.requestMs;
     const known = await earlierReplyOr(this.#steps, once, transaction, refusal, untilMs);
     if (known instanceof QuipuError) fail(known);
-    // The command cannot be divided, so only a single shard can have executed it, and that shard has stored the reply
-    // itself.
     else if (known.type === "replied") answer(known.reply);
     else fail(unknownReply(refusal));
   }
@@ -188,7 +186,6 @@ export class Coordinator implements TransactionRunner {
       limits: this.#limits,
       protocol: (inner.type === "transaction" ? inner.protocol : undefined) ?? protocol,
       once: command.type === "once" ? onceOf(command) : null,
-      isLookup: command.type === "once" && command.isLookup === true,
       command: command.type === "once" && command.describes === true ? withDescription(inner) : inner,
       user,
       nextId: this.#nextId,
@@ -294,5 +291,14 @@ function onceOf({ id, retentionMs, bornAtMs, forgetsRefusals, describes, command
   const { database, key } = scopeOf(command) ?? { database: 0, key: new Uint8Array(0) };
   const first = { database, key: key.slice() };
   const keys = forgetsRefusals && keysForStep({ named: namedKeys(operationsOf(command)), held: [], isPartial: false });
-  return { id: id.slice(), retentionMs, bornAtMs, first, keys, fingerprint: fingerprintOf(command), ...terms };
+  return {
+    id: id.slice(),
+    retentionMs,
+    bornAtMs,
+    first,
+    keys,
+    fingerprint: fingerprintOf(command),
+    plan: undefined,
+    ...terms,
+  };
 }

@@ -1,14 +1,16 @@
 /**
- * Turns a command whose keys are on several shards into operations that each belong to one shard. `reply-plan.ts`
- * builds the replies from their outcomes.
+ * Turns a command whose keys are on several shards into operations that each belong to one shard, and a plan that
+ * combines their outcomes into the reply.
  */
 import { QuipuError } from "@quipu/core";
 import {
+  type CommandPlan,
   type Condition,
   eachKey,
   type Operation,
   operationsOf,
   type OutcomeValue,
+  type ReplyPlan,
   type TransactionCommand,
   type Watch,
 } from "@quipu/state";
@@ -16,7 +18,6 @@ import { keySlot } from "@quipu/routing";
 import { type Probed, probesOf, sharesOf } from "./command-shares.ts";
 import { isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
-import type { ReplyPlan } from "./reply-plan.ts";
 import { type AssumedRun, isSharedScript, shareScript } from "./script-shares.ts";
 
 /** The coordinator's assumption about one command, until the shards have voted: see `revise`. */
@@ -32,9 +33,6 @@ export interface Assumption {
 
 export const nothingAssumed: Assumption = { probed: [], withheld: [] };
 
-/** Returns the assumption for command number `index`, whose `probes` probes begin at `place`. */
-export type Assume = (index: number, place: number, probes: number) => Assumption;
-
 export interface FlatTransaction {
   /** The index of an operation is its place, by which outcomes are put in order again. */
   readonly operations: readonly Operation[];
@@ -43,21 +41,15 @@ export interface FlatTransaction {
   readonly atomicity: "all" | "each";
   /** The commands of the client, each with the assumption that its operations rely on. */
   readonly commands: readonly { readonly operation: Operation; readonly assumption: Assumption }[];
-  /** The reply plan of each command. */
-  readonly replies: readonly ReplyPlan[];
-  /** If true, the reply is an array of the commands' replies. If false, there is only one command. */
-  readonly isArray: boolean;
+  /** The plan of each command, also of those that `plan` can leave out. */
+  readonly replies: readonly CommandPlan[];
+  readonly plan: ReplyPlan;
   /** The lowest slot among the keys that the client has named. The state machine looks for an idempotency key there. */
   readonly primarySlot: number;
   /** The reply if a condition is not met, unless that is an error. */
   readonly unmet: OutcomeValue | undefined;
 }
 
-/**
- * A count that stands for all outcomes: more than any transaction has. Not Infinity, because V8 is slow on thousands of
- * plans if some counts are not small integers.
- */
-const allOutcomes = 2 ** 29;
 const zero: OutcomeValue = { type: "integer", value: 0 };
 
 /**
@@ -97,7 +89,7 @@ export class Copier {
 export function flatten(
   command: Operation | TransactionCommand,
   { keysMax, holdPartsMax }: Pick<CoordinatorLimits, "keysMax" | "holdPartsMax">,
-  assume: Assume = () => nothingAssumed,
+  assume: (index: number) => Assumption = () => nothingAssumed,
 ): FlatTransaction {
   const isArray = command.type === "transaction";
   // Outside a transaction, an MSETNX has conditions instead of probes. A command on a hold needs none either: the
@@ -106,16 +98,17 @@ export function flatten(
   const isProbed = isArray || (absent.length === 0 && !isHoldCommand(command));
   const { watches, conditions } = isArray ? command : { watches: [], conditions: absent };
   const operations: Operation[] = [];
-  const replies: ReplyPlan[] = [];
+  const replies: CommandPlan[] = [];
   let keys = isArray ? watches.length + conditions.length : 0;
   let holdParts = 0;
+  let isRefused = false;
   const commands = operationsOf(command).map((operation, index) => {
     if (!eachKey(operation, () => void keys++)) {
       throw refused("a transaction over several shards has no commands on whole databases (DBSIZE, KEYS, FLUSHALL, …)");
     }
     if (keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
     const probes = isProbed ? probesOf(operation) : [];
-    const assumption = assume(index, operations.length, probes.length);
+    const assumption = assume(index);
     const shares = isSharedScript(operation)
       ? shareScript(operation, assumption.run)
       : sharesOf(operation, assumption.probed, assumption.isOnOneShard === true);
@@ -127,14 +120,14 @@ export function flatten(
         `the holds of a transaction have at most ${holdPartsMax} counters outside the slots of their ids; send fewer holds at once`,
       );
     }
+    isRefused = !isArray && shares.isRefused === true;
+    const place = operations.length;
     for (const probe of probes) operations.push(probe);
     for (const [at, each] of shares.operations.entries()) {
       operations.push(assumption.withheld[at] === true ? withhold(each) : each);
     }
-    // Outside a transaction, all stored outcomes belong to the one command, even if its hold is long forgotten.
-    const count = isProbed ? probes.length + shares.operations.length : allOutcomes;
     // The spread comes last: V8 takes microseconds to add properties to a copy.
-    replies.push({ probes: probes.length, count, ...shares.reply });
+    replies.push({ place, probes: probes.length, count: operations.length - place, ...shares.reply });
     return { operation, assumption };
   });
   return {
@@ -143,10 +136,10 @@ export function flatten(
     conditions,
     commands,
     replies,
-    isArray,
+    plan: { commands: replies.filter(({ type, count }) => type !== "same" || count !== 1), isArray, isRefused },
     atomicity: isArray ? command.atomicity : "all",
     primarySlot: primarySlotOf(command),
-    unmet: absent.length > 0 || command.type === "rename" ? zero : undefined,
+    unmet: absent.length > 0 ? zero : undefined,
   };
 }
 
@@ -155,7 +148,7 @@ function absentKeysOf(operation: Operation): readonly Condition[] {
   return operation.pairs.map(({ key }) => ({ type: "exists", expected: false, database: operation.database, key }));
 }
 
-/** Returns a read that replaces a withheld operation, so that every outcome keeps its place, also in a stored reply. */
+/** Returns a read that replaces a withheld operation, so that every outcome keeps its place. */
 function withhold(operation: Operation): Operation {
   let read: Operation | undefined;
   eachKey(operation, (database, key) => void (read ??= { type: "typeOf", database, key }));

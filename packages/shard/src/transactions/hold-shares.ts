@@ -10,16 +10,18 @@
  */
 import { slotCount } from "@quipu/routing";
 import {
+  bytesOf,
   defaultLimits,
   holdFingerprint,
+  itemsOf,
   type KeyName,
+  numberOf,
   type Operation,
   type OutcomeValue,
   type ReadOperation,
+  type Shares,
   sharesOfHold,
 } from "@quipu/state";
-import { bytesOf, itemsOf, numberOf } from "./outcome-parts.ts";
-import type { Shares } from "./reply-plan.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
 

@@ -6,10 +6,8 @@
 import type { Clock, Random } from "@quipu/core";
 import type { CommitProtocol, OutcomeValue, PlacedOutcome, TransactionId, TransactionInProgress } from "@quipu/state";
 import { Controller, type ControllerMonitor } from "../common/controller.ts";
-import { storedReply } from "./reply-plan.ts";
 import { isTooLong, type Steps } from "./steps.ts";
 import { terminate, type Verdict } from "./termination.ts";
-import { replyTooLong } from "./tidying.ts";
 
 /**
  * The interval between checks. With it and two rounds of the log, reservations end at most 2 s after their deadline.
@@ -210,11 +208,6 @@ export interface AbandonedOptions {
   readonly untilMs: number;
   /** True if the caller has a reservation of the transaction (`termination.ts`). */
   readonly isPreparedHere: boolean;
-  /**
-   * Makes the reply that is stored under the idempotency key. Only a caller that has the request can recognise a
-   * refusal, which is forgotten early. If absent, the outcomes are stored for the whole retention.
-   */
-  readonly toStore?: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
 }
 
 interface Decision extends Verdict {
@@ -238,7 +231,7 @@ export async function completeAbandoned(abandoned: Abandoned, options: Abandoned
   const outcomes = [...decision.outcomes];
   for (const result of results) if (result.type === "committed") outcomes.push(...result.outcomes);
   const isWhole = results.every(({ type }) => type === "committed");
-  return await tidy(abandoned, isWhole ? replyOf(outcomes, options) : null, options);
+  return await tidy(abandoned, isWhole ? byPlace(outcomes) : null, options);
 }
 
 /**
@@ -260,22 +253,23 @@ async function askMajority(abandoned: Abandoned, options: AbandonedOptions): Pro
   return verdict && { ...verdict, outcomes: [] };
 }
 
-/**
- * Returns the reply to store, made of the outcomes by place. Null if some are missing, which happens only if no shard
- * has to remember them.
- */
-function replyOf(placed: readonly PlacedOutcome[], { toStore = storedReply }: AbandonedOptions): OutcomeValue | null {
+/** Returns the outcomes by place. Null if some are missing, which happens only if no shard has to remember them. */
+function byPlace(placed: readonly PlacedOutcome[]): readonly OutcomeValue[] | null {
   const items: OutcomeValue[] = [];
   for (const { place, outcome } of placed) items[place] = outcome;
-  return Object.keys(items).length === items.length ? toStore(items) : null;
+  return Object.keys(items).length === items.length ? items : null;
 }
 
-async function tidy(abandoned: Abandoned, reply: OutcomeValue | null, options: AbandonedOptions): Promise<boolean> {
+async function tidy(
+  abandoned: Abandoned,
+  outcomes: readonly OutcomeValue[] | null,
+  options: AbandonedOptions,
+): Promise<boolean> {
   const { transaction, participants } = abandoned;
   const { steps, untilMs } = options;
-  const complete = { type: "complete", transactions: [{ transaction, reply }] } as const;
+  const complete = { type: "complete", transactions: [{ transaction, outcomes }] } as const;
   const completed = await steps.insist(transaction.primarySlot, complete, untilMs);
-  if (isTooLong(completed) && reply !== replyTooLong) return await tidy(abandoned, replyTooLong, options);
+  if (isTooLong(completed) && outcomes !== null) return await tidy(abandoned, null, options);
   if (completed.type === "lost" || completed.type === "failed") return false;
   for (const [slot] of steps.byShard(participants.slice(1))) {
     void steps.send(slot, { type: "forget", transactions: [transaction] });

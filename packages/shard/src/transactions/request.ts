@@ -2,16 +2,18 @@
  * One command over several shards: makes attempts until one succeeds or is refused, and gives exactly one answer, in
  * time.
  */
-import { type ErrorCode, InternalError, QuipuError } from "@quipu/core";
+import { type ErrorCode, InternalError, invariant, QuipuError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import {
   type CommitProtocol,
   exhaustedOfSender,
-  isRefusedOperation,
+  isCheckedByKind,
+  isWholeOrNothing,
   keysForStep,
   type Operation,
   type OutcomeValue,
   refusedAt,
+  replyOf,
   type StepAnswer,
   type TransactionCommand,
   type TransactionId,
@@ -25,8 +27,7 @@ import { slotsOf } from "./command-shares.ts";
 import { type Assumption, Copier, flatten, type FlatTransaction, nothingAssumed } from "./flat-transaction.ts";
 import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
-import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes, storedReply } from "./reply-plan.ts";
-import { hasEffects, type ScriptPass, type SharedScripts } from "./script-shares.ts";
+import { hasChanges, type ScriptPass, type SharedScripts } from "./script-shares.ts";
 import type { Steps } from "./steps.ts";
 import { threePhase, twoPhase } from "./commit-protocols.ts";
 import type { Tidying } from "./tidying.ts";
@@ -37,8 +38,6 @@ export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock"
   readonly limits: CoordinatorLimits;
   readonly protocol: CommitProtocol;
   readonly once: TransactionOnce | null;
-  /** See {@link OnceCommand.isLookup}. */
-  readonly isLookup: boolean;
   /** The command to run. The request makes its own copy. */
   readonly command: Operation | TransactionCommand;
   readonly user: string | undefined;
@@ -48,6 +47,7 @@ export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock"
 }
 
 const changed: OutcomeValue = { type: "nil" };
+const notReplayed: OutcomeValue = { type: "integer", value: 0 };
 
 /**
  * Converts the error of an attempt into a result. An attempt throws before it has decided anything, if the command is
@@ -142,7 +142,7 @@ export class Request {
   /** Fails the request because its time is up: with INDOUBT if it may be committed, otherwise with a definite error. */
   giveUp(): void {
     const { requestMs } = this.#options.limits;
-    if (this.#attempt?.isDeciding === true || this.#isPending || this.#options.isLookup) {
+    if (this.#attempt?.isDeciding === true || this.#isPending) {
       this.#fail("INDOUBT", `the shards did not answer within ${requestMs} ms, so the transaction may be committed`);
       return;
     }
@@ -163,13 +163,7 @@ export class Request {
   }
 
   async #try(): Promise<AttemptResult> {
-    const { limits, steps, tidying, once, clock, random, nextId } = this.#options;
-    if (this.#options.isLookup && once !== null) {
-      const refusal = new QuipuError("OVERLOADED", "the shard cannot take this request now");
-      const known = await earlierReplyOr(steps, once, nextId(keySlot(once.first.key)), refusal, this.untilMs);
-      if (known === refusal) return { type: "refused", place: -1, code: refusal.code };
-      return known instanceof QuipuError ? { type: "failed", error: known } : known;
-    }
+    const { limits, steps, tidying, clock, random, nextId } = this.#options;
     if (this.#command.type !== "transaction" && isHoldCommand(this.#command)) {
       const head = await this.#headOf(this.#command);
       if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
@@ -194,10 +188,9 @@ export class Request {
       startedAtMs: this.#startedAtMs,
       deadlineMs: nowMs + attemptMs,
       untilMs: this.untilMs,
-      once: this.#onceWithHolds(),
+      once: this.#onceOfWork(),
       user: this.#options.user,
       review: isJoint ? (outcomes) => this.#review(outcomes).catch(failedBy) : undefined,
-      toStore: (outcomes) => this.#toStore(outcomes),
     });
     this.#amendmentsLeft = 2 * flat.commands.length + 2;
     const result =
@@ -244,66 +237,47 @@ export class Request {
       ? await scripts.withPass(() => (this.#attempt as Attempt).logTimeMs, once !== null, reviseWith)
       : reviseWith();
     this.#revised = assumptions;
-    if (attemptFailure !== wrongAssumption) return attemptFailure ?? this.#nothingToCommit(outcomes);
+    if (attemptFailure !== wrongAssumption) return attemptFailure;
     const run = this.#command.type === "transaction" ? undefined : assumptions[0]?.run;
-    // Under an idempotency key, only a refusal may be stored without a commit.
-    const needsNoCommit = (reply: OutcomeValue): boolean =>
-      once === null || (run?.hasWritten === false && isRefusedOperation(this.#command as Operation, reply));
-    if (run !== undefined && !hasEffects(this.#command as Operation, run) && needsNoCommit(run.stored))
-      return { type: "unchanged", reply: run.reply };
+    // An idempotency key needs the commit, to store the reply.
+    if (once === null && run !== undefined && !hasChanges(run)) return { type: "unchanged", reply: run.reply };
     // If the time runs out after several amendments, no shard is to blame.
     this.#hadConflict ||= this.#amendmentsLeft < 2 * assumptions.length;
     if (this.#amendmentsLeft-- === 0) return attemptFailure;
     const flat = this.#flattenAgain(true);
     const branches = branchesOf({ ...flat, atomicity: "each" }, steps.map);
-    return { type: "amend", branches, operationCount: flat.operations.length, once: this.#onceWithHolds() };
+    return { type: "amend", branches, operationCount: flat.operations.length, once: this.#onceOfWork() };
   }
 
-  /** Returns the idempotency key with the counters of the holds that the request is now known to settle in full. */
-  #onceWithHolds(): TransactionOnce | null {
-    const { once } = this.#options;
-    if (once?.keys === undefined) return once;
-    const held = this.#flat.operations.flatMap((each) =>
+  /**
+   * Returns the idempotency key for the present work: with its reply plan, and the counters of the holds that it settles
+   * in full.
+   */
+  #onceOfWork(): TransactionOnce | null {
+    const [{ once }, { plan, operations }] = [this.#options, this.#flat];
+    if (once?.keys === undefined) return once && { ...once, plan };
+    const held = operations.flatMap((each) =>
       each.type === "settle" && each.amounts === null
         ? each.counters.map((key) => ({ database: each.database, key }))
         : [],
     );
-    return held.length === 0 ? once : { ...once, keys: keysForStep({ ...once.keys, held }) };
-  }
-
-  #nothingToCommit(outcomes: Votes): AttemptFailure | undefined {
-    // A RENAMENX whose new name is taken has nothing but its probes. That is a refusal, like an unmet condition.
-    const isTaken =
-      this.#command.type === "rename" && this.#flat.replies.every(({ count, probes }) => count === probes);
-    return isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : this.#allFailed(outcomes);
-  }
-
-  /**
-   * Ends a MULTI with an idempotency key as a refusal if all its commands have failed. If it were committed and this node
-   * died, recovery could not tell that from the outcomes of its probes, and would keep the reply for the whole retention.
-   */
-  #allFailed(outcomes: Votes): AttemptFailure | undefined {
-    if (this.#options.once === null) return undefined;
-    const reply = this.#toStore(outcomes.filter((outcome) => outcome !== undefined));
-    return storedOutcomes(reply) === undefined ? { type: "unchanged", reply } : undefined;
-  }
-
-  /**
-   * Returns the value to store under the idempotency key. A MULTI whose commands have all failed is a refusal, which is
-   * forgotten early. The shard can see that in the reply but not in the outcomes, so the reply is stored in that case.
-   */
-  #toStore(outcomes: readonly OutcomeValue[], { isArray, replies, operations } = this.#flat): OutcomeValue {
-    const items = isArray && outcomes.length === operations.length ? makeReplies(replies, outcomes) : [];
-    const isRefusal = items.length > 0 && items.every(({ type }) => type === "error");
-    return isRefusal ? { type: "array", items } : storedReply(outcomes);
+    return { ...once, plan, keys: held.length === 0 ? once.keys : keysForStep({ ...once.keys, held }) };
   }
 
   /** Handles the result of an attempt. Resolves to false if a new attempt is needed. */
   async #isOver(result: AttemptResult): Promise<boolean> {
     switch (result.type) {
-      case "done":
-        this.#answer(this.#shape(result.outcomes, false));
+      case "done": {
+        const [found, planned] = [result.outcomes.length, this.#flat.operations.length];
+        invariant(found === planned, `X2: ${found} outcomes for a reply plan of ${planned}`);
+        const { reply, description } = replyOf(
+          this.#flat.plan,
+          result.outcomes,
+          this.#options.once?.describes === true,
+        );
+        this.#answer(description === undefined ? reply : { type: "array", items: [reply, description, notReplayed] });
         return true;
+      }
       case "doubt":
         this.#failWith(result.error);
         return true;
@@ -317,12 +291,11 @@ export class Request {
   async #isRefused(attemptFailure: AttemptFailure): Promise<boolean> {
     switch (attemptFailure.type) {
       case "replied":
-        this.#answer(this.#repeated(attemptFailure.reply));
+      case "unchanged":
+        this.#answer(attemptFailure.reply);
         return true;
       case "changed":
         return await this.#refuse(changed);
-      case "unchanged":
-        return await this.#refuse(attemptFailure.reply);
       case "refused": {
         // Since the coordinator read the hold, it was created or has expired, or a transaction has reserved its counters.
         if (attemptFailure.code === "CONFLICT") return false;
@@ -330,7 +303,7 @@ export class Request {
           this.#isJoint = true;
           return false;
         }
-        return await this.#refuse(this.#replyOf(attemptFailure));
+        return await this.#refuse(this.#refusalOf(attemptFailure));
       }
       case "pending":
         await this.#carryOn(attemptFailure);
@@ -345,17 +318,16 @@ export class Request {
     }
   }
 
-  #replyOf({ place, code, detail }: Extract<AttemptFailure, { readonly type: "refused" }>): OutcomeValue {
-    const { unmet, isArray, atomicity } = this.#flat;
+  #refusalOf({ place, code, detail }: Extract<AttemptFailure, { readonly type: "refused" }>): OutcomeValue {
+    const { unmet, plan, atomicity } = this.#flat;
     const failure: OutcomeValue = detail === undefined ? { type: "error", code } : { type: "error", code, detail };
     if (place < 0) return code === "PRECONDITION_FAILED" ? (unmet ?? failure) : failure;
-    return isArray && atomicity === "all" ? refusedAt(failure, this.#commandAt(place)) : failure;
+    return plan.isArray && atomicity === "all" ? refusedAt(failure, this.#commandAt(place)) : failure;
   }
 
   /** Returns the index of the client's command to which the operation at this place belongs. */
   #commandAt(place: number): number {
-    let end = 0;
-    return this.#flat.replies.findIndex(({ count }) => place < (end += count));
+    return this.#flat.replies.findIndex((plan) => place < plan.place + plan.count);
   }
 
   /**
@@ -374,7 +346,7 @@ export class Request {
    */
   async #refuse(reply: OutcomeValue): Promise<boolean> {
     const { steps } = this.#options;
-    const once = this.#onceWithHolds();
+    const once = this.#onceOfWork();
     const attempt = this.#attempt;
     // OVERLOADED is never stored.
     const isForLater = reply.type === "error" && reply.code === "OVERLOADED";
@@ -400,46 +372,9 @@ export class Request {
    * later calls complete it.
    */
   async #carryOn(pending: Extract<AttemptFailure, { readonly type: "pending" }>): Promise<void> {
-    if (this.#isPending) {
-      const toStore = (outcomes: readonly OutcomeValue[]): OutcomeValue =>
-        this.#toStore(outcomes, this.#flatOf(outcomes));
-      await completeAbandoned(pending, { ...this.#options, untilMs: this.untilMs, isPreparedHere: false, toStore });
-    }
+    if (this.#isPending)
+      await completeAbandoned(pending, { ...this.#options, untilMs: this.untilMs, isPreparedHere: false });
     this.#isPending = true;
-  }
-
-  /**
-   * Returns the reply to a repeated request. A single shard has stored the reply itself; a transaction over several
-   * shards has stored its outcomes.
-   */
-  #repeated(reply: OutcomeValue): OutcomeValue {
-    const isDescribed = this.#options.once?.describes === true && reply.type === "array";
-    const [stored = reply, ...description] = isDescribed ? reply.items.slice(0, 2) : [];
-    const outcomes = storedOutcomes(stored);
-    // The primary shard's description counts only if the first request did not ask for one.
-    return outcomes === undefined ? reply : this.#shape([...outcomes, ...description], true);
-  }
-
-  /**
-   * Returns the flat transaction of the attempt that had these outcomes, which may belong to an earlier request. The
-   * outcomes of its probes determine it.
-   */
-  #flatOf(outcomes: readonly OutcomeValue[]): FlatTransaction {
-    if (!this.#hasScripts && this.#flat.replies.every(({ probes }) => probes === 0)) return this.#flat;
-    return flatten(this.#command, this.#options.limits, (_, place, probes) => ({
-      probed: outcomes.slice(place, place + probes),
-      withheld: [],
-    }));
-  }
-
-  #shape(outcomes: readonly OutcomeValue[], isRepeated: boolean): OutcomeValue {
-    const flat = isRepeated ? this.#flatOf(outcomes) : this.#flat;
-    const items = makeReplies(flat.replies, outcomes);
-    if (this.#options.once?.describes === true) {
-      const replayed = { type: "integer", value: isRepeated ? 1 : 0 } as const;
-      return { type: "array", items: [{ type: "array", items: items.slice(0, -1) }, ...items.slice(-1), replayed] };
-    }
-    return flat.isArray ? { type: "array", items } : (items[0] as OutcomeValue);
   }
 
   #answer(outcome: OutcomeValue): void {

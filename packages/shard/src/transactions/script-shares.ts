@@ -8,20 +8,20 @@ import {
   eachKey,
   type ImagedKey,
   isRead,
-  isRefusedOperation,
+  itemsOf,
   keyText,
   type MachineLimits,
   noChanges,
+  numberOf,
   type Operation,
   outcomeBytes,
   type OutcomeValue,
   type ScriptOperation,
   type ScriptRun,
   ScriptSandbox,
+  type Shares,
   spansSlots,
 } from "@quipu/state";
-import { itemsOf, numberOf } from "./outcome-parts.ts";
-import type { Shares } from "./reply-plan.ts";
 
 /** A run of a script that is valid if the shards still have its images. */
 export interface AssumedRun extends ScriptRun {
@@ -72,13 +72,13 @@ export function shareScript(call: ScriptOperation, run: AssumedRun | undefined):
           timeUs: run?.timeUs ?? 0,
         };
   });
-  return { operations, reply: { type: "script", reply: run?.reply } };
+  const isRefused = call.type === "runScript" && run?.hasEffects === false;
+  return { operations, reply: { type: "script", reply: run?.reply }, isRefused };
 }
 
 /** True if the shards have to commit the run: it has changed a key, published a message, or may have used up a `TIME`. */
-export function hasEffects(call: Operation, { keys, publications, timeUs, reply }: ScriptRun): boolean {
-  if (publications.length > 0 || keys.some(({ entries }) => entries.length > 0)) return true;
-  return timeUs > 0 && call.type === "runScript" && reply.type !== "error" && !isRefusedOperation(call, reply);
+export function hasChanges({ hasEffects, keys, publications, timeUs }: ScriptRun): boolean {
+  return hasEffects && (timeUs > 0 || publications.length > 0 || keys.some(({ entries }) => entries.length > 0));
 }
 
 function bytesIn(outcome: OutcomeValue | undefined): Uint8Array | undefined {

@@ -3,6 +3,7 @@ import { type Clock, type Int64, InternalError, QuipuError, sleep } from "@quipu
 import { keySlot, type ShardMap } from "@quipu/routing";
 import {
   decodeStepAnswer,
+  itemsOf,
   type KeyName,
   type Operation,
   type OutcomeValue,
@@ -13,7 +14,6 @@ import {
 import { type Caller, ReturnedError, type ShardHandler, summaryOf } from "../requests/caller.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 import type { CoordinatorLimits } from "./limits.ts";
-import { itemsOf } from "./outcome-parts.ts";
 
 export type StepResult =
   | StepAnswer

@@ -11,17 +11,11 @@ import { isTooLong, type Steps } from "./steps.ts";
 
 export interface Finished {
   readonly transaction: TransactionId;
-  /** The value to store under the idempotency key: the outcomes by place. Null if there is no such key. */
-  readonly reply: OutcomeValue | null;
+  /** The outcomes by place, if an idempotency key needs them. */
+  readonly outcomes: readonly OutcomeValue[] | null;
   /** Slots whose shards remember outcomes until the primary shard has the reply. */
   readonly remembering: readonly number[];
 }
-
-/**
- * Stored instead of a reply that is too long for a record. A client that repeats the request learns that it may have
- * been done.
- */
-export const replyTooLong: OutcomeValue = { type: "error", code: "INDOUBT" };
 
 export class Tidying {
   readonly #steps: Steps;
@@ -39,7 +33,7 @@ export class Tidying {
 
   add(finished: Finished): void {
     this.#finished.push(finished);
-    this.#outcomes += finished.reply === null ? 1 : weightOf(finished.reply);
+    this.#outcomes += finished.outcomes === null ? 1 : weightOf(finished.outcomes);
     // A shard freezes for a merge only when all its transactions are complete.
     const delayMs = this.#steps.map.merges.length > 0 ? 1 : this.#limits.tidyMs;
     if (this.#outcomes >= this.#limits.tidyMax) this.flush();
@@ -61,11 +55,11 @@ export class Tidying {
   async #complete(all: readonly Finished[]): Promise<void> {
     const [first] = all;
     if (first === undefined) return;
-    const transactions = all.map(({ transaction, reply }) => ({ transaction, reply }));
+    const transactions = all.map(({ transaction, outcomes }) => ({ transaction, outcomes }));
     const result = await this.#steps.send(first.transaction.primarySlot, { type: "complete", transactions });
     if (isTooLong(result)) {
       if (all.length > 1) for (const each of all) void this.#complete([each]);
-      else if (first.reply !== replyTooLong) void this.#complete([{ ...first, reply: replyTooLong }]);
+      else if (first.outcomes !== null) void this.#complete([{ ...first, outcomes: null }]);
       return;
     }
     if (result.type !== "done") return;
@@ -82,7 +76,7 @@ export class Tidying {
   }
 }
 
-/** Counts the outcomes in a reply. A KiB counts as one too, so that long replies do not pile up in one command. */
-function weightOf(reply: OutcomeValue): number {
-  return (reply.type === "array" ? reply.items.length : 1) + (outcomeBytes(reply) >> 10);
+/** Counts the outcomes. A KiB counts as one too, so that long replies do not pile up in one command. */
+function weightOf(items: readonly OutcomeValue[]): number {
+  return items.length + (outcomeBytes({ type: "array", items }) >> 10);
 }

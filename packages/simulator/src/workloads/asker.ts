@@ -137,7 +137,9 @@ export class Asker {
     for (;;) {
       const answer = await this.ask(once, user);
       const outcome = answer instanceof QuipuError ? refusalOf(answer) : answer;
-      if (outcome !== undefined && !isRetriable(outcome)) {
+      // A shard answers so until an earlier transaction with this key is complete.
+      const isInDoubt = outcome?.type === "error" && outcome.code === "INDOUBT";
+      if (outcome !== undefined && !isInDoubt && !isRetriable(outcome)) {
         this.#unknown.delete(name);
         return outcome;
       }

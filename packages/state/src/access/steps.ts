@@ -1,7 +1,7 @@
 /** One step of INCREX and INCRBYFLOAT: the next value, and the outcome. */
 import { type Int64, int64Parse } from "@quipu/core";
 import type { KeyName } from "@quipu/tables/common/keys";
-import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, type OutcomeValue, type Unmet } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
 import { type Decimal, type DecimalFailure, parseDecimal, stepsOfDecimal, stepsOfDigits } from "../common/decimal.ts";
 import { refusalOfWrite } from "./bounds.ts";
@@ -11,10 +11,10 @@ import { ensureCounter } from "./windows.ts";
 /** The next value and the outcome of a step. `next` is undefined if the value does not change. */
 export interface Step {
   readonly next: Int64 | Uint8Array | undefined;
-  readonly outcome: OutcomeValue;
+  readonly outcome: OutcomeValue | Unmet;
 }
 
-export const stay = (outcome: OutcomeValue): Step => ({ next: undefined, outcome });
+export const stay = (outcome: Step["outcome"]): Step => ({ next: undefined, outcome });
 
 /**
  * Applies a step to the current value, or to 0 for a missing key, if bounds and limits allow it. `afterwards` runs
@@ -26,7 +26,7 @@ export function takeStep(
   stepFrom: (current: Int64 | Uint8Array) => Step,
   afterwards: (id: number) => void = () => {},
   objection: (id: number) => OutcomeValue | undefined = () => undefined,
-): OutcomeValue {
+): Step["outcome"] {
   const { counters } = state;
   const tooLarge = state.refusalOfLength(key);
   if (tooLarge !== null) return failure(tooLarge);

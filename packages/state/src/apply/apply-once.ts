@@ -25,10 +25,10 @@ import { shortageBits } from "@quipu/tables/common/shortage";
 import type { State } from "@quipu/tables/state";
 import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
-import { applyOperation, eachKey, evaluateRead, isRefusedOperation, type Operation } from "../operations/operations.ts";
+import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
 import { readOnceCommand, writeCommand } from "../record/codec.ts";
 import { type OnceCommand, operationsOf, stepsToStore } from "../record/command.ts";
-import { applyTransaction } from "./apply-transaction.ts";
+import { applyTransaction, isRefusedTransaction } from "./apply-transaction.ts";
 import { heldKeys, namedKeys, retentionOf } from "./retention.ts";
 
 /** Kind of the content hash of a request. */
@@ -127,13 +127,18 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
     state.index += operationsOf(command).length;
     return repeated(state, answer, firstKeyOf(command));
   }
+  state.context.hasEffects = false;
   const outcome = command.type === "transaction" ? applyTransaction(state, command) : applyOperation(state, command);
   if (isExempt && outcome.type === "error") return refusalOfLimit(state, reader.source);
   const description = takesDescription(state, outcome) ? describe(state, firstKeyOf(command)) : undefined;
-  // With another outcome the script may not have begun, and the runner would speak of an earlier one.
-  const hasWritten =
-    command.type === "runScript" && outcome.type === "bytes" && state.scripts.runner?.hasWritten === true;
-  storeOutcome(state, reader.source, slot, outcome, !hasWritten && isRefusal(command, outcome), description);
+  // A read has no effects, but its reply counts for the whole retention, unless it is an error.
+  const isRefused =
+    command.type === "transaction"
+      ? isRefusedTransaction(outcome)
+      : isRead(command)
+        ? outcome.type === "error"
+        : !state.context.hasEffects;
+  storeOutcome(state, reader.source, slot, outcome, isRefused, description);
   return description === undefined ? outcome : array([outcome, description, zero]);
 }
 
@@ -207,10 +212,10 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
   if (!Number.isSafeInteger(Math.max(clockMs, bornAtMs) + retentionMs)) return failure("INVALID_ARGUMENT");
   const pending = state.pendingReplies.get(slot, bytes, idStart, idEnd);
   if (pending !== undefined) {
-    // An incomplete cross-shard transaction uses this idempotency key. So either this is a different request, or the
-    // shards have changed since it was first sent.
+    // An incomplete cross-shard transaction uses this idempotency key. The same request can need only one shard now
+    // if it names another lock.
     const { low, high } = pending.once.fingerprint;
-    return failure(low === fingerprint.low && high === fingerprint.high ? "OVERLOADED" : "IDEMPOTENCY_MISMATCH");
+    return failure(low === fingerprint.low && high === fingerprint.high ? "INDOUBT" : "IDEMPOTENCY_MISMATCH");
   }
   const found = idempotency.find(slot, bytes, idStart, idEnd);
   if (found !== undefined) {
@@ -253,6 +258,7 @@ function lagOfClients({ context, keyLagMs }: State): number {
   return lagMs < lagMsMin ? 0 : lagMs;
 }
 
+/** `isRefused` is true if the request was refused and had no effects, so that it may soon be tried again. */
 function storeOutcome(
   state: State,
   bytes: Uint8Array,
@@ -291,20 +297,18 @@ export function answerOnce(state: State, slot: number, once: TransactionOnce): O
   return answer === null ? null : repeated(state, answer, once.first);
 }
 
-/**
- * Stores the reply to a cross-shard transaction, unless one is stored already. `isRefused` is true if nothing was done,
- * whatever the reply looks like.
- */
+/** Stores the reply to a cross-shard transaction, unless one is stored already. */
 export function storeOnce(
   state: State,
   slot: number,
   once: TransactionOnce,
   reply: OutcomeValue,
-  isRefused = false,
+  isRefused: boolean,
+  description?: OutcomeValue,
 ): void {
   takeHead(state, once);
   if (state.idempotency.find(slot, once.id, 0, once.id.length) !== undefined) return;
-  storeOutcome(state, once.id, slot, reply, isRefused || isRefusal(undefined, reply));
+  storeOutcome(state, once.id, slot, reply, isRefused, description);
 }
 
 function takeHead(state: State, once: TransactionOnce): void {
@@ -316,20 +320,6 @@ function takeHead(state: State, once: TransactionOnce): void {
   if (refusalMs !== undefined) head.refusalMs = refusalMs;
   if (keys !== undefined && followsRules(state)) Object.assign(head, retentionOf(state, keys, retentionMs));
   setFingerprint(state, once.fingerprint);
-}
-
-/**
- * True if a bound or a condition prevented the command, so that nothing was done and the request may soon be tried
- * again. All other outcomes must be remembered, including those in doubt. `command` is undefined for a cross-shard
- * transaction, of which only the reply is known.
- */
-function isRefusal(command: OnceCommand["command"] | undefined, outcome: OutcomeValue): boolean {
-  // INDOUBT means that the command was applied, but its reply was too long to store.
-  if (outcome.type === "error") return outcome.code !== "INDOUBT";
-  if (command !== undefined && command.type !== "transaction") return isRefusedOperation(command, outcome);
-  // Nil means that a watched key has changed. In an array, each operation has its own outcome.
-  if (outcome.type !== "array") return outcome.type === "nil";
-  return outcome.items.length > 0 && outcome.items.every(({ type }) => type === "error");
 }
 
 // Computes the fingerprint of a request, by which an idempotency key tells a repeated request from a different one. It

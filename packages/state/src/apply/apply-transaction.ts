@@ -31,6 +31,18 @@ export function applyTransaction(state: State, command: TransactionCommand): Out
   return outcome;
 }
 
+/**
+ * True if a watch, a condition or an error has stopped the whole transaction, or if each of its commands has failed.
+ * A command that fails has no effects. INDOUBT is no failure: it stands for a reply that was too long or is lost.
+ */
+export function isRefusedTransaction(reply: OutcomeValue): boolean {
+  const replies = reply.type === "array" ? reply.items : [reply];
+  return (
+    reply.type === "nil" ||
+    (replies.length > 0 && replies.every((each) => each.type === "error" && each.code !== "INDOUBT"))
+  );
+}
+
 function attempt(state: State, command: TransactionCommand): OutcomeValue {
   const { watches, conditions, operations } = command;
   if (state.hasOverdue) removeOverdueOfAll(state, command);

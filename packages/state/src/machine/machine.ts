@@ -469,7 +469,7 @@ export class CounterMachine extends MachineView {
     let result: 0 | 1 | 2;
     try {
       result = this.#applyUnlessVoided({ lsn, command }, undefined);
-      invariant(result !== commandWaits, `command ${lsn}/${command} waits again`);
+      invariant(result !== commandWaits, `X4: command ${lsn}/${command} waits again`);
     } catch (error) {
       throw this.#commandFailed({ lsn, command }, bytes, error);
     }

@@ -26,13 +26,13 @@ import {
   bytes,
   failure,
   integer,
-  isZero,
   itemBytes,
   nil,
   one,
   type OutcomeValue,
   RunOutcome,
   textOutcome,
+  unmet,
   valueOutcome,
   zero,
 } from "@quipu/tables/common/outcome";
@@ -196,9 +196,6 @@ export const addWithin: WriteKind<AddWithin> = {
       (id) => (setsExpiry(id) ? refusalOfExpiry(state, id, resolved) : undefined),
     );
   },
-  // [value, 0]: out of range. Adding 0 gives the same outcome, but may have changed the expiry.
-  isRefusal: ({ by, saturate }, outcome) =>
-    by.type === "integer" && by.delta !== 0 && !saturate && outcome.type === "array" && isZero(outcome.items[1]),
 };
 
 function integerStep(current: Int64 | Uint8Array, by: ByInteger, saturate: boolean): Step {
@@ -208,7 +205,7 @@ function integerStep(current: Int64 | Uint8Array, by: ByInteger, saturate: boole
   if (lower > upper) return stay(failure("INVALID_ARGUMENT"));
   let target = BigInt(current) + BigInt(by.delta);
   if (target < lower || target > upper) {
-    if (!saturate) return stay(array([integer(current), zero]));
+    if (!saturate) return stay(unmet(array([integer(current), zero])));
     target = target < lower ? lower : upper;
   }
   const next = int64FromBigInt(target) as Int64; // It is between lower and upper, which fit.
@@ -234,7 +231,7 @@ function decimalStep(state: State, current: Int64 | Uint8Array, by: ByDecimal, s
   const below = lower !== null && compareDecimals(target, lower) < 0;
   const above = upper !== null && compareDecimals(target, upper) > 0;
   if (below || above) {
-    if (!saturate) return stay(array([bytes(formatDecimal(before)), bytes(formatDecimal(zeroDecimal))]));
+    if (!saturate) return stay(unmet(array([bytes(formatDecimal(before)), bytes(formatDecimal(zeroDecimal))])));
     target = roundDecimal((below ? lower : upper) as Decimal);
   }
   const applied = subtractDecimals(target, before);
@@ -278,14 +275,13 @@ export const compareAndSet: WriteKind<CompareAndSet> = {
     if (tooLarge !== null) return failure(tooLarge);
     const found = counters.find(database, key);
     if (!isExpected(state, operation, found)) {
-      return array([zero, found < 0 ? nil : valueOutcome(counters.value(found))]);
+      return unmet(array([zero, found < 0 ? nil : valueOutcome(counters.value(found))]));
     }
     const refusal = refusalOfWrite(state, operation, found, value);
     if (refusal !== null) return refusalOfValue(state, operation, value, refusal);
     counters.write(found >= 0 ? found : ensureCounter(state, database, key), value, state.lsn, state.index);
     return array([one, integer(value)]);
   },
-  isRefusal: (_, outcome) => outcome.type === "array" && isZero(outcome.items[0]),
 };
 
 function isExpected(state: State, { expected, ...name }: CompareAndSet, id: number): boolean {
@@ -379,7 +375,6 @@ export const throttle: WriteKind<Throttle> = {
       (id) => refusalOfExpiry(state, id, expiresAtMs),
     );
   },
-  isRefusal: (_, outcome) => outcome.type === "array" && !isZero(outcome.items[0]),
 };
 
 /** Takes tokens from a bucket. `extraNs` is 0 unless a failpoint is on. */
@@ -399,7 +394,7 @@ function throttleStep(
   // Tokens can always be given back, also after the bucket was made smaller.
   if (quantity >= 0n && waitNs > extraNs) {
     const retryNs = takenNs <= fillTimeNs ? waitNs : undefined;
-    return stay(replyOf(bucket, fullAtNs - nowNs, retryNs, true));
+    return stay(unmet(replyOf(bucket, fullAtNs - nowNs, retryNs, true)));
   }
   const outcome = replyOf(bucket, nextNs - nowNs, undefined, false);
   if (nextNs === fullAtNs) return stay(outcome);

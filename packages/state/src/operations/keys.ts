@@ -13,6 +13,7 @@ import {
   one,
   type OutcomeValue,
   textOutcome,
+  unmet,
   zero,
 } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
@@ -250,16 +251,15 @@ export const deleteIf: WriteKind<DeleteIf> = {
   encoding: { ...keyFields, value: codec.bytes, isEqual: codec.flag },
   apply({ counters, lsn, index }, { database, key, value, isEqual }) {
     const found = counters.find(database, key);
-    if (found < 0) return zero;
+    if (found < 0) return unmet(zero);
     const held = counters.value(found);
     const isHeld = typeof held === "object" ? compareBytes(held, value) === 0 : held === int64Parse(value);
-    if (isHeld !== isEqual) return zero;
+    if (isHeld !== isEqual) return unmet(zero);
     const refused = refusalOfRemoval(counters, found);
     if (refused !== undefined) return refused;
     counters.remove(found, lsn, index);
     return one;
   },
-  isRefusal: (_, outcome) => isZero(outcome),
 };
 
 export interface Measure extends KeyName {

@@ -6,7 +6,7 @@ import type { KeyType } from "@quipu/tables/common/counter-entry";
 import { codec } from "@quipu/core";
 import { bytesList, databaseCodec } from "@quipu/tables/common/codec-fields";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
-import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import type { OutcomeValue, Unmet } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
 import type { IntentMode } from "@quipu/tables/storage/intents";
 
@@ -53,7 +53,7 @@ export interface WriteKind<Operation extends { readonly type: string }> extends 
   /** "add" if the operation only adds to its key. It then waits for other additions only if it does not fit. */
   readonly mode: "add" | "write";
   /** Applies the operation, whose index is `state.index`. If it returns an error, it must have changed nothing. */
-  apply(state: State, operation: Operation): OutcomeValue;
+  apply(state: State, operation: Operation): OutcomeValue | Unmet;
   /** Calls `take` with each key that the operation changes and does not name. */
   impliedKeys?(state: State, operation: Operation, take: (key: Uint8Array) => void): void;
   /**
@@ -66,8 +66,6 @@ export interface WriteKind<Operation extends { readonly type: string }> extends 
    * in all-or-nothing or cross-shard transactions.
    */
   readonly isFinal?: true;
-  /** True if a condition was not met, so that nothing was done. Not called for errors. */
-  isRefusal?(operation: Operation, outcome: OutcomeValue): boolean;
 }
 
 /** Reads are in records only inside transactions, sessions and idempotent commands. */

@@ -14,6 +14,7 @@ import {
   outcomeBytes,
   type OutcomeValue,
   textOutcome,
+  unmet,
   zero,
 } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
@@ -68,7 +69,7 @@ export const takeLock: WriteKind<TakeLock> = {
     const permits = operation.permits === 0 ? limits.lockHoldersMax : operation.permits;
     const lock = lockOfCommand(state, operation);
     const isFree = lock === undefined || (lock.waiters.length === 0 && hasPlace(lock, permits));
-    if (!isFree && waitMs === 0) return nil;
+    if (!isFree && waitMs === 0) return unmet(nil);
     const isFull =
       locks.places >= limits.lockPlacesMax ||
       state.context.isExhausted("locks") ||
@@ -81,7 +82,6 @@ export const takeLock: WriteKind<TakeLock> = {
     locks.enter({ database, key }, { token, permits, owner, delayMs, ...times, answerTo: null }, state);
     return isFree ? integer(token) : array([integer(token)]);
   },
-  isRefusal: (_, outcome) => outcome.type === "nil",
 };
 
 function nextToken({ fencingTokens }: State, key: Uint8Array): number {

@@ -294,12 +294,15 @@ const freeOutcomeBytes = 1_024;
  * something calls `takesOutcome` itself before the change. All other outcomes are charged here.
  */
 function applyWrite(state: State, operation: Operation, kind: WriteKind<Operation>): OutcomeValue {
-  const { outcomeBytesLeft } = state.context;
-  const outcome = kind.apply(state, operation);
-  const isCharged = state.context.outcomeBytesLeft !== outcomeBytesLeft;
-  if (isCharged || outcomeBytes(outcome) <= freeOutcomeBytes || state.context.takesOutcome(outcome)) return outcome;
+  const { context } = state;
+  const { outcomeBytesLeft } = context;
+  const result = kind.apply(state, operation);
+  const outcome = result.type === "unmet" ? result.outcome : result;
+  if (result.type !== "unmet" && result.type !== "error") context.hasEffects = true;
+  const isCharged = context.outcomeBytesLeft !== outcomeBytesLeft;
+  if (isCharged || outcomeBytes(outcome) <= freeOutcomeBytes || context.takesOutcome(outcome)) return outcome;
   if (outcome.type === "error") return failure(outcome.code);
-  return failure(kind.isRefusal?.(operation, outcome) === true ? "VALUE_TOO_LARGE" : "INDOUBT");
+  return failure(result.type === "unmet" ? "VALUE_TOO_LARGE" : "INDOUBT");
 }
 
 /** True if a key of the operation has a type that the operation does not accept. */
@@ -374,10 +377,4 @@ export function lookupsOf(
   let count = 0;
   kind.keys?.(operation, () => void count++);
   return { hits: kind.hits(outcome), keys: count };
-}
-
-/** True if a condition was not met, so that nothing was done. The outcome must not be an error. */
-export function isRefusedOperation(operation: Operation, outcome: OutcomeValue): boolean {
-  const kind = kindOf(operation);
-  return kind.mode !== "read" && kind.isRefusal?.(operation, outcome) === true;
 }

@@ -8,11 +8,11 @@ import {
   bytes,
   failure,
   integer,
-  isZero,
   nil,
   ok,
   one,
   type OutcomeValue,
+  unmet,
   valueOutcome,
   zero,
 } from "@quipu/tables/common/outcome";
@@ -148,12 +148,12 @@ export const rename: WriteKind<Rename> = {
     if (ofKeys !== undefined) return ofKeys;
     const source = counters.find(database, key);
     const replaced = counters.find(database, target);
-    if (compareBytes(key, target) === 0) return ifAbsent ? zero : ok;
+    if (compareBytes(key, target) === 0) return ifAbsent ? unmet(zero) : ok;
     const moved = readMoved(state, { database, key }, source);
     if (moved === undefined) return tooLargeToMove;
     if (counters.fields.hasFields(source) && keySlot(key) !== keySlot(target))
       state.context.copiedBytes += movedBytesOf(moved.collection as MovedCollection, 0);
-    if (ifAbsent && replaced >= 0) return zero;
+    if (ifAbsent && replaced >= 0) return unmet(zero);
     const freedBytes = key.length + (replaced < 0 ? 0 : target.length + counters.textBytes(replaced));
     const refusal =
       refusalOfRemoval(counters, source) ??
@@ -164,7 +164,6 @@ export const rename: WriteKind<Rename> = {
     writeMoved(state, { database, key: target }, moved);
     return ifAbsent ? one : ok;
   },
-  isRefusal: ({ ifAbsent }, outcome) => ifAbsent && isZero(outcome),
 };
 
 export interface Dump extends KeyName {

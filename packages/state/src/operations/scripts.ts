@@ -13,7 +13,18 @@ import {
 } from "@quipu/tables/common/codec-fields";
 import { outcomeCodec } from "@quipu/tables/common/codec-outcome";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
-import { array, bytes, failure, integer, nil, ok, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
+import {
+  array,
+  bytes,
+  failure,
+  integer,
+  nil,
+  ok,
+  one,
+  type OutcomeValue,
+  unmet,
+  zero,
+} from "@quipu/tables/common/outcome";
 import { type Publication, publicationFields } from "@quipu/tables/common/publication";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { hashBytes, type ScriptCall, type ScriptRunner } from "@quipu/tables/scripts/script-store";
@@ -47,9 +58,11 @@ export const runScript: WriteKind<RunScript> = {
   // Each command of the script is checked.
   growsOnly: () => true,
   encoding: callFields,
-  apply: (state, operation) => runnerOf(state).run(operation),
-  /** The script has failed or returned an error. Check {@link ScriptRunner.hasWritten} too: the second undoes nothing. */
-  isRefusal: (_, outcome) => outcome.type === "bytes" && outcome.value[0] === minus,
+  apply(state, operation) {
+    const outcome = runnerOf(state).run(operation);
+    // A script that replies with an error has no effects but those of the commands that it has called.
+    return outcome.type === "bytes" && outcome.value[0] === minus ? unmet(outcome) : outcome;
+  },
 };
 
 const minus = 0x2d;

@@ -14,6 +14,7 @@ import {
   nil,
   type OutcomeValue,
   textOutcome,
+  unmet,
 } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
 import { refusalOfStep } from "../access/bounds.ts";
@@ -165,7 +166,7 @@ export const addToScore: WriteKind<AddToScore> = {
     const set = new SortedSet(state, operation, "zset");
     const present = set.scoreOf(member);
     const next = present === undefined ? increment : present + increment;
-    if (!allows(conditions, present, next)) return nil;
+    if (!allows(conditions, present, next)) return unmet(nil);
     if (Number.isNaN(next)) return failure("NOT_FINITE", { type: "collection", problem: "score" });
     const outcome = scoreOutcome(state, next);
     if (next === present) return outcome;
@@ -173,7 +174,6 @@ export const addToScore: WriteKind<AddToScore> = {
     set.add(next, member);
     return commitAdded(state, operation, set) ?? outcome;
   },
-  isRefusal: (_, { type }) => type === "nil",
 };
 
 export interface RemoveMembers extends OnSet {

@@ -7,13 +7,13 @@ import {
   array,
   failure,
   integer,
-  isZero,
   nil,
   ok,
   one,
   outcomeBytes,
   type OutcomeValue,
   textOutcome,
+  unmet,
   valueOutcome,
   zero,
 } from "@quipu/tables/common/outcome";
@@ -211,7 +211,7 @@ export const set: WriteKind<SetValue> = {
     const found = counters.find(database, key);
     const previous = returnPrevious && found >= 0 ? valueOutcome(counters.value(found)) : nil;
     if (returnPrevious && !state.context.takesOutcome(previous)) return failure("VALUE_TOO_LARGE");
-    if (condition === (found >= 0 ? "ifAbsent" : "ifPresent")) return previous;
+    if (condition === (found >= 0 ? "ifAbsent" : "ifPresent")) return unmet(previous);
     const value = storedForm(text);
     const expiresAtMs = resolveExpiry(state, expiry);
     if (expiresAtMs === undefined) return failure("INVALID_ARGUMENT");
@@ -228,9 +228,6 @@ export const set: WriteKind<SetValue> = {
     changeExpiry(state, id, expiresAtMs);
     return returnPrevious ? previous : ok;
   },
-  // When the condition fails, SET NX GET returns the existing value, and SET XX GET returns nil.
-  isRefusal: ({ condition, returnPrevious }, { type }) =>
-    returnPrevious && condition === "ifAbsent" ? type !== "nil" : condition !== "always" && type === "nil",
 };
 
 /** Returns the entry that takes the new value of a key. A collection is replaced. */
@@ -263,7 +260,7 @@ export const setMany: WriteKind<SetMany> = {
   apply(state, operation) {
     const { counters } = state;
     const { database, pairs, ifNoneExists } = operation;
-    if (ifNoneExists && pairs.some(({ key }) => counters.find(database, key) >= 0)) return zero;
+    if (ifNoneExists && pairs.some(({ key }) => counters.find(database, key) >= 0)) return unmet(zero);
     if (ifNoneExists && pairs.some(({ key }) => counters.rules.inherited(database, key).onlyUp))
       return failure("ONLY_UP");
     const refusal = refusalOf(state, operation);
@@ -277,7 +274,6 @@ export const setMany: WriteKind<SetMany> = {
     }
     return ifNoneExists ? one : ok;
   },
-  isRefusal: ({ ifNoneExists }, outcome) => ifNoneExists && isZero(outcome),
 };
 
 /** Groups the pairs by their key, in the order in which the keys first appear. */

@@ -63,7 +63,7 @@ const stepHead = { transaction: transactionIdCodec, deadlineMs: varint };
 const refusedOnce = codec.checked(onceCodec, (once) => once === null && "a refusal without an idempotency key");
 const completed = codec.struct<CompleteCommand["transactions"][number]>({
   transaction: transactionIdCodec,
-  reply: codec.nullable(outcomeCodec),
+  outcomes: codec.nullable(listOf(outcomeCodec)),
 });
 
 const prepareFields = {

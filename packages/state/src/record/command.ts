@@ -47,11 +47,6 @@ export interface OnceCommand {
    * A refusal has no description. The flag is not part of the request's identity, so a repetition may differ in it.
    */
   readonly describes?: true;
-  /**
-   * If set, a coordinator only finds the reply to an earlier request with this id, and answers OVERLOADED if there is
-   * none. Not logged.
-   */
-  readonly isLookup?: true;
   readonly command: Operation | TransactionCommand;
 }
 

@@ -166,13 +166,16 @@ export interface FinishCommand extends OfTransaction {
 }
 
 /**
- * Tells the primary shard that every finish is durable. It keeps the reply under the idempotency key, and nothing else
- * of the transaction.
+ * Tells the primary shard that every finish is durable. It builds the reply by the plan that came with its work,
+ * stores that under the idempotency key, and keeps nothing else of the transaction.
  */
 export interface CompleteCommand {
   readonly type: "complete";
-  /** `reply` is that of the whole transaction, an array of outcomes by place; null if there is no idempotency key. */
-  readonly transactions: readonly (OfTransaction & { readonly reply: OutcomeValue | null })[];
+  /**
+   * `outcomes` are those of all branches, by place. Null if there is no idempotency key, or if they are lost or too long
+   * for a record: a retry then gets INDOUBT.
+   */
+  readonly transactions: readonly (OfTransaction & { readonly outcomes: readonly OutcomeValue[] | null })[];
 }
 
 /** Tells a participant that the primary shard has completed these transactions, so that it can drop their outcomes. */

@@ -25,8 +25,8 @@ export interface ImagedKey extends KeyName {
 export interface ScriptRun {
   readonly reply: OutcomeValue;
   readonly steps: number;
-  /** See `ScriptRunner.hasWritten`. */
-  readonly hasWritten: boolean;
+  /** See `ApplyContext.hasEffects`. */
+  readonly hasEffects: boolean;
   readonly publications: readonly Publication[];
   /** See `SwapImage.timeUs`. */
   readonly timeUs: number;
@@ -118,6 +118,7 @@ export class ScriptSandbox {
     const { spent } = state.budget;
     state.journal.begin();
     for (const { database, key } of keys) removeOverdueKey(state, database, key);
+    state.context.hasEffects = false;
     const reply = applyOperation(state, call);
     const changes = call.type === "runScript" ? changesInJournal(state) : undefined;
     const found = keys.map((each) => {
@@ -129,7 +130,7 @@ export class ScriptSandbox {
     return {
       reply,
       publications,
-      hasWritten: call.type === "runScript" && reply.type === "bytes" && state.scripts.runner?.hasWritten === true,
+      hasEffects: state.context.hasEffects,
       steps: state.budget.spent - spent,
       timeUs: state.scriptClock.lastUs(call.keys, state.logTimeMs),
       keys: found.map(({ database, key, image, after, entries, room }) => ({
@@ -179,7 +180,7 @@ function unchanged(keys: readonly ImagedKey[], reply: OutcomeValue): ScriptRun {
   return {
     reply,
     steps: 0,
-    hasWritten: false,
+    hasEffects: false,
     timeUs: 0,
     publications: [],
     keys: keys.map((each) => ({ ...each, ...noChanges, after: each.image })),

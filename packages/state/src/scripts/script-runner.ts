@@ -36,14 +36,7 @@ import type { State } from "@quipu/tables/state";
 import { imagesBytesMax, sizeOfKey } from "../access/key-image.ts";
 import { isTimeInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
 import type { Publish } from "../operations/channels.ts";
-import {
-  applyOperation,
-  eachKey,
-  evaluateRead,
-  isRead,
-  isRefusedOperation,
-  type Operation,
-} from "../operations/operations.ts";
+import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
 import { spansSlots } from "../operations/scripts.ts";
 import { Refusal } from "../redis/arguments.ts";
 import { redisLibrary } from "./redis-library.ts";
@@ -120,7 +113,6 @@ interface Run {
 }
 
 export class StateScriptRunner implements ScriptRunner {
-  hasWritten = false;
   /** Called after each operation of a script that can change something, for the watchers of keys. */
   onWrite: ((operation: Operation) => void) | undefined;
   readonly #state: State;
@@ -248,7 +240,6 @@ export class StateScriptRunner implements ScriptRunner {
   }
 
   run(call: ScriptCall): OutcomeValue {
-    this.hasWritten = false;
     const { scripts } = this.#state;
     const source = call.source ?? scripts.get(call.hash);
     if (source === undefined) return noScript;
@@ -272,7 +263,7 @@ export class StateScriptRunner implements ScriptRunner {
     const isReadOnly = compiled.isReadOnly || nowMs !== undefined;
     const { spent } = state.budget;
     const { index, context } = state;
-    const { pinnedMs, outcomeBytesLeft } = context;
+    const { pinnedMs, outcomeBytesLeft, hasEffects } = context;
     if (!state.budget.take(stepsOfArguments(call))) return failure("TOO_MANY_STEPS");
     const keys = new NameList();
     for (const key of call.keys) keys.add(call.database, key);
@@ -297,7 +288,7 @@ export class StateScriptRunner implements ScriptRunner {
       state.journal.commit();
     } catch (error) {
       state.journal.rollBack();
-      this.hasWritten = false;
+      context.hasEffects = hasEffects;
       outcome = this.#failed(error, run);
     } finally {
       state.counters.fields.endScript();
@@ -351,7 +342,6 @@ export class StateScriptRunner implements ScriptRunner {
       outcome = applyOperation(state, operation);
       if (outcome.type === "error" && outcome.code === "OVERLOADED") run.overloaded = outcome;
       if (!isReading) this.onWrite?.(operation);
-      this.hasWritten ||= !isReading && outcome.type !== "error" && !isRefusedOperation(operation, outcome);
     }
     if (isTimeInDoubt(outcome)) throw new TimeInDoubt();
     runtime.spend(stepsOfOutcome(operation, outcome));

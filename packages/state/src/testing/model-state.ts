@@ -117,6 +117,8 @@ export class ModelState {
   clockMs = 0;
   /** The lag of the writer's clock behind log time, and the smallest lag of any idempotency key with a time. */
   clockLagMs = 0;
+  /** The last reply of an INCREX whose result was out of its range. Adding 0 has a reply that looks the same. */
+  outOfRange: object | undefined;
   /** All lists of rules so far. */
   adopted: readonly { readonly list: RuleList; readonly sinceMs: number }[] = [];
   keyLagMs: number = Infinity;

@@ -269,7 +269,7 @@ function addWithinInteger(
   const upper = by.upper === null ? int64Max : BigInt(by.upper);
   let next = old + BigInt(by.delta);
   if (next < lower || next > upper) {
-    if (!operation.saturate) return array(integer(old), integer(0));
+    if (!operation.saturate) return (state.outOfRange = array(integer(old), integer(0)));
     next = next > upper ? upper : lower;
   }
   if (!fits(next - old)) return error("OVERFLOW");
@@ -291,7 +291,7 @@ function addWithinDecimal(
   const above = by.upper !== null && isBelow(upper, sum);
   const below = by.lower !== null && isBelow(sum, lower);
   if (above || below) {
-    if (!operation.saturate) return array(text(format(before)), text("0"));
+    if (!operation.saturate) return (state.outOfRange = array(text(format(before)), text("0")));
     next = above ? upper : lower;
   }
   const applied = addDecimals(next, negated(before));

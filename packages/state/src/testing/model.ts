@@ -272,7 +272,7 @@ export class Model {
     // old, and then it would apply again.
     const lastMs = Math.max(clockMs, bornAtMs ?? 0) + retentionMs;
     const refusalMs = longestMs("refusalRetentionMs", this.#refusalRetentionMs);
-    const isForgotten = command.forgetsRefusals === true && isRefusal(command.command, replyText(reply));
+    const isForgotten = isRuled && (reply === this.state.outOfRange || isRefusal(command.command, replyText(reply)));
     const expiresAtMs = isForgotten ? clockMs + Math.min(retentionMs, refusalMs) : lastMs;
     const described = this.#described(command, reply, 0, undefined);
     const description = described === reply ? undefined : (described as { items: readonly Expected[] }).items[1];

@@ -3,7 +3,6 @@
  * what is left to do.
  */
 import { unreachable } from "@quipu/core";
-import { failure } from "@quipu/tables/common/outcome";
 import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
@@ -67,7 +66,7 @@ export function voidStep(state: State, step: TransactionStep): void {
     if (branch?.state === "prepared") {
       const { deadlineMs } = branch.head;
       applyFinish(state, { type: "finish", transaction, deadlineMs, commit: false, decidedAtMs: 0 });
-    } else applyComplete(state, { type: "complete", transactions: [{ transaction, reply: failure("INDOUBT") }] });
+    } else applyComplete(state, { type: "complete", transactions: [{ transaction, outcomes: null }] });
   }
 }
 

@@ -137,17 +137,17 @@ export function expireIfDue(state: State, { database, key }: Reservation): void 
  * shard.
  */
 export function applyComplete(state: State, { transactions }: CompleteCommand): StepAnswer {
-  for (const { transaction, reply } of transactions) {
+  for (const { transaction, outcomes } of transactions) {
     const decision = state.decisions.get(transaction);
     if (decision !== undefined && typeof decision.state === "object") {
       const { once } = decision.state;
       state.decisions.complete(decision, state.logTimeMs);
-      if (reply !== null && once !== null) storeReply(state, transaction, once, reply);
+      if (once !== null) storeReply(state, transaction, once, outcomes);
       continue;
     }
     const branch = state.branches.get(transaction);
     if (branch?.state !== "committed") continue;
-    if (reply !== null && branch.head.once !== null) storeReply(state, transaction, branch.head.once, reply);
+    if (branch.head.once !== null) storeReply(state, transaction, branch.head.once, outcomes);
     forget(state, branch);
   }
   return { type: "done" };

@@ -1,12 +1,15 @@
 /**
  * Handles the idempotency key of a whole transaction. The primary shard stores its reply with those of other commands.
  */
-import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, isEncodable, type OutcomeValue } from "@quipu/tables/common/outcome";
+import type { ReplyPlan } from "@quipu/tables/common/reply-plan";
 import type { TransactionId, TransactionOnce } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import { answerOnce, storeOnce } from "../apply/apply-once.ts";
+import { isRefusedTransaction } from "../apply/apply-transaction.ts";
 import type { RefuseCommand } from "../record/step-commands.ts";
+import { replyOf } from "./reply-plan.ts";
 
 /** Returns the answer to a request with a known idempotency key, or null if the key is new. */
 export function replyKnown(state: State, { primarySlot }: TransactionId, once: TransactionOnce): StepAnswer | null {
@@ -22,21 +25,27 @@ export function replyKnown(state: State, { primarySlot }: TransactionId, once: T
   return reply === null ? null : { type: "replied", reply };
 }
 
+const plainList: ReplyPlan = { commands: [], isArray: true, isRefused: false };
+
+/** Stores the reply to a committed transaction, in the form in which a single shard stores it (X2). */
 export function storeReply(
   state: State,
   { primarySlot }: TransactionId,
   once: TransactionOnce,
-  reply: OutcomeValue,
+  outcomes: readonly OutcomeValue[] | null,
 ): void {
-  storeOnce(state, primarySlot, once, reply);
+  const { plan = plainList, describes = false } = once;
+  const made = outcomes === null ? undefined : replyOf(plan, outcomes, describes);
+  if (made === undefined || !isEncodable(made.reply))
+    return storeOnce(state, primarySlot, once, failure("INDOUBT"), false);
+  const isRefused = plan.isArray ? isRefusedTransaction(made.reply) : plan.isRefused;
+  storeOnce(state, primarySlot, once, made.reply, isRefused, made.description);
 }
 
 /** Stores a participant's refusal under the transaction's idempotency key, unless the key is already known. */
 export function applyRefuse(state: State, { transaction, once, reply }: RefuseCommand): StepAnswer {
   const known = replyKnown(state, transaction, once);
   if (known !== null) return known;
-  // If OVERLOADED were stored, every retry would get it.
-  if (reply.type !== "error" || reply.code !== "OVERLOADED")
-    storeOnce(state, transaction.primarySlot, once, reply, true);
+  storeOnce(state, transaction.primarySlot, once, reply, true);
   return { type: "replied", reply };
 }

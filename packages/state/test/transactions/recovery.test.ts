@@ -79,7 +79,7 @@ describe("a transaction under an idempotency key", () => {
     const other = { ...once, fingerprint: { low: 1, high: 7 } };
     const mismatch = { type: "replied", reply: { type: "error", code: "IDEMPOTENCY_MISMATCH" } };
     expect(shard.step(decide(4, [add("a", 5)], { once: other }))).toEqual(mismatch);
-    shard.step({ type: "complete", transactions: [{ transaction: id(1), reply }] });
+    shard.step({ type: "complete", transactions: [{ transaction: id(1), outcomes: reply.items }] });
     for (const number of [5, 6]) {
       expect(shard.step(decide(number, [add("a", 5)], { once }))).toEqual({ type: "replied", reply });
     }

@@ -73,6 +73,7 @@ test("a commitment is with its primary; an abort is known to both halves", () =>
     bornAtMs: null,
     first: { database: 0, key: bytes("a") },
     fingerprint: { low: 1, high: 2 },
+    plan: { commands: [], isArray: false, isRefused: false },
   };
   const work = workOf([add("a", 1), add("b", 1)]);
   shard.step(decide(1, [], { work, once }));
@@ -83,7 +84,7 @@ test("a commitment is with its primary; an abort is known to both halves", () =>
   for (const each of [shard, child]) expect(each.step(prepare(2, [add("b", 1)]))).toEqual({ type: "aborted" });
   // The idempotency key is taken where the primary is.
   expect(child.step(prepare(3, [add("a", 1)], { once }))).toMatchObject({ type: "pending", transaction: id(1) });
-  child.step({ type: "complete", transactions: [{ transaction: id(1), reply: { type: "ok" } }] });
+  child.step({ type: "complete", transactions: [{ transaction: id(1), outcomes: [{ type: "ok" }] }] });
   expect(child.step(prepare(3, [add("a", 1)], { once }))).toEqual({ type: "replied", reply: { type: "ok" } });
 });
 

@@ -179,7 +179,7 @@ describe("the primary", () => {
     expect([...shard.machine.transactions]).toMatchObject([
       { role: "primary", state: "committed", participants: [1, 2] },
     ]);
-    expect(shard.step({ type: "complete", transactions: [{ transaction: id(1), reply: null }] })).toEqual({
+    expect(shard.step({ type: "complete", transactions: [{ transaction: id(1), outcomes: null }] })).toEqual({
       type: "done",
     });
     expect(shard.step(resolve)).toEqual({ type: "unknown" });

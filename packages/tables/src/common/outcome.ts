@@ -123,6 +123,16 @@ export function array(items: readonly OutcomeValue[]): OutcomeValue {
   return { type: "array", items };
 }
 
+/** The result of a write whose condition was not met, so that it has done nothing. */
+export interface Unmet {
+  readonly type: "unmet";
+  readonly outcome: OutcomeValue;
+}
+
+export function unmet(outcome: OutcomeValue): Unmet {
+  return { type: "unmet", outcome };
+}
+
 export function valueOutcome(value: Int64 | Uint8Array): OutcomeValue {
   return typeof value === "object" ? { type: "bytes", value } : { type: "integer", value };
 }

@@ -4,6 +4,7 @@ import { slotCount } from "@quipu/routing";
 import { fingerprintCodec, keyFields, listOf } from "./codec-fields.ts";
 import type { KeyName } from "./keys.ts";
 import { readTermFields, termsOf, writeTerms } from "./once-terms.ts";
+import { type ReplyPlan, replyPlanCodec } from "./reply-plan.ts";
 
 /**
  * The permanently unique id of a transaction: the node and incarnation that began it, and a number. It also has the
@@ -43,6 +44,8 @@ export interface TransactionOnce {
   /** Set in a step if rules apply. The primary shard replaces them with their `retentionMs` and `refusalMs`. */
   readonly keys?: RequestKeys | undefined;
   readonly refusalMs?: number | undefined;
+  /** The plan for the work that comes with this key. Without one, the reply is the list of all outcomes. */
+  readonly plan?: ReplyPlan | undefined;
 }
 
 /** The number of phases. */
@@ -63,11 +66,12 @@ export const transactionIdCodec: Codec<TransactionId> = codec.struct<Transaction
 });
 
 const keyName = codec.struct(keyFields);
-const ruledFields = codec.struct<Pick<TransactionOnce, "keys" | "refusalMs">>({
+const optionalFields = codec.struct<Pick<TransactionOnce, "keys" | "refusalMs" | "plan">>({
   keys: codec.optional(
     codec.struct<RequestKeys>({ named: listOf(keyName), held: listOf(keyName), isPartial: codec.flag }),
   ),
   refusalMs: codec.optional(codec.varint),
+  plan: codec.optional(replyPlanCodec),
 });
 
 /** A transaction's idempotency key, if it has one. Its id and keys are views of the reader's buffer. */
@@ -78,14 +82,14 @@ export const onceCodec: Codec<TransactionOnce | null> = codec.nullable<Transacti
     writeTerms(writer, once.retentionMs, once.bornAtMs, termsOf(once));
     keyName.write(writer, once.first);
     fingerprintCodec.write(writer, once.fingerprint);
-    ruledFields.write(writer, once);
+    optionalFields.write(writer, once);
   },
   read: (reader) => ({
     id: reader.bytes(),
     ...readTermFields(reader),
     first: keyName.read(reader),
     fingerprint: fingerprintCodec.read(reader),
-    ...ruledFields.read(reader),
+    ...optionalFields.read(reader),
   }),
 });
 

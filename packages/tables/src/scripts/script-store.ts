@@ -39,8 +39,6 @@ export interface ScriptCall {
 /** Runs scripts: see script-runner.ts. `read` runs a read-only script at the time `nowMs`. */
 export interface ScriptRunner {
   run(call: ScriptCall): OutcomeValue;
-  /** True if the last `run` has called a write that was neither refused nor undone. It may still have replied with an error. */
-  readonly hasWritten: boolean;
   read(call: ScriptCall, bytesMax: number, nowMs: number): OutcomeValue;
   /** The error if the text cannot be compiled or has another hash; otherwise undefined. */
   check(hash: Uint8Array, source: Uint8Array): OutcomeValue | undefined;

@@ -145,6 +145,7 @@ export class BranchStore implements EndingTable {
   }
 
   remove(branch: Branch): void {
+    invariant(branch.state !== "prepared", "C3: a branch is forgotten before it is finished");
     for (const slot of branch.slots) {
       this.entries.remove(slot.entry);
       this.#byteLength -= bytesOf(slot);

@@ -93,8 +93,8 @@ export class DecisionStore implements EndingTable {
     return this.#decisions.get(transaction);
   }
 
-  /** Adds a decision. The transaction must not have another one here. */
   add(transaction: TransactionId, deadlineMs: number, state: Decision["state"]): void {
+    invariant(this.get(transaction) === undefined, "C2: a transaction is decided twice");
     const decision = new Decision(transaction, deadlineMs, state);
     this.#decisions.add(decision);
     decision.entry = this.entries.add(decision);

@@ -1,5 +1,5 @@
 /** Accessors for outcomes that consist of arrays and integers. A missing part counts as empty, or as 0. */
-import type { OutcomeValue } from "@quipu/state";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 
 export function itemsOf(outcome: OutcomeValue | undefined): readonly OutcomeValue[] {
   return outcome?.type === "array" ? outcome.items : [];
