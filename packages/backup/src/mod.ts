@@ -1,4 +1,4 @@
-/** Copies of a cluster outside it: backups, the archive of its logs, restores, histories and standby clusters. */
+/** Copies of a cluster outside it: backups, the archive of its logs, restores, recoveries, histories and standby clusters. */
 export {
   type ArchivedPiece,
   type ArchiveReach,
@@ -42,6 +42,8 @@ export { type FoundHistory, readHistory } from "./history/archived-history.ts";
 export { BaseBackup, type BaseBackupOptions } from "./node/base-backup.ts";
 export { NodeArchive, type NodeArchiveOptions } from "./node/node-archive.ts";
 export { RestorePointWatch } from "./node/restore-point.ts";
+export { planRecovery, recoverInto, type RecoveryPlan } from "./recovery/recovery.ts";
+export type { NewClusterPorts } from "./restore/new-cluster.ts";
 export { type Chosen, RestoreChoice, type RestoreSelector } from "./restore/restore-choice.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./restore/restore.ts";
 export {

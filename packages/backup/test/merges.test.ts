@@ -1,11 +1,11 @@
 /** Backups, the archive, histories, standbys and recoveries across merges of shards. */
-import { recoverCluster, requestMerge } from "@quipu/cluster";
+import { requestMerge } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { submit } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { placeOn, storeOn } from "@quipu/simulator";
-import { announceSplit, skipShardNumbers, PlacedCluster } from "@quipu/simulator/testing";
+import { placeOn } from "@quipu/simulator";
+import { announceSplit, PlacedCluster, skipShardNumbers } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 import {
   ArchiveFiles,
@@ -18,6 +18,7 @@ import {
   verifyBackup,
 } from "../src/mod.ts";
 import { during, restoreInto, sourceOf } from "./memory-backup.ts";
+import { type Left, recover, startRecovered } from "./recovering.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const random = (): SeededRandom => new SeededRandom(5);
@@ -284,27 +285,19 @@ test("a standby that has missed the end of the source's log goes on with the tar
 test("a recovery combines directories from before and after a merge", async () => {
   const { add, cluster, key, merge, node: first } = await start(3);
   await cluster.result(skipShardNumbers(first, 2_000_000_000));
-  const copyOf = (node: number) => {
-    const disk = cluster.host(node).disk.crash("all");
-    return { disk, store: storeOn(disk) };
-  };
-  const recover = async (own: ReturnType<typeof copyOf>, ...others: readonly ReturnType<typeof copyOf>[]) => {
-    const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
-    const options = { ...own, others, wal, clock: cluster.clock, random: random(), onFatal: vi.fn() };
-    const { node, toCluster = 0 } = await during(cluster, recoverCluster({ ...options, isConfirmed: true }));
-    const next = new PlacedCluster(3, { shards: 2 });
-    next.host(node).disk = own.disk;
-    await during(next, next.start(node, false, { cluster: toCluster }));
-    return [next.host(node).up.shards.map.shards, await count(next, key, node)];
+  const copyOf = (node: number): Left => ({ disk: cluster.host(node).disk.crash("all") });
+  const goOn = async (...sources: readonly Left[]) => {
+    const [recovered, next] = [await recover(cluster, ...sources), new PlacedCluster(3, { shards: 2 })];
+    await startRecovered(next, recovered);
+    return [next.host(recovered.node).up.shards.map.shards, await count(next, key, recovered.node)];
   };
   await during(cluster, announceSplit(first, 0, first.shards.map.slotsOf(0)));
   await cluster.run(2_000);
   const old = copyOf(3);
-  const disk = old.disk.clone();
-  expect(await recover({ disk, store: storeOn(disk) })).toEqual([[0, 1, 2_000_000_000], 2]);
+  expect(await goOn(old)).toEqual([[0, 1, 2_000_000_000], 2]);
   cluster.crash(3);
   await cluster.run(3_000);
   await merge(1, 0);
   await add();
-  expect(await recover(old, copyOf(2))).toEqual([[0, 2_000_000_000], 3]);
+  expect(await goOn(old, copyOf(2))).toEqual([[0, 2_000_000_000], 3]);
 });

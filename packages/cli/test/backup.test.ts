@@ -75,7 +75,7 @@ test("no server starts on a directory whose restore was interrupted", async () =
   const directory = await takeDataDirectory(data);
   restoreBegun(directory);
   await directory.release();
-  await expect(openNodeIn(data)).rejects.toThrow("quipu restore was interrupted");
+  await expect(openNodeIn(data)).rejects.toThrow("a restore or a recovery into it was interrupted");
 });
 
 test.each(["s3:/bucket/prefix", "s3:bucket", "gs://bucket"])("%s is not taken for a directory", async (place) => {

@@ -48,7 +48,7 @@ export {
 } from "./metadata/bootstrap-messages.ts";
 export { metadataGroup, shardOfGroup } from "./metadata/group-numbers.ts";
 export { type ClusterIdentity, IdentityRegister, newGeneration, type RecoveredShards } from "./metadata/identity.ts";
-export type { KnownCluster } from "./metadata/known-cluster.ts";
+export { type KnownCluster, KnownClusterRegister } from "./metadata/known-cluster.ts";
 export { fromStoredMap, isStoredMap, type StoredMap, toStoredMap } from "./metadata/stored-map.ts";
 export { ClusterHandler, type ClusterHandlerOptions } from "./node/cluster-handler.ts";
 export type {
@@ -66,8 +66,13 @@ export { defaultPlannerSettings, type PlannerSettings } from "./planner/planner-
 export { planCluster } from "./planner/planner.ts";
 export { upperPart } from "./planner/splits.ts";
 export type { PlannerStep } from "./planner/draft.ts";
-export type { SurvivingShard } from "./recovery/surviving-logs.ts";
-export { recoverCluster, startsOf, type RecoverClusterOptions, type RecoveryReport } from "./recovery/recovery.ts";
+export {
+  lostData,
+  nothingToRecover,
+  readStoppedNode,
+  type StoppedNode,
+  type SurvivingLog,
+} from "./recovery/stopped-node.ts";
 export { type RegisteredNode, unknownNodeText } from "./topology/node-registry.ts";
 export { type ReleasedMachine, noPlanning, type Planning } from "./topology/planning.ts";
 export { SystemEntry } from "./metadata/system-entry.ts";
@@ -91,4 +96,3 @@ export type {
 } from "./status/node-status.ts";
 export { awayText, chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
 export { CapacityWatch } from "./controllers/capacity-watch.ts";
-export { claimOf, mapOfCopies, type SlotClaim } from "./recovery/map-of-copies.ts";

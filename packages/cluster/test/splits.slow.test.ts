@@ -3,12 +3,11 @@ import { lsn, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { storeOn } from "@quipu/simulator";
 import { announceSplit, PlacedCluster } from "@quipu/simulator/testing";
 import type { CounterMachine } from "@quipu/state";
 import { filesOf, type Manifest } from "@quipu/store";
-import { describe, expect, test, vi } from "vitest";
-import { ClusterHandler, recoverCluster, type RecoveryReport } from "../src/mod.ts";
+import { describe, expect, test } from "vitest";
+import { ClusterHandler } from "../src/mod.ts";
 import type { NodeShards } from "../src/shards/node-shards.ts";
 import { bytesOf, Counting, expectOneState, keys } from "./counting.ts";
 
@@ -269,90 +268,6 @@ describe("a node that is away during a split", () => {
 
   test("applies it later, and its clients notice nothing", () => cut(false));
   test("gets the states of both shards from others if the log is trimmed by then", () => cut(true));
-});
-
-test("one node that is left has both shards, also if no checkpoint has seen the split", async () => {
-  const cluster = new PlacedCluster(3, { shards: 1 });
-  await cluster.startAll();
-  const client = new Counting(cluster, 1, "");
-  await splitUnder(cluster, 0, half, [client]);
-  const disk = cluster.host(cluster.leader === 0 ? 1 : cluster.leader).disk.crash("all");
-  const left = { disk, store: storeOn(disk) };
-  const random = new SeededRandom(7);
-  const reports: RecoveryReport[] = [];
-  const fatal: unknown[] = [];
-  const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
-  const onFatal = (error: unknown): void => void fatal.push(error);
-  recoverCluster({ ...left, clock: cluster.clock, random, wal, isConfirmed: true, onFatal }).then(
-    (report) => reports.push(report),
-    onFatal,
-  );
-  await cluster.until(() => reports.length + fatal.length > 0);
-  expect(fatal).toEqual([]);
-  expect(reports[0]?.shards.map(({ shard }) => shard)).toEqual([0, 1]);
-  const next = new PlacedCluster(3, { shards: 1 });
-  const { node } = reports[0] as RecoveryReport;
-  next.host(node).disk = disk;
-  void next.start(node, false, { cluster: reports[0]?.toCluster ?? 0 });
-  await next.until(() => next.host(node).node?.isServing === true);
-  const after = new Counting(next, node, "");
-  for (let count = 0; count < keys.length; count++) after.go();
-  await next.until(() => after.isAnswered);
-  after.check(client.rounds);
-  next.allFine();
-});
-
-test("a node whose state has a split that its shard map lacks is not recovered without the new shard", async () => {
-  const [before, after] = [new PlacedCluster(3, { shards: 1 }), new PlacedCluster(3, { shards: 1 })];
-  for (const cluster of [before, after]) await cluster.startAll();
-  await splitUnder(after, 0, half, [new Counting(after, 1, "")]);
-  let isStored = false;
-  void (after.host(1).up.openShards as NodeShards)
-    .of(0)
-    .checkpoint()
-    .then(() => (isStored = true));
-  await after.until(() => isStored);
-  // This is what a node has that installed a snapshot before it heard of the split.
-  const left = { disk: before.host(1).disk.crash("all"), store: storeOn(after.host(1).disk.crash("all")) };
-  const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
-  const ends: unknown[] = [];
-  const end = (result: unknown): void => void ends.push(result);
-  const random = new SeededRandom(7);
-  recoverCluster({ ...left, clock: after.clock, random, wal, isConfirmed: true, onFatal: end }).then(end, end);
-  await after.until(() => ends.length > 0);
-  expect(String(ends[0])).toContain("only a part of a split of shard 0");
-});
-
-test("a recovery that is repeated after a crash has a split child that was only in its parent's log", async () => {
-  const cluster = new PlacedCluster(3, { shards: 1 });
-  await cluster.startAll();
-  const host = cluster.host(cluster.leader === 0 ? 1 : cluster.leader);
-  for (const key of keys) await cluster.add(1, key);
-  const store = storeOn(host.disk.clone());
-  void announceSplit(host.up, 0, half);
-  await cluster.until(() => host.up.openShards?.of(0).machine.epoch === 2);
-  const disk = host.disk.crash("all");
-  const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
-  const recover = async (): Promise<unknown> => {
-    const ends: unknown[] = [];
-    const end = (result: unknown): void => void ends.push(result);
-    const random = new SeededRandom(7);
-    recoverCluster({ disk, store, clock: cluster.clock, random, wal, isConfirmed: true, onFatal: end }).then(end, end);
-    await cluster.until(() => ends.length > 0);
-    return ends[0];
-  };
-  // The process dies when it has stored one of the two shards.
-  const update = store.update.bind(store);
-  const dying = vi.spyOn(store, "update").mockImplementation((...change) => {
-    if (dying.mock.calls.length > 1) throw new Error("power cut");
-    return update(...change);
-  });
-  expect(String(await recover())).toContain("power cut");
-  dying.mockRestore();
-  const report = (await recover()) as RecoveryReport;
-  expect(report).toMatchObject({ outcome: "recovered" });
-  const counts = report.shards.map(({ machine }) => machine.databases[0]?.keys);
-  expect(counts).toEqual([3, 4]);
 });
 
 test("a retry whose entry is on disk counts once after a split, a move of both halves, and a power cut", async () => {

@@ -2,7 +2,7 @@
  * Real processes, shards on some nodes only: the log of each moves to another engine and back while clients write; then
  * three of five machines are lost for good, and the two that remain have every shard together.
  */
-import { rmSync } from "node:fs";
+import { renameSync, rmSync } from "node:fs";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -79,10 +79,12 @@ test(
 
     await cluster.stop("SIGTERM");
     for (const { dataDirectory } of [one, two, three]) rmSync(dataDirectory, { recursive: true });
-    const alone = await runCli(["cluster", "recover", "--data", four.dataDirectory, "--yes"]);
+    const old = `${four.dataDirectory}.old`;
+    renameSync(four.dataDirectory, old);
+    const alone = await runCli(["cluster", "recover", "--from", old, "--data", four.dataDirectory]);
     expect(alone).toMatchObject({ code: 2, stderr: expect.stringContaining("lacks shard 2") as unknown });
-    const both = ["--data", four.dataDirectory, "--also", five.dataDirectory];
-    expect(await runCli(["cluster", "recover", ...both, "--yes"])).toMatchObject({ code: 0, stderr: "" });
+    const both = ["--from", old, five.dataDirectory, "--data", four.dataDirectory];
+    expect(await runCli(["cluster", "recover", ...both])).toMatchObject({ code: 0, stderr: "" });
     rmSync(five.dataDirectory, { recursive: true });
     await four.server.restart();
     expect(await addToAll(four, "third")).toEqual(keys.map(() => 3));

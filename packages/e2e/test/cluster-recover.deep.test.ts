@@ -2,7 +2,8 @@
  * Lost majority, with real processes: two of three machines are lost for good, and the data of the third becomes a new
  * cluster.
  */
-import { rmSync } from "node:fs";
+import { createHash } from "node:crypto";
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import path from "node:path";
 import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
@@ -40,6 +41,18 @@ async function answers(node: LocalNode, command: string, reply: string): Promise
   connection.socket.destroy();
 }
 
+/** Describes each regular file below a directory, with its content. */
+function filesIn(directory: string): readonly string[] {
+  return readdirSync(directory, { recursive: true, encoding: "utf8" })
+    .sort()
+    .flatMap((name) => {
+      const file = path.join(directory, name);
+      const stats = statSync(file);
+      if (!stats.isFile()) return [];
+      return `${name} ${stats.mode} ${stats.mtimeMs} ${createHash("sha256").update(readFileSync(file)).digest("hex")}`;
+    });
+}
+
 test.each([1, 4])(
   "two of three machines are lost, %i shards: the third is recovered, the others rejoin empty, and every count is exact",
   { timeout: 200_000 },
@@ -64,14 +77,21 @@ test.each([1, 4])(
     for (let i = 0; i < keys; i++)
       expect(await RawConnection.askOnce(n3.server.respPort, "GET", `key ${i}`)).toBe("10");
 
-    const held = await runCli(["cluster", "recover", "--data", n3.dataDirectory, "--yes"]);
+    const held = await runCli(["cluster", "recover", "--from", n3.dataDirectory]);
     expect(held).toMatchObject({ code: 1, stderr: expect.stringContaining("DATA_DIRECTORY_IN_USE") as unknown });
     await cluster.stop("SIGKILL");
     for (const { dataDirectory } of [n1, n2]) rmSync(dataDirectory, { recursive: true });
 
-    const would = await runCli(["cluster", "recover", "--data", n3.dataDirectory]);
-    expect(would).toMatchObject({ code: 2, stdout: expect.stringContaining("It would become") as unknown });
-    const done = await runCli(["cluster", "recover", "--data", n3.dataDirectory, "--yes", "--output", "json"]);
+    const old = `${n3.dataDirectory}.old`;
+    renameSync(n3.dataDirectory, old);
+    const files = filesIn(old);
+    const recover = (...flags: readonly string[]): ReturnType<typeof runCli> =>
+      runCli(["cluster", "recover", "--from", old, ...flags]);
+    expect(await recover()).toMatchObject({ code: 2, stdout: expect.stringContaining("n3 would become") as unknown });
+    expect((await recover("--data", old)).stderr).toContain("is not empty");
+    expect((await recover("--data", path.join(old, "new"))).stderr).toContain("is inside");
+    const done = await recover("--data", n3.dataDirectory, "--output", "json");
+    expect(filesIn(old)).toEqual(files);
     expect(done.code).toBe(0);
     const answer = JSON.parse(done.stdout) as Record<string, unknown>;
     expect(answer).toMatchObject({ outcome: "recovered", node: 3, name: "n3", others: ["n1", "n2"] });
@@ -96,7 +116,7 @@ test.each([1, 4])(
 
 test("a directory without a cluster is refused with a reason, and no directory is created", async () => {
   const missing = path.join(root, "missing");
-  const result = await runCli(["cluster", "recover", "--data", missing, "--yes"]);
+  const result = await runCli(["cluster", "recover", "--from", missing, "--data", `${missing}.new`]);
   expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining("is no data directory") as unknown });
-  expect(await runCli(["cluster", "recover", "--data", missing])).toMatchObject({ code: 2 });
+  expect([missing, `${missing}.new`].filter(existsSync)).toEqual([]);
 });

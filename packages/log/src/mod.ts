@@ -24,6 +24,7 @@ export {
 } from "./write-ahead-log/options.ts";
 export type { GroupWrite } from "./write-ahead-log/format.ts";
 export { type Completion, WriteAheadLog } from "./write-ahead-log/write-ahead-log.ts";
+export { readStoredLog, type StoredLog } from "./write-ahead-log/stored-log.ts";
 export { setAside } from "./write-ahead-log/set-aside.ts";
 export { fileMetadataStore } from "./metadata/file-metadata-store.ts";
 export { memoryMetadataStore } from "./metadata/memory-metadata-store.ts";

@@ -19,6 +19,6 @@ test("a lost node can be replaced while there is a majority; without one, only a
   expect(commandsFor(["n2", "n3"])).toEqual([
     "quipu start --data DIR",
     "quipu start --data DIR",
-    "quipu cluster recover --data DIR",
+    "quipu cluster recover --from DIR",
   ]);
 });

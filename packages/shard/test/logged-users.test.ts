@@ -4,7 +4,7 @@
  */
 import { createHash } from "node:crypto";
 import { lsn, SeededRandom } from "@quipu/core";
-import { SlotSet } from "@quipu/routing";
+import { keySlot, SlotSet } from "@quipu/routing";
 import { type Command, CounterMachine, KeyHistory, type Operation } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Coordinator, type RequestHandler, Router } from "../src/mod.ts";
@@ -37,8 +37,11 @@ function told(key: string, logs: readonly (readonly Uint8Array[])[], shard = 0):
   const follow = (records: readonly Uint8Array[] = []): void => {
     for (const record of records) {
       history.apply(lsn(history.machine.appliedLsn + 1), record);
-      const child = history.followSplit();
-      if (child !== undefined) return follow(logs[child]);
+      const { stateSplit } = history.machine;
+      while (stateSplit?.next(Infinity) === true);
+      if (stateSplit?.split.leaving.has(keySlot(text(key))) !== true) continue;
+      history.continueOn(stateSplit.child);
+      return follow(logs[stateSplit.split.child]);
     }
   };
   follow(logs[shard]);

@@ -142,6 +142,11 @@ export function logName(shard: number, piece: number): string {
  */
 export const logPieces = 2;
 
+/** Reads all pieces of a shard's log. They may overlap. */
+export async function* logIn(backup: StoredBackup, shard: number): Chunks {
+  for (let piece = 0; piece < logPieces; piece++) yield* backup.read(logName(shard, piece));
+}
+
 // The list of clusters from which a cluster was restored, stored as a key of the system database. Backups include it,
 // so that related clusters can be told from unrelated ones.
 

@@ -1,31 +1,21 @@
 /** Reads the history of a counter from the backups and archived logs in a directory or bucket. */
 import { fromStoredMap } from "@quipu/cluster";
-import { type Int64, lsn, QuipuError } from "@quipu/core";
+import { type Int64, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMerge } from "@quipu/routing";
-import type { BackupFailpoint } from "@quipu/shard";
 import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/state";
 import { filesFrom, readCheckpoint } from "@quipu/store";
 import type { BackupPlace } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup } from "../files/backup-files.ts";
 import { backupsOfCluster } from "../files/cluster-choice.ts";
-import {
-  type BackupShard,
-  type Chunks,
-  logName,
-  logPieces,
-  recordsOf,
-  stateName,
-  type StoredBackup,
-} from "../format/backup.ts";
+import { type BackupShard, type Chunks, logIn, stateName, type StoredBackup } from "../format/backup.ts";
+import { type ApplyRecord, Replay } from "../replay/replay.ts";
 
 export interface HistoryPlace extends BackupPlace {
   /** The directory or bucket, as the operator wrote it. */
   readonly name: string;
   /** The id of the cluster. If undefined, it is the cluster that descends from all others by restores. */
   readonly cluster?: string | undefined;
-  /** Tests only. */
-  readonly failpoint?: BackupFailpoint | undefined;
 }
 
 /** Reads a history. Rejects with NOT_FOUND if there is neither a backup nor the beginning of a log to start from. */
@@ -40,7 +30,6 @@ export async function readHistory(place: HistoryPlace, query: HistoryQuery): Pro
     backups: listed.map(({ id, description }) => ({ atMs: description.cutMs, open: () => backups.open(id) })),
     beginning: await beginningOf(place, clusters, archived),
     logAfter: (cluster, shard, position) => new ArchiveFiles({ ...place, cluster }).logAfter(shard, position),
-    failpoint: place.failpoint,
   };
   const found = await findHistory(source, query);
   if (found !== undefined) return found;
@@ -82,7 +71,7 @@ async function beginningOf(
 
 // Finds the changes of one key in backups and archived logs (docs/design/backup.md#history).
 
-interface HistorySource extends Pick<HistoryPlace, "failpoint"> {
+interface HistorySource {
   /** The complete backups, oldest first. */
   readonly backups: readonly { readonly atMs: number; open(): Promise<StoredBackup> }[];
   /** The cluster and shard whose archived log begins with the first record of the cluster and has the key. */
@@ -128,10 +117,10 @@ async function findHistory(source: HistorySource, query: HistoryQuery): Promise<
 /** Leads to shard 0 if that has no slots. No split moves it. */
 const noSlot = -1;
 
-/** The replay of one shard. */
-interface Replay {
+/** A history, and the shard whose state it has. */
+interface Start {
   readonly history: KeyHistory;
-  shard: number;
+  readonly shard: number;
 }
 
 class KeySearch {
@@ -192,9 +181,9 @@ class KeySearch {
       const backup = await (backups[next] as HistorySource["backups"][number]).open();
       if (this.#isKnown(backup)) continue;
       this.#cluster = backup.description.cluster;
-      const replay = await this.#load(backup, this.#slot);
-      this.#continueWith(replay.history, ofGap);
-      await this.#follow(replay, this.#slot, backup);
+      const start = await this.#load(backup, this.#slot);
+      this.#continueWith(start.history, ofGap);
+      await this.#follow(start, this.#slot, backup);
     }
     return !this.#isTied;
   }
@@ -230,7 +219,7 @@ class KeySearch {
   }
 
   /** Loads the shard that has `slot`. */
-  async #load(backup: StoredBackup, slot: number): Promise<Replay> {
+  async #load(backup: StoredBackup, slot: number): Promise<Start> {
     const [history, state] = [this.#begin(), stateOf(backup, slot)];
     const source = filesFrom((file) => backup.read(stateName(file)));
     await readCheckpoint(source, state, (entry) => history.load(entry));
@@ -255,48 +244,53 @@ class KeySearch {
 
   /**
    * Applies the logs of the shards that have `slot`, through splits and merges. With `until`, it stops when that merge
-   * is complete, and resolves to the replay of its target.
+   * is complete, and resolves to its target.
    */
-  async #follow(first: Replay, slot: number, backup?: StoredBackup, until?: ShardMerge): Promise<Replay | undefined> {
-    for (let replay: Replay | undefined = first; replay !== undefined;) {
-      const history: KeyHistory = replay.history;
-      while (await this.#apply(replay, slot, backup, until));
+  async #follow(first: Start, slot: number, backup?: StoredBackup, until?: ShardMerge): Promise<Start | undefined> {
+    for (let start: Start | undefined = first; start !== undefined;) {
+      const history: KeyHistory = start.history;
+      const reached = await this.#replay(start, slot, backup, until);
+      if (reached === "takeover") return start;
+      if (reached !== undefined) {
+        start = reached;
+        continue;
+      }
       this.#isTied ||= history.isTied;
-      if (this.#isOver(history)) return undefined;
-      if (hasCompleted(history.machine, until)) return replay;
       const merge = history.machine.frozenFor;
-      if (merge === undefined || backup === undefined || this.#source.failpoint === "history-ends-at-merge")
-        return undefined;
+      if (this.#isOver(history) || merge === undefined || backup === undefined) return undefined;
       // The target may be younger than the backup. Any of its slots leads to it.
       const guide = merge.targetSlots.ranges[0]?.[0] ?? noSlot;
-      replay = await this.#follow(await this.#load(backup, guide), guide, backup, merge);
+      start = await this.#follow(await this.#load(backup, guide), guide, backup, merge);
       // A key that was due while it was frozen ends in the target.
-      if (replay !== undefined && until === undefined) this.#continueWith(replay.history, { ...ofGap, type: "end" });
+      if (start !== undefined && until === undefined) this.#continueWith(start.history, { ...ofGap, type: "end" });
     }
     return undefined;
   }
 
-  async *#logOf({ shard, history }: Replay, backup: StoredBackup | undefined): Chunks {
-    for (let piece = 0; backup !== undefined && piece < logPieces; piece++) yield* backup.read(logName(shard, piece));
-    yield* this.#source.logAfter(this.#cluster, shard, history.machine.appliedLsn);
+  /** Replays one shard to its end, to the takeover of `until`, or until `slot` goes to a child, to which it resolves. */
+  async #replay(
+    { history, shard }: Start,
+    slot: number,
+    backup?: StoredBackup,
+    until?: ShardMerge,
+  ): Promise<Start | "takeover" | undefined> {
+    const apply: ApplyRecord = (position, record) => {
+      history.apply(position, record);
+      return !this.#isOver(history);
+    };
+    const replay = new Replay(shard, history.machine, undefined);
+    for await (const change of replay.follow(this.#logOf(replay, backup), apply)) {
+      if (change.type === "takeover" && change.merge.id === until?.id) return "takeover";
+      if (change.type !== "split" || !change.child.origin.leaving.has(slot)) continue;
+      history.continueOn(change.child.machine);
+      return { history, shard: change.child.shard };
+    }
+    return undefined;
   }
 
-  /** Applies the log of one shard. Resolves to true if a split has moved `slot`, and the replay, to another one. */
-  async #apply(replay: Replay, slot: number, backup?: StoredBackup, until?: ShardMerge): Promise<boolean> {
-    const { history } = replay;
-    for await (const chunk of this.#logOf(replay, backup)) {
-      for (const [position, record] of recordsOf(chunk)) {
-        // Pieces of an archive may overlap.
-        if (position <= history.machine.appliedLsn) continue;
-        history.apply(lsn(position), record);
-        if (this.#isOver(history) || hasCompleted(history.machine, until)) return false;
-        const child = history.followSplit(slot);
-        if (child === undefined) continue;
-        replay.shard = child;
-        return true;
-      }
-    }
-    return false;
+  async *#logOf({ shard, machine }: Replay, backup: StoredBackup | undefined): Chunks {
+    if (backup !== undefined) yield* logIn(backup, shard);
+    yield* this.#source.logAfter(this.#cluster, shard, machine.appliedLsn);
   }
 
   #take(change: KeyChange): void {
@@ -331,8 +325,4 @@ function stateOf({ description: { map, shards } }: StoredBackup, slot: number): 
   const state = shards.find((each) => each.shard === shard);
   if (state === undefined) throw new QuipuError("BACKUP_CORRUPT", `the backup is damaged: it lacks shard ${shard}`);
   return state;
-}
-
-function hasCompleted(machine: CounterMachine, merge: ShardMerge | undefined): boolean {
-  return merge !== undefined && machine.appliedMerge?.id === merge.id;
 }

@@ -1,31 +1,16 @@
-/**
- * Initializes an empty data directory as a new single-node cluster, whose logs continue above the states of a backup
- * (docs/design/backup.md#backups). The identity is written last, and no server starts on the directory without it.
- */
-import {
-  clusterMetadataDirectory,
-  clusterWalDirectory,
-  drawCluster,
-  fromStoredMap,
-  IdentityRegister,
-  isUsed,
-  logStartAbove,
-  newGeneration,
-  startsOf,
-} from "@quipu/cluster";
-import { memberOf } from "@quipu/consensus";
-import { type Clock, type Disk, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import { fileMetadataStore } from "@quipu/log";
+/** Restores a backup into an empty data directory, as a new single-node cluster (docs/design/backup.md#backups). */
+import { fromStoredMap } from "@quipu/cluster";
+import { type Clock, lsn, QuipuError } from "@quipu/core";
 import { type ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
-import { type StateStore, Workspace } from "@quipu/store";
+import { Workspace } from "@quipu/store";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
+import { Replay, type ReplayOptions } from "../replay/replay.ts";
+import { NewCluster, type NewClusterPorts } from "./new-cluster.ts";
 import {
-  divided,
   givenOutBy,
   type LateByClock,
   mapOfReplayed,
-  type ReplayOptions,
   type RestoredMachine,
   type RestoredMachinesOptions,
   restoreMachines,
@@ -33,16 +18,10 @@ import {
   type Skipped,
 } from "./restored-machine.ts";
 
-/** The number of the restored node: the first node of any cluster is 1. */
-const node = 1;
-
-export interface RestoreBackupOptions extends Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks" | "failpoint"> {
+export interface RestoreBackupOptions
+  extends NewClusterPorts, Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks"> {
   readonly backup: StoredBackup;
-  /** The disk of an empty data directory, which this process has locked. */
-  readonly disk: Disk;
-  readonly store: StateStore;
   readonly clock: Clock;
-  readonly random: Random;
   /** The amount by which counters with an ONLYUP rule jump ahead. */
   readonly skip: number;
   /**
@@ -80,26 +59,24 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
 }
 
 async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): Promise<RestoreReport> {
-  const { backup, disk, store, clock, random, shardCount } = options;
+  const { backup, clock, shardCount } = options;
   const { cutMs, map: storedMap } = backup.description;
-  await requireEmpty(disk, store);
+  // The first node of any cluster is 1, and the restore writes its own records as incarnation 1.
+  const created = await NewCluster.begin(options, { node: 1, incarnation: 1 });
   const before = fromStoredMap(storedMap).with({ merges: [] });
   const plan = splitsFor(before, shardCount ?? before.shards.length);
-  const generation = newGeneration(random, undefined);
-  const initialMember = memberOf(node, generation);
+  const initialMember = created.member;
   const nowMs = Math.floor(clock.wallMs());
   const ageMs = Math.max(0, nowMs - cutMs);
-  const saved = new Map<number, { readonly position: Lsn; readonly keys: number }>();
+  const keysByShard = new Map<number, number>();
   const restored: Omit<RestoredMachine, "machine" | "writer">[] = [];
   // This is needed even if the backup has no ONLYUP rule, because one may have been added later.
   const later = await givenOutBy(options.later ?? [], { clock, workspace });
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
-    await workspace.saveAs(machine, shard, logStartAbove(shard, initialMember, machine.appliedLsn));
+    await workspace.saveAs(machine, shard, created.logStartAbove(shard, machine));
     if (shard === 0) options.onSystemState?.(machine);
-    saved.set(shard, {
-      position: machine.appliedLsn,
-      keys: machine.databases.reduce((sum, { keys }) => sum + keys, 0),
-    });
+    const keys = machine.databases.reduce((sum, each) => sum + each.keys, 0);
+    keysByShard.set(shard, keys);
   };
   const ofMachines = { ...options, workspace, initialMember, ageMs, nowMs, later };
   for await (const { machine, writer, ...facts } of restoreMachines(ofMachines)) {
@@ -113,45 +90,11 @@ async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): P
   }
   const claims = restored.map(({ claim }) => claim);
   const map = plan.splits.length > 0 ? plan.map : mapOfReplayed(backup, claims);
-  for (const shard of saved.keys()) if (!map.shards.includes(shard)) await store.remove(shard);
-  const keys = map.shards.reduce((sum, shard) => sum + (saved.get(shard)?.keys ?? 0), 0);
+  const keys = map.shards.reduce((sum, shard) => sum + (keysByShard.get(shard) ?? 0), 0);
   const skipped = restored.flatMap((each) => (map.shards.includes(each.shard) ? each.skipped : []));
   const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
-  const cluster = drawCluster(random);
-  await found(disk, {
-    cluster,
-    node,
-    generation,
-    // The restore has already written records as incarnation 1.
-    incarnation: 1,
-    state: "new",
-    attempt: 0,
-    initialMembers: [node],
-    ...startsOf(map, (shard) => saved.get(shard)?.position ?? 0),
-  });
+  const cluster = await created.finish(map);
   return { cluster, cutMs, shards: map.shards.length, keys, skipped, lateByClock };
-}
-
-async function found(disk: Disk, identity: Parameters<IdentityRegister["store"]>[0]): Promise<void> {
-  if (!(await disk.exists(clusterMetadataDirectory))) await disk.makeDirectory(clusterMetadataDirectory);
-  await disk.syncDirectory(".");
-  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
-  try {
-    const register = new IdentityRegister(metadata);
-    await register.load();
-    await register.store(identity);
-  } finally {
-    await metadata.close?.();
-  }
-}
-
-async function requireEmpty(disk: Disk, store: StateStore): Promise<void> {
-  const isEmpty =
-    !(await isUsed(disk, clusterMetadataDirectory)) &&
-    !(await isUsed(disk, clusterWalDirectory)) &&
-    !(await store.has(0));
-  if (isEmpty) return;
-  throw new QuipuError("INVALID_CONFIGURATION", "the data directory is not empty; restore into a new one");
 }
 
 // Splits restored shards into more shards, in the same way as a running cluster does (docs/design/sharding.md#splits).
@@ -232,7 +175,7 @@ async function divideShard(
       const text = `shard ${shard} cannot be split: a transaction on a hold was open at that moment; restore without --shards`;
       throw new QuipuError("CONFLICT", text);
     }
-    const { machine: half } = await divided(shard, machine, options);
+    const { machine: half } = await new Replay(shard, machine, undefined, options).divide();
     const childWriter = new RestoreWriter(half, initialMember, machine.logTimeMs);
     await divideShard(child, half, childWriter, options);
   }

@@ -2,20 +2,17 @@
  * Builds the state machine of a restored shard: loads its state, replays its log up to the cut, and prepares it to
  * resume at a later time.
  */
-import { claimOf, fromStoredMap, mapOfCopies, type SlotClaim } from "@quipu/cluster";
-import { type Clock, int64FromBigInt, lsn, type Lsn, QuipuError } from "@quipu/core";
-import { keySlot, type ShardMap, type ShardSplit, type SlotSet } from "@quipu/routing";
-import { type BackupFailpoint, recordNotUnderstood, splitState } from "@quipu/shard";
+import { fromStoredMap } from "@quipu/cluster";
+import { int64FromBigInt, invariant, lsn, QuipuError } from "@quipu/core";
+import { keySlot, type ShardMap, type SlotSet } from "@quipu/routing";
 import {
   type Command,
   CounterMachine,
   type FinishCommand,
   type KeyName,
-  mergeIn,
   type OnlyUpCounter,
   OnlyUpSearch,
   readBehindCut,
-  readRecordId,
   RecordBuilder,
 } from "@quipu/state";
 import { filesFrom, loadIntoMemory, type StateFile, type Workspace } from "@quipu/store";
@@ -24,12 +21,12 @@ import {
   type BackupShard,
   type Chunks,
   type LaterBackup,
-  logName,
-  logPieces,
-  recordsOf,
+  logIn,
   stateName,
   type StoredBackup,
 } from "../format/backup.ts";
+import { mapOfCopies, type SlotClaim } from "../replay/map-of-copies.ts";
+import { type ApplyRecord, Replay, type ReplayOptions } from "../replay/replay.ts";
 
 /** An ONLYUP counter that the restore has moved ahead. */
 export interface Skipped extends KeyName {
@@ -49,14 +46,6 @@ export interface GivenOut {
   readonly unrelatedNumbers: Numbers;
   /** The highest fencing token. */
   readonly token: number;
-}
-
-export interface ReplayOptions {
-  readonly clock: Pick<Clock, "endOfTurn">;
-  /** Has the files of the machines until the caller drops them. If absent, retained entries stay in memory. */
-  readonly workspace?: Workspace | undefined;
-  /** Tests only. */
-  readonly failpoint?: BackupFailpoint | undefined;
 }
 
 export interface RestoredMachinesOptions extends ReplayOptions {
@@ -105,16 +94,16 @@ export interface RestoredMachine {
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
   const { backup, initialMember, ageMs, skip } = options;
   const { cutMs, shards } = backup.description;
-  const upToMs = options.failpoint === "restore-without-logs" ? 0 : cutMs;
   // Doing this first, where the need is known, keeps the shard from being in memory twice.
   let withOwnLog =
     skip > 0 && shards.some(({ hasOnlyUp }) => hasOnlyUp === true) ? await numbersGiven(options) : undefined;
-  for await (const { shard, split, machine, late, mayHaveLateNumbers, lateByClock } of replayed(options, upToMs)) {
-    if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
-    const claim = { ...claimIn(backup, shard, machine), origin: split };
+  for await (const { replay, late, mayHaveLateNumbers, lateByClock } of replayed(options, cutMs)) {
+    const { shard, machine } = replay;
+    if (replay.origin !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
+    const claim = claimIn(backup, replay);
     machine.abandonMerge();
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
-    if (options.failpoint !== "restore-forgets-late-finishes") writer.write(late);
+    writer.write(late);
     machine.postponeEnds(ageMs);
     // After a planned switchover, the holders still run, and no token has been issued that the copy lacks.
     if (options.keepsLocks !== true && options.isComplete !== true)
@@ -131,8 +120,8 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   }
 }
 
-export function claimIn({ description }: StoredBackup, shard: number, machine: CounterMachine): SlotClaim {
-  return claimOf(shard, machine, fromStoredMap(description.map).slotsOf(shard));
+export function claimIn({ description }: StoredBackup, replay: Replay): SlotClaim {
+  return replay.claim(fromStoredMap(description.map).slotsOf(replay.shard));
 }
 
 /** Returns the map of all replayed shards. It lacks those that were merged into others. Throws BACKUP_CORRUPT. */
@@ -161,7 +150,8 @@ async function noteGivenOut(
   options: Parameters<typeof replayed>[0],
 ): Promise<number> {
   let token = 0;
-  for await (const { machine } of replayed(options, Infinity)) {
+  for await (const { replay } of replayed(options, Infinity)) {
+    const { machine } = replay;
     for (const counter of onlyUpCounters(machine)) noteNumber(numbers, counter);
     token = Math.max(token, machine.highestToken);
     await options.workspace?.drop(machine);
@@ -205,25 +195,18 @@ export async function lastSystemState(backup: LaterBackup, options: ReplayOption
     const shard = backup.description.shards.find((each) => each.shard === 0);
     const first = shard && (await withChildren(backup, shard, Infinity, options).next()).value;
     if (first === undefined) throw damaged("it lacks the first shard");
-    return first.machine;
+    return first.replay.machine;
   } catch (error) {
     backup.onFailure?.(error);
     throw error;
   }
 }
 
-/** A replayed shard. `split` is the split that created it, or undefined if the backup has its state. */
-export interface ReplayedShard {
-  readonly shard: number;
-  readonly split: ShardSplit | undefined;
-  readonly machine: CounterMachine;
-}
-
 /** Yields all shards, also those that were split off since the backup, replayed up to `cutMs`. Throws BACKUP_CORRUPT. */
 export async function* replayed(
   { backup, ...options }: ReplayOptions & Pick<RestoredMachinesOptions, "backup">,
   cutMs: number,
-): AsyncGenerator<ReplayedShard & Replayed, void> {
+): AsyncGenerator<Replayed, void> {
   for (const shard of backup.description.shards) yield* withChildren(backup, shard, cutMs, options);
 }
 
@@ -232,15 +215,13 @@ async function* withChildren(
   shard: BackupShard,
   cutMs: number,
   options: ReplayOptions,
-): AsyncGenerator<ReplayedShard & Replayed, void> {
+): AsyncGenerator<Replayed, void> {
   const machine = await loadState(backup, shard, options.workspace);
-  const pending: ReplayedShard[] = [{ shard: shard.shard, split: undefined, machine }];
+  const pending: Replay[] = [new Replay(shard.shard, machine, undefined, options)];
   for (let next = pending.shift(); next !== undefined; next = pending.shift()) {
-    const after = next.split === undefined ? undefined : backup.beginsAfter?.(next.shard);
-    if (after !== undefined && after > next.machine.appliedLsn) {
-      throw firstChangesMissing(next.shard, shard.shard);
-    }
-    yield { ...next, ...(await replay(backup, next, cutMs, options, pending)) };
+    const after = next.origin === undefined ? undefined : backup.beginsAfter?.(next.shard);
+    if (after !== undefined && after > next.machine.appliedLsn) throw firstChangesMissing(next.shard, shard.shard);
+    yield await replayUpTo(backup, next, cutMs, pending);
   }
 }
 
@@ -273,6 +254,7 @@ async function loadState(
 }
 
 interface Replayed {
+  readonly replay: Replay;
   /** The finish commands after the cut that belong to transactions within the cut. */
   readonly late: readonly FinishCommand[];
   /** True if an ONLYUP rule may apply after the cut, in this log or in that of a target. */
@@ -281,70 +263,34 @@ interface Replayed {
 }
 
 /** Applies the log up to the cut. Shards that are split from this one are added to `pending`. */
-async function replay(
-  backup: StoredBackup,
-  { shard, machine }: ReplayedShard,
-  cutMs: number,
-  options: ReplayOptions,
-  pending: ReplayedShard[],
-): Promise<Replayed> {
+async function replayUpTo(backup: StoredBackup, replay: Replay, cutMs: number, pending: Replay[]): Promise<Replayed> {
+  const { shard, machine } = replay;
   const late: FinishCommand[] = [];
   let isBefore = true;
   let hasLateRule = false;
   let lateByClock: LateByClock | undefined;
-  let next = machine.appliedLsn + 1;
-  for (let piece = 0; piece < logPieces; piece++) {
-    for await (const chunk of backup.read(logName(shard, piece))) {
-      for (const [position, record] of recordsOf(chunk)) {
-        // Pieces of an archive may overlap.
-        if (position < next) continue;
-        next = position + 1;
-        if (options.failpoint === "restore-skips-imports" && mergeIn(record)?.step.type === "import") continue;
-        const { stampMs, clockMs, commandCount } = understoodHeader(position, record, machine);
-        if (isBefore) isBefore = machine.applyUntil(position, record, cutMs);
-        // If a later record is within the cut by every clock, an earlier clock was wrong.
-        if (isBefore && clockMs <= cutMs) lateByClock = undefined;
-        else if (isBefore && commandCount > 0) lateByClock ??= { logTimeMs: stampMs, clockMs };
-        if (!isBefore) {
-          const { finishes, bringsOnlyUp } = readBehindCut(record.slice(), cutMs);
-          late.push(...finishes);
-          hasLateRule ||= bringsOnlyUp;
-        }
-        if (machine.stateSplit !== undefined) pending.push(await divided(shard, machine, options));
-      }
-      await options.workspace?.maintain(machine);
+  const apply: ApplyRecord = (position, record, { stampMs, clockMs, commandCount }) => {
+    if (isBefore) isBefore = machine.applyUntil(position, record, cutMs);
+    if (!isBefore) {
+      const { finishes, bringsOnlyUp } = readBehindCut(record.slice(), cutMs);
+      late.push(...finishes);
+      hasLateRule ||= bringsOnlyUp;
     }
-  }
+    // If a later record is within the cut by every clock, an earlier clock was wrong.
+    else if (clockMs <= cutMs) lateByClock = undefined;
+    else if (commandCount > 0) lateByClock ??= { logTimeMs: stampMs, clockMs };
+    return true;
+  };
+  for await (const change of replay.follow(logIn(backup, shard), apply))
+    if (change.type === "split") pending.push(change.child);
   const hasRule = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
   // A new list of rules may be among the commands that wait for a transaction.
-  return { late, lateByClock, mayHaveLateNumbers: hasRule || (!isBefore && (hasLateRule || machine.hasWaiting)) };
-}
-
-/** Carries out the machine's pending split and returns the split child. */
-export async function divided(
-  shard: number,
-  machine: CounterMachine,
-  { clock, workspace }: ReplayOptions,
-): Promise<ReplayedShard & { readonly split: ShardSplit }> {
-  const { child, epoch, leaving, isPlanned } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
-  const state = (await splitState(machine, clock, () => false)) as CounterMachine;
-  workspace?.add(state);
   return {
-    shard: child,
-    split: { shard, child, epoch, leaving, ...(isPlanned === true && { isPlanned }) },
-    machine: state,
+    replay,
+    late,
+    lateByClock,
+    mayHaveLateNumbers: hasRule || (!isBefore && (hasLateRule || machine.hasWaiting)),
   };
-}
-
-/** Decodes the header of a record. Throws VERSION_TOO_OLD or LOG_CORRUPT. */
-export function understoodHeader(
-  position: Lsn,
-  record: Uint8Array,
-  { featureLevelMax }: CounterMachine,
-): NonNullable<ReturnType<typeof readRecordId>> {
-  const header = readRecordId(record, featureLevelMax);
-  if (header === undefined) throw recordNotUnderstood(position, record, featureLevelMax);
-  return header;
 }
 
 /**
@@ -423,7 +369,9 @@ export class RestoreWriter {
       const builder = new RecordBuilder();
       for (const command of commands.slice(from, from + commandsMax)) builder.command(command);
       const origin = { node: this.#node, incarnation: 1, number: ++this.#number, epoch: this.#machine.epoch };
-      this.#machine.apply(lsn(this.#machine.appliedLsn + 1), builder.finish(origin, this.#stampMs));
+      const position = lsn(this.#machine.appliedLsn + 1);
+      const admission = this.#machine.apply(position, builder.finish(origin, this.#stampMs));
+      invariant(admission === "apply", `B4: the restore's own record at ${position} is ${admission}`);
     }
   }
 }

@@ -1,8 +1,9 @@
 /** Reads and checks all that a restore would read, as a stream, and applies nothing (docs/design/backup.md#verifying). */
 import { type Command, CounterMachine, readableCommandsOf } from "@quipu/state";
 import { verifyCheckpoint } from "@quipu/store";
-import { logName, logPieces, recordsOf, stateName, type StoredBackup } from "../format/backup.ts";
-import { damaged, errorOfState, firstChangesMissing, understoodHeader } from "./restored-machine.ts";
+import { logIn, recordsOf, stateName, type StoredBackup } from "../format/backup.ts";
+import { understoodHeader } from "../replay/replay.ts";
+import { damaged, errorOfState, firstChangesMissing } from "./restored-machine.ts";
 
 /** Resolves to the number of keys in the backup's states. Rejects with BACKUP_CORRUPT, LOG_CORRUPT or VERSION_TOO_OLD. */
 export async function verifyBackup(backup: StoredBackup): Promise<number> {
@@ -44,22 +45,19 @@ async function readLog(backup: StoredBackup, shard: number, after: number): Prom
   const ofThisVersion = new CounterMachine();
   const splits = new Map<number, Omit<SeenSplit, "isRefuted"> & { readonly position: number }>();
   let [end, epoch] = [after, 0];
-  for (let piece = 0; piece < logPieces; piece++) {
-    for await (const chunk of backup.read(logName(shard, piece))) {
-      let previous = -1;
-      for (const [position, record] of recordsOf(chunk)) {
-        if (position <= previous)
-          throw damaged(`in the log of shard ${shard}, position ${position} follows ${previous}`);
-        previous = position;
-        // Pieces of an archive may overlap.
-        if (position <= end) continue;
-        end = position;
-        const { stampMs, commandCount, epoch: recordEpoch } = understoodHeader(position, record, ofThisVersion);
-        epoch = Math.max(epoch, recordEpoch);
-        // A split is alone in its record.
-        const [command] = commandCount === 1 && stampMs <= backup.description.cutMs ? readableCommandsOf(record) : [];
-        if (command?.type === "split") splits.set(command.epoch, { ...command, stampMs, position });
-      }
+  for await (const chunk of logIn(backup, shard)) {
+    let previous = -1;
+    for (const [position, record] of recordsOf(chunk)) {
+      if (position <= previous) throw damaged(`in the log of shard ${shard}, position ${position} follows ${previous}`);
+      previous = position;
+      // Pieces of an archive may overlap.
+      if (position <= end) continue;
+      end = position;
+      const { stampMs, commandCount, epoch: recordEpoch } = understoodHeader(position, record, ofThisVersion);
+      epoch = Math.max(epoch, recordEpoch);
+      // A split is alone in its record.
+      const [command] = commandCount === 1 && stampMs <= backup.description.cutMs ? readableCommandsOf(record) : [];
+      if (command?.type === "split") splits.set(command.epoch, { ...command, stampMs, position });
     }
   }
   return [...splits.values()].map((split) => ({ ...split, isRefuted: split.position < end && epoch < split.epoch }));

@@ -23,7 +23,7 @@ import {
   type ShardSet,
   type ReturnedRequest,
 } from "@quipu/shard";
-import { ApplyFailure, type CounterMachine, isRead, mergeIn } from "@quipu/state";
+import { type CounterMachine, isRead, mergeIn } from "@quipu/state";
 import { type StateStore, Workspace } from "@quipu/store";
 import type { ArchivedPiece, ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import {
@@ -31,17 +31,10 @@ import {
   type FollowedCluster,
   isMergedAway,
   lastPositionOf,
-  recordsOf,
   type StoredBackup,
 } from "../format/backup.ts";
-import {
-  claimIn,
-  divided,
-  mapOfReplayed,
-  replayed,
-  type ReplayedShard,
-  understoodHeader,
-} from "../restore/restored-machine.ts";
+import type { Replay, ReplayStop } from "../replay/replay.ts";
+import { claimIn, mapOfReplayed, replayed } from "../restore/restored-machine.ts";
 import { lineageOf, refusalIfReplaced } from "./promotion-watch.ts";
 
 /** The shortest pause between two requests for the log of a shard. The pause doubles while no records arrive. */
@@ -128,10 +121,10 @@ export class StandbyFollower implements ShardSet {
     const follower = new StandbyFollower(options, backup);
     // The primary cluster kept running while this process was down.
     const upToDateMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - backup.description.cutMs);
-    for await (const each of replayed({ backup, clock, workspace: follower.#workspace }, Infinity))
-      follower.#add(each, upToDateMs);
+    for await (const { replay } of replayed({ backup, clock, workspace: follower.#workspace }, Infinity))
+      follower.#add(replay, upToDateMs);
     const { shards } = follower;
-    const claims = shards.map(({ shard, machine }) => claimIn(backup, shard, machine));
+    const claims = shards.map(({ replay }) => claimIn(backup, replay));
     const map = (follower.#map = mapOfReplayed(backup, claims));
     const isPresent = ({ shard }: StandbyShard): boolean => map.shards.includes(shard);
     const latestMs = Math.max(...shards.filter(isPresent).map(({ machine }) => machine.logTimeMs));
@@ -246,7 +239,7 @@ export class StandbyFollower implements ShardSet {
 
   handler(shard: number): StandbyShard {
     const found = this.#shards.get(shard);
-    invariant(found !== undefined, `there is no shard ${shard}`);
+    invariant(found !== undefined, `B8: the standby has no shard ${shard}`);
     return found;
   }
 
@@ -258,7 +251,9 @@ export class StandbyFollower implements ShardSet {
 
   // Reading
 
-  #add({ shard, machine }: ReplayedShard, upToDateMs: number): void {
+  #add(replay: Replay, upToDateMs: number): void {
+    const { shard, machine } = replay;
+    invariant(!this.#shards.has(shard), `B8: the standby has shard ${shard} already`);
     const { clock, readOnly } = this.#options;
     const catchUp = async (): Promise<void> => {
       // The first shard says if the primary cluster still has the latest values.
@@ -270,7 +265,7 @@ export class StandbyFollower implements ShardSet {
       if (replaced !== undefined) throw replaced;
     };
     machine.stepsOfReads = () => this.#options.stepsMax?.() ?? machine.limits.requestStepsMax;
-    const followed = new StandbyShard({ shard, machine, clock, catchUp, readOnly });
+    const followed = new StandbyShard({ replay, clock, catchUp, readOnly });
     this.#shards.set(shard, followed);
     this.#upToDateMs.set(shard, upToDateMs);
   }
@@ -362,7 +357,6 @@ export class StandbyFollower implements ShardSet {
     try {
       await this.#fetchInTurn(shard, read);
     } catch (error) {
-      if (isMergedAway(error) && this.#options.failpoint === "replica-keeps-merged-shard") return;
       if (isMergedAway(error)) await this.#findTakeover(shard);
       if (!this.#hasEnded(shard)) throw error;
     }
@@ -399,24 +393,21 @@ export class StandbyFollower implements ShardSet {
     for await (const chunk of chunks) {
       if (this.#isStopped) throw stopped();
       if (this.#hasEnded(shard)) return false;
+      const after = shard.machine.appliedLsn;
+      let isBuffered = false;
       try {
-        const after = shard.machine.appliedLsn;
-        const { applied, takeover, isBlocked } = shard.apply(chunk, this.#map);
+        const { applied, stop } = shard.apply(chunk, this.#map);
         // The splits that came before a takeover must be on the disk before it.
-        if (takeover !== undefined) this.#fetched.closePieces();
+        if (stop?.type === "takeover") this.#fetched.closePieces();
         if (applied.length > 0) this.#fetched.add(shard.shard, after, applied);
-        if (isBlocked) throw missedChange(shard.shard);
-        if (takeover !== undefined) {
-          this.#join(takeover);
-          return true;
-        }
-        if (shard.machine.stateSplit !== undefined) {
-          await this.#divide(shard);
-          return true;
-        }
+        isBuffered = true;
+        if (stop?.type === "ended") throw missedChange(shard.shard);
+        if (stop?.type === "takeover") this.#join(stop.merge);
+        else if (stop?.type === "split") await this.#divide(shard);
+        if (stop !== undefined) return true;
         await this.#workspace?.maintain(shard.machine);
       } catch (error) {
-        this.#hasFailedInChunk ||= error instanceof ApplyFailure;
+        this.#hasFailedInChunk ||= !isBuffered;
         // Unlike an error of the source, this one would come again at each attempt.
         this.#fail(error);
         throw error;
@@ -427,23 +418,21 @@ export class StandbyFollower implements ShardSet {
   }
 
   async #divide(shard: StandbyShard): Promise<void> {
-    const { clock, onHandler } = this.#options;
     const slots = this.#map.slotsOf(shard.shard);
     shard.hold();
-    const pending = await divided(shard.shard, shard.machine, { clock, workspace: this.#workspace });
-    this.#add(pending, this.#upToDateOf(shard));
-    this.#map = this.#map.learn({ past: [], splits: [pending.split] }).divide(pending.shard);
+    const child = await shard.replay.divide();
+    this.#add(child, this.#upToDateOf(shard));
+    this.#map = this.#map.learn({ past: [], splits: [child.origin] }).divide(child.shard);
     // Later records of both shards may have the same log time as this one.
     this.#completeMs = Math.min(this.#completeMs, shard.machine.logTimeMs - 1);
     const router = this.#routerNow();
-    onHandler(router);
+    this.#options.onHandler(router);
     router.sendAgain(shard.release(), slots);
-    if (this.#storing !== undefined) this.#poll(this.handler(pending.shard), pauseMsMin);
+    if (this.#storing !== undefined) this.#poll(this.handler(child.shard), pauseMsMin);
   }
 
   #join(merge: ShardMerge): void {
     const [source, target] = [this.handler(merge.source), this.handler(merge.target)];
-    if (this.#options.failpoint === "replica-keeps-merged-shard") return void [source.release(), target.release()];
     source.hold();
     const [ofSource, ofTarget] = [source.release(), target.release()];
     this.#map = this.#map.learnMerges([merge]).join(merge.id);
@@ -467,10 +456,9 @@ export class StandbyFollower implements ShardSet {
   }
 
   async #complete(): Promise<void> {
-    const { failpoint } = this.#options;
     const { shards, map } = this;
     const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
-    const pastMs = shards.length === 1 || failpoint === "replica-complete-too-early" ? 0 : timeMs;
+    const pastMs = shards.length === 1 ? 0 : timeMs;
     await this.#catchUpAll(pastMs);
     // A primary shard may have forgotten a decision before that time, while the finish reached another shard only after
     // we read that shard (docs/design/backup.md#backups).
@@ -580,6 +568,10 @@ class FetchedLogs {
    */
   add(shard: number, after: number, chunk: Uint8Array): void {
     const present = this.#pieces.get(shard);
+    invariant(
+      after === (present?.end ?? after),
+      `B7: the log of shard ${shard} jumps from ${present?.end} to ${after}`,
+    );
     this.#pieces.set(shard, {
       after: present?.after ?? after,
       end: lastPositionOf(chunk),
@@ -629,21 +621,11 @@ const readDeadlineMs = 5_000;
 const backlogPerChunk = 10_000;
 
 export interface FollowedShardOptions {
-  readonly shard: number;
-  readonly machine: CounterMachine;
+  readonly replay: Replay;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   /** Applies everything that was acknowledged before the call. Rejects if the primary cluster cannot be reached. */
   readonly catchUp: () => Promise<void>;
   readonly readOnly: () => QuipuError;
-}
-
-interface AppliedChunk {
-  /** The beginning of the chunk, up to the last record that was applied. */
-  readonly applied: Uint8Array;
-  /** The merge that this record has completed. */
-  readonly takeover: ShardMerge | undefined;
-  /** True if the next record completes a merge whose source the standby does not know with its last slots. */
-  readonly isBlocked: boolean;
 }
 
 /**
@@ -652,6 +634,7 @@ interface AppliedChunk {
 class StandbyShard implements ReplicaHandler {
   readonly shard: number;
   readonly machine: CounterMachine;
+  readonly replay: Replay;
   readonly #options: FollowedShardOptions;
   readonly #applier: Applier;
   readonly #reads: ReadQueue;
@@ -663,8 +646,10 @@ class StandbyShard implements ReplicaHandler {
   changedMs: number;
 
   constructor(options: FollowedShardOptions) {
-    const { shard, machine, clock, catchUp } = options;
+    const { replay, clock, catchUp } = options;
+    const { shard, machine } = replay;
     this.#options = options;
+    this.replay = replay;
     this.shard = shard;
     this.machine = machine;
     this.changedMs = machine.logTimeMs;
@@ -684,27 +669,25 @@ class StandbyShard implements ReplicaHandler {
     if (machine.isFrozen) this.hold();
   }
 
-  /** Applies the chunk's new records, and stops after a split or a takeover. Throws LOG_CORRUPT or VERSION_TOO_OLD. */
-  apply(chunk: Uint8Array, map: ShardMap): AppliedChunk {
+  /**
+   * Applies the chunk's new records, and returns it up to the last of them. The replay ends before the takeover of a source
+   * that the standby does not know with its last slots.
+   */
+  apply(chunk: Uint8Array, map: ShardMap): { readonly applied: Uint8Array; readonly stop: ReplayStop | undefined } {
     const { machine } = this;
-    let [length, isBlocked] = [0, false];
-    let takeover: ShardMerge | undefined;
-    for (const [position, record] of recordsOf(chunk)) {
-      if (position <= machine.appliedLsn) continue;
-      const { commandCount } = understoodHeader(position, record, machine);
-      isBlocked = machine.hasImported && this.#takesUnknownShard(record, map);
-      if (isBlocked) break;
+    let length = 0;
+    const stop = this.replay.advance(chunk, (position, record, { commandCount }) => {
+      if (machine.hasImported && this.#takesUnknownShard(record, map)) return false;
       machine.apply(position, record);
       length = record.byteOffset + record.length - chunk.byteOffset;
       if (commandCount > 0) this.changedMs = machine.logTimeMs;
-      if (!machine.isFrozen) takeover = machine.appliedMerge;
-      if (machine.stateSplit !== undefined || takeover !== undefined) break;
-    }
-    if (machine.isFrozen || takeover !== undefined) this.hold();
+      return true;
+    });
+    if (machine.isFrozen || stop?.type === "takeover") this.hold();
     if (!machine.isSplitting) this.#applier.owed.releaseReads();
     this.#reads.advance(machine.appliedLsn + 1);
     if (machine.hasBacklog) machine.workOffBacklog(backlogPerChunk);
-    return { applied: chunk.subarray(0, length), takeover, isBlocked };
+    return { applied: chunk.subarray(0, length), stop };
   }
 
   #takesUnknownShard(record: Uint8Array, map: ShardMap): boolean {

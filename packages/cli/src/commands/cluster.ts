@@ -19,7 +19,7 @@ Examples:
   quipu cluster replicas 5                  # store each shard on five nodes
   quipu cluster autoscale --min 3 --max 9   # how many nodes does the cluster need?
   quipu cluster promote-standby --endpoint http://10.1.0.1:7380   # the cluster that it follows is lost
-  quipu cluster recover --data ./data       # a majority is lost for good; run this on a remaining, stopped node`;
+  quipu cluster recover --from ./data       # a majority is lost for good; shows what a remaining, stopped node has`;
 
 export function clusterCommand(): Command {
   const command = new Command("cluster")
@@ -112,30 +112,28 @@ function promoteStandbyCommand(): Command {
 }
 
 interface RecoverOptions {
-  readonly data: string;
-  readonly also?: readonly string[];
-  readonly yes: boolean;
+  readonly from: readonly string[];
+  readonly data?: string;
   readonly output: OutputForm;
 }
 
 function recoverCommand(): Command {
   return new Command("recover")
     .description(
-      "after a majority of the cluster, or the service with its log, is lost for good: make this node the first one of a new cluster",
+      "after a majority of the cluster, or the service with its log, is lost for good: make a new cluster from the data of the remaining nodes",
     )
-    .requiredOption("--data <DIR>", "data directory of the node, which must be stopped")
-    .option(
-      "--also <DIR...>",
-      "data directories of other remaining nodes, or copies of them: shards that this node lacks, or has an older copy of, are taken from there",
+    .requiredOption(
+      "--from <DIR...>",
+      "data directories of remaining nodes, which must be stopped, or copies of them. They are only read. The new cluster's first node gets the name of the first one",
     )
-    .option("--yes", "do it; without this flag, the command only shows what would happen", false)
+    .option("--data <DIR>", "new, empty data directory to write; without it, the command only shows what would happen")
     .addOption(outputOption())
-    .action(async ({ data, also, yes, output }: RecoverOptions) => {
+    .action(async ({ from, data, output }: RecoverOptions) => {
       // Loaded only when needed, as in `quipu start`.
-      const { recoverDirectory } = await import("./run-recover.ts");
-      const answer = await recoverDirectory(data, yes, also);
+      const { runRecover } = await import("./run-recover.ts");
+      const answer = await runRecover(from, data);
       printResult(output, answer, () => answer.text);
       if (answer.outcome === "would")
-        throw new QuipuError("INVALID_CONFIGURATION", "nothing was changed; to do it, add --yes");
+        throw new QuipuError("INVALID_CONFIGURATION", "nothing was written; to do it, add --data with a new directory");
     });
 }

@@ -20,6 +20,7 @@ import {
   timeOf,
   verifyBackup,
 } from "@quipu/backup";
+import { generationMax, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { compressInline, openPlace } from "quipudb/backup/place";
@@ -258,7 +259,8 @@ async function restoreOnTrial(backup: StoredBackup): Promise<number> {
     for await (const { machine, claim } of restoreMachines({
       ...replay,
       backup,
-      initialMember: 1,
+      // The records of a writer that the log has used would be taken for duplicates.
+      initialMember: memberOf(1, generationMax),
       ageMs: 0,
       skip: 0,
     })) {

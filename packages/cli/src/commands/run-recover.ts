@@ -1,14 +1,13 @@
-/**
- * Implements `quipu cluster recover`: locks the data directory, recovers it as a new single-node cluster, and explains
- * the result to the operator.
- */
+/** Implements `quipu cluster recover`: locks the directories, runs the recovery, and explains it to the operator. */
 import { existsSync } from "node:fs";
-import { clusterMetadataDirectory, recoverCluster, type RecoveryReport } from "@quipu/cluster";
+import { planRecovery, recoverInto, type RecoveryPlan } from "@quipu/backup";
+import { clusterMetadataDirectory } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import { takeDataDirectory } from "@quipu/platform/data-directory/data-directory";
-import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
-import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { lockDataDirectory } from "@quipu/platform/data-directory/data-directory";
+import { NodeDisk } from "@quipu/platform/ports/node-disk";
+import { fillDirectory } from "quipudb/backup/restore-into";
+import { emptiedOnFailure, requireEmpty } from "./new-directory.ts";
 import path from "node:path";
 
 export interface ShardAnswer {
@@ -18,8 +17,8 @@ export interface ShardAnswer {
   readonly position: number;
   /** The engine that stored the records after `position`, if this node has none of them. Otherwise null. */
   readonly missingOn: string | null;
-  /** True if the shard comes from a directory that was given with --also. */
-  readonly isFromOther: boolean;
+  /** The name of the node whose copy is used. */
+  readonly from: string;
 }
 
 /** A shard that none of the directories has. */
@@ -30,9 +29,9 @@ export interface LackingAnswer {
 }
 
 export interface RecoveryAnswer {
-  readonly outcome: RecoveryReport["outcome"];
+  readonly outcome: "would" | "recovered";
   readonly node: number;
-  /** The name of this node in the node registry, or null if the registry has none yet. */
+  /** The name of the first node in the node registry, or null if the registry has none yet. */
   readonly name: string | null;
   readonly fromCluster: string;
   readonly toCluster: string | null;
@@ -43,156 +42,127 @@ export interface RecoveryAnswer {
   readonly text: string;
 }
 
-/**
- * Recovers a data directory or, unless `isConfirmed`, only reports what would happen. `also` lists data directories of
- * other surviving nodes, or copies of them, which are only read.
- */
-export async function recoverDirectory(
-  directory: string,
-  isConfirmed: boolean,
-  also: readonly string[] = [],
-): Promise<RecoveryAnswer> {
-  for (const each of [directory, ...also]) requireDataDirectory(each);
-  const ports = nodePorts(() => undefined);
-  const held: Awaited<ReturnType<typeof takeDataDirectory>>[] = [];
+/** Recovers the directories in `from` into `data`. Without `data`, it only reports what would happen. */
+export async function runRecover(from: readonly string[], data: string | undefined): Promise<RecoveryAnswer> {
+  const sources = from.map((each) => path.resolve(each));
+  const target = data === undefined ? undefined : path.resolve(data);
+  for (const source of sources) requireSource(source, target);
+  if (target !== undefined) requireEmpty(target);
+  const held: { close(): Promise<void> }[] = [];
   try {
-    for (const each of [directory, ...also]) held.push(await takeDataDirectory(each));
-    const [data, ...others] = held as [(typeof held)[number], ...typeof held];
-    let failure: unknown;
-    const report = await recoverCluster({
-      disk: ports.openDisk(data.path),
-      store: data.store,
-      clock: ports.clock,
-      random: new CryptoRandom(),
-      isConfirmed,
-      others: others.map((other) => ({ disk: ports.openDisk(other.path), store: other.store })),
-      onFatal: (error) => (failure ??= error),
-    });
-    if (failure !== undefined) throw failure as Error;
-    return answerOf(report, data.path);
+    for (const source of sources) held.push(await lockDataDirectory(source));
+    const plan = await planRecovery(sources.map((name) => ({ name, disk: new NodeDisk(name) })));
+    held.push(plan);
+    if (target === undefined) return answerOf(plan, undefined);
+    const cluster = await emptiedOnFailure(target, () => fillDirectory(target, (ports) => recoverInto(plan, ports)));
+    return answerOf(plan, { cluster, directory: target });
   } finally {
-    for (const data of held) await data.release();
+    for (const each of held.toReversed()) await each.close();
   }
 }
 
-function requireDataDirectory(directory: string): void {
+function requireSource(source: string, target: string | undefined): void {
   // Check first, because locking a directory would create it.
-  if (existsSync(path.join(directory, clusterMetadataDirectory))) return;
-  const what = `${path.resolve(directory)} is no data directory: it has no ${clusterMetadataDirectory}/`;
-  throw new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: ${what}`);
+  if (!existsSync(path.join(source, clusterMetadataDirectory))) {
+    const what = `${source} is no data directory: it has no ${clusterMetadataDirectory}/`;
+    throw new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: ${what}`);
+  }
+  // It would be deleted with the old data.
+  if (target?.startsWith(source + path.sep) === true)
+    throw new QuipuError(
+      "INVALID_CONFIGURATION",
+      `${target} is inside ${source}: name a directory beside it in --data`,
+    );
 }
 
-function answerOf(report: RecoveryReport, directory: string): RecoveryAnswer {
-  const { outcome, node, shards } = report;
-  const nodeRegistry = report.inherited.registry?.nodes ?? [];
-  const nameOf = (number: number): string =>
-    nodeRegistry.find((each) => each.node === number)?.name ?? `node ${number}`;
-  const answer = {
-    outcome,
+function answerOf(
+  { first, inherited, shards, elsewhere }: RecoveryPlan,
+  written: { readonly cluster: number; readonly directory: string } | undefined,
+): RecoveryAnswer {
+  const { node, cluster } = first.identity;
+  const registry = inherited.registry?.nodes ?? [];
+  const nameOf = (number: number): string => registry.find((each) => each.node === number)?.name ?? `node ${number}`;
+  const facts: Facts = {
+    outcome: written === undefined ? "would" : "recovered",
     node,
-    name: nodeRegistry.find((each) => each.node === node)?.name ?? null,
-    fromCluster: report.fromCluster.toString(16),
-    toCluster: report.toCluster?.toString(16) ?? null,
-    shards: shards.map(({ shard, storedPosition, keptRecords, position, missing, isOwn }) => {
-      const missingOn = missing?.engine ?? null;
-      return { shard, storedPosition, keptRecords, position, missingOn, isFromOther: !isOwn };
+    name: registry.find((each) => each.node === node)?.name ?? null,
+    fromCluster: cluster.toString(16),
+    toCluster: written?.cluster.toString(16) ?? null,
+    shards: shards.map(({ shard, storedPosition, keptRecords, position, missingOn = null, node: from }) => {
+      return { shard, storedPosition, keptRecords, position, missingOn, from: nameOf(from) };
     }),
-    lacking: report.elsewhere.map(({ shard, nodes }) => ({ shard, on: nodes.map(nameOf) })),
-    others: nodeRegistry.filter((each) => each.node !== node).map(({ name }) => name),
+    lacking: elsewhere.map(({ shard, nodes }) => ({ shard, on: nodes.map(nameOf) })),
+    others: registry.filter((each) => each.node !== node).map(({ name }) => name),
   };
+  const voters = first.voters.map((member) => nameOf(nodeOf(member))).join(", ");
   const lines = [
-    ...headline(
-      answer,
-      directory,
-      report.oldVoters.map((member) => nameOf(nodeOf(member))),
-    ),
-    ...next(answer),
+    `The data is that of cluster ${facts.fromCluster}, whose voters are ${voters}.`,
+    written === undefined
+      ? `${nameOf(node)} would become the only voter of a new cluster.`
+      : `${written.directory} is now the data directory of ${nameOf(node)}, the only voter of the new cluster ${facts.toCluster}.`,
+    "",
+    ...contents(facts),
+    "",
+    ...next(facts, written?.directory ?? "NEW"),
   ];
-  return { ...answer, text: lines.join("\n") };
+  return { ...facts, text: lines.join("\n") };
 }
 
 type Facts = Omit<RecoveryAnswer, "text">;
 
-function headline(facts: Facts, directory: string, voters: readonly string[]): readonly string[] {
-  const { outcome, node, name, fromCluster, toCluster, shards, lacking } = facts;
-  const who = `node ${node}${name === null ? "" : ` (${name})`}`;
-  const [only] = shards.length === 1 && lacking.length === 0 ? shards : [];
-  const where = only === undefined ? `with ${shards.length} shards` : `at position ${only.position}`;
-  if (outcome === "already") {
-    return [`${directory} was recovered already: it is that of ${who} of the new cluster ${toCluster}, ${where}.`, ""];
-  }
-  const [what, verb] =
-    outcome === "would"
-      ? [
-          `${directory} is that of ${who} of cluster ${fromCluster}, whose voters are ${voters.join(", ")}.`,
-          "It would become",
-        ]
-      : [
-          `${directory} was that of ${who} of cluster ${fromCluster}, whose voters were ${voters.join(", ")}.`,
-          "It is now",
-        ];
+function contents({ shards, lacking }: Facts): readonly string[] {
   return [
-    what,
-    `${verb} that of the only voter of a new cluster${toCluster === null ? "" : `, ${toCluster}`}, which goes on ${where}.`,
-    "",
-    ...shards.map((shard) => kept(shard, only !== undefined)),
+    ...shards.map(
+      ({ shard, storedPosition, keptRecords, position, from }) =>
+        `Shard ${shard} goes on at position ${position}. Kept from ${from}: the state at position ${storedPosition}, and ${keptRecords} records of the log above it.`,
+    ),
     ...lacking.map(({ shard, on }) => `NOT HERE: shard ${shard}. Its replicas are on ${on.join(", ")}.`),
     ...(lacking.length === 0 ? [] : addOthers),
     "Some of those records may never have been acknowledged: whoever sent them was told that the outcome is unknown, and may find it",
     "done.",
     ...(shards.some(({ missingOn }) => missingOn === null) ? maybeMissing : []),
-    ...(only === undefined ? halfThere : []),
-    ...shards.flatMap((shard) => missingFrom(shard, only !== undefined)),
-    "",
+    ...(shards.length + lacking.length > 1 ? halfThere : []),
+    ...shards.flatMap(missingFrom),
   ];
 }
 
 const addOthers: readonly string[] = [
-  "The new cluster needs every shard. Copy the data directory of a stopped node that has them to this machine, and add: --also DIR",
+  "The new cluster needs every shard. Copy the data directory of a stopped node that has them to this machine, and add it to --from.",
   "",
 ];
 
-function kept(answer: ShardAnswer, isOnly: boolean): string {
-  const { shard, storedPosition, keptRecords, position, isFromOther } = answer;
-  const what = `the state at position ${storedPosition}, and ${keptRecords} records of the log above it`;
-  const from = isFromOther ? " (from another node's directory)" : "";
-  return isOnly
-    ? `Kept: ${what}${from}.`
-    : `Kept of shard ${shard}${from}, which goes on at position ${position}: ${what}.`;
-}
-
 const maybeMissing: readonly string[] = [
-  "May be missing: what the other voters had acknowledged without this node, after its last record. Nobody can tell from",
-  "here whether there is such a thing. If other nodes remain, add their data directories with --also.",
+  "May be missing: what the other voters had acknowledged without these nodes, after their last records. Nobody can tell from",
+  "here whether there is such a thing. If other nodes remain, add their data directories to --from.",
 ];
 
 const halfThere: readonly string[] = [
   "Where one node is ahead in some shards and another in others, none has everything; and of a transaction over several shards that",
-  "was finishing when the others were lost, this node may have the part of one shard and not that of another.",
+  "was finishing when the others were lost, the data may have the part of one shard and not that of another.",
 ];
 
-function missingFrom({ shard, position, missingOn }: ShardAnswer, isOnly: boolean): readonly string[] {
+function missingFrom({ shard, position, missingOn }: ShardAnswer): readonly string[] {
   if (missingOn === null) return [];
   const storedOn = missingOn === "local" ? "another node alone" : missingOn;
   return [
-    `MISSING${isOnly ? "" : ` of shard ${shard}`}: everything that was acknowledged after position ${position}. The log went on on ${storedOn}, and this command does not`,
+    `MISSING of shard ${shard}: everything that was acknowledged after position ${position}. The log went on on ${storedOn}, and this command does not`,
     `read it. If ${storedOn} can come back, bring it back instead: nothing is lost then. Otherwise stop all remaining nodes`,
-    "with SIGTERM, so that each stores all that it has, and add their data directories with --also.",
+    "with SIGTERM, so that each stores all that it has, and add their data directories to --from.",
   ];
 }
 
-function next({ outcome, name, others }: Facts): readonly string[] {
+function next({ outcome, name, others }: Facts, directory: string): readonly string[] {
   const rest = others.length === 0 ? "the other nodes" : others.join(" and ");
   const steps = [
     `1. Be sure that no node of the old cluster runs any more, and none will: ${rest} must not serve beside this one.`,
-    ...(outcome === "would" ? ["2. Repeat the command with --yes."] : []),
+    ...(outcome === "would" ? ["2. Repeat the command with --data NEW, an empty directory."] : []),
   ];
   const number = steps.length + 1;
   return [
     "Next:",
     ...steps,
-    `${number}. Start ${name ?? "this node"} as before, with the same secret. It serves alone.`,
+    `${number}. Start ${name ?? "this node"} as before, with the same secret, but with --data ${directory}. It serves alone.`,
     `${number + 1}. Start ${rest} with EMPTY data directories under their old names. They fetch the state and vote again.`,
-    `${number + 2}. quipu status: until all are voters, this disk is the only one that has everything.`,
+    `${number + 2}. quipu status: until all are voters, only the new directory has everything. Keep the old ones until then.`,
   ];
 }

@@ -1,5 +1,4 @@
 /** Implements `quipu restore`. */
-import { existsSync, readdirSync, rmSync } from "node:fs";
 import { isDeepStrictEqual } from "node:util";
 import {
   type Chosen,
@@ -10,14 +9,13 @@ import {
   type Skipped,
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { volumeEntries } from "@quipu/platform/data-directory/data-directory";
-import { fileProblem } from "@quipu/platform/process/file-problem";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { openPlace } from "quipudb/backup/place";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
-import { undoneIfInterrupted, withTemporaryWorkspace } from "./interrupt.ts";
+import { withTemporaryWorkspace } from "./interrupt.ts";
+import { emptiedOnFailure, requireEmpty } from "./new-directory.ts";
 import { printResult } from "./output.ts";
 import type { PlaceOptions } from "./run-backup.ts";
 import path from "node:path";
@@ -41,17 +39,9 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
   requireEmpty(data);
   const progress = new ReadProgress();
   const place = { ...(await openPlace(from, keyFile)), onRead: progress.onRead };
-  const wasThere = existsSync(data);
   const choice = new RestoreChoice(place, options);
   const { report, id, cluster, moment, notes } = await choice.use(async (chosen) => {
-    // Remove the remains of a failed restore, because no server could start on them.
-    const restored = await undoneIfInterrupted(
-      () => restoreChosen(options, chosen, progress),
-      () => empty(data, !wasThere),
-    ).catch((error: unknown) => {
-      empty(data, !wasThere);
-      throw error;
-    });
+    const restored = await emptiedOnFailure(data, () => restoreChosen(options, chosen, progress));
     return { ...restored, id: chosen.id, cluster: chosen.backup.description.cluster, moment: chosen.moment };
   });
   progress.finish();
@@ -125,29 +115,6 @@ type Result = Pick<RestoreReport, "keys" | "shards"> & {
   readonly skipped: readonly SkippedTexts[];
   readonly notes: readonly string[];
 };
-
-/** Deletes the content of a directory that was empty before the restore, and the directory itself if `isRemoved`. */
-function empty(directory: string, isRemoved: boolean): void {
-  if (!existsSync(directory)) return;
-  for (const name of contentOf(directory)) rmSync(path.join(directory, name), { recursive: true, force: true });
-  if (isRemoved) rmSync(directory, { recursive: true, force: true });
-}
-
-function contentOf(directory: string): readonly string[] {
-  try {
-    return readdirSync(directory).filter((name) => !volumeEntries.has(name));
-  } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `--data ${directory} cannot be used: ${fileProblem(cause)}`, {
-      cause,
-    });
-  }
-}
-
-function requireEmpty(data: string): void {
-  if (!existsSync(data) || contentOf(data).length === 0) return;
-  const text = `${path.resolve(data)} is not empty: restore into a new directory. Nothing was changed`;
-  throw new QuipuError("INVALID_CONFIGURATION", text);
-}
 
 interface SkippedTexts {
   readonly key: string;

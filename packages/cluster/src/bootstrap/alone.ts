@@ -9,7 +9,6 @@ import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { OnlyVoterRegister } from "../logs/only-voter.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
-import { requireNoRecovery } from "../metadata/recovery-register.ts";
 import { kindOfDirectory, withoutIdentity } from "./directory.ts";
 import { type ClusterMembership, membershipOf } from "./membership.ts";
 import { drawCluster } from "./protocol.ts";
@@ -44,7 +43,6 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
     const opened = await new BootstrapRegister(metadata).load();
     const known = await new KnownClusterRegister(metadata).load();
     if (present !== undefined) {
-      await requireNoRecovery(metadata, present);
       const onlyVoter = new OnlyVoterRegister(metadata);
       await onlyVoter.load();
       // A cluster that was opened to other nodes is still a single node if none has joined.

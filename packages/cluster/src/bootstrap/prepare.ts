@@ -8,7 +8,6 @@ import type { StateStore } from "@quipu/store";
 import { openMetadata } from "../backends/node-log.ts";
 import { type BootstrapLink, checkNames, type Proposal } from "../metadata/bootstrap-messages.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { requireNoRecovery } from "../metadata/recovery-register.ts";
 import { isBootstrappedAlone } from "./alone.ts";
 import { runProtocol } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
@@ -51,7 +50,6 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
     const register = new BootstrapRegister(metadata);
     await register.load();
     if (present !== undefined) {
-      await requireNoRecovery(metadata, present);
       if (register.value === undefined && isBootstrappedAlone(present)) {
         const { cluster } = present;
         const { name: coordinator, names } = link;

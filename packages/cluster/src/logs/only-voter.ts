@@ -10,7 +10,7 @@
  *
  * The register is not written atomically with the log, so it may be stale after a crash. While growing, the node is
  * then more cautious than necessary. While shrinking, it may move a log aside, but that log is kept, and no recovery
- * continues without it (recovery.ts).
+ * continues without it (stopped-node.ts).
  */
 import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";

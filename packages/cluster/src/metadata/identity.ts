@@ -23,7 +23,7 @@ export interface ClusterIdentity {
   /** The incarnation of the last replica that was started here. Each is higher than all earlier ones. */
   readonly incarnation: number;
   readonly state: "new" | "member";
-  /** With the generation, it names this member's registers in the metadata file. A recovery increases it. */
+  /** With the generation, it names this member's registers in the metadata file. */
   readonly attempt: number;
   /** The node numbers with which the cluster was bootstrapped. Empty on a node that joined. */
   readonly initialMembers: readonly number[];

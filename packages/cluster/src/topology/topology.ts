@@ -5,15 +5,15 @@
  */
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import { groupSettings, type Subscription } from "@quipu/log";
+import { groupSettings, type Register, type Subscription } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { ControllerMonitor } from "@quipu/shard";
 import { z } from "zod";
 import { registryKey } from "../metadata/register-names.ts";
-import { SharedRegister } from "../metadata/shared-register.ts";
+import { decodeRegister, SharedRegister } from "../metadata/shared-register.ts";
 import { transact, type TransactionalStore } from "../metadata/transaction.ts";
 import { type TopologyChange, TopologyViolation, writesOf } from "./change.ts";
-import { isDraining, type NodeRegistry } from "./node-registry.ts";
+import { isDraining, type NodeRegistry, registrySchema } from "./node-registry.ts";
 import { type Placement, withMembers } from "./placement.ts";
 import { noPlanning, type Planning, planningSchema } from "./planning.ts";
 import { type TopologyState, withWrites } from "./state.ts";
@@ -31,6 +31,19 @@ export interface InitialTopology {
   readonly registry?: NodeRegistry | undefined;
   readonly planning?: Planning | undefined;
   readonly replicas?: number | undefined;
+}
+
+/** Returns the values that a recovery passes on to the new cluster. Drains and removals end with the old one. */
+export function inheritedFrom(registers: ReadonlyMap<string, Register>): InitialTopology {
+  const registry = decodeRegister(registryKey, registers.get(registryKey), registrySchema);
+  const nodes = (registry?.nodes ?? []).map((node) =>
+    node.state === "joining" ? node : { ...node, state: "active" as const, replacedAt: undefined },
+  );
+  return {
+    registry: registry && { ...registry, nodes },
+    planning: decodeRegister("planning", registers.get("planning"), planningSchema),
+    replicas: decodeRegister("replicas", registers.get("replicas"), z.number()),
+  };
 }
 
 /** What follows from the node registry and the configuration of the metadata group. */
@@ -101,19 +114,6 @@ export class Topology {
     if (registry !== undefined && this.registry === undefined) await this.change({ type: "createRegistry", registry });
     await this.#planning.initialize(planning);
     await this.#replicas.initialize(replicas);
-  }
-
-  /** The values that a recovery passes on to the new cluster. Drains and removals end with the old one. */
-  get inherited(): InitialTopology {
-    const { registry } = this;
-    const nodes = (registry?.nodes ?? []).map((node) =>
-      node.state === "joining" ? node : { ...node, state: "active" as const, replacedAt: undefined },
-    );
-    return {
-      registry: registry && { ...registry, nodes },
-      planning: this.#planning.known,
-      replicas: this.#replicas.known,
-    };
   }
 
   // Nodes

@@ -8,7 +8,7 @@
  *     marks/     the last known positions of logs in PostgreSQL
  *     boot-time  when the machine was started, by a clock that was trusted (boot-time.ts in the server)
  *     spare      keeps some space for the time when the disk is full (spare-file.ts)
- *     restoring  exists while `quipu restore` fills the directory
+ *     restoring  exists while a restore or a recovery fills the directory
  *     lock       describes the process that uses the directory, for error messages; it is not a lock itself
  */
 import {
@@ -69,12 +69,12 @@ export async function takeDataDirectory(directory: string, restoresAgain: boolea
     throw unusable(absolute, error);
   }
   if (!restoresAgain && existsSync(path.join(absolute, restoringFile))) {
-    const text = `${absolute} has a part of a backup only: quipu restore was interrupted. Delete the directory, and restore again`;
+    const text = `${absolute} is incomplete: a restore or a recovery into it was interrupted. Delete the directory, and repeat that command`;
     throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
   }
   const spare = new SpareFile(absolute);
   // Some file systems need a free block even for a new name.
-  const guard = await spare.withRoom(holderFile, () => openGuard(absolute));
+  const guard = await spare.withRoom(holderFile, () => lockDataDirectory(absolute));
   let holder: string;
   try {
     narrowPermissions(absolute);
@@ -147,7 +147,8 @@ export function withAdvice(error: unknown): unknown {
   return new QuipuError(error.code, `${error.message}. ${advice}.`, { cause: error });
 }
 
-async function openGuard(directory: string): Promise<DirectoryLock> {
+/** Takes only the lock, which changes no file. Rejects like {@link takeDataDirectory}. */
+export async function lockDataDirectory(directory: string): Promise<DirectoryLock> {
   try {
     return await lockDirectory(directory);
   } catch (error) {

@@ -1,8 +1,15 @@
-/** Restores a backup into an empty data directory. */
-import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/backup";
+/** Fills an empty data directory, from a backup or in a recovery. */
+import {
+  type LaterBackup,
+  type NewClusterPorts,
+  restoreBackup,
+  type RestoreReport,
+  type StoredBackup,
+} from "@quipu/backup";
 import { takeDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
-import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import type { CounterMachine } from "@quipu/state";
 
 export interface RestoreIntoOptions {
@@ -17,25 +24,32 @@ export interface RestoreIntoOptions {
   readonly onSystemState?: (machine: CounterMachine) => void;
 }
 
-/** Restores a backup. No server can start on the directory until the restore is complete. */
-export async function restoreInto(
+export function restoreInto(
   { data, skip, isComplete, shards: shardCount, onSystemState }: RestoreIntoOptions,
   backup: StoredBackup,
   later: readonly LaterBackup[] = [],
 ): Promise<RestoreReport> {
-  const ports = nodePorts(() => undefined);
+  const options = { backup, clock: new NodeClock(), skip, isComplete, later, onSystemState };
+  return fillDirectory(data, (ports) =>
+    restoreBackup({ ...ports, ...options, ...(shardCount !== undefined && { shardCount }) }),
+  );
+}
+
+/** Locks a data directory, and marks it so that no server starts on it until `fill` has resolved. */
+export async function fillDirectory<Result>(
+  data: string,
+  fill: (ports: NewClusterPorts) => Promise<Result>,
+): Promise<Result> {
   const directory = await takeDataDirectory(data);
   try {
-    const random = new CryptoRandom();
-    const disk = ports.openDisk(directory.path);
-    const { store } = directory;
     restoreBegun(directory);
-    const report = await restoreBackup({
-      ...{ backup, disk, store, clock: ports.clock, random, skip, isComplete, later, onSystemState },
-      ...(shardCount === undefined ? {} : { shardCount }),
+    const result = await fill({
+      disk: new NodeDisk(directory.path),
+      store: directory.store,
+      random: new CryptoRandom(),
     });
     restoreEnded(directory);
-    return report;
+    return result;
   } finally {
     await directory.release();
   }

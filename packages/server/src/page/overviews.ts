@@ -336,7 +336,7 @@ function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Reme
 
 const recovery: Remedy = {
   when: "If the disks of most nodes are lost for good: stop the node with the newest copy; this shows what you would lose",
-  command: "quipu cluster recover --data DIR",
+  command: "quipu cluster recover --from DIR",
   asksNode: false,
 };
 

@@ -69,25 +69,13 @@ export type ClusterFailpoint =
   /** Each start of a node writes under the incarnation of the previous one. */
   | "incarnation-not-raised";
 
-/** Failpoints of backups, restores and standby clusters. */
+/** Failpoints of standby clusters. */
 export type BackupFailpoint =
-  /** A restore does not look for records that finish a transaction after the cut. */
-  | "restore-forgets-late-finishes"
-  /** Each shard is restored as its state was stored, without the log up to the cut. */
-  | "restore-without-logs"
-  /** A restore leaves out the entries that a merge brings to its target. */
-  | "restore-skips-imports"
-  /** The history of a key does not go on in the target of a merge. */
-  | "history-ends-at-merge"
-  /** A standby cluster goes on answering reads from the source of a merge. */
-  | "replica-keeps-merged-shard"
-  /** A standby cluster assumes that all shards have passed the latest log time of one shard. */
-  | "replica-complete-too-early"
   /**
    * A standby cluster that is behind is promoted at the time of its own latest record, although it could catch up
    * first.
    */
-  | "replica-finishes-behind";
+  "replica-finishes-behind";
 
 /** Failpoints of the archive. */
 export type ArchiveFailpoint =

@@ -1,5 +1,5 @@
 /** The failpoints that can be switched on in a simulated cluster, from all packages. */
-import type { ClusterFailpoints, RecoverClusterOptions } from "@quipu/cluster";
+import type { ClusterFailpoints } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
 import type { ArchiveFailpoint, BackupFailpoint } from "@quipu/shard";
 import type { StoreFailpoint } from "@quipu/store";
@@ -12,12 +12,8 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   readonly store?: StoreFailpoint;
   readonly backup?: BackupFailpoint;
   readonly archive?: ArchiveFailpoint;
-  readonly recovery?: RecoveryFailpoint;
-  /** A failpoint in the streams between nodes. */
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";
 }
 
 export type SdkFailpoint = NonNullable<ClientPorts["failpoint"]>;
-
-export type RecoveryFailpoint = NonNullable<RecoverClusterOptions["failpoint"]>;

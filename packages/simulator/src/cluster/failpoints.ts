@@ -28,7 +28,7 @@ import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
 import { externalLogSwarm } from "./external-log-swarm.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
-import type { ClusterFailpointSet, RecoveryFailpoint, SdkFailpoint } from "./failpoint-set.ts";
+import type { ClusterFailpointSet, SdkFailpoint } from "./failpoint-set.ts";
 import {
   calm,
   changes,
@@ -463,15 +463,6 @@ const backedUp: Favours = {
 };
 
 const backups: Readonly<Record<BackupFailpoint, Trap>> = {
-  "restore-forgets-late-finishes": [
-    "transaction-torn",
-    { ...backedUp, protocol: "two", accounts: 20, goes: 150, frameDamaged: 0, tidyMs: 1 },
-  ],
-  "restore-without-logs": ["transaction-torn", backedUp],
-  "restore-skips-imports": ["transaction-torn", { ...backedUp, backsUp: false, archives: true, merges: 5_000 }],
-  "history-ends-at-merge": ["history", { ...backedUp, backsUp: false, archives: true, merges: 5_000 }],
-  "replica-keeps-merged-shard": ["merge", { ...backedUp, backsUp: false, isFollowed: true, merges: 5_000 }],
-  "replica-complete-too-early": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
   "replica-finishes-behind": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
 };
 
@@ -490,10 +481,6 @@ const archive: Readonly<Record<ArchiveFailpoint, Trap>> = {
     "archive",
     { ...archived, initialEngine: "multi-paxos", engines: ["multi-paxos"] },
   ],
-};
-
-const recovery: Readonly<Record<RecoveryFailpoint, Trap>> = {
-  "recovery-without-log": ["recovery", { ...noOtherFaults, recovers: true, tickMs: 50, goes: 60 }],
 };
 
 /**
@@ -667,7 +654,6 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(transactions, (name) => ({ counters: name }), "transactions: "),
   ...casesOf(backups, (name) => ({ backup: name })),
   ...casesOf(archive, (name) => ({ archive: name })),
-  ...casesOf(recovery, (name) => ({ recovery: name })),
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),

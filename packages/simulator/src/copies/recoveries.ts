@@ -1,10 +1,12 @@
 /**
  * Copies the disks of some nodes as a power cut would leave them: at random moments of the faults, and once the cluster
- * has healed. After the run, each copy is recovered as if all other nodes were lost, with power cuts during the
- * recovery. It must keep what its nodes had applied from their disks, and its new cluster must serve.
+ * has healed. After the run, each copy is recovered as if all other nodes were lost, at times after an attempt that a
+ * power cut has ended. It must keep what its nodes had applied from their disks, and its new cluster must serve.
  */
-import { recoverCluster, type RecoveryReport } from "@quipu/cluster";
+import { planRecovery, recoverInto, type RecoveryPlan } from "@quipu/backup";
 import { QuipuError, type Random, SeededRandom } from "@quipu/core";
+import { CounterMachine } from "@quipu/state";
+import { loadMachine } from "@quipu/store";
 import type { ClusterHost } from "../cluster/host.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import { check } from "../failure.ts";
@@ -12,9 +14,8 @@ import { SpareMachine } from "./spare-machine.ts";
 
 /** The most events before each of the copies that are taken during the faults. */
 const eventsBeforeCopies = [2_000, 8_000, 16_000] as const;
-/** About the number of I/O operations of a recovery, for each shard. */
-const operationsPerShard = 60;
-const powerCutsMax = 3;
+/** About the number of I/O operations with which a recovery writes each shard. */
+const operationsPerShard = 16;
 /** An arbitrary constant that derives a separate random stream. */
 const recoverySeed = 0x2ec0;
 
@@ -54,9 +55,9 @@ export class Recoveries {
     // Where shards move, few nodes seldom have all of them.
     const count = swarm.placements > 0 ? Math.max(1, members.length - (isHealed ? 0 : 2)) : 1 + random.below(2);
     const chosen = [...members.slice(first), ...members.slice(0, first)].slice(0, count);
-    const [own, ...others] = chosen.map((host) => this.#survivorOf(host));
+    const survivors = chosen.map((host) => this.#survivorOf(host));
     const name = `the recovery of nodes ${chosen.map(({ node }) => node).join()} as of ${scheduler.nowUs}`;
-    if (own !== undefined) epilogue.add(name, () => this.#recover(name, own, others, isHealed));
+    if (survivors.length > 0) epilogue.add(name, () => this.#recover(name, survivors, isHealed));
   }
 
   #survivorOf({ disks, process, isReachable }: ClusterHost): Survivor {
@@ -70,18 +71,10 @@ export class Recoveries {
     return { machine, applied: machines.map((each, shard) => (process?.serves(shard) ? each?.appliedLsn : 0)) };
   }
 
-  async #recover(name: string, own: Survivor, others: readonly Survivor[], isHealed: boolean): Promise<void> {
-    const { trace, effects, fail, failpoints, swarm } = this.#options;
-    const { machine } = own;
-    const recover = (isConfirmed: boolean): Promise<RecoveryReport> => {
-      const { disks, clock, random, wal } = machine;
-      return recoverCluster({
-        ...{ disk: disks.disk, store: disks.store, clock, random, wal, isConfirmed, onFatal: fail },
-        others: others.map((other) => ({ disk: other.machine.disks.disk, store: other.machine.disks.store })),
-        failpoint: failpoints.recovery,
-      });
-    };
-    const planned = await recover(false).catch((error: unknown) => {
+  async #recover(name: string, survivors: readonly Survivor[], isHealed: boolean): Promise<void> {
+    const { trace, effects, swarm } = this.#options;
+    const sources = survivors.map(({ machine }, index) => ({ name: `source ${index}`, disk: machine.disks.disk }));
+    const planned = await planRecovery(sources).catch((error: unknown) => {
       if (!(error instanceof QuipuError)) throw error;
       return error;
     });
@@ -92,40 +85,45 @@ export class Recoveries {
       check(!isHealed || lacksSplit, "recovery", () => text);
       return trace.add(text);
     }
-    this.#checkKept(name, planned, [own, ...others]);
+    this.#checkKept(name, planned, survivors);
     for (const shard of planned.shards) shard.machine.abandonMerge();
-    const expected = statesOf(planned);
+    const expected = statesOf(planned.shards);
     trace.add(`${name}: ${expected}`);
-    for (let cuts = this.#random.below(powerCutsMax + 1); cuts > 0; cuts--) {
-      await machine.untilPowerCut(this.#random.below(operationsPerShard * (1 + planned.shards.length)), recover(true));
-    }
-    await recover(true);
+    const machine = new SpareMachine(this.#options, this.#random);
+    const { disks, random } = machine;
+    const recover = (plan: RecoveryPlan): Promise<number> => {
+      disks.wipe();
+      return recoverInto(plan, { disk: disks.disk, store: disks.store, random });
+    };
+    const operations = random.chance(1, 2) ? Infinity : random.below(operationsPerShard * (1 + planned.shards.length));
+    const cluster =
+      (await machine.untilPowerCut(operations, recover(planned))) ?? (await recover(await planRecovery(sources)));
     machine.crash();
-    // A repeated recovery reports what the store has.
-    const stored = await recover(true);
-    const isStored = stored.outcome === "already" && statesOf(stored) === expected;
-    check(isStored, "recovery", () => `${name} has left ${statesOf(stored)} (${stored.outcome}), not ${expected}`);
-    const { node, toCluster: cluster = 0 } = stored;
+    const stored = planned.shards.map(({ shard }) => ({ shard, machine: new CounterMachine() }));
+    for (const each of stored) await loadMachine(disks.store, each.shard, each.machine);
+    check(statesOf(stored) === expected, "recovery", () => `${name} has left ${statesOf(stored)}, not ${expected}`);
+    const { node } = planned.first.identity;
     const bootstrap = { type: "create", initialMembers: [node] } as const;
     await machine.checkWrite(await machine.startNode({ cluster, node, bootstrap }));
     machine.crash();
     effects.count(isHealed ? "healed cluster recovered" : "lost majority recovered");
-    if (stored.shards.some((shard) => shard.machine.hasImported)) effects.count("recovered across a merge");
+    if (stored.some((shard) => shard.machine.hasImported)) effects.count("recovered across a merge");
   }
 
   /** Checks the positions of the shards, and the states that are known to have only committed records. */
-  #checkKept(name: string, { shards }: RecoveryReport, survivors: readonly Survivor[]): void {
-    for (const { shard, position, storedPosition, missing, machine } of shards) {
+  #checkKept(name: string, { shards }: RecoveryPlan, survivors: readonly Survivor[]): void {
+    for (const { shard, position, storedPosition, missingOn, machine } of shards) {
       const applied = Math.max(...survivors.map((survivor) => survivor.applied[shard] ?? 0));
       const text = (): string => `${name} ends shard ${shard} at ${position}, but ${applied} was applied and durable`;
-      check(position >= applied || missing !== undefined, "recovery", text);
+      check(position >= applied || missingOn !== undefined, "recovery", text);
       const isCommitted = position === storedPosition || (survivors.length === 1 && position <= applied);
       if (isCommitted) this.#options.histories[shard]?.checkState(machine);
     }
   }
 }
 
-function statesOf({ shards }: RecoveryReport): string {
-  const states = shards.map(({ shard, position, machine }) => `shard ${shard} at ${position} ${machine.stateHash()}`);
-  return states.sort().join(", ");
+function statesOf(shards: readonly { readonly shard: number; readonly machine: CounterMachine }[]): string {
+  return shards
+    .map(({ shard, machine }) => `shard ${shard} at ${machine.appliedLsn} ${machine.stateHash()}`)
+    .join(", ");
 }

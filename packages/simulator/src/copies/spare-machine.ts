@@ -91,11 +91,10 @@ export class SpareMachine {
   async restore(what: Pick<RestoreBackupOptions, "backup" | "skip" | "later" | "isComplete">): Promise<RestoreReport> {
     this.disks.wipe();
     const { clock, random, disks } = this;
-    const failpoint = this.#options.failpoints.backup;
     const ports = { disk: disks.disk, store: new WatchedStore(disks.disk, { random }), clock, random };
     const keepsLocks = !random.chance(1, restoresPerTokenJump);
     try {
-      return await restoreBackup({ ...what, ...ports, keepsLocks, failpoint });
+      return await restoreBackup({ ...what, ...ports, keepsLocks });
     } finally {
       await ports.store.close();
     }

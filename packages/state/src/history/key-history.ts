@@ -36,8 +36,6 @@ import { needsOf } from "../transactions/needs.ts";
 const holdsCheckedMax = 1_000;
 /** Holds with fewer bytes of commands than this all end in one record, if they are due together. */
 const holdBytesAtOnce = 1_000;
-/** The number of entries moved at a time when a shard is split. */
-const splitStep = 100_000;
 
 export interface KeyHistoryOptions {
   readonly name: KeyName;
@@ -81,10 +79,11 @@ export class KeyHistory {
     this.#machine = machine;
     this.#options = options;
     this.#slot = keySlot(options.name.key);
-    this.#follow(machine);
+    this.continueOn(machine);
   }
 
-  #follow(machine: CounterMachine): void {
+  /** Goes on with the machine of a split child. */
+  continueOn(machine: CounterMachine): void {
     this.#machine = machine;
     if (!this.#options.isWhole) machine.keepOnly(this.#slot);
     machine.listenToSettlements(({ database, key: id }, past) => {
@@ -168,19 +167,6 @@ export class KeyHistory {
     this.#compare(ofTime);
     this.#flush();
     if (!machine.isFrozen && machine.appliedMerge?.sourceSlots.has(this.#slot) === true) this.#readState();
-  }
-
-  /**
-   * Completes a split; call it after the record that has split the shard. Returns the number of the new shard if
-   * `slot` has moved there, and continues with its state.
-   */
-  followSplit(slot: number = this.#slot): number | undefined {
-    const { stateSplit } = this.#machine;
-    if (stateSplit === undefined) return undefined;
-    while (stateSplit.next(splitStep));
-    if (!stateSplit.split.leaving.has(slot)) return undefined;
-    this.#follow(stateSplit.child);
-    return stateSplit.split.child;
   }
 
   /**

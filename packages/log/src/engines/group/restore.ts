@@ -18,7 +18,7 @@ import {
 } from "@quipu/protocol";
 import type { GroupParameters } from "./parameters.ts";
 import type { GroupWrite } from "../../write-ahead-log/format.ts";
-import type { WriteAheadLog } from "../../write-ahead-log/write-ahead-log.ts";
+import type { StoredLog } from "../../write-ahead-log/stored-log.ts";
 import { type Journal, JournalReplay } from "./journal.ts";
 
 export interface RestoredGroup extends RestoredState {
@@ -53,7 +53,7 @@ export function initialWrite(engine: GroupEngine, start: LogStart): GroupWrite {
  * Reads a group from the write-ahead log. Rejects with LOG_CORRUPT if the bytes have correct checksums but are not the
  * log of a group.
  */
-export async function restoreGroup(wal: WriteAheadLog, group: number): Promise<RestoredGroup> {
+export async function restoreGroup(wal: StoredLog, group: number): Promise<RestoredGroup> {
   const bytes = wal.hardState(group);
   invariant(bytes !== undefined, `the write-ahead log has no group ${group}`);
   const state = decodeGroupState(bytes);
@@ -75,7 +75,7 @@ export async function restoreGroup(wal: WriteAheadLog, group: number): Promise<R
   return { ...state, entries };
 }
 
-async function readJournal(wal: WriteAheadLog, group: number): Promise<Journal> {
+async function readJournal(wal: StoredLog, group: number): Promise<Journal> {
   const replay = new JournalReplay();
   await readRecords(wal, group, (_index, bytes) => {
     const record = decodeJournalRecord(bytes);
@@ -87,7 +87,7 @@ async function readJournal(wal: WriteAheadLog, group: number): Promise<Journal> 
 
 /** `take` returns false if the bytes do not decode. */
 async function readRecords(
-  wal: WriteAheadLog,
+  wal: StoredLog,
   group: number,
   take: (index: number, bytes: Uint8Array) => boolean,
 ): Promise<void> {

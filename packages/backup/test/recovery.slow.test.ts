@@ -1,30 +1,22 @@
 /**
- * A majority is lost for good: the data of one remaining node becomes a new cluster, even if the power fails during the
- * recovery.
+ * A majority is lost for good: the data of one remaining node becomes a new cluster, and stays as it is, even if the power
+ * fails during the recovery.
  */
+import { type ClusterNode, prepareCluster, readKnownDirectory } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
-import { fileMetadataStore, memoryEngine } from "@quipu/log";
-import { isFullEffort, stride } from "@quipu/processes/testing";
+import { fileMetadataStore, memoryEngine, WriteAheadLog } from "@quipu/log";
+import { stride } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
-import { describe, expect, test } from "vitest";
-import {
-  type ClusterNode,
-  type SurvivingShard,
-  prepareCluster,
-  recoverCluster,
-  type RecoveryReport,
-} from "../src/mod.ts";
+import { describe, expect, test, vi } from "vitest";
+import { during } from "./memory-backup.ts";
+import { emptyDisk, type Left, planOf, recover, type Recovered, watchBytes, writeTo } from "./recovering.ts";
 
 const wal = { segmentBytes: 256 * 1024, frameBytesMax: 64 * 1024, groupsMax: 8 };
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
-
-interface Left {
-  readonly disk: SimulatedDisk;
-}
 
 /** Returns a copy of the remaining data; can be called several times. */
 function copyOf({ disk }: Left): Left {
@@ -57,6 +49,7 @@ async function lostQuorum(): Promise<{ readonly number: number; readonly left: L
   await cluster.until(() => caller.replies.length > 0);
   expect(caller.replies).toEqual(["1:-3"]);
   await cluster.host(number).up.checkpoint();
+  await cluster.result(cluster.host(number).up.remember({ name: "n", nodes: [] }));
   const stored = cluster.host(number).up.machine.appliedLsn;
   for (let i = 0; i < 4; i++) await cluster.add(number, "key 0");
   for (const host of cluster.hosts) host.isCut = host.number !== number;
@@ -71,37 +64,44 @@ async function lostQuorum(): Promise<{ readonly number: number; readonly left: L
   return { number, left: { disk }, stored };
 }
 
-/** The result, with its data about the first shard. */
-type Report = RecoveryReport & SurvivingShard;
+/**
+ * Cuts the power of the new directory after every `step`th operation of a recovery, and at last after none. Calls `check` for
+ * each directory that has an identity then.
+ */
+async function withPowerCuts(left: Left, step: number, check: (recovered: Recovered) => Promise<void>): Promise<void> {
+  const [world, expectUnchanged] = [new TestCluster(3), watchBytes(left)];
+  let incomplete = 0;
+  for (let survives = 0, isOver = false; !isOver; survives += step) {
+    const [first, plan] = [emptyDisk(), await planOf(world, left)];
+    const disk = await during(
+      world,
+      new Promise<SimulatedDisk>((resolve, reject) => {
+        first.fault = ({ number }) => void (number === survives && resolve(first.crash("random")));
+        const end = (): void => {
+          isOver = true;
+          resolve(first.crash("none"));
+        };
+        writeTo(first, plan).then(end, reject);
+      }),
+    );
+    expectUnchanged();
+    const { identity } = await during(world, readKnownDirectory(disk));
+    if (identity !== undefined) await check({ disk, plan, node: identity.node, id: identity.cluster });
+    else incomplete += 1;
+    expect(isOver && identity === undefined).toBe(false);
+  }
+  expect(incomplete).toBeGreaterThan(0);
+}
 
-/** Runs until the action has ended, or hangs because the power failed. */
-async function recover(
-  cluster: TestCluster,
-  { disk }: Left,
-  isConfirmed = true,
-  limits: typeof wal = wal,
-): Promise<Report | undefined> {
-  let report: Report | undefined;
-  let failure: unknown;
-  const fatal: unknown[] = [];
-  const onFatal = (error: unknown): void => void fatal.push(error);
-  const options = {
-    disk,
-    store: storeOn(disk),
-    clock: cluster.clock,
-    random: new SeededRandom(77),
-    wal: limits,
-    isConfirmed,
-    onFatal,
-  };
-  recoverCluster(options).then(
-    (result) => (report = { ...result, ...(result.shards[0] as SurvivingShard) }),
-    (error: unknown) => (failure = error),
-  );
-  for (let ms = 0; ms < 200 && report === undefined && failure === undefined; ms += 10) await cluster.run(10);
-  expect(fatal).toEqual([]);
-  if (failure !== undefined) throw failure as Error;
-  return report;
+/** Adds what a power cut may leave, and what a start removes: a part of a frame, and an unfinished file of the store. */
+async function tear({ disk }: Left): Promise<void> {
+  const segment = disk.paths().find((path) => path.startsWith("wal/")) as string;
+  disk.overwrite(segment, disk.bytes(segment).findLastIndex((byte) => byte !== 0) + 2_048, bytes("torn"));
+  await (await disk.open("store/unfinished-1", { create: "new" })).write(bytes("unfinished"), 0);
+  const [{ clock }, onTornTail] = [new TestCluster(1), vi.fn()];
+  const ports = { disk: disk.clone(), clock, random: new SeededRandom(1), onFatal: vi.fn() };
+  await (await WriteAheadLog.open({ ...ports, directory: "wal", limits: wal, onTornTail })).close();
+  expect(onTornTail).toHaveBeenCalledOnce();
 }
 
 /** Returns the result of a start of the node. */
@@ -125,9 +125,9 @@ async function prepared(cluster: TestCluster, { disk }: Left): Promise<unknown> 
 }
 
 /** The recovered node and two empty ones form a complete cluster with every counter. */
-async function goesOn(number: number, left: Left, newCluster: number, initialEngine = "raft"): Promise<void> {
+async function goesOn({ node: number, disk, id: newCluster }: Recovered, initialEngine = "raft"): Promise<void> {
   const cluster = new TestCluster(3);
-  Object.assign(cluster.host(number), left);
+  cluster.host(number).disk = disk;
   void cluster.start(number, false, { cluster: newCluster, initialEngine });
   await cluster.until(() => cluster.host(number).node?.isServing === true);
   const { identity, member } = cluster.host(number).up.status;
@@ -153,63 +153,44 @@ async function goesOn(number: number, left: Left, newCluster: number, initialEng
 }
 
 describe("recovery", () => {
-  test("changes nothing without confirmation; with it, the node bootstraps a new cluster that empty nodes can join", async () => {
+  test("writes the directory of a new cluster that empty nodes can join, and leaves the old node as it was", async () => {
     const { number, left, stored } = await lostQuorum();
-    const world = new TestCluster(3);
-    const would = await recover(world, left, false);
-    expect(would).toMatchObject({ outcome: "would", toCluster: undefined, storedPosition: stored, keptRecords: 5 });
-    expect(would?.oldVoters).toHaveLength(3);
+    const [world, expectUnchanged] = [new TestCluster(3), watchBytes(left)];
+    const recovered = await recover(world, left);
+    expectUnchanged();
+    const { plan, id, disk } = recovered;
+    expect(plan.shards.map(({ storedPosition, keptRecords }) => [storedPosition, keptRecords])).toEqual([[stored, 5]]);
+    expect(plan.first.voters).toHaveLength(3);
+    expect(id).not.toBe(7);
     expect(await prepared(world, left)).toMatchObject({ cluster: 7, node: number, origin: "member" });
-    const report = await recover(world, left);
-    expect(report).toMatchObject({ outcome: "recovered", fromCluster: 7, node: number, keptRecords: 5 });
-    expect(report?.position).toBeGreaterThan(stored);
-    const toCluster = report?.toCluster as number;
-    expect(toCluster).not.toBe(7);
-    // A repetition reports the same and changes nothing.
-    expect(await recover(world, left)).toMatchObject({
-      outcome: "already",
-      fromCluster: 7,
-      toCluster,
-      position: report?.position,
-    });
-    expect(await prepared(world, left)).toMatchObject({ cluster: toCluster, node: number });
-    expect(left.disk.paths().some((path) => path.startsWith("wal.damaged-"))).toBe(true);
-    await goesOn(number, left, toCluster);
+    expect(await prepared(world, copyOf(recovered))).toMatchObject({ cluster: id, node: number });
+    expect((await during(world, readKnownDirectory(disk))).name).toBe("n");
+    await expect(during(world, writeTo(disk, await planOf(world, left)))).rejects.toThrow("not empty");
+    await goesOn(recovered);
   });
 
-  test("if the power fails at any operation, a repetition completes the recovery", async () => {
-    const { number, left: base } = await lostQuorum();
-    const seen = { before: 0, pending: 0, after: 0 };
-    for (let survives = 0, isOver = false; !isOver; survives += stride()) {
-      const world = new TestCluster(3);
-      let { disk } = copyOf(base);
-      const first = { disk };
-      let remaining = survives;
-      const fault = (): undefined => {
-        if (remaining-- !== 0) return;
-        disk = first.disk.crash("random");
+  test("whenever the power fails, no byte of a torn source changes, and the new directory is complete or has no identity", async () => {
+    const { left } = await lostQuorum();
+    await tear(left);
+    await withPowerCuts(left, 1, goesOn);
+  });
+
+  test("whichever read of the source fails, no byte of it changes", async () => {
+    const { left } = await lostQuorum();
+    await tear(left);
+    const [world, expectUnchanged] = [new TestCluster(3), watchBytes(left)];
+    const types = new Set<string>();
+    for (let survives = 0, remaining = -1; remaining < 0; survives += 1) {
+      remaining = survives;
+      left.disk.fault = ({ type }) => {
+        types.add(type);
+        return remaining-- === 0 ? { type: "error", code: "EIO" } : undefined;
       };
-      first.disk.fault = fault;
-      const report = await recover(world, first);
-      isOver = remaining >= 0;
-      if (isOver) {
-        expect(report?.outcome).toBe("recovered");
-        disk.fault = undefined;
-      } else {
-        const started = await prepared(world, { disk: disk.clone() });
-        if ((started as Error).message?.includes("is not finished") === true) seen.pending += 1;
-        else if ((started as { readonly cluster?: number }).cluster === 7) seen.before += 1;
-        else seen.after += 1;
-      }
-      const left = { disk };
-      const again = isOver ? report : await recover(world, left);
-      expect(again?.toCluster).not.toBe(7);
-      // Simulating the whole cluster is slow, so do it only at the steps between which something becomes durable, and
-      // at some others.
-      if (isOver || survives % 9 === 0) await goesOn(number, left, again?.toCluster as number);
-      else expect(again?.machine.read({ type: "get", database: 0, key: bytes("key 1") })).toMatchObject({ value: 4 });
+      const isRecovered = await recover(world, left).then(Boolean, () => false);
+      if (remaining >= 0) expect(isRecovered).toBe(true);
+      expectUnchanged();
     }
-    if (isFullEffort()) for (const count of Object.values(seen)) expect(count).toBeGreaterThan(0);
+    expect([...types].sort()).toEqual(["list", "open", "read"]);
   });
 
   test("if the service with the log is lost for good, a node's state is recovered", async () => {
@@ -232,14 +213,15 @@ describe("recovery", () => {
     await cluster.stop(1);
     cluster.crash(2);
     const world = new TestCluster(3);
-    const behind = await recover(world, cluster.host(2), false);
-    expect(behind).toMatchObject({ outcome: "would", missing: { engine: "service", end: undefined } });
+    const [behind] = (await planOf(world, cluster.host(2))).shards;
+    expect(behind?.missingOn).toBe("service");
     expect(behind?.position).toBeLessThan(appliedLsn);
-    const left = cluster.host(1);
-    const report = await recover(world, left);
-    expect(report).toMatchObject({ outcome: "recovered", missing: { engine: "service" }, position: appliedLsn });
+    const recovered = await recover(world, cluster.host(1));
+    expect(recovered.plan.shards.map(({ missingOn, position }) => [missingOn, position])).toEqual([
+      ["service", appliedLsn],
+    ]);
     // Start it again like a single server.
-    await goesOn(1, left, report?.toCluster as number, "local");
+    await goesOn(recovered, "local");
   });
 
   test("a log on one node's disk can be recovered only from that node", async () => {
@@ -254,11 +236,11 @@ describe("recovery", () => {
     const { appliedLsn } = cluster.host(1).up.machine;
     for (const { number } of cluster.hosts) cluster.crash(number);
     const world = new TestCluster(3);
-    const alone = await recover(world, cluster.host(1), false);
-    expect(alone).toMatchObject({ missing: undefined, position: appliedLsn });
+    const [alone] = (await planOf(world, cluster.host(1))).shards;
+    expect([alone?.missingOn, alone?.position]).toEqual([undefined, appliedLsn]);
     expect(alone?.keptRecords).toBeGreaterThanOrEqual(5);
     expect(alone?.machine.read({ type: "get", database: 0, key: bytes("alone") })).toMatchObject({ value: 5 });
-    await expect(recover(world, cluster.host(2), false)).rejects.toMatchObject({
+    await expect(planOf(world, cluster.host(2))).rejects.toMatchObject({
       message: expect.stringContaining("holds no record") as unknown,
     });
   });
@@ -294,16 +276,16 @@ describe("recovery", () => {
     await apart.run(100);
     apart.crash(number);
     const notAMember = { code: "INVALID_CONFIGURATION", message: expect.stringContaining("wal.damaged-") as unknown };
-    for (const isConfirmed of [false, true]) {
-      await expect(recover(apart, apart.host(number), isConfirmed)).rejects.toMatchObject(notAMember);
-    }
+    await expect(recover(apart, apart.host(number))).rejects.toMatchObject(notAMember);
 
     const gone = copyOf(left);
     for (const path of gone.disk.paths()) if (path.startsWith("wal/")) await gone.disk.remove(path);
     await expect(recover(empty, gone)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
     const flipped = copyOf(left);
     flipInLog(flipped.disk);
+    const expectUnchanged = watchBytes(flipped);
     await expect(recover(empty, flipped)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
+    expectUnchanged();
   });
 });
 
@@ -344,30 +326,16 @@ describe("recovery of several shards", () => {
 
   test("each shard continues from the node's data, even if the power fails during the recovery", async () => {
     const base = await lost();
-    const would = await recover(new TestCluster(3), copyOf(base), false, settings.wal);
-    expect(would?.shards.map(({ shard, missing }) => [shard, missing])).toEqual([
+    const { shards } = await planOf(new TestCluster(3), base);
+    expect(shards.map(({ shard, missingOn }) => [shard, missingOn])).toEqual([
       [0, undefined],
       [1, undefined],
       [2, undefined],
     ]);
-    for (const { storedPosition, position } of would?.shards ?? []) expect(position).toBeGreaterThan(storedPosition);
-    const positions = would?.shards.map(({ position }) => position);
-    for (let survives = 0, isOver = false; !isOver; survives += 3 * stride()) {
-      let left = copyOf(base);
-      const first = left;
-      let remaining = survives;
-      const fault = (): undefined => {
-        if (remaining-- === 0) left = { disk: first.disk.crash("random") };
-      };
-      first.disk.fault = fault;
-      await recover(new TestCluster(3), first, true, settings.wal);
-      isOver = remaining >= 0;
-      left.disk.fault = undefined;
-      const report = await recover(new TestCluster(3), left, true, settings.wal);
-      expect(report?.shards.map(({ position }) => position)).toEqual(positions);
-      if (!isOver && survives % 30 !== 0) continue;
-      const cluster = new TestCluster(3, { shards: shardCount, settings, cluster: report?.toCluster as number });
-      Object.assign(cluster.host(2), left);
+    for (const { storedPosition, position } of shards) expect(position).toBeGreaterThan(storedPosition);
+    await withPowerCuts(base, stride(), async ({ disk, id }) => {
+      const cluster = new TestCluster(3, { shards: shardCount, settings, cluster: id });
+      cluster.host(2).disk = disk;
       void cluster.start(2, false, { bootstrap: { type: "create", initialMembers: [2] } });
       await cluster.until(() => cluster.host(2).node?.isServing === true);
       expect(await addAll({ cluster, number: 2 })).toEqual(keys.map(() => "1:3"));
@@ -375,7 +343,7 @@ describe("recovery of several shards", () => {
       await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
       expect(await addAll({ cluster, number: 3 })).toEqual(keys.map(() => "1:4"));
       for (const { fatal } of cluster.hosts) expect(fatal).toEqual([]);
-    }
+    });
   });
 });
 

@@ -2,8 +2,8 @@
  * Derives a shard map from copies of shards that were replayed one by one: in a restore, on a standby, or in a recovery.
  * A frozen source does not know whether its merge was completed, and a copy may even end before the freeze.
  */
+import { invariant } from "@quipu/core";
 import { ShardMap, type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
-import type { CounterMachine } from "@quipu/state";
 
 /** The slots that a copy has by its own account. */
 export interface SlotClaim {
@@ -14,13 +14,7 @@ export interface SlotClaim {
   readonly position: number;
   readonly hasImported: boolean;
   /** The split that has made the shard, if the replay has passed it. */
-  readonly origin?: ShardSplit | undefined;
-}
-
-/** `firstSlots` count if the shard has never changed its slots, since its state then does not name them. */
-export function claimOf(shard: number, machine: CounterMachine, firstSlots: SlotSet): SlotClaim {
-  const { slots = firstSlots, epoch, isFrozen, appliedLsn: position, hasImported } = machine;
-  return { shard, slots, epoch: isFrozen ? epoch - 1 : epoch, position, hasImported };
+  readonly origin: ShardSplit | undefined;
 }
 
 /**
@@ -40,6 +34,7 @@ export function mapOfCopies(known: ShardMap, claims: readonly SlotClaim[]): Shar
   const ranges = owners.flatMap(({ shard, slots }) => slots.ranges.map(([first, last]) => ({ shard, first, last })));
   ranges.sort((left, right) => left.first - right.first);
   const epochs = new Map(owners.map(({ shard, epoch }) => [shard, epoch]));
+  invariant(epochs.size === owners.length, `B3: of ${owners.length} owners of slots, only ${epochs.size} differ`);
   const isChanged = owners.some(({ shard, epoch }) => epoch !== known.epochOf(shard));
   const past = known.past.filter(({ child }) => epochs.has(child));
   const origins = owners.flatMap(({ origin }) => origin ?? []);

@@ -1,15 +1,22 @@
 /**
  * Recovery from a lost majority in a cluster with placed shards: no remaining node has all shards, but two together do.
  */
-import { SeededRandom } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { recoverCluster, type RecoveryReport, type SurvivingShard } from "../src/mod.ts";
-import { registryOf } from "./leader-admin.ts";
-import { register } from "./leader-admin.ts";
+import type { RecoveryPlan } from "../src/mod.ts";
+import { failRecovery, planOf, recover, startRecovered } from "./recovering.ts";
 
-const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
+const registry = {
+  nodes: [1, 2, 3].map((node) => ({
+    name: `n${node}`,
+    node,
+    address: { host: "h", port: node },
+    state: "active" as const,
+  })),
+  nextNode: 9,
+};
 
 /** Two replicas of each shard, and every node but the first lacks one of them. */
 async function lostMajority(): Promise<{ readonly cluster: PlacedCluster; readonly keys: readonly string[] }> {
@@ -27,63 +34,25 @@ async function lostMajority(): Promise<{ readonly cluster: PlacedCluster; readon
   return { cluster, keys };
 }
 
-async function recover(
-  cluster: TestCluster,
-  { disk, store }: TestHost,
-  isConfirmed: boolean,
-  ...others: readonly TestHost[]
-): Promise<RecoveryReport | string> {
-  const onFatal = (error: unknown): never => {
-    throw error;
-  };
-  const options = { disk, store, clock: cluster.clock, random: new SeededRandom(77), wal, isConfirmed, onFatal };
-  let outcome: RecoveryReport | string | undefined;
-  recoverCluster({ ...options, others }).then(
-    (report) => (outcome = report),
-    (error: unknown) => (outcome = String(error)),
-  );
-  await cluster.until(() => outcome !== undefined);
-  return outcome ?? "";
-}
-
-/** Reads a key in the recovered state of a shard. Returns the error if the recovery has failed. */
-function valueIn(report: RecoveryReport | string, shard: number, key: string): unknown {
-  if (typeof report === "string") return report;
-  return report.shards[shard]?.machine.read({ type: "get", database: 0, key: new TextEncoder().encode(key) });
-}
-
-/** Runs a recovery that fails as soon as it has replaced the state of the last shard. */
-async function interruptRecovery(cluster: TestCluster, own: TestHost, other: TestHost): Promise<void> {
-  const update = own.store.update.bind(own.store);
-  own.store.update = async (...change) => {
-    await update(...change);
-    throw new Error("the power fails");
-  };
-  expect(await recover(cluster, own, true, other)).toContain("the power fails");
-  own.store.update = update;
+/** Reads a key in the recovered state of a shard. */
+function valueIn({ shards }: RecoveryPlan, shard: number, key: string): unknown {
+  return shards[shard]?.machine.read({ type: "get", database: 0, key: new TextEncoder().encode(key) });
 }
 
 test("one node is not enough, and it says who has the rest; with another one, the new cluster has everything", async () => {
   const { cluster, keys } = await lostMajority();
   const [four, five] = [cluster.host(4), cluster.host(5)];
-  expect(await recover(cluster, four, false)).toMatchObject({
-    outcome: "would",
-    elsewhere: [{ shard: 2, nodes: [2, 3, 5] }],
-  });
-  const lacks =
-    "the data directory lacks shard 2 (on node 2, node 3, node 5). Add the data directory of a node that has it";
-  expect(await recover(cluster, four, true)).toContain(lacks);
-  expect(await recover(cluster, four, true, four)).toContain("a data directory is that of node 4");
-  const report = await recover(cluster, four, true, five);
-  expect(report).toMatchObject({ outcome: "recovered", node: 4, elsewhere: [] });
-  const toCluster = (report as RecoveryReport).toCluster as number;
+  expect((await planOf(cluster, four)).elsewhere).toEqual([{ shard: 2, nodes: [2, 3, 5] }]);
+  const lacks = "the data lacks shard 2 (on node 2, node 3, node 5). Add the data directory of a node that has it";
+  await expect(recover(cluster, four)).rejects.toThrow(lacks);
+  await expect(recover(cluster, four, four)).rejects.toThrow("source 1: the data directory is that of node 4");
+  const recovered = await recover(cluster, four, five);
+  expect(recovered.node).toBe(4);
 
   const next = new PlacedCluster(5);
-  next.host(4).disk = four.disk;
-  void next.start(4, false, { cluster: toCluster });
-  await next.until(() => next.host(4).node?.isServing === true);
+  await startRecovered(next, recovered);
   for (const key of keys) expect(await next.count(4, key)).toBe("1:5");
-  for (const number of [1, 2]) void next.start(number, true, { cluster: toCluster });
+  for (const number of [1, 2]) void next.start(number, true, { cluster: recovered.id });
   await next.until(() => [1, 2].every((number) => next.host(number).node?.isServing === true));
   for (const key of keys) expect(await next.count(1, key)).toBe("1:6");
   next.allFine();
@@ -96,13 +65,14 @@ test("the new cluster has the newest node registry of the survivors, and the pla
   await cluster.run(1_000);
   cluster.crash(2);
   await cluster.run(5_000);
-  const { nodes } = registryOf([1, 2, 3]);
-  const inherited = { registry: { nodes, nextNode: 9 }, planning: { isPaused: true, autoscale: null }, replicas: 5 };
+  const inherited = { registry, planning: { isPaused: true, autoscale: null }, replicas: 5 };
   await cluster.result(cluster.host(1).up.topology?.initialize(inherited));
   for (const number of [1, 3]) cluster.crash(number);
-  const { toCluster } = (await recover(cluster, cluster.host(2), true, cluster.host(1))) as RecoveryReport;
-  await cluster.result(cluster.start(2, false, { cluster: toCluster as number }));
-  expect(cluster.host(2).up.topology?.inherited).toEqual(inherited);
+  await startRecovered(cluster, await recover(cluster, cluster.host(2), cluster.host(1)));
+  const { topology } = cluster.host(2).up;
+  expect({ registry: topology?.registry, planning: topology?.planning, replicas: topology?.replicas }).toEqual(
+    inherited,
+  );
 });
 
 test("a recovery keeps a change of the topology that the survivor has only in its log, and drops its old copy", async () => {
@@ -119,8 +89,7 @@ test("a recovery keeps a change of the topology that the survivor has only in it
   cluster.passes = (_from, to) => to !== survivor.number || lastOf() === last;
   await cluster.result(leader.up.topology?.setReplicas(5));
   for (const { number } of [leader, survivor]) cluster.crash(number);
-  const { toCluster } = (await recover(cluster, survivor, true)) as RecoveryReport;
-  await cluster.result(cluster.start(survivor.number, false, { cluster: toCluster as number }));
+  await startRecovered(cluster, await recover(cluster, survivor));
   expect.soft(survivor.up.topology?.replicas).toBe(5);
   expect(new TextDecoder().decode(survivor.disk.durable("metadata/metadata")).match(/cluster-metadata/g)).toHaveLength(
     1,
@@ -130,7 +99,7 @@ test("a recovery keeps a change of the topology that the survivor has only in it
 test("the topology of a later leader wins over the longer log of a deposed one", async () => {
   const cluster = new PlacedCluster(3, { shards: 1 });
   await cluster.startAll();
-  await register(cluster);
+  await cluster.result(cluster.host(1).up.topology?.initialize({ registry }));
   await cluster.add(1, "key");
   await cluster.run(2_000);
   const deposed = cluster.host(cluster.leader);
@@ -140,11 +109,11 @@ test("the topology of a later leader wins over the longer log of a deposed one",
   await cluster.run(3_000);
   await cluster.result(other.up.topology?.setReplicas(5));
   for (const { number } of cluster.hosts) cluster.crash(number);
-  expect(await recover(cluster, other, false, deposed)).toMatchObject({ inherited: { replicas: 5 } });
-  expect(await recover(cluster, deposed, false, other)).toMatchObject({ inherited: { replicas: 5 } });
+  expect((await planOf(cluster, other, deposed)).inherited.replicas).toBe(5);
+  expect((await planOf(cluster, deposed, other)).inherited.replicas).toBe(5);
 });
 
-test("a recovery that fails while it replaces a shard by the newer copy of another node can be repeated", async () => {
+test("a recovery that fails while it stores the newer copy of another node can be repeated, also without that node", async () => {
   const cluster = new PlacedCluster(3, { shards: 1 });
   await cluster.startAll();
   const key = cluster.keyOf(0);
@@ -155,12 +124,10 @@ test("a recovery that fails while it replaces a shard by the newer copy of anoth
   await cluster.run(500);
   for (const number of [1, 2]) cluster.crash(number);
   const [behind, ahead] = [cluster.host(3), cluster.host(1)];
-  await interruptRecovery(cluster, behind, ahead);
-  expect(await recover(cluster, behind, true)).toContain("lacks shard 0 (on node 1, node 2)");
-  expect(await recover(cluster, behind, true, ahead)).toMatchObject({
-    outcome: "recovered",
-    shards: [{ isOwn: false }],
-  });
+  await failRecovery(cluster, behind, ahead);
+  expect(valueIn((await recover(cluster, behind)).plan, 0, key)).toMatchObject({ value: 1 });
+  const { plan } = await recover(cluster, behind, ahead);
+  expect([plan.shards[0]?.node, valueIn(plan, 0, key)]).toMatchObject([1, { value: 2 }]);
 });
 
 test("a recovery can be repeated if shard 0 has no slots", async () => {
@@ -175,14 +142,11 @@ test("a recovery can be repeated if shard 0 has no slots", async () => {
   expect(await cluster.count(1, key)).toBe("1:1");
   await cluster.run(500);
   for (const number of [1, 2]) cluster.crash(number);
-  await interruptRecovery(cluster, behind, ahead);
-  expect(await recover(cluster, behind, true, ahead)).toMatchObject({
-    outcome: "recovered",
-    shards: [{ shard: 0 }, { shard: 1 }],
-  });
+  await failRecovery(cluster, behind, ahead);
+  expect((await recover(cluster, behind, ahead)).plan.shards.map(({ shard }) => shard)).toEqual([0, 1]);
 });
 
-test("a recovery can be repeated after it has replaced the only copy of a moving shard that was known to be complete", async () => {
+test("a recovery can be repeated if only its first source is known to have a complete copy of a moving shard", async () => {
   const cluster = new PlacedCluster(7, { shards: 2 });
   await cluster.startAll();
   const key = cluster.keyOf(1);
@@ -202,12 +166,9 @@ test("a recovery can be repeated after it has replaced the only copy of a moving
   }
   for (const number of [1, 2, 3, 7]) cluster.crash(number);
   const [leaving, behind, ahead] = [cluster.host(5), cluster.host(4), cluster.host(1)];
-  const hashOf = (report: RecoveryReport | string): string | undefined =>
-    typeof report === "string" ? report : report.shards[1]?.machine.stateHash();
-  const planned = hashOf(await recover(cluster, leaving, false, ahead));
-  await interruptRecovery(cluster, leaving, ahead);
-  expect(await recover(cluster, leaving, true, behind)).toContain("lacks shard 1");
-  expect(hashOf(await recover(cluster, leaving, true, ahead))).toBe(planned);
+  await failRecovery(cluster, leaving, ahead);
+  expect(valueIn((await recover(cluster, leaving, behind)).plan, 1, key)).toMatchObject({ value: 2 });
+  expect(valueIn((await recover(cluster, leaving, ahead)).plan, 1, key)).toMatchObject({ value: 3 });
 });
 
 test("a recovery takes the newest copy of a shard, although the move that brought it there has not ended", async () => {
@@ -227,8 +188,8 @@ test("a recovery takes the newest copy of a shard, although the move that brough
   expect(await cluster.count(4, key)).toBe("1:1");
   expect(cluster.placement(1).phase).toBe("copying");
   for (const number of [1, 2, 4]) cluster.crash(number);
-  expect(valueIn(await recover(cluster, cluster.host(3), false), 1, key)).toEqual({ type: "nil" });
-  const report = await recover(cluster, cluster.host(3), false, cluster.host(4));
+  expect(valueIn(await planOf(cluster, cluster.host(3)), 1, key)).toEqual({ type: "nil" });
+  const report = await planOf(cluster, cluster.host(3), cluster.host(4));
   expect(valueIn(report, 1, key)).toEqual({ type: "integer", value: 1 });
 });
 
@@ -250,7 +211,7 @@ test("a recovery stops where the node lacks the end of a segment, although it ha
   expect(behind.up.logGroup).not.toBe(old);
   expect(behind.up.logGroup?.inspect().last).toBe(cluster.host(other).up.logGroup?.inspect().last);
   for (const { number } of cluster.hosts) cluster.crash(number);
-  const report = await recover(cluster, behind, false);
+  const report = await planOf(cluster, behind);
   expect(["before", "missed", "after"].map((key) => valueIn(report, 0, key))).toEqual([
     { type: "integer", value: 1 },
     { type: "nil" },
@@ -279,10 +240,67 @@ test.each(["raft", "multi-paxos"])(
     await cluster.run(100);
     const acknowledged = other.up.machine.stateHash();
     for (const host of cluster.hosts) if (host !== deposed) cluster.crash(host.number);
-    const shardOf = async (own: TestHost, ...others: TestHost[]): Promise<SurvivingShard> =>
-      ((await recover(cluster, own, false, ...others)) as RecoveryReport).shards[0] as SurvivingShard;
+    const shardOf = async (...hosts: TestHost[]): Promise<RecoveryPlan["shards"][number]> =>
+      (await planOf(cluster, ...hosts)).shards[0] as RecoveryPlan["shards"][number];
     expect((await shardOf(deposed)).position).toBeGreaterThan((await shardOf(other)).position);
     expect((await shardOf(deposed, other)).machine.stateHash()).toBe(acknowledged);
     expect((await shardOf(other, deposed)).machine.stateHash()).toBe(acknowledged);
   },
 );
+
+const half = SlotSet.of([[0, 8_191]]);
+/** Keys on both sides of the middle slot. */
+const spread = ["a", "b", "c", "d", "e", "f", "g"];
+
+/** Starts a cluster with one shard, in which each key is 1. */
+async function counted(): Promise<PlacedCluster> {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  for (const key of spread) await cluster.add(1, key);
+  return cluster;
+}
+
+async function split(cluster: PlacedCluster): Promise<void> {
+  await cluster.result(announceSplit(cluster.host(1).up, 0, half));
+  await cluster.until(() => cluster.hosts.every(({ up }) => up.shards.map.shards.length === 2));
+}
+
+test("one node that is left has both shards, also if no checkpoint has seen the split", async () => {
+  const cluster = await counted();
+  await split(cluster);
+  for (const key of spread) expect(await cluster.count(1, key)).toBe("1:2");
+  const recovered = await recover(cluster, { disk: cluster.host(1).disk.crash("all") });
+  expect(recovered.plan.map.shards).toEqual([0, 1]);
+  const next = new PlacedCluster(3, { shards: 1 });
+  await startRecovered(next, recovered);
+  for (const key of spread) expect(await next.count(1, key)).toBe("1:3");
+  next.allFine();
+});
+
+test("a node whose state has a split that its shard map lacks is not recovered without the new shard", async () => {
+  const [before, after] = [await counted(), await counted()];
+  await split(after);
+  await after.result(after.host(1).up.openShards?.of(0).checkpoint());
+  // This is what a node has that installed a snapshot before it heard of the split.
+  const [disk, other] = [before.host(1).disk.crash("all"), after.host(1).disk.crash("all")];
+  if (!(await disk.exists("store"))) await disk.makeDirectory("store");
+  for (const path of disk.paths()) if (path.startsWith("store/")) await disk.remove(path);
+  for (const path of other.paths())
+    if (path.startsWith("store/")) await (await disk.open(path, { create: "new" })).write(other.bytes(path), 0);
+  await expect(planOf(after, { disk })).rejects.toThrow("only a part of a split of shard 0");
+});
+
+test("a recovery that is repeated after a crash has a split child that was only in its parent's log", async () => {
+  const cluster = await counted();
+  const host = cluster.host(cluster.leader === 0 ? 1 : cluster.leader);
+  void announceSplit(host.up, 0, half);
+  await cluster.until(() => host.up.openShards?.of(0).machine.epoch === 2);
+  const left = { disk: host.disk.crash("all") };
+  for (const path of left.disk.paths()) if (path.startsWith("store/")) await left.disk.remove(path);
+  await failRecovery(cluster, left);
+  const recovered = await recover(cluster, left);
+  expect(recovered.plan.shards.map(({ machine }) => machine.databases[0]?.keys)).toEqual([3, 4]);
+  const next = new PlacedCluster(3, { shards: 1 });
+  await startRecovered(next, recovered);
+  for (const key of spread) expect(await next.count(host.number, key)).toBe("1:2");
+});

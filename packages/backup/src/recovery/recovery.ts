@@ -1,0 +1,122 @@
+/**
+ * Recovers from the permanent loss of a quorum, or of the external service with the log: reads the data directories of
+ * surviving nodes, and writes that of a new cluster with one node (docs/design/backup.md#recovery).
+ */
+import { readStoppedNode, type StoppedNode } from "@quipu/cluster";
+import { type Disk, invariant, InvariantViolation, QuipuError } from "@quipu/core";
+import { retainedFilesOf, StateStore, writeCheckpoint } from "@quipu/store";
+import { withSubject } from "../replay/replay.ts";
+import { NewCluster, type NewClusterPorts } from "../restore/new-cluster.ts";
+import { bestCopies, copiesOn, type SurvivingCopies } from "./surviving-copies.ts";
+
+/** The data directory of a stopped node. */
+export interface RecoverySource {
+  /** What error messages call it. */
+  readonly name: string;
+  readonly disk: Disk;
+}
+
+/** What a new cluster would have. */
+export interface RecoveryPlan extends SurvivingCopies, Pick<StoppedNode, "inherited"> {
+  /** The node of the first source. The new cluster's only node gets its name and its number. */
+  readonly first: StoppedNode;
+  /** Closes the files of the sources. */
+  close(): Promise<void>;
+}
+
+/**
+ * Replays the shards of all sources. Rejects with INVALID_CONFIGURATION if one has nothing to recover or belongs to another
+ * cluster, and with LOG_CORRUPT or STORE_CORRUPT if its data is damaged.
+ */
+export async function planRecovery(sources: readonly RecoverySource[]): Promise<RecoveryPlan> {
+  const nodes: StoppedNode[] = [];
+  const copies: SurvivingCopies[] = [];
+  const opened = sources.map(({ name, disk }) => ({ name, store: new StateStore(readOnly(disk)) }));
+  const close = async (): Promise<void> => void (await Promise.all(opened.map(({ store }) => store.close())));
+  try {
+    for (const { name, store } of opened) {
+      try {
+        const node = await readStoppedNode(store.disk);
+        for (const earlier of nodes) requirePeer(node, earlier);
+        nodes.push(node);
+        copies.push(await copiesOn(node, store));
+      } catch (error) {
+        throw withSubject(name, error);
+      }
+    }
+    const [first] = nodes;
+    invariant(first !== undefined, "a recovery has no source");
+    return { ...bestCopies(copies), first, inherited: latestOf(first, nodes).inherited, close };
+  } catch (error) {
+    await close();
+    throw error;
+  }
+}
+
+function requirePeer({ identity: { cluster, node } }: StoppedNode, { identity: earlier }: StoppedNode): void {
+  if (cluster === earlier.cluster && node !== earlier.node) return;
+  const whose = `node ${node} of cluster ${cluster.toString(16)}`;
+  const needed = `another node of cluster ${earlier.cluster.toString(16)}`;
+  throw new QuipuError("INVALID_CONFIGURATION", `the data directory is that of ${whose}, not of ${needed}`);
+}
+
+/** Returns the node with the latest topology. A newer registry is of no use if `first` has been removed from it. */
+function latestOf(first: StoppedNode, nodes: readonly StoppedNode[]): StoppedNode {
+  return nodes
+    .filter(({ inherited }) => inherited.registry?.nodes.some(({ node }) => node === first.identity.node) === true)
+    .reduce((best, other) => {
+      // As in an election, the later term counts first: a deposed leader may have a longer log.
+      const lead = other.lastEntry.term - best.lastEntry.term || other.lastEntry.index - best.lastEntry.index;
+      return lead > 0 ? other : best;
+    }, first);
+}
+
+/**
+ * Fills an empty data directory, and resolves to the id of its cluster. This uses up the plan. Rejects with
+ * INVALID_CONFIGURATION if a shard is missing, or the directory is not empty.
+ */
+export async function recoverInto(plan: RecoveryPlan, ports: NewClusterPorts): Promise<number> {
+  const { map, shards, elsewhere, first, inherited } = plan;
+  if (elsewhere.length > 0) {
+    const which = elsewhere.map(({ shard, nodes }) => `shard ${shard} (on node ${nodes.join(", node ")})`);
+    const next = "Add the data directory of a node that has it to --from";
+    throw new QuipuError("INVALID_CONFIGURATION", `the data lacks ${which.join("; ")}. ${next}`);
+  }
+  const { store } = ports;
+  const cluster = await NewCluster.begin(ports, first.identity);
+  // A split child has a higher number than its parent, and is stored first.
+  for (const { shard, machine, store: source } of shards.toReversed()) {
+    machine.abandonMerge();
+    const [files, pins] = [retainedFilesOf(machine).map(({ file }) => file), store.pin()];
+    await store.import(files, (file) => source.chunksOf(file), pins);
+    machine.markUnstored();
+    await writeCheckpoint(store, shard, machine, { logStart: cluster.logStartAbove(shard, machine) });
+    pins.release();
+  }
+  return await cluster.finish(map, { inherited, known: first.known });
+}
+
+/** Returns a view of a disk on which any attempt to write is a bug. */
+function readOnly(disk: Disk): Disk {
+  const refuse = (path: string): never => {
+    throw new InvariantViolation(`B6: a recovery writes to ${path} of a source`);
+  };
+  return {
+    async open(path, { create }) {
+      const file = await (create === "no" ? disk.open(path, { create }) : refuse(path));
+      const write = (): never => refuse(path);
+      return {
+        ...{ write, writeAndSync: write, sync: write },
+        read: (into, position) => file.read(into, position),
+        readNow: (into, position) => file.readNow(into, position),
+        size: () => file.size(),
+        close: () => file.close(),
+      };
+    },
+    list: (directory) => disk.list(directory),
+    exists: (path) => disk.exists(path),
+    ...{ makeDirectory: refuse, rename: refuse, remove: refuse },
+    // Nothing relies on what a crash would leave of a source.
+    syncDirectory: () => Promise.resolve(),
+  };
+}

@@ -1,0 +1,200 @@
+/**
+ * Replays the shards of surviving nodes, and chooses the best copy of each. In a cluster with more nodes than a shard has
+ * replicas, no single node may have them all.
+ */
+import { lostData, nothingToRecover, type StoppedNode, type SurvivingLog } from "@quipu/cluster";
+import { type Lsn, QuipuError } from "@quipu/core";
+import { firstEpoch, type ShardMap, type ShardMerge, type ShardSplit, SlotSet } from "@quipu/routing";
+import { CounterMachine } from "@quipu/state";
+import { loadMachine, type StateStore } from "@quipu/store";
+import { ChunkBuilder, type Chunks } from "../format/backup.ts";
+import { mapOfCopies, type SlotClaim } from "../replay/map-of-copies.ts";
+import { Replay } from "../replay/replay.ts";
+
+/** One node's copy of a shard, replayed to the end of its log. */
+export interface ShardCopy extends Omit<SurvivingLog, "records"> {
+  readonly shard: number;
+  /** The node that has it, and that node's store. */
+  readonly node: number;
+  readonly store: StateStore;
+  /** The position of the stored state. Everything up to it is known to be committed. */
+  readonly storedPosition: Lsn;
+  /** The number of records above it. They are kept, although nobody knows whether a majority had them. */
+  readonly keptRecords: number;
+  /** The position of `machine`, above which the new cluster's log continues. */
+  readonly position: Lsn;
+  readonly machine: CounterMachine;
+  readonly claim: SlotClaim;
+  /** The state hash at each replayed position. */
+  readonly hashes: ReadonlyMap<Lsn, string>;
+}
+
+/** What is left of the shards of a cluster, on one node or on several. */
+export interface SurvivingCopies {
+  readonly map: ShardMap;
+  /** The merges that are known to be certain. */
+  readonly merges: readonly ShardMerge[];
+  /** One copy of each shard that has any, sorted by number. */
+  readonly shards: readonly ShardCopy[];
+  /** The shards of which no copy is known to be complete, with the nodes of their replicas. */
+  readonly elsewhere: readonly { readonly shard: number; readonly nodes: readonly number[] }[];
+}
+
+/**
+ * Replays all shards of a node in memory. Rejects with INVALID_CONFIGURATION if there is nothing to recover from it, and
+ * with LOG_CORRUPT or STORE_CORRUPT if its data is damaged.
+ */
+export async function copiesOn(stopped: StoppedNode, store: StateStore): Promise<SurvivingCopies> {
+  const { node } = stopped.identity;
+  let { map } = stopped;
+  const merges = [...map.merged, ...map.merges.filter(({ phase }) => phase === "certain")];
+  const children = new Map<number, Replay<ShardSplit>>();
+  const shards: ShardCopy[] = [];
+  const elsewhere: SurvivingCopies["elsewhere"][number][] = [];
+  const replayShard = async (shard: number): Promise<ShardCopy> => {
+    const stored = new CounterMachine();
+    await loadMachine(store, shard, stored);
+    const storedPosition = stored.appliedLsn;
+    const replay = (storedPosition === 0 ? children.get(shard) : undefined) ?? new Replay(shard, stored, undefined);
+    const { machine } = replay;
+    const { records, ...log } = await stopped.logOf(shard, machine.appliedLsn);
+    const hashes = new Map<Lsn, string>();
+    const apply = (position: Lsn, record: Uint8Array): boolean => {
+      hashes.set(machine.appliedLsn, machine.stateHash());
+      machine.apply(position, record);
+      return true;
+    };
+    for await (const change of replay.follow(chunksOf(records), apply)) {
+      if (change.type === "takeover") merges.push(change.merge);
+      else {
+        children.set(change.child.shard, change.child);
+        map = map.learn({ past: [], splits: [change.child.origin] });
+      }
+    }
+    if (machine.frozenFor !== undefined) merges.push(machine.frozenFor);
+    const position = machine.appliedLsn;
+    hashes.set(position, machine.stateHash());
+    const replayed = { machine, position, hashes, keptRecords: records.length, claim: claimIn(map, replay) };
+    return { shard, node, store, storedPosition, ...log, ...replayed };
+  };
+  const after = (shard: number): number => Math.min(...[...map.remembered].filter((each) => each > shard));
+  // Go in ascending order: the replay may reveal a split that the stored map lacks, and its child has a higher number.
+  for (let shard = 0; shard < Infinity; shard = after(shard)) {
+    const split = map.splits.find(({ child }) => child === shard);
+    const isBorn = shards.some(({ claim }) => claim.shard === split?.shard && claim.epoch >= split.epoch);
+    const isPresent = isBorn || map.shards.includes(shard);
+    // The copy of a merged shard is needed if that of its target is from before the takeover.
+    if (!isPresent && map.endOf(shard) === undefined) continue;
+    const { nodes, isHere } = stopped.replicasOf(shard);
+    if (isPresent && !isHere) elsewhere.push({ shard, nodes: nodes.filter((each) => each !== node) });
+    // If the shard was moving here and its data has arrived, this node has served it and may be ahead of all others.
+    if (!isHere && !(isPresent && nodes.includes(node))) continue;
+    const mayBeIncomplete = !isHere || !isPresent || map.mergeOf(shard)?.source === shard;
+    try {
+      const copy = await replayShard(shard);
+      if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
+    } catch (error) {
+      const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
+      if (!isDamage || !mayBeIncomplete) throw error;
+    }
+  }
+  // If this node is the only voter, the cluster can have lost only a log in an external service.
+  if (stopped.isOnlyVoter && elsewhere.length === 0 && shards.every(({ missingOn }) => missingOn === undefined))
+    throw nothingToRecover("is that of its cluster's only voter, which needs no other node: start it as usual");
+  if (shards.every(({ position }) => position === 0))
+    throw nothingToRecover("holds no record: start its node empty instead");
+  return { map, merges, shards, elsewhere };
+}
+
+async function* chunksOf(records: SurvivingLog["records"]): Chunks {
+  const chunk = new ChunkBuilder();
+  for (const [position, record] of records) {
+    chunk.record(position, record);
+    if (chunk.isFull) yield chunk.take();
+  }
+  yield chunk.take();
+}
+
+/** Returns the slots of a replayed shard. Throws LOG_CORRUPT if its state lacks a split that the map has. */
+function claimIn(map: ShardMap, replay: Replay): SlotClaim {
+  const { shard, machine } = replay;
+  const claim = replay.claim(firstSlotsOf(map, shard));
+  // The state and the map reach a node separately.
+  const isBehind = map.past.some((split) => [split.shard, split.child].includes(shard) && split.epoch > claim.epoch);
+  if (isBehind || (claim.slots.size === 0 && machine.slots === undefined))
+    throw lostData(`this node has only a part of a split of shard ${shard}`);
+  return claim;
+}
+
+/** Returns the slots that a shard had at bootstrap, or none if it has been split since or is a split child. */
+function firstSlotsOf(map: ShardMap, shard: number): SlotSet {
+  for (const merge of map.merged) {
+    if (merge.source === shard && merge.sourceEpoch === firstEpoch + 1) return merge.sourceSlots;
+    if (merge.target === shard && merge.targetEpoch === firstEpoch + 1) return merge.targetSlots;
+  }
+  return map.epochOf(shard) === firstEpoch ? map.slotsOf(shard) : SlotSet.of([]);
+}
+
+/**
+ * Returns the best copy of each shard that no target has taken over. Unless some are `elsewhere`, `map` is that of these
+ * copies. Throws LOG_CORRUPT if no copy has some slots.
+ */
+export function bestCopies(ofNodes: readonly SurvivingCopies[]): SurvivingCopies {
+  const all = ofNodes.reduce(joined);
+  const elsewhere = all.elsewhere.filter(({ shard }) => !isTakenOver(all, shard));
+  const shards = all.shards.filter(({ shard }) => !isTakenOver(all, shard) && isComplete(all, shard));
+  if (elsewhere.length > 0) return { ...all, shards, elsewhere };
+  const claims = shards.map(({ claim }) => claim);
+  const map = mapOfCopies(all.map, claims);
+  if (map !== undefined)
+    return { ...all, map, elsewhere, shards: shards.filter(({ shard }) => map.shards.includes(shard)) };
+  const changed = claims.find(({ shard, epoch }) => epoch !== all.map.epochOf(shard));
+  const what = `a split${changed === undefined ? "" : ` of shard ${changed.shard}`}, or of a merge`;
+  const next = "Add the data directory of another node to --from, or recover another one instead";
+  throw new QuipuError("LOG_CORRUPT", `the data has only a part of ${what}, so some keys are missing. ${next}.`);
+}
+
+/** True if the slots of the shard have gone to a target of which there is a copy, perhaps through further merges. */
+function isTakenOver(copies: SurvivingCopies, shard: number): boolean {
+  const merge = copies.merges.find(({ source }) => source === shard);
+  if (merge === undefined) return false;
+  const { target, targetEpoch } = merge;
+  const hasTarget = copies.shards.some(({ claim }) => claim.shard === target && claim.epoch >= targetEpoch);
+  return hasTarget || isTakenOver(copies, target);
+}
+
+function isComplete({ shards, elsewhere }: SurvivingCopies, shard: number): boolean {
+  return shards.some((each) => each.shard === shard) && !elsewhere.some((each) => each.shard === shard);
+}
+
+function joined(one: SurvivingCopies, other: SurvivingCopies): SurvivingCopies {
+  const best = new Map<number, ShardCopy>();
+  for (const copy of [...one.shards, ...other.shards]) {
+    const present = best.get(copy.shard);
+    if (present === undefined || isAhead(copy, present)) best.set(copy.shard, copy);
+  }
+  const elsewhere = new Map([...other.elsewhere, ...one.elsewhere].map((each) => [each.shard, each]));
+  const map = other.map.epoch > one.map.epoch ? other.map : one.map;
+  return {
+    map: map.with({ nextShard: Math.max(one.map.nextShard, other.map.nextShard) }),
+    merges: [...one.merges, ...other.merges],
+    shards: [...best.values()].toSorted((left, right) => left.shard - right.shard),
+    elsewhere: [...elsewhere.values()].filter(({ shard }) => !isComplete(one, shard) && !isComplete(other, shard)),
+  };
+}
+
+/**
+ * True if `copy` is the better one. Usually one log continues the other. If they differ, one ends with records of a
+ * deposed leader, which were never acknowledged: then the later leader wins, as in an election (Raft paper, §5.4.1).
+ */
+function isAhead(copy: ShardCopy, other: ShardCopy): boolean {
+  if (continues(other, copy)) return false;
+  if (continues(copy, other)) return true;
+  const later = copy.leader.base - other.leader.base || copy.leader.term - other.leader.term;
+  return (later || copy.position - other.position) > 0;
+}
+
+/** True if `copy` has every record of `other` that can be committed. */
+function continues(copy: ShardCopy, other: ShardCopy): boolean {
+  return other.position <= copy.storedPosition || copy.hashes.get(other.position) === other.machine.stateHash();
+}

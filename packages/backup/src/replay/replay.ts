@@ -1,0 +1,134 @@
+/**
+ * Applies the log of a shard outside a replica, and follows its splits and merges (docs/design/backup.md#replay).
+ * Restores, recoveries, standbys and histories all use it.
+ */
+import { type Clock, invariant, type Lsn, QuipuError } from "@quipu/core";
+import type { ShardMerge, ShardSplit, SlotSet } from "@quipu/routing";
+import { recordNotUnderstood, splitState } from "@quipu/shard";
+import { type CounterMachine, readRecordId } from "@quipu/state";
+import type { Workspace } from "@quipu/store";
+import { type Chunks, recordsOf } from "../format/backup.ts";
+import type { SlotClaim } from "./map-of-copies.ts";
+
+export interface ReplayOptions {
+  /** Lets other work run during a split. Without it, a split is done at once. */
+  readonly clock?: Pick<Clock, "endOfTurn">;
+  /** Has the files of the machines until the caller drops them. If absent, retained entries stay in memory. */
+  readonly workspace?: Workspace | undefined;
+}
+
+type RecordId = NonNullable<ReturnType<typeof readRecordId>>;
+
+/** Gives a record to the machine, or passes over it. Returns false to end the replay. */
+export type ApplyRecord = (position: Lsn, record: Uint8Array, header: RecordId) => boolean;
+
+/** The shard has taken over the slots of the merge's source. */
+interface Takeover {
+  readonly type: "takeover";
+  readonly merge: ShardMerge;
+}
+
+/** Why a replay has stopped within a chunk. After `split`, it goes on only when {@link Replay.divide} has resolved. */
+export type ReplayStop = { readonly type: "split" | "ended" } | Takeover;
+
+/** The replay of one shard. `Origin` is the split that has made the shard, if the replay of its parent has passed it. */
+export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefined> {
+  readonly shard: number;
+  readonly machine: CounterMachine;
+  readonly origin: Origin;
+  readonly #options: ReplayOptions;
+  /** The last position that was applied or passed over. Never decreases. */
+  #position: Lsn;
+
+  constructor(shard: number, machine: CounterMachine, origin: Origin, options: ReplayOptions = {}) {
+    this.shard = shard;
+    this.machine = machine;
+    this.origin = origin;
+    this.#options = options;
+    this.#position = machine.appliedLsn;
+  }
+
+  /** Replays a log to its end, or until `apply` ends it. Yields each change of the shard's slots. */
+  async *follow(
+    log: Chunks,
+    apply: ApplyRecord,
+  ): AsyncGenerator<Takeover | { readonly type: "split"; readonly child: Replay<ShardSplit> }, void> {
+    for await (const chunk of log) {
+      for (let stop = this.advance(chunk, apply); stop !== undefined; stop = this.advance(chunk, apply)) {
+        if (stop.type === "ended") return;
+        yield stop.type === "takeover" ? stop : { type: "split", child: await this.divide() };
+      }
+      await this.#options.workspace?.maintain(this.machine);
+    }
+  }
+
+  /**
+   * Replays the new records of a chunk, up to the first change of the shard's slots. Returns undefined at the end of the
+   * chunk. Throws VERSION_TOO_OLD, LOG_CORRUPT, and what the machine throws, such as STATE_DIVERGED.
+   */
+  advance(chunk: Uint8Array, apply: ApplyRecord): ReplayStop | undefined {
+    const { machine, shard } = this;
+    invariant(machine.stateSplit === undefined, `B2: shard ${shard} goes on at ${this.#position} before it is divided`);
+    try {
+      for (const [position, record] of recordsOf(chunk)) {
+        // Pieces of an archive may overlap.
+        if (position <= this.#position) continue;
+        if (!apply(position, record, understoodHeader(position, record, machine))) return { type: "ended" };
+        this.#position = position;
+        if (machine.appliedLsn !== position) continue;
+        if (machine.stateSplit !== undefined) return { type: "split" };
+        const merge = machine.appliedMerge;
+        if (merge !== undefined && !machine.isFrozen) return { type: "takeover", merge };
+      }
+      return undefined;
+    } catch (error) {
+      throw this.#failure(error);
+    }
+  }
+
+  /** Carries out the split that the last record has begun, and resolves to the replay of the child. */
+  async divide(): Promise<Replay<ShardSplit>> {
+    const { shard, machine } = this;
+    const { clock, workspace } = this.#options;
+    const { stateSplit } = machine;
+    invariant(stateSplit !== undefined, `B2: shard ${shard} is divided at ${machine.appliedLsn} without a split`);
+    try {
+      if (clock === undefined) while (stateSplit.next(Infinity));
+      else await splitState(machine, clock, () => false);
+    } catch (error) {
+      throw this.#failure(error);
+    }
+    const { child, epoch, leaving, isPlanned } = stateSplit.split;
+    const { appliedLsn: base } = stateSplit.child;
+    invariant(
+      base > machine.appliedLsn,
+      `B3: shard ${child} begins at ${base}, its parent is at ${machine.appliedLsn}`,
+    );
+    workspace?.add(stateSplit.child);
+    const origin = { shard, child, epoch, leaving, ...(isPlanned === true && { isPlanned }) };
+    return new Replay(child, stateSplit.child, origin, this.#options);
+  }
+
+  /** `firstSlots` count if the shard has never changed its slots, since its state then does not name them. */
+  claim(firstSlots: SlotSet): SlotClaim {
+    const { shard, origin, machine } = this;
+    const { slots = firstSlots, epoch, isFrozen, appliedLsn: position, hasImported } = machine;
+    return { shard, slots, epoch: isFrozen ? epoch - 1 : epoch, position, hasImported, origin };
+  }
+
+  #failure(cause: unknown): unknown {
+    return withSubject(`the log of shard ${this.shard} cannot be replayed`, cause);
+  }
+}
+
+/** Decodes the header of a record. Throws VERSION_TOO_OLD or LOG_CORRUPT. */
+export function understoodHeader(position: Lsn, record: Uint8Array, { featureLevelMax }: CounterMachine): RecordId {
+  const header = readRecordId(record, featureLevelMax);
+  if (header === undefined) throw recordNotUnderstood(position, record, featureLevelMax);
+  return header;
+}
+
+/** Puts `subject` before the message of an expected failure. Its code stays, and so do other errors. */
+export function withSubject(subject: string, cause: unknown): unknown {
+  return cause instanceof QuipuError ? new QuipuError(cause.code, `${subject}: ${cause.message}`, { cause }) : cause;
+}

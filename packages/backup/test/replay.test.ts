@@ -1,0 +1,105 @@
+/** Whoever replays a log stops at a record that this version cannot apply, or applies differently, and says so. */
+import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { placeOn } from "@quipu/simulator";
+import { PlacedCluster } from "@quipu/simulator/testing";
+import { expect, test, vi } from "vitest";
+import { lastPositionOf } from "../src/format/backup.ts";
+import {
+  ArchiveFiles,
+  type ArchiveSink,
+  BackupFiles,
+  ChunkBuilder,
+  type Chunks,
+  createBackup,
+  type FollowedCluster,
+  planRecovery,
+  readHistory,
+  restoreMachines,
+  StandbyFollower,
+  type StoredBackup,
+} from "../src/mod.ts";
+import { during, sourceOf } from "./memory-backup.ts";
+
+const query = { database: 0, key: new TextEncoder().encode("key"), sinceMs: 0, untilMs: Infinity, limit: 9 };
+
+function follow(
+  { clock }: PlacedCluster,
+  backup: StoredBackup,
+  source: Pick<FollowedCluster, "readApplied" | "readLog">,
+  sink: ArchiveSink = { write: vi.fn(), reaches: vi.fn() },
+): Promise<StandbyFollower> {
+  return StandbyFollower.load(backup, {
+    ...{ source, sink, clock, random: new SeededRandom(5), onHandler: vi.fn(), onAway: vi.fn(), onStopped: vi.fn() },
+    readOnly: () => new QuipuError("READ_ONLY", "a standby"),
+  });
+}
+
+/** Makes a backup, and a chunk with the log after it. The chunk ends with a record of an unknown format. */
+async function start() {
+  const cluster = new PlacedCluster(1, { shards: 1 });
+  await cluster.startAll();
+  await cluster.add(1, "key");
+  const place = placeOn(new Map(), { clock: cluster.clock, random: new SeededRandom(5) });
+  const [files, source] = [new BackupFiles(place), sourceOf(cluster, 1)];
+  const writer = files.create();
+  await during(cluster, createBackup(source, writer));
+  const after = cluster.host(1).up.machine.appliedLsn;
+  await cluster.add(1, "key");
+  const known = (await during(cluster, source.readApplied(0, after)[Symbol.asyncIterator]().next()))
+    .value as Uint8Array;
+  const [unknown, end] = [new ChunkBuilder(), lsn(lastPositionOf(known) + 1)];
+  unknown.record(end, Uint8Array.of(255));
+  const chunk = new Uint8Array([...known, ...unknown.take()]);
+  const message = `the log of shard 0 cannot be replayed: the record at position ${end} is of`;
+  return { cluster, place, backup: await files.open(writer.id), after, end, chunk, message };
+}
+
+test("a history does not pass over an unknown record", async () => {
+  const { cluster, place, after, end, chunk, message } = await start();
+  await new ArchiveFiles({ ...place, cluster: "7" }).sink(1).write(0, { after, end }, [chunk]);
+  await expect(during(cluster, readHistory({ ...place, name: "the place" }, query))).rejects.toThrow(message);
+});
+
+test("a standby that stops within a chunk does not claim to have stored its first records", async () => {
+  const { cluster, backup, chunk, message } = await start();
+  const read = async function* (): Chunks {
+    yield chunk;
+  };
+  const sink = { write: vi.fn<ArchiveSink["write"]>(), reaches: vi.fn<ArchiveSink["reaches"]>() };
+  const follower = await follow(cluster, backup, { readApplied: read, readLog: read }, sink);
+  await expect(during(cluster, follower.finish())).rejects.toThrow(message);
+  await during(cluster, follower.stop());
+  expect([sink.write.mock.calls, sink.reaches.mock.calls]).toEqual([[], []]);
+});
+
+test("a restore, a history, a standby and a recovery stop if they compute other numbers than the log's writer", async () => {
+  // This version refuses a second key.
+  const settings = { machine: { version: "9.0.0", keysMax: 1 }, checkpoints: { intervalMs: 2 ** 40 } };
+  const cluster = new PlacedCluster(3, { shards: 1, settings });
+  await cluster.startAll();
+  await cluster.add(1, "key");
+  const place = placeOn(new Map(), { clock: cluster.clock, random: new SeededRandom(5) });
+  const [files, archive] = [new BackupFiles(place), new ArchiveFiles({ ...place, cluster: "7" })];
+  const [source, writer] = [sourceOf(cluster, 1), files.create()];
+  await during(cluster, createBackup(source, writer));
+  const archiver = source.archive({ sink: archive.sink(1), onFailure: vi.fn(), onGap: vi.fn() });
+  for (const key of ["second", "key", "key"]) {
+    await cluster.add(1, key);
+    await cluster.run(2_500);
+  }
+  await during(cluster, archiver.close());
+  const backup = await files.open(writer.id);
+  const { later = backup } = await archive.since(backup, Infinity);
+  const standby = await follow(cluster, backup, source);
+  for (const replay of [
+    () => restoreMachines({ backup: later, initialMember: 99, ageMs: 0, skip: 0 }).next(),
+    () => readHistory({ ...place, name: "the place" }, query),
+    () => standby.finish(),
+    () => planRecovery([{ name: "n2", disk: cluster.host(2).disk.clone() }]),
+  ]) {
+    await expect(during<unknown>(cluster, replay())).rejects.toMatchObject({
+      code: "STATE_DIVERGED",
+      message: expect.stringMatching(/shard 0 cannot be replayed: Quipu 9\.0\.0 had the state hash/) as string,
+    });
+  }
+});

@@ -1,0 +1,202 @@
+/**
+ * Reads the data directory of a stopped node for a recovery (docs/design/backup.md#recovery): who the node was, what it
+ * knew of its cluster, and its part of each shard's log, committed or not.
+ */
+import { type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
+import { type Disk, type Lsn, QuipuError } from "@quipu/core";
+import {
+  type ChainSegment,
+  fileMetadataStore,
+  positionInLog,
+  readStoredLog,
+  type Register,
+  type RestoredGroup,
+  restoreGroup,
+  type StoredLog,
+} from "@quipu/log";
+import { ShardMap } from "@quipu/routing";
+import { VoidedCommands } from "@quipu/shard";
+import { clusterMetadataDirectory } from "../backends/node-log.ts";
+import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
+import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
+import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
+import { metadataKey } from "../metadata/register-names.ts";
+import { applyCommand, decodeCommand, decodeState, emptyState, type MetadataState } from "../metadata/registers.ts";
+import { hasReplicaOn, replicaNodes, staysOn } from "../topology/placement.ts";
+import { topologyIn } from "../topology/stored-topology.ts";
+import { inheritedFrom, type InitialTopology } from "../topology/topology.ts";
+
+export interface StoppedNode {
+  readonly identity: ClusterIdentity;
+  /** Its name, and the addresses of the other nodes. */
+  readonly known: KnownCluster | undefined;
+  /** The cluster's voters according to the last configuration in the log of the metadata group, committed or not. */
+  readonly voters: readonly MemberId[];
+  readonly isOnlyVoter: boolean;
+  readonly map: ShardMap;
+  /** The topology for a new cluster, as of `lastEntry` in the log of the metadata group. */
+  readonly inherited: InitialTopology;
+  readonly lastEntry: { readonly term: number; readonly index: number };
+  /** Returns the nodes with a replica of the shard, and whether this one's is complete. One that was arriving may not be. */
+  replicasOf(shard: number): { readonly nodes: readonly number[]; readonly isHere: boolean };
+  /** Reads the log above a state, up to the first record that this node lacks. Rejects with LOG_CORRUPT or STORE_CORRUPT. */
+  logOf(shard: number, after: Lsn): Promise<SurvivingLog>;
+}
+
+export interface SurvivingLog {
+  /** The records as a machine must apply them, with their voided commands marked. */
+  readonly records: readonly PlacedRecord[];
+  /** The latest leader whose entries the node has: the first position of its segment, and its term or ballot there. */
+  readonly leader: { readonly base: number; readonly term: number };
+  /** The engine that stored the rest of the log, if not on this node. `local` means the disk of one other node. */
+  readonly missingOn: string | undefined;
+}
+
+type PlacedRecord = readonly [position: Lsn, record: Uint8Array];
+
+/** Rejects with INVALID_CONFIGURATION if the node was no member of a cluster, and with LOG_CORRUPT if its log is damaged. */
+export async function readStoppedNode(disk: Disk): Promise<StoppedNode> {
+  const { identity, known, state } = await readMetadata(disk);
+  if (!(await isUsed(disk, clusterWalDirectory))) throw lostData(`${clusterWalDirectory}/ is gone`);
+  const wal = await readStoredLog(disk, clusterWalDirectory);
+  const { start, entries } = await readGroup(wal, metadataGroup);
+  const { configuration } = entries.findLast((entry) => entry.kind === "configuration") ?? start;
+  const { voters, outgoing } = configuration;
+  const self = memberOf(identity.node, identity.generation);
+  if (!membersOf(configuration).includes(self)) throw notAMember(voters);
+  // What is inherited includes the end of the log, which may have been acknowledged. The chains and placements must
+  // not: the node has not acted on those changes.
+  const latest = new Map(state.registers);
+  for (const entry of entries) {
+    if (entry.kind === "record" && entry.index > state.position)
+      applyCommand(latest, decodeCommand(entry.index, entry.data));
+  }
+  const read = (key: string): Register | undefined => state.registers.get(key);
+  const [topology, voided] = [topologyIn(read, () => voters.map(nodeOf)), new VoidedCommands({ known: read })];
+  return {
+    ...{ identity, known, voters, lastEntry: entries.at(-1) ?? start },
+    isOnlyVoter: voters.length === 1 && voters[0] === self && outgoing.length === 0,
+    map: topology.map ?? ShardMap.even(1),
+    inherited: inheritedFrom(latest),
+    replicasOf(shard) {
+      const placement = topology.placementOf(shard);
+      const isArriving = placement.phase === "copying" && staysOn(placement, identity.node);
+      const nodes = placement.phase === "everywhere" ? voters.map(nodeOf) : replicaNodes(placement);
+      return { nodes, isHere: hasReplicaOn(placement, identity.node) && !isArriving };
+    },
+    async logOf(shard, after) {
+      const chain = topology.chainOf(shard);
+      if (chain === undefined) throw lostData(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
+      const log = await readChain(wal, self, chain.segments, after);
+      return { ...log, records: log.records.map(([at, record]) => [at, voided.mark(shard, at, record)]) };
+    },
+  };
+}
+
+async function readMetadata(
+  disk: Disk,
+): Promise<Pick<StoppedNode, "identity" | "known"> & { readonly state: MetadataState }> {
+  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothingToRecover("is empty, or lacks its metadata/");
+  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
+  const identity = await new IdentityRegister(metadata).load();
+  if (identity === undefined) throw nothingToRecover("belongs to no cluster");
+  if (identity.state === "new") {
+    const whose = `node ${identity.node} of cluster ${identity.cluster.toString(16)}`;
+    throw nothingToRecover(`is that of ${whose}, which it has never been a part of`);
+  }
+  const key = metadataKey(identity);
+  const stored = await metadata.get(key);
+  const state = stored === undefined ? emptyState : decodeState(`the register ${key}`, stored.value);
+  return { identity, known: await new KnownClusterRegister(metadata).load(), state };
+}
+
+async function readChain(
+  wal: StoredLog,
+  self: MemberId,
+  segments: readonly ChainSegment[],
+  after: Lsn,
+): Promise<SurvivingLog> {
+  let records: readonly PlacedRecord[] = [];
+  let leader = { base: 0, term: 0 };
+  for (const segment of segments) {
+    const { base, end = Infinity, engine } = segment;
+    const reached = records.at(-1)?.[0] ?? after;
+    if (end - 1 <= reached) continue;
+    const group = engine === "local" && onlyMemberOf(segment) !== self ? undefined : groupOf(segment);
+    // Later segments cannot be applied without this one.
+    if (group === undefined) return { records, leader, missingOn: engine };
+    const read = await (engine === "local" ? readLocalSegment : readGroupSegment)(wal, group, segment);
+    if (reached < read.after) {
+      const what = `the state store is at position ${reached}, but the log continues only after ${read.after}`;
+      throw new QuipuError("STORE_CORRUPT", `${what}: was store/ removed? Recover another node instead.`);
+    }
+    records = records.concat(read.records.filter(([position]) => position > reached));
+    leader = { base, term: read.term };
+    if (!read.isWhole) break;
+  }
+  return { records, leader, missingOn: undefined };
+}
+
+/** This node's part of a segment. */
+interface StoredSegment {
+  /** The position up to which it is trimmed. */
+  readonly after: Lsn;
+  readonly records: readonly PlacedRecord[];
+  /** The highest term or ballot of its entries. */
+  readonly term: number;
+  /** False if this node lacks its last entries, so that the next segment must not be applied. */
+  readonly isWhole: boolean;
+}
+
+async function readGroupSegment(wal: StoredLog, group: number, segment: ChainSegment): Promise<StoredSegment> {
+  const { start, entries } = await readGroup(wal, group);
+  const { end = Infinity } = segment;
+  const [after, records] = [positionInLog(segment, start.index), new Array<PlacedRecord>()];
+  let term: number = start.term;
+  let next = start.index + 1;
+  for (const entry of entries) {
+    // Stop at a gap: an entry that was accepted out of order has predecessors that this node lacks.
+    if (entry.index !== next) break;
+    const position = positionInLog(segment, entry.index);
+    term = Math.max(term, entry.term);
+    if (entry.kind === "seal") return { after, records, term, isWhole: true };
+    if (position >= end) break;
+    if (entry.kind === "record") records.push([position, entry.data]);
+    next += 1;
+  }
+  return { after, records, term, isWhole: positionInLog(segment, next - 1) + 1 >= end };
+}
+
+async function readLocalSegment(wal: StoredLog, group: number, segment: ChainSegment): Promise<StoredSegment> {
+  const records: PlacedRecord[] = [];
+  await wal.readAll(group, (first, read) => {
+    for (const [index, record] of read.entries()) records.push([positionInLog(segment, first + index), record]);
+  });
+  return { after: positionInLog(segment, wal.firstIndex(group) - 1), records, term: 0, isWhole: true };
+}
+
+function readGroup(wal: StoredLog, group: number): Promise<RestoredGroup> {
+  if (wal.hardState(group) === undefined) throw lostData(`${clusterWalDirectory}/ lacks group ${group}`);
+  return restoreGroup(wal, group);
+}
+
+export function lostData(what: string): QuipuError {
+  return new QuipuError("LOG_CORRUPT", `${what}: this node may have lost data. Recover another one instead.`);
+}
+
+/**
+ * Returns the error for a node whose log was recreated. Its stored state may be all that is left of what it once
+ * acknowledged.
+ */
+function notAMember(voters: readonly MemberId[]): QuipuError {
+  const who = voters.length === 0 ? "knows no voter" : "is no member of the configuration that its log has";
+  const what = `this node ${who}: its former log was lost or damaged (see ${clusterWalDirectory}.damaged-*), and the cluster has not`;
+  const advice = "Recover another node, or restore this data directory as a whole from before the damage";
+  return new QuipuError("INVALID_CONFIGURATION", `${what} taken it back since. ${advice}.`);
+}
+
+/** `what` completes the sentence "the data directory ...". */
+export function nothingToRecover(what: string): QuipuError {
+  return new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: the data directory ${what}`);
+}
