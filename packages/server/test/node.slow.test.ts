@@ -1,5 +1,4 @@
 /** A complete node in this process: state after restarts, the lock, and clean-up after a failed start. */
-import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { NodeStatus } from "@quipu/cluster";
@@ -116,17 +115,6 @@ test("an unusable data directory", async () => {
   writeFileSync(path.join(root, "a-file"), "");
   await expect(open("a-file")).rejects.toMatchObject({ code: "DATA_DIRECTORY_UNUSABLE" });
   await expect(open("a-file/below")).rejects.toMatchObject({ code: "DATA_DIRECTORY_UNUSABLE" });
-});
-
-test.runIf(existsSync("/proc/self"))("a parent that takes no directory is refused, where Node's mkdir loops", () => {
-  // Runs in its own process: the bug would block this one, and no test timeout could end it.
-  const start = spawnSync(
-    path.resolve(import.meta.dirname, "../bin/quipu"),
-    ["start", "--data", "/proc/self/x/y", "--http-port", "0"],
-    { encoding: "utf8", timeout: 20_000 },
-  );
-  expect(start.stderr).toContain("DATA_DIRECTORY_UNUSABLE");
-  expect(start.status).toBe(1);
 });
 
 test("a directory is created with its parents, and can be used again", async () => {

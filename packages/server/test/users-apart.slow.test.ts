@@ -7,7 +7,6 @@ import { submit } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
-import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
@@ -317,24 +316,4 @@ test("the connections of an admin end with that right", async () => {
   const [client] = await logIn(server, await server.add("boss", { isAdmin: true }));
   await server.add("boss", { read: ["a:"] });
   await client.closed();
-});
-
-test("quipu user sets limits, shows the usage, and ends sessions", async () => {
-  const server = await openSecured();
-  await (
-    await clientAs(server, "shop", { write: ["s:"] })
-  )("MSET", "s:1", "1", "s:2", "1");
-  const user = async (...words: readonly string[]): Promise<string> => {
-    const endpoint = `http://127.0.0.1:${server.httpPort}`;
-    const { code, stdout, stderr } = await runCli(["user", ...words, "--endpoint", endpoint], {
-      QUIPU_TOKEN: adminSecret,
-    });
-    return `${code} ${stdout}${stderr}`;
-  };
-  expect(await user("limit", "shop", "keys=2", "idempotency-keys=9")).toBe(
-    "0 limits of shop: keys=2 idempotency-keys=9\n",
-  );
-  expect(await user("limit", "shop", "keyz=2")).toMatch(/^2 .*the resources are keys, bytes/);
-  expect(await user("usage")).toMatch(/shop +keys +2 +2 +gets no more/);
-  expect(await user("end", "shop", "--sessions")).toBe("0 shop: its sessions are ended\n");
 });

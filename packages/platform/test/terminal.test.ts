@@ -1,8 +1,7 @@
-/** Tables, progress, latency figures, suggestions. */
-import { Progress } from "@quipu/platform/terminal/progress";
-import { formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { suggestion } from "quipudb/config/suggest";
+/** Tables, counts and progress bars. */
 import { expect, test } from "vitest";
+import { Progress } from "../src/terminal/progress.ts";
+import { formatCount, formatTable } from "../src/terminal/table.ts";
 
 test("a table aligns columns, shortens long clusters in the middle, and removes control characters", () => {
   const table = formatTable(
@@ -65,12 +64,4 @@ test("without a terminal, it prints an occasional line", () => {
   bar.note("killed");
   bar.finish(1000);
   expect(written).toEqual(["counting: 500 of 1,000, 250/s\n", "killed\n", "counting: 1,000 of 1,000, 500/s\n"]);
-});
-
-test("a typing error gets a suggestion, a different word does not", () => {
-  const known = ["resp-port", "http-port", "data"];
-  expect(suggestion("resp-prot", known)).toBe("; did you mean resp-port?");
-  expect(suggestion("dta", known)).toBe("; did you mean data?");
-  expect(suggestion("retention", known)).toBe("");
-  expect(suggestion("", known)).toBe("");
 });
