@@ -127,7 +127,8 @@ function unescape(byte: number): number {
   }
 }
 
-function hexDigit(byte: number): number {
+/** The value of a hexadecimal digit in ASCII, or -1 for any other byte. */
+export function hexDigit(byte: number): number {
   if (byte >= 48 && byte <= 57) return byte - 48;
   const lower = byte | 0x20;
   return lower >= 97 && lower <= 102 ? lower - 87 : -1;

@@ -1,6 +1,6 @@
 /** Encodings: RESP2/RESP3, and the messages between nodes. Pure, except for zlib's crc32. */
 export { appendCommand, encodeCommand } from "./command.ts";
-export { splitInline } from "./inline-arguments.ts";
+export { hexDigit, splitInline } from "./inline-arguments.ts";
 export { prefixPattern } from "./prefix-pattern.ts";
 export { ReplyError, replyText, type ReplyValue } from "./reply-value.ts";
 export { lineBytesMax, type ReplyLimits, replyLimits, type RequestLimits, requestLimits } from "./resp-limits.ts";

@@ -1,5 +1,6 @@
 /** Idempotency keys: their format over HTTP, and the creation time that a UUIDv7 contains (RFC 9562 §5.7). */
 import { QuipuError } from "@quipu/core";
+import { hexDigit } from "@quipu/protocol";
 import type { OnceCommand } from "@quipu/state";
 import { idempotencyRetentionMsDefault as idempotencyRetentionMs } from "./limits.ts";
 
@@ -62,10 +63,4 @@ export function timeOfUuid7(bytes: Uint8Array, start: number, end: number): numb
     if (at < 13) timeMs = timeMs * 16 + digit;
   }
   return timeMs;
-}
-
-function hexDigit(byte: number): number {
-  if (byte >= 48 && byte <= 57) return byte - 48;
-  const lower = byte | 0x20;
-  return lower >= 97 && lower <= 102 ? lower - 87 : -1;
 }
