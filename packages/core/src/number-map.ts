@@ -38,13 +38,13 @@ export class NumberMap<Value extends {}> {
   }
 
   set(key: number, value: Value): void {
-    let place = this.#find(key);
-    if (this.#values[place] === undefined && ++this.#size * 2 > this.#mask) {
+    let bucket = this.#find(key);
+    if (this.#values[bucket] === undefined && ++this.#size * 2 > this.#mask) {
       this.#resize(Math.max(capacityMin, (this.#mask + 1) * 2));
-      place = this.#find(key);
+      bucket = this.#find(key);
     }
-    this.#keys[place] = key;
-    this.#values[place] = value;
+    this.#keys[bucket] = key;
+    this.#values[bucket] = value;
   }
 
   /** Returns false if the key was not in the map. */
@@ -80,9 +80,9 @@ export class NumberMap<Value extends {}> {
 
   /** The slot of the key, or the empty one where it would be. */
   #find(key: number): number {
-    let place = this.#home(key);
-    while (this.#values[place] !== undefined && this.#keys[place] !== key) place = (place + 1) & this.#mask;
-    return place;
+    let bucket = this.#home(key);
+    while (this.#values[bucket] !== undefined && this.#keys[bucket] !== key) bucket = (bucket + 1) & this.#mask;
+    return bucket;
   }
 
   /** Mix the bits, because keys are often consecutive or multiples of a number. */
@@ -97,11 +97,11 @@ export class NumberMap<Value extends {}> {
     this.#keys = new Float64Array(capacity);
     this.#values = new Array<Value | undefined>(capacity).fill(undefined);
     this.#mask = capacity - 1;
-    for (let place = 0; place < values.length; place++) {
-      const value = values[place];
+    for (let bucket = 0; bucket < values.length; bucket++) {
+      const value = values[bucket];
       if (value === undefined) continue;
-      const to = this.#find(keys[place] as number);
-      this.#keys[to] = keys[place] as number;
+      const to = this.#find(keys[bucket] as number);
+      this.#keys[to] = keys[bucket] as number;
       this.#values[to] = value;
     }
   }

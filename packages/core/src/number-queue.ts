@@ -22,15 +22,15 @@ export class NumberQueue {
     return this.#length;
   }
 
-  /** Returns the number at `place`, or undefined if that is outside the queue. */
-  at(place: number): number | undefined {
-    if (!(place >= 0 && place < this.#length)) return undefined;
-    return this.#ring[(this.#head + place) & (this.#ring.length - 1)];
+  /** Returns the number at `index`, or undefined if that is outside the queue. */
+  at(index: number): number | undefined {
+    if (!(index >= 0 && index < this.#length)) return undefined;
+    return this.#ring[(this.#head + index) & (this.#ring.length - 1)];
   }
 
-  set(place: number, value: number): void {
-    if (!(place >= 0 && place < this.#length)) invariant(false, `place ${place} of ${this.#length}`);
-    this.#ring[(this.#head + place) & (this.#ring.length - 1)] = value;
+  set(index: number, value: number): void {
+    if (!(index >= 0 && index < this.#length)) invariant(false, `place ${index} of ${this.#length}`);
+    this.#ring[(this.#head + index) & (this.#ring.length - 1)] = value;
   }
 
   push(value: number): void {
@@ -55,7 +55,7 @@ export class NumberQueue {
 
   #resize(capacity: number): void {
     const ring = new Float64Array(capacity);
-    for (let place = 0; place < this.#length; place++) ring[place] = this.at(place) as number;
+    for (let index = 0; index < this.#length; index++) ring[index] = this.at(index) as number;
     this.#ring = ring;
     this.#head = 0;
   }

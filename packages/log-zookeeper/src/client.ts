@@ -81,7 +81,7 @@ export class Client {
         ...paths.map((path) => this.#session.ask(getChildren(path))),
       ]);
       this.#passed(barrier, passed);
-      return found.map((reply, place) => this.#present(paths[place] ?? "", reply));
+      return found.map((reply, index) => this.#present(paths[index] ?? "", reply));
     });
   }
 
@@ -89,7 +89,7 @@ export class Client {
   readEach(paths: readonly string[]): Promise<readonly (Node | undefined)[]> {
     return this.#insist("read", async () => {
       const found = await Promise.all(paths.map((path) => this.#session.ask(getData(path, false))));
-      return found.map((reply, place) => this.#present(paths[place] ?? "", reply));
+      return found.map((reply, index) => this.#present(paths[index] ?? "", reply));
     });
   }
 
@@ -107,7 +107,7 @@ export class Client {
   removeEach(paths: readonly string[]): Promise<readonly number[]> {
     return this.#insist("write", async () => {
       const replies = await Promise.all(paths.map((path) => this.#session.ask(remove(path))));
-      return replies.map((reply, place) => this.#codeOf(paths[place] ?? "", reply));
+      return replies.map((reply, index) => this.#codeOf(paths[index] ?? "", reply));
     });
   }
 
@@ -207,8 +207,8 @@ export class Client {
 
   #nodes(paths: readonly string[], reply: Reply<readonly (Node | number)[]>): readonly (Node | undefined)[] {
     if (!reply.done) throw this.#refusal(paths[0] ?? "", reply.code);
-    return paths.map((path, place) => {
-      const found = reply.value[place] ?? code.noNode;
+    return paths.map((path, index) => {
+      const found = reply.value[index] ?? code.noNode;
       if (typeof found !== "number") return found;
       if (found === code.noNode) return undefined;
       throw this.#refusal(path, found);

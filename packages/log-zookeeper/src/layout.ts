@@ -156,7 +156,7 @@ function decodeNumbers(word: string, count: number, value: Uint8Array): readonly
   const isOurs =
     first === word &&
     rest.length === count &&
-    numbers.every((number, place) => Number.isSafeInteger(number) && number >= 0 && String(number) === rest[place]);
+    numbers.every((number, index) => Number.isSafeInteger(number) && number >= 0 && String(number) === rest[index]);
   return isOurs ? numbers : undefined;
 }
 

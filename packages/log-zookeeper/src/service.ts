@@ -289,11 +289,11 @@ class ZooKeeperBlobs implements BlobStore {
     const client = await this.#client();
     const buckets = blobBuckets(this.#layout);
     const found = await client.listLatest(this.#layout.format, buckets);
-    const names = found.flatMap((children, place) =>
+    const names = found.flatMap((children, index) =>
       (children ?? []).map((child) => {
         const name = unescapeName(child);
         if (name !== undefined) return name;
-        throw client.error("LOG_CORRUPT", `${buckets[place]}/${child} is not a blob of Quipu`);
+        throw client.error("LOG_CORRUPT", `${buckets[index]}/${child} is not a blob of Quipu`);
       }),
     );
     return names.filter((name) => name.startsWith(prefix)).sort();

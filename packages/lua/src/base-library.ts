@@ -46,7 +46,7 @@ const error: LibraryFunction = (args, read) => {
   const [message] = args;
   const up = read.int(args, 2, 1);
   const text = up > 0 ? read.runtime.textFrom(message) : undefined;
-  throw new LuaError(text === undefined ? message : read.runtime.place(up) + text);
+  throw new LuaError(text === undefined ? message : read.runtime.where(up) + text);
 };
 
 const select: LibraryFunction = (args, read) => {

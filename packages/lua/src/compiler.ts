@@ -31,7 +31,7 @@ export class Compiler extends ExpressionCompiler {
     return (frame) =>
       make(
         outers.map(
-          ({ from, place }) => (from === "frame" ? (frame.places[place] as Cell) : frame.outers[place]) as Cell,
+          ({ from, index }) => (from === "frame" ? (frame.locals[index] as Cell) : frame.outers[index]) as Cell,
         ),
       );
   }
@@ -44,8 +44,8 @@ export class Compiler extends ExpressionCompiler {
     const runBody: RunBody = (outers, args) => {
       runtime.enter(cost + frameSize + args.length, depth + callDepth);
       const frame = newFrame(frameSize, outers, hasVarargs ? args.slice(count) : noValues);
-      for (let at = 0; at < count; at++) frame.places[at] = args[at];
-      for (const { place } of shared) frame.places[place] = new Cell(frame.places[place] as Value);
+      for (let at = 0; at < count; at++) frame.locals[at] = args[at];
+      for (const { index } of shared) frame.locals[index] = new Cell(frame.locals[index] as Value);
       run(frame);
       runtime.leave(depth + callDepth);
       return frame;
@@ -112,9 +112,9 @@ export class Compiler extends ExpressionCompiler {
     }
   }
 
-  #declare({ place, isShared }: Local): Assign {
-    if (isShared) return (frame, value) => void (frame.places[place] = new Cell(value));
-    return (frame, value) => void (frame.places[place] = value);
+  #declare({ index, isShared }: Local): Assign {
+    if (isShared) return (frame, value) => void (frame.locals[index] = new Cell(value));
+    return (frame, value) => void (frame.locals[index] = value);
   }
 
   #locals(locals: readonly Local[], values: readonly Expression[]): Execute {
@@ -138,14 +138,14 @@ export class Compiler extends ExpressionCompiler {
 
   #localFunction(local: Local, body: FunctionBody): Execute {
     const make = this.closure(body);
-    const { place, isShared } = local;
+    const { index, isShared } = local;
     return (frame) => {
       if (!isShared) {
-        frame.places[place] = make(frame);
+        frame.locals[index] = make(frame);
         return wentOn;
       }
       const cell = new Cell(undefined);
-      frame.places[place] = cell;
+      frame.locals[index] = cell;
       cell.value = make(frame);
       return wentOn;
     };
@@ -178,15 +178,15 @@ export class Compiler extends ExpressionCompiler {
     const { runtime } = this;
     switch (target.type) {
       case "local": {
-        const { place, isShared } = target.local;
+        const { index, isShared } = target.local;
         const assign: Assign = isShared
-          ? (frame, value) => void ((frame.places[place] as Cell).value = value)
-          : (frame, value) => void (frame.places[place] = value);
+          ? (frame, value) => void ((frame.locals[index] as Cell).value = value)
+          : (frame, value) => void (frame.locals[index] = value);
         return () => assign;
       }
       case "outer": {
-        const { place } = target;
-        const assign: Assign = (frame, value) => void ((frame.outers[place] as Cell).value = value);
+        const { index } = target;
+        const assign: Assign = (frame, value) => void ((frame.outers[index] as Cell).value = value);
         return () => assign;
       }
       case "global": {

@@ -107,13 +107,13 @@ export abstract class ExpressionCompiler {
         return () => value;
       }
       case "local": {
-        const { place, isShared } = expression.local;
-        if (isShared) return (frame) => (frame.places[place] as Cell).value;
-        return (frame) => frame.places[place] as Value;
+        const { index, isShared } = expression.local;
+        if (isShared) return (frame) => (frame.locals[index] as Cell).value;
+        return (frame) => frame.locals[index] as Value;
       }
       case "outer": {
-        const { place } = expression;
-        return (frame) => (frame.outers[place] as Cell).value;
+        const { index } = expression;
+        return (frame) => (frame.outers[index] as Cell).value;
       }
       case "global": {
         const { name, line } = expression;
@@ -220,9 +220,9 @@ export abstract class ExpressionCompiler {
     const [from, at, named] = [this.one(object), this.one(key), this.nameOf(object)];
     return (frame) => {
       const table = from(frame);
-      const place = at(frame);
-      const value = typeof table === "object" ? runtime.field(table, place) : undefined;
-      return value === undefined ? runtime.index(table, place, line, named) : value;
+      const index = at(frame);
+      const value = typeof table === "object" ? runtime.field(table, index) : undefined;
+      return value === undefined ? runtime.index(table, index, line, named) : value;
     };
   }
 

@@ -11,7 +11,7 @@ export class Cell {
 
 export interface Frame {
   /** The function's local variables. Those that inner functions also use are in a {@link Cell}. */
-  readonly places: (Value | Cell)[];
+  readonly locals: (Value | Cell)[];
   /** The variables of enclosing functions (upvalues). */
   readonly outers: readonly Cell[];
   readonly varargs: readonly Value[];
@@ -49,7 +49,7 @@ const noResult: readonly Value[] = [];
 
 export function newFrame(size: number, outers: readonly Cell[], varargs: readonly Value[]): Frame {
   // Fill the array, because one with holes is slower.
-  const places: (Value | Cell)[] = [];
-  for (let at = 0; at < size; at++) places.push(undefined);
-  return { places, outers, varargs, result: noResult, tailCallee: undefined };
+  const locals: (Value | Cell)[] = [];
+  for (let at = 0; at < size; at++) locals.push(undefined);
+  return { locals, outers, varargs, result: noResult, tailCallee: undefined };
 }

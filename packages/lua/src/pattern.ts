@@ -86,8 +86,8 @@ export class Matcher {
       this.#runtime.spend(1);
       const first = pattern[part];
       if (first === "(") {
-        const isPlace = pattern[part + 1] === ")";
-        return this.#open(at, part + (isPlace ? 2 : 1), isPlace ? isPosition : isOpen);
+        const isPositionCapture = pattern[part + 1] === ")";
+        return this.#open(at, part + (isPositionCapture ? 2 : 1), isPositionCapture ? isPosition : isOpen);
       }
       if (first === ")") return this.#close(at, part + 1);
       if (first === "$" && part + 1 === pattern.length) return at === this.text.length ? at : -1;

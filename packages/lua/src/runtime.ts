@@ -162,7 +162,7 @@ export class Runtime {
   }
 
   /** Returns the position of the running function (1), its caller (2), and so on, as in `user_script:3: `. */
-  place(up: number): string {
+  where(up: number): string {
     const line = this.#lines[this.#level + 1 - up] ?? 0;
     return up < 1 || line === 0 ? "" : `${this.chunk}:${Math.abs(line)}: `;
   }

@@ -14,7 +14,7 @@ export class FunctionScope {
   /** The visible variables of this function and all enclosing ones, by name, so that a lookup takes constant time. */
   readonly #byName: Map<string, { readonly local: Local; readonly scope: FunctionScope }[]>;
   /** The index of each variable in {@link FunctionScope.outers}. */
-  readonly #outerPlaces = new Map<Local, number>();
+  readonly #outerIndexes = new Map<Local, number>();
   readonly #blocks: number[] = [];
   frameSize = 0;
   usesVarargs = false;
@@ -37,7 +37,7 @@ export class FunctionScope {
 
   /** Creates a variable. It becomes visible when it is passed to {@link show}. */
   create(name: string): Local {
-    return { name, place: this.frameSize++, isShared: false };
+    return { name, index: this.frameSize++, isShared: false };
   }
 
   /** Makes variables visible. Returns the number of visible variables, or undefined if there are too many. */
@@ -59,21 +59,21 @@ export class FunctionScope {
     const found = this.#byName.get(name)?.at(-1);
     if (found === undefined) return undefined;
     if (found.scope === this) return { type: "local", local: found.local };
-    const place = this.#outerPlace(found.local, found.scope);
-    return place === null ? null : { type: "outer", name, place };
+    const index = this.#outerIndex(found.local, found.scope);
+    return index === null ? null : { type: "outer", name, index };
   }
 
   /**
    * Returns the index of a variable of `owner`, an enclosing function. Each function in between passes the variable on.
    */
-  #outerPlace(local: Local, owner: FunctionScope): number | null {
-    const known = this.#outerPlaces.get(local);
+  #outerIndex(local: Local, owner: FunctionScope): number | null {
+    const known = this.#outerIndexes.get(local);
     if (known !== undefined) return known;
     const around = this.around as FunctionScope;
-    const place = around === owner ? local.place : around.#outerPlace(local, owner);
-    if (place === null || this.outers.length === outersMax) return null;
+    const index = around === owner ? local.index : around.#outerIndex(local, owner);
+    if (index === null || this.outers.length === outersMax) return null;
     local.isShared = true;
-    this.#outerPlaces.set(local, this.outers.length);
-    return this.outers.push({ name: local.name, from: around === owner ? "frame" : "outer", place }) - 1;
+    this.#outerIndexes.set(local, this.outers.length);
+    return this.outers.push({ name: local.name, from: around === owner ? "frame" : "outer", index }) - 1;
   }
 }

@@ -1,10 +1,10 @@
 /** The syntax tree of a script. Names are resolved, so the tree says where each local variable is at run time. */
 import type { Value } from "./table.ts";
 
-/** A local variable, which has its own place in the frame of its function. */
+/** A local variable, which has its own index in the frame of its function. */
 export interface Local {
   readonly name: string;
-  readonly place: number;
+  readonly index: number;
   /**
    * True if an inner function uses the variable too. It then lives in a {@link Cell}, a new one each time its
    * declaration runs.
@@ -12,11 +12,11 @@ export interface Local {
   isShared: boolean;
 }
 
-/** The place where a new closure finds a variable of an enclosing function. */
+/** The index where a new closure finds a variable of an enclosing function. */
 export interface Outer {
   readonly name: string;
   readonly from: "frame" | "outer";
-  readonly place: number;
+  readonly index: number;
 }
 
 export type BinaryOperator = "+" | "-" | "*" | "/" | "%" | "^" | "==" | "~=" | "<" | "<=" | ">" | ">=" | "and" | "or";
@@ -36,7 +36,7 @@ export type OpenExpression =
 
 export type Target =
   | { readonly type: "local"; readonly local: Local }
-  | { readonly type: "outer"; readonly name: string; readonly place: number }
+  | { readonly type: "outer"; readonly name: string; readonly index: number }
   | { readonly type: "global"; readonly name: string; readonly line: number }
   | { readonly type: "index"; readonly object: Expression; readonly key: Expression; readonly line: number };
 
@@ -107,7 +107,7 @@ export interface FunctionBody {
   readonly hasVarargs: boolean;
   readonly body: Block;
   readonly outers: readonly Outer[];
-  /** The number of places in the function's frame. */
+  /** The number of indexes in the function's frame. */
   readonly frameSize: number;
   /** The number of syntax tree nodes that one call may run, not counting loops. */
   readonly cost: number;

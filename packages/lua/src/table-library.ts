@@ -27,22 +27,22 @@ const insert: LibraryFunction = (args, read) => {
   const table = read.table(args, 1);
   const end = table.length + 1;
   if (args.length !== 2 && args.length !== 3) throw read.runtime.error("wrong number of arguments to 'insert'");
-  const place = args.length === 2 ? end : read.int(args, 2);
-  read.runtime.spend(Math.max(0, end - place));
-  for (let at = Math.max(end, place); at > place; at--)
+  const index = args.length === 2 ? end : read.int(args, 2);
+  read.runtime.spend(Math.max(0, end - index));
+  for (let at = Math.max(end, index); at > index; at--)
     read.runtime.setField(table, at, read.runtime.field(table, at - 1));
-  read.runtime.setField(table, place, args.at(-1));
+  read.runtime.setField(table, index, args.at(-1));
   return [];
 };
 
 const remove: LibraryFunction = (args, read) => {
   const table = read.table(args, 1);
   const end = table.length;
-  const place = read.int(args, 2, end);
-  if (place < 1 || place > end) return [];
-  const removed = table.get(place);
-  read.runtime.spend(end - place);
-  for (let at = place; at < end; at++) read.runtime.setField(table, at, table.get(at + 1));
+  const index = read.int(args, 2, end);
+  if (index < 1 || index > end) return [];
+  const removed = table.get(index);
+  read.runtime.spend(end - index);
+  for (let at = index; at < end; at++) read.runtime.setField(table, at, table.get(at + 1));
   read.runtime.setField(table, end, undefined);
   return [removed];
 };

@@ -17,12 +17,12 @@ export type LuaFunction = (args: readonly Value[]) => readonly Value[];
 
 /** The keys outside the list, with their values, in insertion order. */
 interface Others {
-  readonly places: Map<Value, number>;
+  readonly indexes: Map<Value, number>;
   readonly keys: Value[];
   /** The values. A removed key has nil and keeps its place, so that a loop over the table can remove keys. */
   readonly values: Value[];
   removed: number;
-  /** All keys before this place were removed. */
+  /** All keys before this index were removed. */
   first: number;
 }
 
@@ -31,7 +31,7 @@ interface Others {
  * choose thousands of numbers with the same hash, and each access would scan all of them. So numbers become strings,
  * with a first character that no Lua string has.
  */
-function placeKey(key: Value): Value {
+function indexKey(key: Value): Value {
   return typeof key === "number" ? `\u0100${key}` : key;
 }
 
@@ -72,7 +72,7 @@ export class LuaTable {
     return some;
   }
 
-  /** The number of places, including those of removed keys. */
+  /** The number of indexes, including those of removed keys. */
   get size(): number {
     return this.list.length + (this.#others?.keys.length ?? 0);
   }
@@ -85,8 +85,8 @@ export class LuaTable {
   get(key: Value): Value {
     if (typeof key === "number" && key <= this.list.length && this.isInList(key)) return this.list[key - 1];
     if (this.#others === undefined) return undefined;
-    const place = this.#others.places.get(placeKey(key));
-    return place === undefined ? undefined : this.#others.values[place];
+    const index = this.#others.indexes.get(indexKey(key));
+    return index === undefined ? undefined : this.#others.values[index];
   }
 
   /** Sets or removes a key, which must be neither nil nor NaN. */
@@ -134,35 +134,35 @@ export class LuaTable {
   }
 
   #setOther(key: Value, value: Value): void {
-    const place = this.#others?.places.get(placeKey(key));
-    if (this.#others === undefined || place === undefined) {
+    const index = this.#others?.indexes.get(indexKey(key));
+    if (this.#others === undefined || index === undefined) {
       if (value !== undefined) this.#addOther(key, value);
       return;
     }
     const { values } = this.#others;
-    if ((values[place] === undefined) !== (value === undefined)) this.#others.removed += value === undefined ? 1 : -1;
-    values[place] = value;
-    if (place < this.#others.first) this.#others.first = place;
+    if ((values[index] === undefined) !== (value === undefined)) this.#others.removed += value === undefined ? 1 : -1;
+    values[index] = value;
+    if (index < this.#others.first) this.#others.first = index;
   }
 
   #addOther(key: Value, value: Value): void {
-    const others: Others = (this.#others ??= { places: new Map(), keys: [], values: [], removed: 0, first: 0 });
+    const others: Others = (this.#others ??= { indexes: new Map(), keys: [], values: [], removed: 0, first: 0 });
     if (others.removed > 8 && others.removed * 2 > others.keys.length) this.#forgetRemoved(others);
-    others.places.set(placeKey(key), others.keys.length);
+    others.indexes.set(indexKey(key), others.keys.length);
     others.keys.push(key);
     others.values.push(value);
   }
 
-  /** Frees the places of removed keys. Called only when a key is added, which a loop over the table must not do. */
+  /** Frees the indexes of removed keys. Called only when a key is added, which a loop over the table must not do. */
   #forgetRemoved(others: Others): void {
     const keys = others.keys.splice(0);
     const values = others.values.splice(0);
-    others.places.clear();
+    others.indexes.clear();
     others.removed = 0;
     others.first = 0;
     for (const [at, key] of keys.entries()) {
       if (values[at] === undefined) continue;
-      others.places.set(placeKey(key), others.keys.length);
+      others.indexes.set(indexKey(key), others.keys.length);
       others.keys.push(key);
       others.values.push(values[at]);
     }
@@ -185,8 +185,8 @@ export class LuaTable {
   }
 
   #nextOther(key: Value): readonly [Value, Value] | undefined | null {
-    const place = this.#others?.places.get(placeKey(key));
-    if (place !== undefined) return this.#otherFrom(place + 1);
+    const index = this.#others?.indexes.get(indexKey(key));
+    if (index !== undefined) return this.#otherFrom(index + 1);
     // The last keys of the list were removed during the loop.
     return typeof key === "number" && key >= 1 && Number.isInteger(key) ? this.#otherFrom(0) : null;
   }
@@ -195,11 +195,11 @@ export class LuaTable {
     if (this.#others === undefined) return undefined;
     const { keys, values } = this.#others;
     const start = Math.max(first, this.#others.first);
-    let place = start;
-    while (place < keys.length && values[place] === undefined) place++;
-    this.passed += place - start;
-    if (first === 0) this.#others.first = place;
-    return place < keys.length ? [keys[place], values[place]] : undefined;
+    let index = start;
+    while (index < keys.length && values[index] === undefined) index++;
+    this.passed += index - start;
+    if (first === 0) this.#others.first = index;
+    return index < keys.length ? [keys[index], values[index]] : undefined;
   }
 
   /** The highest positive number among the keys, or 0. */

@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { CounterView } from "./counter-view.tsx";
 import { Dialogs } from "./dialogs.tsx";
 import { watch } from "./event-stream.ts";
-import { clock, counterLink, linkedCounter, linkedPrefix, type PrefixPlace, prefixLink, reachable } from "./format.ts";
+import { clock, counterLink, linkedCounter, linkedPrefix, type PrefixRoute, prefixLink, reachable } from "./format.ts";
 import { Health } from "./health.tsx";
 import { KeysView } from "./keys-view.tsx";
 import type { Overview, UserSection } from "./overview.ts";
@@ -69,7 +69,7 @@ function useOverview(shown: ReturnType<typeof linkedCounter>, attempt: number): 
 export function App(): JSX.Element {
   const [attempt, setAttempt] = useState(0);
   const hash = useHash();
-  const [counter, place] = [linkedCounter(hash), linkedPrefix(hash)];
+  const [counter, route] = [linkedCounter(hash), linkedPrefix(hash)];
   const { overview, counterNews, problem, lostAtMs } = useOverview(counter, attempt);
   const { user, health, cluster } = overview;
   const signIn = (token: string | undefined): void => {
@@ -87,7 +87,7 @@ export function App(): JSX.Element {
         <a href="#/" class="brand">
           Quipu
         </a>
-        {user !== undefined && !isRefused && <Tabs place={place} isOverview={(counter ?? place) === undefined} />}
+        {user !== undefined && !isRefused && <Tabs route={route} isOverview={(counter ?? route) === undefined} />}
         {user !== undefined && !isRefused && <Search />}
         {hasToken() && !isRefused && (
           <button type="button" class="quiet" onClick={() => signIn(undefined)}>
@@ -103,14 +103,14 @@ export function App(): JSX.Element {
             {problem !== undefined && <Lost problem={problem} sinceMs={lostAtMs} overview={overview} />}
             <div class={problem === undefined ? "view" : "view stale"}>
               <Dialogs>
-                {(counter ?? place) === undefined ? (
+                {(counter ?? route) === undefined ? (
                   <OverviewView overview={overview} />
                 ) : (
                   <>
                     {health !== undefined && health.level !== "good" && <Health health={health} isBeside />}
                     {counter && <CounterView key={hash} {...counter} overview={overview} news={counterNews} />}
-                    {place && user && (
-                      <PrefixView key={`${user.name} ${place.database} ${place.prefix}`} {...{ place, user }} />
+                    {route && user && (
+                      <PrefixView key={`${user.name} ${route.database} ${route.prefix}`} {...{ route, user }} />
                     )}
                   </>
                 )}
@@ -127,10 +127,10 @@ const viewNames = { keys: "Keys", limits: "Limits", rules: "Rules" } as const;
 
 /** The links to the views. They keep the chosen prefix. */
 function Tabs({
-  place,
+  route,
   isOverview,
 }: {
-  readonly place: PrefixPlace | undefined;
+  readonly route: PrefixRoute | undefined;
   readonly isOverview: boolean;
 }): JSX.Element {
   return (
@@ -141,8 +141,8 @@ function Tabs({
       {(["keys", "limits", "rules"] as const).map((view) => (
         <a
           key={view}
-          href={prefixLink({ database: 0, prefix: "", ...place, view })}
-          aria-current={view === place?.view && "page"}
+          href={prefixLink({ database: 0, prefix: "", ...route, view })}
+          aria-current={view === route?.view && "page"}
         >
           {viewNames[view]}
         </a>
@@ -151,28 +151,28 @@ function Tabs({
   );
 }
 
-function PrefixView({ place, user }: { readonly place: PrefixPlace; readonly user: UserSection }): JSX.Element {
+function PrefixView({ route, user }: { readonly route: PrefixRoute; readonly user: UserSection }): JSX.Element {
   const open = (event: SubmitEvent): void => {
     event.preventDefault();
     const { prefix, database } = Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement));
-    if (typeof prefix === "string") location.hash = prefixLink({ ...place, prefix, database: Number(database) });
+    if (typeof prefix === "string") location.hash = prefixLink({ ...route, prefix, database: Number(database) });
   };
   return (
     <>
-      <Breadcrumbs place={place} />
-      <h1>{viewNames[place.view]}</h1>
+      <Breadcrumbs route={route} />
+      <h1>{viewNames[route.view]}</h1>
       <form class="filter" onSubmit={open}>
         <label>
           <span class="note">Prefix</span>
-          <input name="prefix" defaultValue={place.prefix} autocomplete="off" autocapitalize="off" />
+          <input name="prefix" defaultValue={route.prefix} autocomplete="off" autocapitalize="off" />
         </label>
         <label>
           <span class="note">Database</span>
-          <input name="database" type="number" min={0} max={15} defaultValue={String(place.database)} />
+          <input name="database" type="number" min={0} max={15} defaultValue={String(route.database)} />
         </label>
         <button type="submit">Show</button>
       </form>
-      {place.view === "rules" ? <RulesView place={place} user={user} /> : <KeysView place={place} />}
+      {route.view === "rules" ? <RulesView route={route} user={user} /> : <KeysView route={route} />}
     </>
   );
 }

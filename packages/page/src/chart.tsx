@@ -38,7 +38,7 @@ function useScheme(): boolean {
 }
 
 export function Chart({ names, points, events = [], unit = "", isInteger = false }: ChartProps): JSX.Element {
-  const place = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
   const shownEvents = useRef(events);
   shownEvents.current = events;
@@ -47,7 +47,7 @@ export function Chart({ names, points, events = [], unit = "", isInteger = false
   const [pointed, setPointed] = useState<number | null>(null);
   const data = columnsOf(points, names.length);
   useEffect(() => {
-    const element = place.current;
+    const element = container.current;
     if (element === null) return undefined;
     const made = new uPlot(
       optionsOf(element, names.length, { unit, isInteger }, () => shownEvents.current, setPointed),
@@ -73,7 +73,7 @@ export function Chart({ names, points, events = [], unit = "", isInteger = false
   const summary = names.map((name, line) => `${name} ${textOf(last, line)}`).join(", ");
   return (
     <>
-      <div ref={place} class="chart" role="img" aria-label={`Chart; last: ${summary}`} />
+      <div ref={container} class="chart" role="img" aria-label={`Chart; last: ${summary}`} />
       <ul class="legend" aria-hidden>
         <li>{clock(shown?.[0] ?? 0)}</li>
         {names.map((name, line) => (

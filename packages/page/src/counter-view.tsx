@@ -78,7 +78,7 @@ export function CounterView({
   const { user, cluster } = overview;
   const title = (
     <>
-      <Breadcrumbs place={{ view: "keys", database, prefix: name }} />
+      <Breadcrumbs route={{ view: "keys", database, prefix: name }} />
       <h1 class="key">
         <Name text={name} />
         {database !== 0 && <span class="note"> database {database}</span>}

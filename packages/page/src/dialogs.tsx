@@ -8,7 +8,7 @@ import { useContext, useEffect, useRef, useState } from "preact/hooks";
 interface Shown {
   readonly content: JSX.Element;
   /** The candidates for the focus after the dialog closes. The first one that still exists gets it. */
-  readonly places: readonly HTMLElement[];
+  readonly stops: readonly HTMLElement[];
 }
 
 const Show = createContext<(shown: Shown) => void>(() => undefined);
@@ -31,7 +31,7 @@ export function Dialogs({ children }: { readonly children: ComponentChildren }):
   }, [shown]);
   const closed = (): void => {
     setShown(undefined);
-    focusFirst(shown?.places ?? []);
+    focusFirst(shown?.stops ?? []);
   };
   return (
     <Show.Provider value={setShown}>
@@ -60,12 +60,12 @@ export function DialogButton({ name, title, dialog }: DialogButtonProps): JSX.El
     return () => {
       if (own === null || document.activeElement !== own) return;
       // The focused button is being removed. Only after the update is it known if its section remains.
-      const places = placesOf(own);
-      queueMicrotask(() => focusFirst(places));
+      const stops = stopsOf(own);
+      queueMicrotask(() => focusFirst(stops));
     };
   }, []);
   const open = (): void => {
-    if (button.current !== null) show({ content: dialog, places: placesOf(button.current) });
+    if (button.current !== null) show({ content: dialog, stops: stopsOf(button.current) });
   };
   return (
     <button ref={button} type="button" class="action" aria-label={title} onClick={open}>
@@ -78,10 +78,10 @@ export function DialogButton({ name, title, dialog }: DialogButtonProps): JSX.El
  * Returns the candidates for the focus: the button, its section and the page. Without them, keyboard navigation would
  * restart at the top.
  */
-function placesOf(button: HTMLElement): readonly HTMLElement[] {
+function stopsOf(button: HTMLElement): readonly HTMLElement[] {
   return [button, button.closest("section"), button.closest("main")].filter((each) => each !== null);
 }
 
-function focusFirst(places: readonly HTMLElement[]): void {
-  places.find(({ isConnected }) => isConnected)?.focus({ preventScroll: true });
+function focusFirst(stops: readonly HTMLElement[]): void {
+  stops.find(({ isConnected }) => isConnected)?.focus({ preventScroll: true });
 }

@@ -144,20 +144,20 @@ export function counterLink(database: number, key: string): string {
 }
 
 /** A view of the keys with a prefix. */
-export interface PrefixPlace {
+export interface PrefixRoute {
   readonly view: "keys" | "limits" | "rules";
   readonly database: number;
   readonly prefix: string;
 }
 
 /** Returns the view of a prefix that a URL fragment names, or undefined if it names none. */
-export function linkedPrefix(hash: string): PrefixPlace | undefined {
+export function linkedPrefix(hash: string): PrefixRoute | undefined {
   const [, view, prefix = "", database] =
     /^#\/(keys|limits|rules)(?:\/([^?]*))?(?:\?database=(\d+))?$/.exec(hash) ?? [];
   if (view === undefined) return undefined;
-  return { view: view as PrefixPlace["view"], database: Number(database ?? 0), prefix: decoded(prefix) };
+  return { view: view as PrefixRoute["view"], database: Number(database ?? 0), prefix: decoded(prefix) };
 }
 
-export function prefixLink({ view, database, prefix }: PrefixPlace): string {
+export function prefixLink({ view, database, prefix }: PrefixRoute): string {
   return `#/${view}/${encodeURIComponent(prefix)}${database === 0 ? "" : `?database=${database}`}`;
 }

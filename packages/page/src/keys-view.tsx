@@ -1,7 +1,7 @@
 /** The views of all keys with a prefix: as a tree with counts and sums, and by how near they are to their limits. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { clock, integer, type PrefixPlace, prefixLink } from "./format.ts";
+import { clock, integer, type PrefixRoute, prefixLink } from "./format.ts";
 import { CounterName, Figure, Headings, Meter, Name, ReadAgain, Section } from "./parts.tsx";
 import { ask } from "./server.ts";
 import { type KeyBalance, type Summary, SummaryBuilder, usedShare } from "./summary.ts";
@@ -46,8 +46,8 @@ function useSummary(query: Readonly<Record<string, string>>): readonly [Reading,
   return [reading, () => setAttempt((count) => count + 1)];
 }
 
-export function KeysView({ place }: { readonly place: PrefixPlace }): JSX.Element {
-  const { view, database, prefix } = place;
+export function KeysView({ route }: { readonly route: PrefixRoute }): JSX.Element {
+  const { view, database, prefix } = route;
   const [{ summary, progress, atMs, problem }, again] = useSummary({ database: String(database), prefix });
   return (
     <>
@@ -62,7 +62,7 @@ export function KeysView({ place }: { readonly place: PrefixPlace }): JSX.Elemen
           <Totals {...summary.total} />
           <div class="grid">
             {view === "keys" ? (
-              <Tree place={place} summary={summary} />
+              <Tree route={route} summary={summary} />
             ) : (
               <Limits database={database} summary={summary} />
             )}
@@ -94,7 +94,7 @@ function Amount({ name, text }: { readonly name: string; readonly text: string |
   );
 }
 
-function Tree({ place, summary }: { readonly place: PrefixPlace; readonly summary: Summary }): JSX.Element {
+function Tree({ route, summary }: { readonly route: PrefixRoute; readonly summary: Summary }): JSX.Element {
   const { total, prefixes, keys } = summary;
   const hidden = prefixes.reduce((rest, { count }) => rest - count, total.count - keys.length);
   return (
@@ -115,7 +115,7 @@ function Tree({ place, summary }: { readonly place: PrefixPlace; readonly summar
               {prefixes.map(({ prefix, count, sum, held, left, bounded }) => (
                 <tr key={prefix}>
                   <th scope="row">
-                    <a class="prefix" href={prefixLink({ ...place, prefix })}>
+                    <a class="prefix" href={prefixLink({ ...route, prefix })}>
                       <Name text={prefix} />
                     </a>
                   </th>
@@ -131,7 +131,7 @@ function Tree({ place, summary }: { readonly place: PrefixPlace; readonly summar
       )}
       {keys.length > 0 && (
         <Section title="Keys" isWide>
-          <Balances database={place.database} rows={keys} />
+          <Balances database={route.database} rows={keys} />
         </Section>
       )}
     </>

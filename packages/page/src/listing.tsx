@@ -37,11 +37,14 @@ export function useListing<Row>(
   const read = (): void => {
     setState("reading");
     Promise.all(
-      next.map(async (place) => ({ place, page: await ask<Page>("GET", `${path}&${new URLSearchParams(place)}`) })),
+      next.map(async (from) => ({
+        cursor: from,
+        page: await ask<Page>("GET", `${path}&${new URLSearchParams(from)}`),
+      })),
     ).then(
       (found) => {
         setRows([...rows, ...found.flatMap(({ page }) => page[name])]);
-        setNext(found.flatMap(({ place, page: { cursor } }) => (cursor ? [{ ...place, cursor }] : [])));
+        setNext(found.flatMap(({ cursor: from, page: { cursor } }) => (cursor ? [{ ...from, cursor }] : [])));
         setState("read");
       },
       (error: unknown) => setState(error as Error),

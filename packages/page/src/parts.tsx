@@ -1,7 +1,7 @@
 /** Small parts that several views use. */
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
-import { counterLink, type PrefixPlace, prefixLink } from "./format.ts";
+import { counterLink, type PrefixRoute, prefixLink } from "./format.ts";
 import { visibleText } from "./visible-text.ts";
 
 export function Section({
@@ -124,13 +124,13 @@ export function Meter({ share }: { readonly share: number }): JSX.Element {
   );
 }
 
-/** Links to all prefixes of `place.prefix` that end in a colon. */
-export function Breadcrumbs({ place }: { readonly place: PrefixPlace }): JSX.Element {
+/** Links to all prefixes of `route.prefix` that end in a colon. */
+export function Breadcrumbs({ route }: { readonly route: PrefixRoute }): JSX.Element {
   return (
     <nav class="breadcrumbs" aria-label="Shorter prefixes">
-      <a href={prefixLink({ ...place, prefix: "" })}>All keys</a>
-      {Array.from(place.prefix.matchAll(/[^:]*:/gy), ({ 0: part, index }) => (
-        <a key={index} href={prefixLink({ ...place, prefix: place.prefix.slice(0, index + part.length) })}>
+      <a href={prefixLink({ ...route, prefix: "" })}>All keys</a>
+      {Array.from(route.prefix.matchAll(/[^:]*:/gy), ({ 0: part, index }) => (
+        <a key={index} href={prefixLink({ ...route, prefix: route.prefix.slice(0, index + part.length) })}>
           <Name text={part} />
         </a>
       ))}

@@ -1,7 +1,7 @@
 /** The view of the rules for prefixes and for single keys, and for admins the rights of the users. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { type PrefixPlace, prefixLink, ruleName, ruleValue } from "./format.ts";
+import { type PrefixRoute, prefixLink, ruleName, ruleValue } from "./format.ts";
 import { useListing } from "./listing.tsx";
 import type { UserSection } from "./overview.ts";
 import { CounterName, Headings, Name, Section } from "./parts.tsx";
@@ -10,8 +10,8 @@ import { ask, hasToken } from "./server.ts";
 type Properties = Readonly<Record<string, string | boolean | null>>;
 type Rule<Member extends string> = Properties & Readonly<Record<Member, string>>;
 
-export function RulesView({ place, user }: { readonly place: PrefixPlace; readonly user: UserSection }): JSX.Element {
-  const { database, prefix: wanted } = place;
+export function RulesView({ route, user }: { readonly route: PrefixRoute; readonly user: UserSection }): JSX.Element {
+  const { database, prefix: wanted } = route;
   const ofPrefixes = useListing<Rule<"prefix">>(`/v1/rules?database=${database}`, "rules", user, "");
   const ofKeys = useListing<Rule<"key">>(`/v1/key-rules?database=${database}&limit=15`, "rules", user, wanted);
   // The rules of shorter prefixes apply to these keys too.

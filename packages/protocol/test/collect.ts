@@ -43,9 +43,9 @@ export function parseRequests(
   return { commands, error: undefined };
 }
 
-/** `bytes` cut at the given places. */
-export function cut(bytes: Uint8Array, places: readonly number[]): Uint8Array[] {
-  const sorted = [...new Set(places.map((place) => place % (bytes.length + 1)))].sort((a, b) => a - b);
+/** `bytes` cut at the given offsets. */
+export function cut(bytes: Uint8Array, cuts: readonly number[]): Uint8Array[] {
+  const sorted = [...new Set(cuts.map((at) => at % (bytes.length + 1)))].sort((a, b) => a - b);
   const chunks: Uint8Array[] = [];
   let from = 0;
   for (const place of [...sorted, bytes.length]) {

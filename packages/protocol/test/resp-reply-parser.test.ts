@@ -167,10 +167,10 @@ describe("round trip", () => {
 
   test("what RespWriter writes in RESP3 is read back, in any cut", () => {
     fc.assert(
-      fc.property(fc.array(tree, { maxLength: 6 }), fc.array(fc.nat(2000), { maxLength: 8 }), (nodes, places) => {
+      fc.property(fc.array(tree, { maxLength: 6 }), fc.array(fc.nat(2000), { maxLength: 8 }), (nodes, cuts) => {
         const writer = new RespWriter(3);
         const values = nodes.map((node) => write(writer, node));
-        const read = parseReplies(cut(writer.take(), places));
+        const read = parseReplies(cut(writer.take(), cuts));
         expect(read).toEqual({ events: values.map((value) => ["reply", value]), error: undefined });
       }),
       { numRuns: effort(300) },
@@ -242,9 +242,9 @@ describe("hostile servers", () => {
       fc.array(syntax, { maxLength: 60 }).map((parts) => fromLatin(parts.join(""))),
     );
     fc.assert(
-      fc.property(noise, fc.array(fc.nat(300), { maxLength: 6 }), (bytes, places) => {
+      fc.property(noise, fc.array(fc.nat(300), { maxLength: 6 }), (bytes, cuts) => {
         const whole = parseReplies([bytes]);
-        const pieces = parseReplies(cut(bytes, places));
+        const pieces = parseReplies(cut(bytes, cuts));
         // A broken line may be noticed only with its last byte, but never differently.
         expect(pieces.events).toEqual(whole.events);
         expect(pieces.error).toEqual(whole.error);

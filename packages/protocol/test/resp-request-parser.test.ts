@@ -69,12 +69,12 @@ describe("commands", () => {
       fc.property(
         fc.array(fc.array(argument, { minLength: 1, maxLength: 40 }), { maxLength: 8 }),
         fc.array(fc.nat(20_000), { maxLength: 12 }),
-        (commands, places) => {
+        (commands, cuts) => {
           const writer = new RespWriter();
           for (const command of commands) appendCommand(writer, command);
           const bytes = writer.take();
           expect(latin(bytes)).toBe(commands.map((command) => latin(encodeCommand(command))).join(""));
-          expect(parseRequests(cut(bytes, places))).toEqual({
+          expect(parseRequests(cut(bytes, cuts))).toEqual({
             commands: commands.map((command) => command.map(latin)),
             error: undefined,
           });
@@ -220,9 +220,9 @@ describe("hostile bytes", () => {
       fc.array(syntax, { maxLength: 60 }).map((parts) => fromLatin(parts.join(""))),
     );
     fc.assert(
-      fc.property(noise, fc.array(fc.nat(300), { maxLength: 6 }), (bytes, places) => {
+      fc.property(noise, fc.array(fc.nat(300), { maxLength: 6 }), (bytes, cuts) => {
         const before = bytes.slice();
-        expect(parseRequests(cut(bytes, places))).toEqual(parseRequests([bytes]));
+        expect(parseRequests(cut(bytes, cuts))).toEqual(parseRequests([bytes]));
         expect(bytes).toEqual(before);
       }),
       { numRuns: effort(3000) },

@@ -40,7 +40,7 @@ export interface CollectionSource {
   readonly readLargeSortedSet?: (key: Uint8Array) => AsyncIterable<readonly Entry[]>;
 }
 
-interface Place extends Collection {
+interface Walk extends Collection {
   readonly isOfHugeHash: boolean;
   readonly cursor: string;
   readonly attempt: number;
@@ -55,15 +55,15 @@ export async function* readCollections(
   keys: readonly Collection[],
 ): AsyncGenerator<readonly Entry[], void, undefined> {
   for (let at = 0; at < keys.length; at += keysPerQuestion) {
-    let places: readonly Place[] = keys
+    let walks: readonly Walk[] = keys
       .slice(at, at + keysPerQuestion)
       .map(({ key, type }) => ({ key, type, isOfHugeHash: false, cursor: "0", attempt: 1 }));
-    const unread = new Set(places.map(({ key }) => key));
+    const unread = new Set(walks.map(({ key }) => key));
     const marked = (entry: Entry): Entry => (unread.delete(entry.key) ? { ...entry, isFirstOfKey: true } : entry);
-    while (places.length > 0) {
+    while (walks.length > 0) {
       const entries: Entry[] = [];
       const large: Uint8Array[] = [];
-      places = await readPages(source, places, entries, large);
+      walks = await readPages(source, walks, entries, large);
       if (entries.length > 0) yield entries.map(marked);
       for (const key of large) for await (const page of source.readLargeSortedSet?.(key) ?? []) yield page.map(marked);
     }
@@ -76,38 +76,38 @@ export async function* readCollections(
  */
 async function readPages(
   source: CollectionSource,
-  places: readonly Place[],
+  walks: readonly Walk[],
   entries: Entry[],
   large: Uint8Array[],
-): Promise<readonly Place[]> {
-  const scans = (type: Place["type"]): boolean => type !== "zset" || source.readLargeSortedSet === undefined;
+): Promise<readonly Walk[]> {
+  const scans = (type: Walk["type"]): boolean => type !== "zset" || source.readLargeSortedSet === undefined;
   const { link, expiryCommand } = source;
   const timeMs = expiryCommand === "PTTL" ? await source.nowMs() : 0;
-  const replies = await link.ask(places.length * 3, (out) => {
-    for (const { key, type, cursor } of places) {
+  const replies = await link.ask(walks.length * 3, (out) => {
+    for (const { key, type, cursor } of walks) {
       appendCommand(out, [expiryCommand, key]);
       if (scans(type)) appendCommand(out, [scanCommands[type], key, cursor, "COUNT", String(fieldsPerPage)]);
       else appendCommand(out, ["ZRANGE", key, "0", String(fieldsPerPage), "WITHSCORES"]);
       appendCommand(out, [expiryCommand, key]);
     }
   });
-  const rest: Place[] = [];
-  for (const [index, place] of places.entries()) {
-    const { key, type } = place;
+  const rest: Walk[] = [];
+  for (const [index, walk] of walks.entries()) {
+    const { key, type } = walk;
     const [before, page = null, after] = replies.slice(index * 3, index * 3 + 3);
     // The key has changed its type since it was found.
     if (page instanceof ReplyError && page.code === "WRONGTYPE") continue;
     if (page instanceof ReplyError) throw refusal(link.name, scans(type) ? scanCommands[type] : "ZRANGE", page);
     if (typeof before !== "number" || typeof after !== "number") throw invalid(source, expiryCommand);
     if (!isSameExpiry(before, after, source.expiryToleranceMs)) {
-      if (place.attempt === attemptsMax) throw invalid(source, `${expiryCommand}: an expiry changes all the time`);
-      rest.push({ ...place, attempt: place.attempt + 1 });
+      if (walk.attempt === attemptsMax) throw invalid(source, `${expiryCommand}: an expiry changes all the time`);
+      rest.push({ ...walk, attempt: walk.attempt + 1 });
       continue;
     }
     const [next = null, list = null] = scans(type) ? itemsOf(page) : [null, page];
     const cursor = replyText(next) ?? "0";
-    let { isOfHugeHash } = place;
-    if (type === "hash" && place.cursor === "0" && cursor !== "0") {
+    let { isOfHugeHash } = walk;
+    if (type === "hash" && walk.cursor === "0" && cursor !== "0") {
       const [size] = await link.ask(1, (out) => appendCommand(out, ["HLEN", key]));
       isOfHugeHash = Number(size) >= hugeFieldsMin;
     }

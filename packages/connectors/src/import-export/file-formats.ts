@@ -326,8 +326,8 @@ function checked<Schema extends z.ZodType>(schema: Schema, document: unknown): z
   const result = schema.safeParse(document);
   if (result.success) return result.data;
   const [issue] = result.error.issues;
-  const place = issue?.path.join(".") ?? "";
-  throw new LineProblem(`${place === "" ? "" : `${place}: `}${issue?.message ?? "not an entry"}`);
+  const field = issue?.path.join(".") ?? "";
+  throw new LineProblem(`${field === "" ? "" : `${field}: `}${issue?.message ?? "not an entry"}`);
 }
 
 export function writeJsonLine({ key, field, memberOf, value, expiresAtMs, min, max, grants }: BoundedEntry): string {

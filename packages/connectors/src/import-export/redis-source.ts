@@ -131,16 +131,16 @@ export class RedisSource {
 
   /** Reads the current entries; undefined for those that do not exist or have another type. */
   async read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
-    const places = names.map(({ key }) => {
+    const indexes = names.map(({ key }) => {
       const slot = keySlot(key);
       return this.#cluster?.findIndex(({ slots }) => slots.some(([first, last]) => slot >= first && slot <= last)) ?? 0;
     });
     const found = await Promise.all(
-      this.#servers.map(async (server, place) =>
-        (await server.read(names.filter((_, index) => places[index] === place))).values(),
+      this.#servers.map(async (server, serverIndex) =>
+        (await server.read(names.filter((_, index) => indexes[index] === serverIndex))).values(),
       ),
     );
-    return places.map((place) => found[place]?.next().value);
+    return indexes.map((serverIndex) => found[serverIndex]?.next().value);
   }
 
   close(): void {

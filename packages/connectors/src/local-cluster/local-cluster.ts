@@ -202,7 +202,7 @@ export function isWhole(cluster: ClusterStatus, nodes: number, lagMax = 1000): b
   return cluster.leader !== null && whole.length === nodes;
 }
 
-interface Place {
+interface Site {
   readonly name: string;
   /** The node's index among all nodes that the cluster ever had. */
   readonly index: number;
@@ -212,7 +212,7 @@ interface Place {
 }
 
 /** Returns the settings of a node that is started with --cluster-peers. */
-function listedOthers(options: LocalClusterOptions, index: number, peerPorts: ReadonlyMap<string, number>): Place {
+function listedOthers(options: LocalClusterOptions, index: number, peerPorts: ReadonlyMap<string, number>): Site {
   const [name, peerPort] = [...peerPorts][index] as [string, number];
   // A node that joins later is not in the lists of the earlier ones.
   const known = [...peerPorts].slice(0, Math.max(options.initialMembers ?? options.nodes, index + 1));
@@ -225,7 +225,7 @@ function listedOthers(options: LocalClusterOptions, index: number, peerPorts: Re
 async function prepareNode(
   options: LocalClusterOptions,
   secretFile: string,
-  { name, index, peerPort, peerArguments }: Place,
+  { name, index, peerPort, peerArguments }: Site,
 ): Promise<LocalNode> {
   const { directory, firstPorts, environment, program, startTimeoutMs } = options;
   const dataDirectory = path.join(directory, name);

@@ -31,8 +31,8 @@ export function accessOf(words: CommandArguments): Access {
   if (entry === undefined || !hasArity(entry, words.length)) return [];
   try {
     const deltas = deltasOf(words);
-    return keyIndexes(entry, words).map((index, place) => {
-      const delta = deltas?.[place];
+    return keyIndexes(entry, words).map((index, keyNumber) => {
+      const delta = deltas?.[keyNumber];
       const key = Buffer.from(words[index] ?? []).toString("latin1");
       return { key, use: delta === undefined ? "other" : delta < 0 ? "down" : "up" };
     });

@@ -40,7 +40,7 @@ export const members: Codec<readonly MemberId[]> = codec.checked(
 );
 
 export function isAscending(numbers: readonly number[]): boolean {
-  return numbers.every((number, place) => place === 0 || number > (numbers[place - 1] as number));
+  return numbers.every((number, index) => index === 0 || number > (numbers[index - 1] as number));
 }
 
 /** A random id below 2^48: six bytes, because a varint would save nothing. */
