@@ -144,22 +144,35 @@ describe("a node that learns of splits late", () => {
     await cluster.until(() => cluster.host(3).up.openShards?.find(1)?.isServing === true);
     expect(shardsAt(cluster, 3)).toEqual([0]);
     parent.release();
-    await cluster.until(() => cluster.host(3).up.isServing && shardsAt(cluster, 3).length === 2);
+    await cluster.until(() => cluster.host(3).up.isServing && shardsAt(cluster, 3).length >= 2);
   }
 
-  test("sends no command to a replica that has given the key away in a split which the node does not know", async () => {
-    const { cluster, releaseMetadata } = await splitUnheard();
-    await split(cluster, 1, firstQuarter);
-    await restartChildFirst(cluster);
-    expect(splitsIn(cluster, 3, 1)).toBe(2);
-    const client = new Counting(cluster, 3, "");
-    client.round();
-    await cluster.run(500);
-    releaseMetadata();
-    await cluster.until(() => client.isAnswered);
-    client.check(1);
-    await expectCount(cluster, 1, 3);
-  });
+  test.each(["log", "snapshot"])(
+    "sends no command to a replica whose %s has given the key away in another split",
+    async (from) => {
+      const { cluster, releaseMetadata } = await splitUnheard();
+      const links = from === "snapshot" ? [{ to: 3 }, { from: 3 }] : [];
+      const missed = links.map((link) => cluster.holdFrames({ ...link, log: 1 }));
+      await split(cluster, 1, firstQuarter);
+      if (from === "snapshot") {
+        for (const number of [1, 2]) await cluster.result(cluster.host(number).up.checkpoint());
+        await cluster.run(2_500);
+        for (const frames of missed) frames.drop();
+        await cluster.until(() => cluster.host(3).up.openShards?.find(1)?.status.snapshotsInstalled === 1);
+      }
+      await restartChildFirst(cluster);
+      expect(splitsIn(cluster, 3, 1)).toBe(2);
+      // The record tells the node about the split, and the snapshot does not.
+      expect(shardsAt(cluster, 3)).toEqual(from === "log" ? [0, 1, 2] : [0, 1]);
+      const client = new Counting(cluster, 3, "");
+      client.round();
+      await cluster.run(500);
+      releaseMetadata();
+      await cluster.until(() => client.isAnswered);
+      client.check(1);
+      await expectCount(cluster, 1, 3);
+    },
+  );
 
   test("serves a new shard from its own replica even if that was ready before the parent after a restart", async () => {
     const { cluster, releaseMetadata } = await splitUnheard();

@@ -49,7 +49,7 @@ export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
 export { RemoteShard } from "./forwarding/remote-shard.ts";
 export { emptyTotals } from "./forwarding/remote-summary.ts";
 export { ShardLinks } from "./lifecycle/shard-links.ts";
-export type { ShardOptions, ShardSplits } from "./lifecycle/shard-options.ts";
+export type { ReplicaEvent, ShardOptions } from "./lifecycle/shard-options.ts";
 export { Shard, type ShardStatus } from "./lifecycle/shard.ts";
 export { Applier } from "./replica/applier.ts";
 export { GroupCommit } from "./replica/group-commit.ts";

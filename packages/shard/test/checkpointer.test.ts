@@ -33,9 +33,7 @@ class World {
   readonly givenUp: QuipuError[] = [];
   /** The log start that the log reports. Undefined if its next segment is not open yet. */
   logStart: Uint8Array | undefined = Uint8Array.of(1);
-  isHeld = false;
   readonly checkpointer = new Checkpointer({
-    isHeld: () => this.isHeld,
     store: this.store,
     shard: 0,
     log: this.log,
@@ -124,11 +122,30 @@ test("the last checkpoint does not wait for the child of a split that comes afte
   world.write("a");
   const onError = vi.fn<(error: unknown) => void>();
   world.checkpointer.lastCheckpoint().catch(onError);
-  world.isHeld = true;
+  world.checkpointer.addChild(1);
   await world.interval();
   expect(onError).toHaveBeenCalledWith(expect.objectContaining({ code: "SHUTTING_DOWN" }));
   expect(await world.store.has(0)).toBe(false);
   await world.checkpointer.retire();
+});
+
+test.each(["stored", "unneeded"])("a checkpoint names a split child, and waits until that is %s", async (how) => {
+  const world = new World();
+  const { checkpointer, store } = world;
+  checkpointer.start();
+  world.write("a");
+  checkpointer.addChild(1);
+  await world.interval();
+  expect(await store.has(0)).toBe(false);
+  if (how === "unneeded") store.declareUnneeded(1);
+  else await store.update(1, () => ({ position: 100, stateHash: "", dropped: 0, files: [], retained: [] }));
+  await world.interval();
+  expect((await store.manifest(0))?.children).toEqual([1]);
+  world.write("b");
+  await world.interval();
+  expect(await store.manifest(0)).toMatchObject({ position: 2, children: [] });
+  expect(world.fatal).toEqual([]);
+  await checkpointer.retire();
 });
 
 test("a trim that fails on a full disk is repeated even without new writes", async () => {

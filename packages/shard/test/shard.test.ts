@@ -1,6 +1,7 @@
 /** A shard on a log to which several nodes write: its restarts, and what callers see of them. */
 import { InvariantViolation, SeededRandom } from "@quipu/core";
 import type { PeerMessage } from "@quipu/protocol";
+import { slotCount, SlotSet } from "@quipu/routing";
 import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { CounterMachine } from "@quipu/state";
 import { loadMachine, type Manifest } from "@quipu/store";
@@ -156,7 +157,7 @@ describe("restarts of a shard", () => {
     const before = two.shard.status;
     two.log.connected = true;
     two.log.deliver();
-    expect(two.shard.isServing).toBe(true); // The replica is stopping.
+    expect(two.shard.status.phase).toBe("fetching");
     await world.settle(3_000);
     const { status } = two.shard;
     expect(status).toMatchObject({ phase: "serving", incarnations: 2, snapshotsInstalled: 1, snapshotsRejected: 0 });
@@ -276,6 +277,24 @@ describe("restarts of a shard", () => {
       expect(node.fatal).toEqual([]);
       expect((await node.add("late")).replies[0]).toMatch(/^1:!(SHUTTING_DOWN|OVERLOADED).definite$/);
     }
+  });
+
+  test("a split child that is not stored blocks the checkpoint of its parent, also when the node stops", async () => {
+    const world = new World();
+    const one = await world.node(1).start();
+    await one.add("a");
+    await one.shard.checkpoint();
+    const before = one.shard.machine.appliedLsn;
+    const [leaving, staying] = [SlotSet.of([[0, 99]]), SlotSet.of([[100, slotCount - 1]])];
+    const split = { type: "split", child: 1, epoch: 2, base: 2 ** 36, leaving, staying } as const;
+    one.shard.handler.submit(new RecordingCaller(), 1, { type: "write", command: split });
+    await world.settle();
+    expect([one.shard.machine.epoch, one.shard.machine.isSplitting]).toEqual([2, false]);
+    void one.shard.stop();
+    await world.settle(1_000);
+    expect(one.shard.status.phase).toBe("stopped");
+    expect((await storeOn(one.disk).manifest(0))?.position).toBe(before);
+    expect(one.fatal).toEqual([]);
   });
 
   test("if the disk is full while a snapshot is installed, the shard waits for space", async () => {

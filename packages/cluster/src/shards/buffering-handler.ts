@@ -1,5 +1,5 @@
 /**
- * The request handler of a shard that a split has just created on this node, or that a merge is about to change. It
+ * The request handler of a shard that a split has just created on this node, or that is ahead of the node's map. It
  * buffers requests in order, and refuses those that wait beyond the request deadline.
  */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
@@ -34,9 +34,10 @@ export class BufferingHandler implements ShardHandler {
   readonly #parked = new ParkedCommands();
   readonly #held: HeldRequest[] = [];
   #target: ShardHandler | undefined;
+  #closedBecause: QuipuError | undefined;
   #cancelWatch: (() => void) | undefined;
 
-  /** `stampNowMs` returns the current timestamp of the shard, or of its parent. */
+  /** `stampNowMs` returns the current timestamp of the first shard. */
   constructor(clock: Pick<Clock, "setTimer" | "monotonicMs">, stampNowMs: () => number) {
     this.#clock = clock;
     this.#stampNowMs = stampNowMs;
@@ -93,8 +94,9 @@ export class BufferingHandler implements ShardHandler {
     return this.#held.splice(0).map(({ caller, tag, take }) => ({ caller, tag, request: take() }));
   }
 
-  /** Fails all buffered requests with `error`, because the node is stopping. */
+  /** Fails all buffered requests and all later ones with `error`, because the node is stopping. */
   close(error: QuipuError): void {
+    this.#closedBecause = error;
     this.#cancelWatch?.();
     this.#refuse(this.#held.length, error);
   }
@@ -110,6 +112,7 @@ export class BufferingHandler implements ShardHandler {
 
   /** Checks the deadlines periodically instead of with a timer for each request, as a replica does. */
   #watchDeadlines(): void {
+    if (this.#closedBecause !== undefined) return this.#refuse(this.#held.length, this.#closedBecause);
     this.#cancelWatch ??= this.#clock.setTimer(requestDeadlineMs / 4, () => {
       this.#cancelWatch = undefined;
       const lateMs = this.#clock.monotonicMs() - requestDeadlineMs;

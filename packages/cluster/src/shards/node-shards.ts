@@ -1,10 +1,11 @@
 /**
  * The shards of a node: one replica of each shard that is placed here. All share one state store and one writer id.
- * Replicas are added and removed while the node runs.
+ * Replicas are added and removed while the node runs. shard-routes.ts decides what happens to each shard; this file
+ * reports the events to it, and performs its effects.
  */
-import { type Clock, invariant, QuipuError } from "@quipu/core";
+import { type Clock, invariant, QuipuError, unreachable } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import type { ShardMap } from "@quipu/routing";
+import type { ShardMap, SlotSet } from "@quipu/routing";
 import {
   type BusyKey,
   type BusySlot,
@@ -16,19 +17,30 @@ import {
   EventSources,
   GroupCommit,
   KeySampler,
+  refuseAll,
   Shard,
   type ShardHandler,
   type ShardOptions,
   type ShardSet,
   SlotSampler,
   type SnapshotLink,
+  stopping,
   type ReturnedRequest,
   type WatchedShards,
 } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
-import { NodeMap, type SendAgain } from "./node-map.ts";
+import { BufferingHandler } from "./buffering-handler.ts";
 import type { RemoteShards } from "./remote-shards.ts";
+import {
+  buffersRequests,
+  type Route,
+  type ShardEffect,
+  type ShardEvent,
+  type ShardsOnNode,
+  startingShards,
+  step,
+} from "./shard-routes.ts";
 
 export interface NodeShardsOptions {
   readonly map: ShardMap;
@@ -58,26 +70,30 @@ export interface NodeShardsOptions {
 
 /** The time after the start for which the node waits for an archiver. After that, moves proceed without it. */
 const archiverMsMax = 60_000;
+/** The time for which requests wait for the local replica of a split child. They then go to another node. */
+const awaitingMsMax = 5_000;
 
 /** The replicas on one node, and the request handler for every shard of the cluster. */
 export class NodeShards implements ShardSet {
   /** Where readers of events get them. */
   readonly events: NonNullable<WatchedShards["events"]>;
+  /** Sends returned requests again. `slots` are those that their shard had. Until a router sets it, it refuses them. */
+  sendAgain: (returned: readonly ReturnedRequest[], slots: SlotSet) => void = refuseAll;
   readonly #eventService: EventService;
   readonly #options: NodeShardsOptions;
   readonly #groupCommit: GroupCommit;
   readonly #sampler: SlotSampler;
   readonly #keySampler: KeySampler;
-  readonly #nodeMap: NodeMap;
-  readonly #shards: Map<number, Shard> = new Map();
-  /** The shards whose local replica serves no clients, because it is still empty or about to be removed. */
-  readonly #elsewhere: Set<number> = new Set();
-  /**
-   * The shards in `#elsewhere` whose replica takes over from the remote shard as soon as that has no request in flight.
-   */
-  readonly #arriving: Set<number> = new Set();
-  /** For each replica that the node's start waits for, the function that ends the wait. */
-  readonly #awaited: Map<number, () => void> = new Map();
+  readonly #state: ShardsOnNode;
+  // The objects on which the effects act. Where a request goes depends only on the state.
+  readonly #shards = new Map<number, Shard>();
+  readonly #buffers = new Map<number, BufferingHandler>();
+  #map: ShardMap;
+  /** The cluster's map, as it was last learned. */
+  #clusterMap: ShardMap;
+  #isStepping = false;
+  /** Set while the node starts. */
+  #afterStep: (() => void) | undefined;
   readonly #keptLogs = new KeptLogs(() => this.#archiver !== undefined || this.#options.isArchived?.() === true);
   #archiver: ArchiveNeeds | undefined;
   /** The time at which the node began to serve. */
@@ -86,31 +102,16 @@ export class NodeShards implements ShardSet {
 
   constructor(options: NodeShardsOptions) {
     this.#options = options;
-    const { map, logs, store, common } = options;
-    this.#nodeMap = new NodeMap({
-      map,
-      clock: common.clock,
-      remoteShards: options.remoteShards,
-      shardOf: (shard) => this.#shards.get(shard),
-      hasState: (shard) => store.has(shard),
-      elsewhere: this.#elsewhere,
-      takesPart: options.takesPart,
-      serveHere: (shard) => this.serveHere(shard),
-      ended: (shard) => {
-        this.#elsewhere.add(shard);
-        this.#awaited.get(shard)?.();
-      },
-      failpoint: options.failpoint,
-    });
+    const { map, logs, common } = options;
+    this.#state = startingShards(map, new Map([...logs.keys()].map((shard) => [shard, !options.isElsewhere(shard)])));
+    this.#map = this.#state.map;
+    this.#clusterMap = map;
     this.#groupCommit = new GroupCommit(common.clock);
     this.#sampler = new SlotSampler(common.clock);
     this.#keySampler = new KeySampler(common.clock);
     this.events = this.#newEvents();
     this.#eventService = new EventService(this.events.sources, this.events.peers.link, common.clock);
-    for (const [shard, log] of logs) {
-      this.#shards.set(shard, this.#newShard(shard, log));
-      if (options.isElsewhere(shard)) this.#elsewhere.add(shard);
-    }
+    for (const [shard, log] of logs) this.#shards.set(shard, this.#newShard(shard, log));
   }
 
   /**
@@ -118,7 +119,7 @@ export class NodeShards implements ShardSet {
    * changed.
    */
   get map(): ShardMap {
-    return this.#nodeMap.map;
+    return this.#map;
   }
 
   get failpoint(): ClusterFailpoint | undefined {
@@ -130,21 +131,28 @@ export class NodeShards implements ShardSet {
    * Rejects if one cannot start, or is stopped first.
    */
   async start(): Promise<void> {
-    const starting = [...this.#shards].map(async ([number, shard]) => {
-      const started = shard.start().catch((error: unknown) => {
+    const initial = [...this.#shards];
+    const isNeeded = (number: number, shard: Shard): boolean => this.find(number) === shard && this.hasReplica(number);
+    const isAwaited = ([number, shard]: [number, Shard]): boolean =>
+      isNeeded(number, shard) && !shard.isServing && shard.failure === undefined;
+    await new Promise<void>((resolve, reject) => {
+      this.#afterStep = (): void => {
+        if (!initial.some(isAwaited)) resolve();
+      };
+      for (const [number, shard] of initial) {
         // Ignore the error if the replica was moved to another node meanwhile. Fatal errors have already been reported.
-        if (this.#isStopped || (this.#shards.get(number) === shard && !this.#elsewhere.has(number))) throw error;
-      });
-      if (this.#elsewhere.has(number)) started.catch(() => undefined);
-      else await Promise.race([started, new Promise<void>((resolve) => void this.#awaited.set(number, resolve))]);
-    });
-    await Promise.all(starting);
+        shard.start().catch((error: unknown) => {
+          if (this.#isStopped || isNeeded(number, shard)) reject(error as Error);
+        });
+      }
+      this.#afterStep();
+    }).finally(() => (this.#afterStep = undefined));
     this.#startedMs = this.#options.common.clock.monotonicMs();
   }
 
   async stop(): Promise<void> {
     this.#isStopped = true;
-    this.#nodeMap.stop();
+    for (const buffer of this.#buffers.values()) buffer.close(stopping());
     this.#eventService.close();
     await Promise.all(this.all().map((shard) => shard.stop()));
   }
@@ -161,14 +169,25 @@ export class NodeShards implements ShardSet {
    * it is ready; then `onServing` is called.
    */
   open(shard: number, log: VirtualLog, onServing: () => void): void {
-    invariant(!this.#shards.has(shard), `shard ${shard} is opened twice`);
+    this.#open(shard, log, false, onServing);
+  }
+
+  /**
+   * Creates the replica of a split child on its log. The replica waits for its state, which comes from the local
+   * replica of the parent shard or from another node.
+   */
+  expect(shard: number, log: VirtualLog): void {
+    if (!this.#shards.has(shard)) this.#open(shard, log, true);
+  }
+
+  #open(shard: number, log: VirtualLog, isWanted: boolean, onServing?: () => void): void {
     if (this.#isStopped) return;
     const opened = this.#newShard(shard, log);
     this.#shards.set(shard, opened);
-    this.serveElsewhere(shard);
+    this.#step({ type: "opened", shard, isWanted });
     opened.start().then(
       () => {
-        if (this.#shards.get(shard) === opened) onServing();
+        if (this.#shards.get(shard) === opened) onServing?.();
       },
       // Either a fatal error was already reported, or the replica was closed before it served.
       () => undefined,
@@ -177,17 +196,8 @@ export class NodeShards implements ShardSet {
 
   /** Switches this node's clients to the local replica, once other nodes have answered their earlier commands. */
   serveHere(shard: number): void {
-    if (!this.#elsewhere.has(shard) || this.#arriving.has(shard)) return;
-    this.#arriving.add(shard);
-    const remoteShard = this.#options.remoteShards.of(shard);
-    void remoteShard.handOver((batches) => {
-      const { replica } = this.#shards.get(shard)?.parts ?? {};
-      if (!this.#arriving.delete(shard) || replica === undefined || !this.#nodeMap.isUpToDate(shard)) return false;
-      replica.adopt(batches, () => remoteShard.seen);
-      this.#elsewhere.delete(shard);
-      this.handlersChanged();
-      return true;
-    });
+    if (this.#state.shards.get(shard)?.replica?.isWanted === false)
+      this.#step({ type: "wanted", shard, isWanted: true });
   }
 
   /**
@@ -195,33 +205,21 @@ export class NodeShards implements ShardSet {
    * finished the earlier ones.
    */
   serveElsewhere(shard: number): void {
-    this.#arriving.delete(shard);
-    if (this.#elsewhere.has(shard)) return;
-    this.#elsewhere.add(shard);
-    this.#awaited.get(shard)?.();
-    const { replica } = this.#shards.get(shard)?.parts ?? {};
-    if (replica !== undefined) {
-      const { machine } = replica;
-      void this.#options.remoteShards.of(shard).followReplica(replica.flush(), () => machine.appliedLsn);
-    }
-    this.handlersChanged();
+    if (this.#state.shards.get(shard)?.replica?.isWanted === true)
+      this.#step({ type: "wanted", shard, isWanted: false });
   }
 
   /** Stops a replica that is no longer needed. Its state stays in the store. */
   async close(shard: number): Promise<void> {
     const closed = this.#shards.get(shard);
     this.#shards.delete(shard);
-    this.#elsewhere.delete(shard);
-    this.#arriving.delete(shard);
-    this.handlersChanged();
-    this.#nodeMap.closed(shard);
+    this.#step({ type: "removed", shard });
     this.events.sources.refresh();
     await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} has moved to other nodes`));
   }
 
   /** Stops the replica and the remote shard of a merged shard. Requests that they still have are in doubt. */
   async end(shard: number): Promise<void> {
-    this.#awaited.get(shard)?.();
     const { remoteShards } = this.#options;
     const remoteShard = this.map.hasEnded(shard) ? remoteShards.find(shard) : remoteShards.of(shard);
     remoteShard?.close(new QuipuError("OVERLOADED", `shard ${shard} was merged into another one; retry`));
@@ -239,41 +237,127 @@ export class NodeShards implements ShardSet {
     return this.#options.store.has(shard);
   }
 
-  // Splits
+  // Events and effects
 
   /** Takes note of the shard map in the cluster's metadata. Called regularly, also if the map has not changed. */
-  learn(register: ShardMap): void {
-    this.#nodeMap.learn(register);
+  learn(map: ShardMap): void {
+    if (map !== this.#clusterMap) this.#step({ type: "learned", map });
+    this.#clusterMap = map;
+    this.#dropUnplacedChildren();
   }
 
-  /**
-   * Creates the replica of a split child on its log. The replica waits for its state, which comes from the local
-   * replica of the parent shard or from another node.
-   */
-  expect(shard: number, log: VirtualLog): void {
-    if (this.#isStopped || this.#shards.has(shard)) return;
-    const opened = this.#newShard(shard, log);
-    this.#shards.set(shard, opened);
-    if (!this.#nodeMap.isAwaited(shard)) this.#elsewhere.add(shard);
-    opened.start().then(
-      () => {
-        if (this.#shards.get(shard) === opened) this.#nodeMap.serves(shard, opened);
-      },
-      () => undefined,
-    );
-  }
-
-  /**
-   * Sets the function that resubmits commands that were in flight when their shard was split. The router provides it,
-   * once there is one.
-   */
-  set sendAgain(sendAgain: SendAgain) {
-    this.#nodeMap.sendAgain = sendAgain;
-  }
-
-  /** Takes back requests that a forwarding service has refused, because the shard was split since `epoch`. */
+  /** Takes requests that a forwarding service has refused, because the shard has left `epoch`. */
   returned(shard: number, epoch: number, returned: readonly ReturnedRequest[]): void {
-    this.#nodeMap.returned(shard, epoch, returned);
+    this.#step({ type: "refused", shard, epoch, returned });
+  }
+
+  /** Ends the wait for split children that will get no replica on this node. */
+  #dropUnplacedChildren(): void {
+    for (const { child } of [...this.#state.shards.values()].flatMap(({ replica }) => replica?.children ?? []))
+      if (!this.#shards.has(child) && !this.#options.takesPart(child)) this.#step({ type: "removed", shard: child });
+  }
+
+  #step(event: ShardEvent): void {
+    invariant(!this.#isStepping, `the event "${event.type}" comes while the effects of another one are performed`);
+    const { map } = this.#state;
+    const effects = step(this.#state, event);
+    if (map !== this.#state.map || effects.some(({ type }) => type === "routed")) this.handlersChanged();
+    this.#isStepping = true;
+    try {
+      for (const effect of effects) this.#perform(effect);
+    } finally {
+      this.#isStepping = false;
+    }
+    this.#afterStep?.();
+  }
+
+  #perform(effect: ShardEffect): void {
+    switch (effect.type) {
+      case "routed":
+        return;
+      case "inherit":
+        return this.of(effect.shard).inherit(effect.machine);
+      case "serve":
+        return this.of(effect.shard).serve();
+      case "leave":
+        return void this.#leave(effect.shard).catch(this.#options.common.onFatal);
+      case "handOver":
+        return void this.#handOver(effect.shard).catch(this.#options.common.onFatal);
+      case "drain":
+        return void this.#drain(effect.shard).catch(this.#options.common.onFatal);
+      case "startTimer":
+        return this.#startTimer(effect.shard);
+      case "declareUnneeded":
+        return this.#options.store.declareUnneeded(effect.shard);
+      case "buffer":
+        return this.#bufferOf(effect.shard).keep(effect.returned);
+      case "release":
+        return this.#takeBuffer(effect.shard)?.release(this.handler(effect.shard));
+      case "reroute": {
+        const all = effect.buffers.map(({ shard, slots }) => [this.#takeBuffer(shard)?.returnAll(), slots] as const);
+        for (const [returned = [], slots] of all) this.sendAgain(returned, slots);
+        return;
+      }
+      case "sendAgain":
+        return this.sendAgain(effect.returned, effect.slots);
+      default:
+        return unreachable(effect);
+    }
+  }
+
+  async #leave(shard: number): Promise<void> {
+    const { isServing, parts, machine } = this.of(shard);
+    const flushed = (isServing ? parts.replica?.flush() : undefined) ?? Promise.resolve();
+    await this.#options.remoteShards.of(shard).followReplica(flushed, () => machine.appliedLsn);
+    this.#step({ type: "flushed", shard });
+  }
+
+  #handOver(shard: number): Promise<void> {
+    const remoteShard = this.#options.remoteShards.of(shard);
+    return remoteShard.handOver((batches) => {
+      this.#step({ type: "idle", shard });
+      const replica = this.#routeOf(shard)?.type === "local" ? this.of(shard).parts.replica : undefined;
+      replica?.adopt(batches, () => remoteShard.seen);
+      return replica !== undefined;
+    });
+  }
+
+  async #drain(shard: number): Promise<void> {
+    // An idle remote shard answers at once, and that must come after this step.
+    await Promise.resolve();
+    const drained = (returned: readonly ReturnedRequest[]): void => this.#step({ type: "drained", shard, returned });
+    const remoteShard = this.#options.remoteShards.find(shard);
+    if (remoteShard === undefined) drained([]);
+    else remoteShard.changeOver(drained);
+  }
+
+  #startTimer(shard: number): void {
+    const { common, remoteShards } = this.#options;
+    common.clock.setTimer(awaitingMsMax, () => {
+      if (this.#isStopped || this.#routeOf(shard)?.type !== "awaiting") return;
+      this.#step({ type: "timedOut", shard, hasOtherReplica: remoteShards.of(shard).hasReachableReplica });
+    });
+  }
+
+  #routeOf(shard: number): Route | undefined {
+    return this.#state.shards.get(shard)?.route;
+  }
+
+  #bufferOf(shard: number): BufferingHandler {
+    let buffer = this.#buffers.get(shard);
+    if (buffer === undefined) {
+      buffer = new BufferingHandler(this.#options.common.clock, () => this.find(0)?.handler.stampNowMs() ?? 0);
+      this.#buffers.set(shard, buffer);
+      if (this.#isStopped) buffer.close(stopping());
+    }
+    return buffer;
+  }
+
+  /** Returns the shard's buffer, which the caller empties. It stays in place only if it is the shard's handler. */
+  #takeBuffer(shard: number): BufferingHandler | undefined {
+    const buffer = this.#buffers.get(shard);
+    if (!buffersRequests(this.#routeOf(shard))) this.#buffers.delete(shard);
+    return buffer;
   }
 
   // The shards
@@ -318,16 +402,17 @@ export class NodeShards implements ShardSet {
     return found;
   }
 
-  /** Returns the request handler that this node's clients use for the shard: the local replica or the remote shard. */
+  /** Returns the request handler that this node's clients use for the shard. */
   handler(shard: number): ShardHandler {
-    const held = this.#nodeMap.handlerOf(shard);
-    if (held !== undefined) return held;
-    const replica = this.#elsewhere.has(shard) ? undefined : this.#shards.get(shard);
-    return replica?.handler ?? this.#options.remoteShards.of(shard);
+    const route = this.#routeOf(shard);
+    if (buffersRequests(route)) return this.#bufferOf(shard);
+    return route?.type === "local" ? this.of(shard).handler : this.#options.remoteShards.of(shard);
   }
 
+  /** True if this node's clients use the local replica of the shard, or will again after a pause. */
   hasReplica(shard: number): boolean {
-    return this.#shards.has(shard) && !this.#elsewhere.has(shard) && !this.#nodeMap.isAwaited(shard);
+    const { route, replica } = this.#state.shards.get(shard) ?? {};
+    return replica?.isWanted === true && (route?.type === "paused" ? route.resume : route?.type) === "local";
   }
 
   isBeyondLog(shard: number, position: number): boolean {
@@ -363,7 +448,7 @@ export class NodeShards implements ShardSet {
 
   /** Makes the router look up the request handlers again. */
   handlersChanged(): void {
-    this.#nodeMap.handlersChanged();
+    this.#map = this.#state.map.copy();
   }
 
   /** True if no other node has a replica of any shard. */
@@ -391,7 +476,7 @@ export class NodeShards implements ShardSet {
     if (this.#archiver !== undefined) return this.#archiver.requestLeave(shard);
     if (!this.#awaitsArchiver) return true;
     // The archiver comes when the node has started. The start must not wait for a split that this replica may never get.
-    this.#nodeMap.releaseChildren(shard);
+    this.#step({ type: "departing", shard });
     return false;
   }
 
@@ -446,7 +531,7 @@ export class NodeShards implements ShardSet {
 
   #newShard(shard: number, log: VirtualLog): Shard {
     const { common, observeLog, linkOf, trimLimitOf } = this.#options;
-    return new Shard({
+    const created: Shard = new Shard({
       ...common,
       groupCommit: this.#groupCommit,
       shard,
@@ -454,18 +539,19 @@ export class NodeShards implements ShardSet {
       store: this.#options.store,
       link: linkOf(shard),
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard))),
-      splits: this.#nodeMap.ofShard(shard),
-      onApplyFailure: (_, failure) => {
-        this.#awaited.get(shard)?.();
-        common.onApplyFailure?.(shard, failure);
+      onEvent: (event) => {
+        if (this.find(shard) !== created) return;
+        this.#step({ ...event, shard });
+        if (event.type === "loaded") this.events.sources.refresh();
+        if (event.type === "split") this.#dropUnplacedChildren();
       },
-      onReplica: () => this.events.sources.refresh(),
       onRecord: (record) => {
         this.#keySampler.applied(record);
         // A single node has no other node to give a busy slot to, so it does not sample slots.
         if (common.isAlone?.() !== true) this.#sampler.applied(shard, record);
       },
     });
+    return created;
   }
 }
 

@@ -20,7 +20,7 @@ interface ShardsOfNode {
   readonly map: ShardMap;
   handlersChanged(): void;
   find(shard: number): Pick<Shard, "isServing" | "parts"> | undefined;
-  /** Takes back requests that a forwarding service has refused, because the shard was split since `epoch`. */
+  /** Takes requests that a forwarding service has refused, because the shard has left `epoch`. */
   returned(shard: number, epoch: number, returned: readonly ReturnedRequest[]): void;
 }
 

@@ -34,8 +34,6 @@ export interface CheckpointerOptions {
    * automatically then.
    */
   readonly isStoreMissing?: (() => boolean) | undefined;
-  /** Returns true while no newer state may be written: after a split, until the split child is in the store. */
-  readonly isHeld?: (() => boolean) | undefined;
   /** Called when a checkpoint or a merge is given up for a reason that may pass, such as a full disk. */
   readonly onGivenUp?: ((error: QuipuError) => void) | undefined;
   /** Called from time to time while a file of retained entries is damaged. Only another replica has them. */
@@ -140,6 +138,8 @@ export class Checkpointer {
   readonly #compactor: Compactor;
   /** The files that a split child shares with its parent, until it has a manifest. */
   readonly #inherited: Pins;
+  /** The shards that the machine has split off since its last checkpoint. */
+  #children: readonly number[] = [];
   /** True if a file is damaged whose entries are all in memory. The next checkpoint writes them again. */
   #mustRewrite = false;
   #checkpointedUpTo: Lsn;
@@ -276,8 +276,13 @@ export class Checkpointer {
     return this.#phase.type === "retired";
   }
 
+  /** Notes that the machine has given keys to a split child. The next checkpoint waits until that is stored. */
+  addChild(child: number): void {
+    this.#children = [...this.#children, child];
+  }
+
   #isHeld(): boolean {
-    return this.#machine.isSplitting || this.#options.isHeld?.() === true;
+    return this.#machine.isSplitting || this.#children.some((child) => this.#options.store.awaits(child));
   }
 
   #isDue(): boolean {
@@ -362,9 +367,11 @@ export class Checkpointer {
     const [position, horizon, bytes] = [machine.appliedLsn, horizonOf(machine), starts?.at(machine.appliedLsn)];
     const logStart = starts && bytes && { member: starts.member, isOwn: true, bytes };
     this.#lastBytes = machine.memoryBytes;
-    const written = writeCheckpoint(store, shard, machine, { logStart, pause: growingPause, signal });
+    const children = this.#children;
+    const written = writeCheckpoint(store, shard, machine, { logStart, children, pause: growingPause, signal });
     await Promise.all([written, failpoint === "trim-before-store-sync" ? log.trim(position) : undefined]);
     if (rewrites) this.#mustRewrite = false;
+    this.#children = this.#children.slice(children.length);
     this.#inherited.release();
     this.#compactor.stored(horizon);
     this.#checkpointedUpTo = position;

@@ -60,8 +60,6 @@ export type ClusterFailpoint =
   | "drops-what-is-not-copied"
   /** A node may be switched off although a log still counts on it. */
   | "leaves-while-a-log-needs-it"
-  /** After a split, the parent is stored without the slots that have left, before the child is in any store. */
-  | "old-half-stored-first"
   /** The log of a merge's target keeps its positions, which may be below those of the source. */
   | "merge-without-jump"
   /** The cursor of a SCAN names a shard, and the scan ends if that shard is gone. */

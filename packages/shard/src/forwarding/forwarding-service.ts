@@ -277,7 +277,6 @@ export class ForwardingService implements RememberedListener {
       logTimeMs: machine.logTimeMs,
       position: machine.appliedLsn,
       featureLevel: machine.featureLevel,
-      epoch: machine.epoch,
       isLeaderless: log.isLeaderless?.() === true,
       isOverloaded: overloaded,
       leader: leaderOf?.(shard),

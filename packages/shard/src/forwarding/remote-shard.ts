@@ -287,11 +287,6 @@ export class RemoteShard implements ShardHandler {
 
   // Splits
 
-  /** The shard's epoch, according to the last reply of a service. */
-  get serviceEpoch(): number {
-    return this.#state.epoch;
-  }
-
   /**
    * Called after the shard was split. When no record of the old epoch is in flight any more, calls `finish` with all
    * commands that were not executed. The clients of this node must use the new map when `finish` returns.

@@ -3,7 +3,6 @@
  * when they are used and old.
  */
 import { type Clock, type Lsn, lsn } from "@quipu/core";
-import { firstEpoch } from "@quipu/routing";
 import { type DatabaseStatistics, firstFeatureLevel, type MachineStatistics } from "@quipu/state";
 import type { ShardSummary } from "../requests/caller.ts";
 import type { ShardTotals, ShardReport } from "./requests.ts";
@@ -36,10 +35,6 @@ export class RemoteState {
 
   get featureLevel(): number {
     return this.#report?.featureLevel ?? firstFeatureLevel;
-  }
-
-  get epoch(): number {
-    return this.#report?.epoch ?? firstEpoch;
   }
 
   /** True if the log has no leader, or if no service has replied yet, which means that none is reachable. */

@@ -60,8 +60,6 @@ export interface ShardReport {
   /** The position of the last applied record. */
   readonly position: Lsn;
   readonly featureLevel: number;
-  /** The epoch of the shard's present slots. */
-  readonly epoch: number;
   readonly isLeaderless: boolean;
   readonly isOverloaded: boolean;
   /** The leader of the shard's log, if known. */
@@ -220,17 +218,16 @@ const reportCodec: Codec<ShardReport> = {
     writer.f64(report.logTimeMs);
     writer.varint(report.position);
     writer.u16(report.featureLevel);
-    writer.varint(report.epoch);
     writer.u8((report.isLeaderless ? 1 : 0) | (report.isOverloaded ? 2 : 0));
     writer.u32(report.leader ?? 0);
   },
   read(reader) {
     const logTimeMs = reader.f64();
     if (!Number.isSafeInteger(logTimeMs) || logTimeMs < 0) throw new DecodeError(`not a time: ${logTimeMs}`);
-    const [position, featureLevel, epoch, flags] = [lsnCodec.read(reader), reader.u16(), reader.varint(), reader.u8()];
+    const [position, featureLevel, flags] = [lsnCodec.read(reader), reader.u16(), reader.u8()];
     const [isLeaderless, isOverloaded] = [(flags & 1) !== 0, (flags & 2) !== 0];
     const leader = (reader.u32() || undefined) as MemberId | undefined;
-    return { logTimeMs, position, featureLevel, epoch, isLeaderless, isOverloaded, leader };
+    return { logTimeMs, position, featureLevel, isLeaderless, isOverloaded, leader };
   },
 };
 

@@ -2,6 +2,7 @@
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, QuipuError, Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
+import type { ShardMerge, ShardSplit } from "@quipu/routing";
 import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import type { DivergenceReport } from "../agreement/agreement.ts";
@@ -16,31 +17,32 @@ import type { ReplicaLimits } from "../common/limits.ts";
 import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { GroupCommit } from "../replica/group-commit.ts";
 import type { NodeTime, VotersClocks } from "../replica/log-clock.ts";
-import type { ReplicaOptions, WriterIdentity } from "../replica/replica-options.ts";
-import type { SplitApplied } from "../replica/returned-requests.ts";
+import type { WriterIdentity } from "../replica/replica-options.ts";
+import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import type { VoidedCommands } from "../replica/voided-commands.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import type { SnapshotLink, SnapshotSettings } from "../snapshot/settings.ts";
 
-/** The node's hooks for splits of a shard (docs/design/sharding.md#splits). */
-export interface ShardSplits {
-  /**
-   * For a split child whose state is not in the store yet: resolves to the machine that the parent's replica on this
-   * node creates. Undefined if no replica of this node creates one, so that the state must come from another node.
-   */
-  readonly initialState: () => Promise<CounterMachine | undefined>;
-  /** Called when the replica has applied a split. */
-  readonly applied: (applied: SplitApplied) => void;
-  readonly merged?: ReplicaOptions["onMerge"];
-  /**
-   * Called when a replica is about to replay the log, or to serve, with a state of this epoch. Resolves when the node
-   * knows the splits and merges up to that epoch.
-   */
-  readonly reached: (epoch: number, isServing: boolean) => Promise<void>;
-  /** Returns true while the split child is in no store yet. The parent's state must not be stored until then. */
-  readonly isHeld: () => boolean;
-}
+/** What a shard tells its node, at the moment when it happens (docs/design/shard-routes.md). */
+export type ReplicaEvent =
+  /** The store has no state of the shard. It waits for {@link Shard.inherit}. */
+  | { readonly type: "needsState" }
+  /** A new replica is about to replay the log on a state of this epoch. */
+  | { readonly type: "loaded"; readonly epoch: number }
+  /** The replica waits for {@link Shard.serve}. */
+  | { readonly type: "replayed" }
+  /** The replica stops, and fails its requests. */
+  | { readonly type: "down" }
+  | {
+      readonly type: "split";
+      readonly split: Pick<ShardSplit, "child" | "epoch" | "leaving">;
+      readonly returned: readonly ReturnedRequest[];
+    }
+  /** The state of a split child is separated from this one. */
+  | { readonly type: "divided"; readonly child: number; readonly machine: CounterMachine }
+  /** The shard is frozen as the source of the merge, or has taken over as its target. */
+  | { readonly type: "merged"; readonly merge: ShardMerge; readonly returned: readonly ReturnedRequest[] };
 
 export interface ShardOptions {
   readonly shard: number;
@@ -68,8 +70,6 @@ export interface ShardOptions {
   readonly gate?: WriteGate | undefined;
   /** The write latency metrics that all shards of the node share. */
   readonly writeTimes?: WriteTimes | undefined;
-  /** Called when the shard has a new replica, before that applies a record. */
-  readonly onReplica?: () => void;
   /** Called with each record that this replica has applied. */
   readonly onRecord?: (record: Uint8Array) => unknown;
   /** The wall clocks of the voters of the node's cluster. */
@@ -89,7 +89,7 @@ export interface ShardOptions {
   /** Called in each incarnation when the state is loaded and the log replayed, before any client is served. */
   readonly recovered?: ((shard: number) => void) | undefined;
   /** Absent if the shard is never split, and was not created by a split. */
-  readonly splits?: ShardSplits;
+  readonly onEvent?: (event: ReplicaEvent) => void;
   /** The commands that operators have voided in the cluster. Absent if there are none. */
   readonly voided?: VoidedCommands;
   /**

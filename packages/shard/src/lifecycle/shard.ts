@@ -3,16 +3,20 @@
  * when this node turns out to lack a part of the log. The state is then fetched from another node and installed, and a
  * new replica starts after it.
  *
- *   load the store → tell the log what a crash left undone → replica: replay, announce → checkpoints → serving
- *        ▲                                                                                              │
- *        └── install: store, then log ◄── fetch a snapshot ◄── replica and checkpointer stopped ◄────────┘
+ *     awaitingParent
+ *        ▲    ▼       load the store     replay the log        the node's map fits
+ *        loading ──────► replaying ─────────► ready ─────────────► serving
+ *           ▲                └──────────────────┼─────────────────────┘
+ *           ├──────── fetching ◄────────────────┤ a part of the log is missing
+ *           │            ▲                      │
+ *   install │         diverged ◄────────────────┤ the state differs from a majority's
+ *           └──────── failed ◄──────────────────┘ applying a record throws
  *
- * An incarnation also ends if applying a record throws. The state is then fetched in the same way, from a replica that
- * could apply it. If an operator voids the command first, the next incarnation starts from the store
- * (docs/design/state-machine.md#failed-commands).
+ * After a failure, the state is fetched from a replica that could apply the record. If an operator voids the command
+ * first, the next incarnation starts from the store (docs/design/state-machine.md#failed-commands).
  */
 import { type MemberId, membersOf } from "@quipu/consensus";
-import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { DiskError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
 import { type Checkpoint, damagedFilesOf, loadMachine, mayHaveDamage, type Pins } from "@quipu/store";
@@ -24,6 +28,7 @@ import { Room } from "../common/room.ts";
 import { ForwardingService } from "../forwarding/forwarding-service.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import { drainInTime, Replica } from "../replica/replica.ts";
+import { refuseAll, type SplitApplied } from "../replica/returned-requests.ts";
 import type { ReplicaHandler } from "../requests/caller.ts";
 import { StableHandler } from "../requests/stable-handler.ts";
 import {
@@ -37,14 +42,21 @@ import { defaultSnapshotSettings, type SnapshotSettings } from "../snapshot/sett
 import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
 import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
 import { damageText, refusalOfDamaged } from "./damage.ts";
-import type { ShardOptions } from "./shard-options.ts";
+import type { ReplicaEvent, ShardOptions } from "./shard-options.ts";
+import { type Incarnation, nextPhases, phaseNames, type ShardPhase, type WantedSnapshot } from "./shard-phase.ts";
 
-/** "failed": applying a record has thrown, and the shard waits for the state of another replica, or for an operator. */
-type ShardPhase = "loading" | "replaying" | "serving" | "fetching" | "failed" | "stopped";
+/** The state with which an incarnation begins. */
+interface InitialState {
+  readonly machine: CounterMachine;
+  /** A state from the parent's split is not in the store at first. */
+  readonly origin: "store" | "snapshot" | "parent";
+  /** The log start that belongs to the stored state, if known. */
+  readonly logStart: Uint8Array | undefined;
+}
 
 /** The status of a shard on one node. */
 export interface ShardStatus {
-  readonly phase: ShardPhase;
+  readonly phase: (typeof phaseNames)[ShardPhase["type"]];
   /** The number of entries loaded from the store so far, while the phase is "loading". */
   readonly entriesLoaded: number;
   readonly appliedLsn: Lsn;
@@ -76,34 +88,20 @@ export class Shard {
   /** Serves nodes without a replica of this shard. */
   readonly #service: ForwardingService;
   readonly #room: Room;
-  #phase: ShardPhase = "loading";
-  #entriesLoaded = 0;
-  /** The present machine. Undefined until it is loaded or first used. */
-  #held: CounterMachine | undefined;
-  #replica: Replica | undefined;
-  #checkpointer: Checkpointer | undefined;
+  readonly #counts = {
+    incarnations: 0,
+    snapshotsInstalled: 0,
+    snapshotsRejected: 0,
+    storesRejected: 0,
+    applyFailures: 0,
+  };
+  #phase: ShardPhase = { type: "loading", entriesLoaded: 0 };
+  /** Wakes the loop of incarnations. */
+  #onPhase = (): void => undefined;
+  // The latest machine, identity and failure outlast their phases, for the status.
+  #machine: CounterMachine | undefined;
   #identity: WriterIdentity | undefined;
-  /** Set while this node lacks a part of the log: the node to ask for a snapshot, and the lowest useful position. */
-  #wanted: { readonly source: MemberId; readonly atLeast: number } | undefined;
-  /** The machine of a snapshot that was just installed. It equals the state in the store. */
-  #installed: CounterMachine | undefined;
-  /** True if the present state comes from the split of another shard, so that none of it is in the store at first. */
-  #isSplitChild = false;
-  /** True if the state in the store is wrong, but not yet marked as rejected. */
-  #isRejected = false;
-  /** The log start that belongs to the stored state, if known. */
-  #storedLogStart: Uint8Array | undefined;
-  #incarnations = 0;
-  #snapshotsInstalled = 0;
-  #snapshotsRejected = 0;
-  #storesRejected = 0;
   #failure: ApplyFailure | undefined;
-  #applyFailures = 0;
-  /** Ends the wait for an operator. */
-  #stopWaiting: (() => void) | undefined;
-  #isStopped = false;
-  /** Ends the incarnation of a serving replica. */
-  #endIncarnation: (() => void) | undefined;
   #running: Promise<void> | undefined;
   /** True once a move may take the replica out of its log's group. It then sends forwarding nodes to the other replicas. */
   isDrained = false;
@@ -149,8 +147,7 @@ export class Shard {
   }
 
   get machine(): CounterMachine {
-    this.#held ??= this.#newMachine();
-    return this.#held;
+    return (this.#machine ??= this.#newMachine());
   }
 
   get isLeaderless(): boolean {
@@ -158,7 +155,7 @@ export class Shard {
   }
 
   get isServing(): boolean {
-    return this.#phase === "serving";
+    return this.#phase.type === "serving";
   }
 
   /** The failure that stopped the last replica. Cleared when another replica serves. */
@@ -174,15 +171,11 @@ export class Shard {
 
   get status(): ShardStatus {
     return {
-      phase: this.#phase,
-      entriesLoaded: this.#entriesLoaded,
+      phase: phaseNames[this.#phase.type],
+      entriesLoaded: this.#phase.type === "loading" ? this.#phase.entriesLoaded : 0,
       appliedLsn: this.machine.appliedLsn,
       identity: this.#identity,
-      incarnations: this.#incarnations,
-      snapshotsInstalled: this.#snapshotsInstalled,
-      snapshotsRejected: this.#snapshotsRejected,
-      storesRejected: this.#storesRejected,
-      applyFailures: this.#applyFailures,
+      ...this.#counts,
       agreement: { ...this.#agreement.status, featureLevel: this.machine.featureLevel },
       fetching: this.#fetcher.statistics,
       snapshotsMade: this.#source.statistics.made,
@@ -190,7 +183,7 @@ export class Shard {
     };
   }
 
-  /** The replica and checkpointer of the present incarnation. They may be undefined before it and between two. */
+  /** The replica and checkpointer of the present incarnation. They are undefined between two. */
   get parts(): { readonly replica: Replica | undefined; readonly checkpointer: Checkpointer | undefined } {
     return { replica: this.#replica, checkpointer: this.#checkpointer };
   }
@@ -200,7 +193,7 @@ export class Shard {
    * serves.
    */
   get applied(): { readonly position: Lsn; readonly recordBytes: number } | undefined {
-    if (!this.isServing || this.#replica === undefined) return undefined;
+    if (!this.isServing) return undefined;
     return { position: this.machine.appliedLsn, recordBytes: this.#recordBytesApplied };
   }
 
@@ -226,7 +219,7 @@ export class Shard {
 
   /** Stops in an orderly way: answers the requests in progress as far as possible, and writes a last checkpoint. */
   async stop(): Promise<void> {
-    if (this.isServing && this.#replica !== undefined) {
+    if (this.isServing) {
       const { isAlone, isStoreMissing } = this.#options;
       await this.drain();
       // If the disk is full, the checkpoint fails, and the next start replays the log instead.
@@ -240,15 +233,21 @@ export class Shard {
    * is stopping.
    */
   async abandon(reason?: QuipuError): Promise<void> {
-    this.#isStopped = true;
-    this.#source.close();
-    this.#fetcher.cancel(stopping());
-    this.#stopWaiting?.();
-    this.#replica?.close(reason);
-    this.#endIncarnation?.();
+    if (!this.#isStopped) this.#halt("stopping", reason);
     await this.#running;
     await this.#receiver.clear();
-    this.#phase = "stopped";
+    this.#enter({ type: "stopped" });
+  }
+
+  /** Answers the event "needsState". Without a machine, the shard starts empty, and so fetches a snapshot. */
+  inherit(machine: CounterMachine | undefined): void {
+    if (!this.#isStopped) this.#enter({ type: "loading", entriesLoaded: 0, inherited: machine });
+  }
+
+  /** Answers the event "replayed". */
+  serve(): void {
+    invariant(this.#phase.type === "ready", `a shard is told to serve while it is "${this.#phase.type}"`);
+    this.#phase.serve();
   }
 
   /** Writes a checkpoint now. Does nothing while the shard has no checkpointer. */
@@ -268,8 +267,8 @@ export class Shard {
   /** Called when the first other node joins the cluster, before that node can write to the log. */
   share(): void {
     // A replica that starts later checks this by itself.
-    if (this.#phase !== "replaying" && this.#phase !== "serving") return;
-    this.#replica?.share();
+    if (this.#replica === undefined) return;
+    this.#replica.share();
     this.#agreement.begin(this.machine, this.#identity as WriterIdentity);
     if (this.isServing) this.#agreement.served();
   }
@@ -284,100 +283,135 @@ export class Shard {
     return members.length === 1 && members[0] === own;
   }
 
+  // Phases
+
+  #enter(next: ShardPhase): void {
+    const [{ type }, before] = [this.#phase, this.#incarnation];
+    const isAllowed = next.type === "stopping" || next.type === "stopped" || nextPhases[type].includes(next.type);
+    invariant(isAllowed, `shard ${this.#options.shard} goes from "${type}" to "${next.type}"`);
+    this.#phase = next;
+    this.#onPhase();
+    if (before !== this.#incarnation && before !== undefined) this.#report({ type: "down" });
+  }
+
+  /** Resolves when a change of the phase has made `isOver` true. Only the loop of incarnations waits. */
+  async #until(isOver: () => boolean): Promise<void> {
+    while (!isOver()) await new Promise<void>((resolve) => (this.#onPhase = resolve));
+  }
+
+  /** Tells the node. A shard that is never split has none to tell, and answers by itself. */
+  #report(event: ReplicaEvent): void {
+    const { onEvent } = this.#options;
+    if (onEvent !== undefined) onEvent(event);
+    else if (event.type === "needsState") this.inherit(undefined);
+    else if (event.type === "replayed") this.serve();
+    else if ("returned" in event) refuseAll(event.returned);
+  }
+
+  get #isStopped(): boolean {
+    return this.#phase.type === "stopping" || this.#phase.type === "stopped";
+  }
+
+  get #incarnation(): Incarnation | undefined {
+    return "incarnation" in this.#phase ? this.#phase.incarnation : undefined;
+  }
+
+  get #replica(): Replica | undefined {
+    return this.#incarnation?.replica;
+  }
+
+  get #checkpointer(): Checkpointer | undefined {
+    return this.#incarnation?.checkpointer;
+  }
+
   // Incarnations
 
   async #run(serving: () => void): Promise<void> {
-    while (!this.#isStopped) {
-      await this.#runIncarnation(serving);
-      if (this.#wanted === undefined || this.#isStopped) continue;
-      await (this.#phase === "failed" ? this.#getPastFailure() : this.#catchUp());
+    for (let installed: InitialState | undefined; !this.#isStopped; installed = await this.#catchUp()) {
+      const initial = installed ?? (await this.#load());
+      if (initial !== undefined && !this.#isStopped) await this.#runIncarnation(initial, serving);
     }
   }
 
-  /**
-   * Runs one incarnation, from loading the store to the end of its replica. Returns when the shard is stopped or needs
-   * a snapshot.
-   */
-  async #runIncarnation(serving: () => void): Promise<void> {
-    const { recovered, nextIdentity, shard, splits } = this.#options;
-    this.#phase = "loading";
-    const installed = this.#installed;
-    this.#installed = undefined;
-    if (installed === undefined) await this.#load();
-    else this.#held = installed;
-    if (this.#isStopped) return;
-    void splits?.reached(this.machine.epoch, false);
-    const checkpointer = this.#newCheckpointer();
+  /** Runs one incarnation. Returns when the shard is stopped or needs a snapshot. */
+  async #runIncarnation(initial: InitialState, serving: () => void): Promise<void> {
+    const { recovered, nextIdentity, shard } = this.#options;
+    this.#machine = initial.machine;
+    const checkpointer = this.#newCheckpointer(initial);
     const identity = await this.#room.forWork(nextIdentity);
-    if (this.#wanted !== undefined || this.#isStopped) return await checkpointer.retire();
+    if (this.#isStopped) return await checkpointer.retire();
     this.#identity = identity;
-    this.#incarnations += 1;
-    this.#phase = "replaying";
-    const replica = this.#newReplica(identity, installed !== undefined);
-    this.#replica = replica;
-    this.#options.onReplica?.();
+    this.#counts.incarnations += 1;
+    const replica = this.#newReplica(identity, checkpointer, initial.origin === "snapshot");
+    const incarnation = { replica, checkpointer };
+    // The store is offered as a snapshot from here on: the quorum that this start waits for may need it.
+    this.#enter({ type: "replaying", incarnation });
+    this.#report({ type: "loaded", epoch: initial.machine.epoch });
     this.#screenAndReportDamage();
     replica.remembered.listener = this.#service;
     if (this.#isShared) this.#agreement.begin(this.machine, identity);
-    // Serve snapshots of the store from here on: the quorum that this start waits for may need them.
-    this.#checkpointer = checkpointer;
-    const isOver = (): boolean => this.#wanted !== undefined || this.#isStopped;
+    const isOver = (): boolean => this.#incarnation !== incarnation;
     await replica.start().catch((error: unknown) => {
       if (!isOver()) throw error;
     });
-    if (!isOver()) await splits?.reached(this.machine.epoch, true);
-    if (!isOver()) {
+    const serve = (): void => {
       recovered?.(shard);
       checkpointer.start();
       // The parent of the split cannot write a checkpoint until this child is stored.
-      if (this.#isSplitChild) checkpointer.checkpoint().catch(() => undefined);
+      if (initial.origin === "parent") checkpointer.checkpoint().catch(() => undefined);
       this.#handler.target = replica;
-      this.#phase = "serving";
+      this.#enter({ type: "serving", incarnation });
       this.#failure = undefined;
       this.#agreement.served();
       this.#receiver.distrustFiles();
       serving();
-      await new Promise<void>((resolve) => {
-        this.#endIncarnation = resolve;
-      });
-      this.#endIncarnation = undefined;
+    };
+    if (!isOver()) {
+      this.#enter({ type: "ready", incarnation, serve });
+      this.#report({ type: "replayed" });
     }
+    await this.#until(isOver);
     this.#agreement.end();
     this.#service.stopped();
-    this.#checkpointer = undefined;
     // Otherwise a checkpoint in progress could overwrite the next state.
     await checkpointer.retire();
   }
 
   /**
-   * Loads the state. A damaged store is replaced by a snapshot from another node, if there is one, because nothing else
-   * was lost.
+   * Loads the state. Resolves to undefined if the shard is stopped, or if the store is damaged and another node can
+   * replace it by a snapshot.
    */
-  async #load(): Promise<void> {
-    const { store, shard } = this.#options;
-    const fromParent = await this.#options.splits?.initialState();
-    this.#isSplitChild = fromParent !== undefined;
-    if (fromParent !== undefined) return void (this.#held = fromParent);
+  async #load(): Promise<InitialState | undefined> {
+    const { store, shard, link } = this.#options;
+    // A damaged state counts as present: it must be repaired, not replaced by the older state from the split (S6).
+    if (!(await store.has(shard).catch(() => true)) && !this.#isStopped) {
+      this.#enter({ type: "awaitingParent" });
+      this.#report({ type: "needsState" });
+      await this.#until(() => this.#phase.type !== "awaitingParent");
+    }
+    const phase = this.#phase;
+    if (phase.type !== "loading") return undefined;
+    if (phase.inherited !== undefined) return { machine: phase.inherited, origin: "parent", logStart: undefined };
     try {
       const machine = this.#newMachine();
       const onProgress = (entries: number): void => {
-        this.#entriesLoaded = entries;
+        phase.entriesLoaded = entries;
         this.#throwIfStopped();
       };
       const logStart = (await loadMachine(store, shard, machine, { onProgress }))?.logStart;
       this.#throwIfStopped();
-      await this.#room.forWork(() => restoreLogStart(logStart, this.#options.link.member, this.#replication));
-      this.#held = machine;
-      this.#storedLogStart = logStart?.bytes;
+      await this.#room.forWork(() => restoreLogStart(logStart, link.member, this.#replication));
+      return { machine, origin: "store", logStart: logStart?.bytes };
     } catch (error) {
-      if (this.#isStopped) return;
+      if (this.#isStopped) return undefined;
       // A stored log start that the log cannot decode counts as damage too.
       if (!isDamage(error) || this.#isOnlyCopy) throw error;
-      this.#storesRejected += 1;
+      this.#counts.storesRejected += 1;
       const next = "The state is fetched again from another replica. If none has it, restore a backup";
       this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${(error as Error).message}. ${next}`));
-      this.#held = this.#newMachine();
-      this.#lacks(undefined, 0);
+      this.#machine = this.#newMachine();
+      this.#enter({ type: "fetching", wanted: this.#wanted(undefined, 0) });
+      return undefined;
     }
   }
 
@@ -389,20 +423,18 @@ export class Shard {
     return new CounterMachine({ seed: this.#options.random.uint32(), ...this.#options.machine });
   }
 
-  #newCheckpointer(): Checkpointer {
-    const { machine } = this;
+  #newCheckpointer({ machine, origin, logStart: stored }: InitialState): Checkpointer {
     const { store, shard, log, clock, link, isStoreMissing, onGivenUp } = this.#options;
     const logStart = {
       member: link.member,
       at: (position: Lsn): Uint8Array | undefined => this.#replication?.startAt(position),
-      stored: this.#storedLogStart,
+      stored,
     };
     return new Checkpointer({
       ...{ machine, store, shard, log, clock, isStoreMissing, onGivenUp },
       settings: this.#options.checkpoints,
-      isHeld: this.#options.splits?.isHeld,
       failpoint: this.#options.checkpointerFailpoint,
-      storedUpTo: this.#isSplitChild ? lsn(0) : machine.appliedLsn,
+      storedUpTo: origin === "parent" ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
       onDamage: () => this.#screenAndReportDamage(),
@@ -414,18 +446,8 @@ export class Shard {
     });
   }
 
-  #newReplica(identity: WriterIdentity, isAboveSnapshot: boolean): Replica {
-    const {
-      shard,
-      log,
-      clock,
-      random,
-      nextIdentity,
-      replica: limits,
-      voided,
-      splits,
-      replicaFailpoint,
-    } = this.#options;
+  #newReplica(identity: WriterIdentity, checkpointer: Checkpointer, isAboveSnapshot: boolean): Replica {
+    const { shard, log, clock, random, nextIdentity, replica: limits, voided, replicaFailpoint } = this.#options;
     const { votersClocks, writeTimes, gate, groupCommit, onRecord, forwardingLimits, forwardingFailpoint } =
       this.#options;
     const offByOne: ReplicaFailpoint = "snapshot-position-off-by-one";
@@ -447,8 +469,13 @@ export class Shard {
         forwardingFailpoint,
         failpoint,
       },
-      onSplit: splits?.applied,
-      onMerge: splits?.merged,
+      onSplit: (applied) => {
+        checkpointer.addChild(applied.split.child);
+        this.#split(applied);
+      },
+      onMerge: (merge, returned) => {
+        if (this.#incarnation !== undefined) this.#report({ type: "merged", merge, returned });
+      },
       seed: random.uint32(),
       isShared: this.#isShared,
       awaitsFeatureLevel: this.#isShared,
@@ -475,18 +502,26 @@ export class Shard {
     this.#agreement.diverged(peerAfter(link.peers(), link.member));
   }
 
+  #split({ split, returned, child }: SplitApplied): void {
+    const incarnation = this.#incarnation;
+    // The record that orders the split may also have ended the incarnation, which has failed all requests.
+    if (incarnation === undefined) return;
+    this.#report({ type: "split", split, returned });
+    void child.then((machine) => {
+      if (machine !== undefined && this.#incarnation === incarnation)
+        this.#report({ type: "divided", child: split.child, machine });
+    });
+  }
+
   /** Handles a state that differs from that of a majority. It is neither served nor stored from here on. */
   #diverged(source: MemberId, mayFetch: boolean): void {
-    if (this.#isStopped || this.#wanted !== undefined) return;
+    if (this.#incarnation === undefined) return;
+    const { replica, checkpointer } = this.#incarnation;
     const error = diverged(this.machine.appliedLsn, mayFetch);
-    this.#checkpointer?.abandon();
+    checkpointer.abandon();
     this.#source.forget();
-    this.#wanted = { source, atLeast: 0 };
-    this.#isRejected = true;
-    this.#phase = "fetching";
-    this.#replica?.close(error);
-    if (mayFetch) this.#endIncarnation?.();
-    else void this.#rejectState().then(() => this.#fail(error));
+    this.#enter({ type: "diverged", wanted: this.#wanted(source, 0), fatal: mayFetch ? undefined : error });
+    replica.close(error);
   }
 
   /**
@@ -494,39 +529,13 @@ export class Shard {
    * still has a good, older one.
    */
   #applyFailed(failure: ApplyFailure): void {
-    if (this.#isStopped) return;
-    const { link, shard, onApplyFailure } = this.#options;
+    if (this.#incarnation === undefined) return;
     this.#failure = failure;
-    this.#applyFailures += 1;
+    this.#counts.applyFailures += 1;
     this.#receiver.distrustFiles();
-    this.#phase = "failed";
-    this.#checkpointer?.abandon();
-    this.#checkpointer = undefined;
-    const atLeast = Math.max(failure.position, this.#replica?.deliveredUpTo ?? 0);
-    // Backups must not read the record until it is known whether its command is applied or voided.
-    this.#replica = undefined;
-    this.#wanted = { source: peerAfter(link.peers(), link.member), atLeast };
-    this.#endIncarnation?.();
-    onApplyFailure?.(shard, failure);
-  }
-
-  /** Waits until the state of another replica is installed, the command is voided, or the shard is stopped. */
-  async #getPastFailure(): Promise<void> {
-    const { shard, voided } = this.#options;
-    const { position, place } = this.#failure as ApplyFailure;
-    const isVoided = (): boolean => place !== undefined && voided?.has({ shard, position, place }) === true;
-    const watch = voided?.watch(() => {
-      if (!isVoided()) return;
-      this.#fetcher.cancel(notYet());
-      this.#stopWaiting?.();
-    });
-    try {
-      if (!this.#isOnlyCopy) await this.#fetchAndInstall(isVoided);
-      else if (!isVoided()) await new Promise<void>((resolve) => (this.#stopWaiting = resolve));
-      this.#wanted = undefined;
-    } finally {
-      watch?.close();
-    }
+    this.#incarnation.checkpointer.abandon();
+    this.#enter({ type: "failed", failure, wanted: this.#wanted(undefined, failure.position) });
+    this.#options.onApplyFailure?.(this.#options.shard, failure);
   }
 
   /**
@@ -561,26 +570,22 @@ export class Shard {
     }
   }
 
-  /** Marks the stored state as rejected. Best effort: if the disk is full, a restart detects the divergence again. */
-  async #rejectState(): Promise<void> {
-    await this.#options.store.reject(this.#options.shard).catch(() => undefined);
-    this.#isRejected = false;
-  }
-
   /**
    * Stops the shard after a fatal error. The state in memory cannot be trusted, so it is neither served nor stored from
    * here on.
    */
   #fail(error: unknown): void {
-    if (this.#phase === "stopped") return;
-    this.#phase = "stopped";
-    this.#isStopped = true;
+    if (this.#phase.type === "stopped") return;
+    this.#halt("stopped");
+    this.#options.onFatal(error);
+  }
+
+  #halt(type: "stopping" | "stopped", reason?: QuipuError): void {
+    const replica = this.#replica;
+    this.#enter({ type });
     this.#source.close();
     this.#fetcher.cancel(stopping());
-    this.#stopWaiting?.();
-    this.#replica?.close();
-    this.#endIncarnation?.();
-    this.#options.onFatal(error);
+    replica?.close(reason);
   }
 
   // Snapshots
@@ -590,52 +595,83 @@ export class Shard {
    * this node found the gap itself.
    */
   #lacks(source: MemberId | undefined, atLeast: number): void {
-    if (this.#isStopped || this.#wanted !== undefined) return;
-    // The position in the store is not known yet; the caller will report this again.
-    if (source !== undefined && this.#phase === "loading") return;
-    const { link } = this.#options;
+    const replica = this.#replica;
+    // The position of the next state is not known yet; the caller will report this again.
+    if (replica === undefined) return;
     const { appliedLsn } = this.machine;
     // The report is out of date: the log continues after our state.
     if (source !== undefined && appliedLsn >= atLeast && this.#replication?.startAt(appliedLsn) !== undefined) return;
-    this.#wanted = { source: source ?? peerAfter(link.peers(), link.member), atLeast };
-    this.#replica?.close(notYet());
-    this.#endIncarnation?.();
+    this.#enter({ type: "fetching", wanted: this.#wanted(source, atLeast) });
+    replica.close(notYet());
   }
 
-  /** Fetches snapshots until one is installed, or the shard is stopped. */
-  async #catchUp(): Promise<void> {
-    this.#phase = "fetching";
-    if (this.#isRejected) await this.#rejectState();
-    await this.#fetchAndInstall(() => false);
-  }
-
-  async #fetchAndInstall(isNeedless: () => boolean): Promise<void> {
-    const isOver = (): boolean => this.#isStopped || isNeedless();
-    for (let wanted = this.#wanted; wanted !== undefined && !isOver(); wanted = this.#wanted) {
+  #wanted(source: MemberId | undefined, atLeast: number): WantedSnapshot {
+    const { link } = this.#options;
+    return {
+      source: source ?? peerAfter(link.peers(), link.member),
       // Never go back behind a position that this node has reported.
-      const atLeast = Math.max(wanted.atLeast, this.machine.appliedLsn, this.#replica?.deliveredUpTo ?? 0);
+      atLeast: Math.max(atLeast, this.machine.appliedLsn, this.#replica?.deliveredUpTo ?? 0),
+    };
+  }
+
+  /** Runs between two incarnations. Resolves to undefined if the shard is stopped, or a failed command is voided. */
+  async #catchUp(): Promise<InitialState | undefined> {
+    const { store, shard, voided } = this.#options;
+    // Best effort: if the disk is full, a restart detects the divergence again.
+    if (this.#phase.type === "diverged") await store.reject(shard).catch(() => undefined);
+    if (this.#phase.type === "diverged") {
+      if (this.#phase.fatal !== undefined) throw this.#phase.fatal;
+      this.#enter({ type: "fetching", wanted: this.#phase.wanted });
+    }
+    const phase = this.#phase;
+    if (phase.type !== "fetching" && phase.type !== "failed") return undefined;
+    const isOver = (): boolean => this.#phase !== phase;
+    const load = (): void => {
+      if (!isOver()) this.#enter({ type: "loading", entriesLoaded: 0 });
+    };
+    const loadIfVoided = (): void => {
+      if (phase.type !== "failed") return;
+      const { position, place } = phase.failure;
+      if (place === undefined || voided?.has({ shard, position, place }) !== true) return;
+      load();
+      this.#fetcher.cancel(notYet());
+    };
+    const watch = voided?.watch(loadIfVoided);
+    try {
+      loadIfVoided();
+      if (phase.type === "failed" && this.#isOnlyCopy) await this.#until(isOver);
+      const installed = await this.#fetchAndInstall(phase.wanted, isOver);
+      load();
+      return installed;
+    } finally {
+      watch?.close();
+    }
+  }
+
+  /** Fetches snapshots until one is installed, or `isOver`. */
+  async #fetchAndInstall(wanted: WantedSnapshot, isOver: () => boolean): Promise<InitialState | undefined> {
+    let installed: InitialState | undefined;
+    for (let { source } = wanted; installed === undefined && !isOver();) {
       try {
-        await this.#install(await this.#fetcher.fetch(wanted.source, atLeast));
-        this.#wanted = undefined;
+        installed = await this.#install(await this.#fetcher.fetch(source, wanted.atLeast));
       } catch (error) {
-        if (this.#isStopped) return;
+        if (this.#isStopped) return undefined;
         if (!(error instanceof QuipuError)) throw error;
-        if (isNeedless()) return;
+        if (isOver()) break;
         if (isDamage(error)) {
-          this.#snapshotsRejected += 1;
+          this.#counts.snapshotsRejected += 1;
           this.#receiver.distrustFiles();
-          this.#wanted = { ...wanted, source: peerAfter(this.#options.link.peers(), wanted.source) };
-          await this.#room.pause();
-        } else if (error.code === "DISK_FULL") {
-          await this.#receiver.clear();
-          await this.#room.pause();
-        } else throw error;
+          source = peerAfter(this.#options.link.peers(), source);
+        } else if (error.code === "DISK_FULL") await this.#receiver.clear();
+        else throw error;
+        await this.#room.pause();
       }
     }
     await this.#receiver.clear();
+    return installed;
   }
 
-  async #install(fetched: FetchedSnapshot): Promise<void> {
+  async #install(fetched: FetchedSnapshot): Promise<InitialState> {
     const { store, shard, link, failpoint } = this.#options;
     const replication = this.#replication;
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
@@ -649,10 +685,8 @@ export class Shard {
     };
     const machine = this.#newMachine();
     await installSnapshot(fetched, this.#receiver.received as Checkpoint, machine, options);
-    this.#isSplitChild = false;
-    this.#snapshotsInstalled += 1;
-    this.#installed = machine;
-    this.#storedLogStart = fetched.logStart;
+    this.#counts.snapshotsInstalled += 1;
+    return { machine, origin: "snapshot", logStart: fetched.logStart };
   }
 
   /**

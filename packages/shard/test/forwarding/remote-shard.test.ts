@@ -222,7 +222,7 @@ test("after a split of the shard, commands that were routed before are returned 
   await world.pass(100, () => world.hosts.every(({ replica }) => replica?.machine.epoch === 2));
   add(remoteShard, caller, 2, "a");
   await world.pass(3_000, () => world.epochsRefused.length > 0);
-  expect(remoteShard.serviceEpoch).toBe(2);
+  expect(world.epochsRefused[0]).toBe(1);
   const returned: ReturnedRequest[] = [];
   remoteShard.changeOver((commands) => {
     returned.push(...commands);

@@ -310,22 +310,6 @@ const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   "moves-before-copied": ["placement", { ...calmMoves, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
   "merge-without-jump": ["merge", { ...merges, shards: 1, splits: 3_000 }],
   "scan-ends-at-merge": ["scan", { ...merges, workloads: ["scans"] }],
-  // Needs a single node: other nodes would still have the data that this one loses.
-  "old-half-stored-first": [
-    "trimmed-too-far",
-    {
-      ...splits,
-      ...{
-        nodes: 1,
-        initialMembers: 1,
-        checkpointIntervalMs: 20,
-        splits: 8_000,
-        kills: 0,
-        clients: 10,
-        ioLatencyUsMax: 5_000,
-      },
-    },
-  ],
   "leaves-while-a-log-needs-it": ["placement", shrinks],
   "drops-what-is-not-copied": ["trimmed-too-far", { ...moves, switches: 2_000, engines: ["raft"] }],
 };

@@ -15,6 +15,8 @@ import type { StateFile } from "../format/state-file.ts";
 export interface WriteOptions {
   /** The log start for the machine's present position. */
   readonly logStart?: StoredLogStart | undefined;
+  /** See {@link Manifest.children}. */
+  readonly children?: readonly number[];
   /** Called after about every 20 µs of work. Returns a promise if it is time to let other work run. */
   readonly pause?: () => Promise<void> | undefined;
   /** If it is aborted, the checkpoint rejects with its reason, and does not become durable. */
@@ -66,7 +68,7 @@ export async function writeCheckpoint(
   machine: CounterMachine,
   options: WriteOptions = {},
 ): Promise<void> {
-  const { logStart, pause, signal } = options;
+  const { logStart, children, pause, signal } = options;
   const frozen = machine.freezeChanges();
   const [stateHash, horizon, pins] = [machine.stateHash(), horizonOf(machine), store.pin()];
   let isWritten = false;
@@ -88,6 +90,7 @@ export async function writeCheckpoint(
         dropped: machine.retained.dropped + dropped,
         stateHash,
         logStart,
+        children,
         files,
         retained: allRetained().map(({ file }) => file),
       };

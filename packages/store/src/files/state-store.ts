@@ -76,6 +76,8 @@ interface ShardEntry {
   /** The files of every manifest that a crash may leave. */
   pins: Pins;
   readonly changes: Serial;
+  /** True once a manifest no longer has to wait for this shard. A start finds that out anew. */
+  isUnneeded: boolean;
 }
 
 const manifestPattern = /^shard-(\d+)$/;
@@ -157,13 +159,30 @@ export class StateStore {
     return manifest;
   }
 
+  /** True while a split child has no stored state, and was not declared unneeded. Once false, it stays so. */
+  awaits(child: number): boolean {
+    const { manifest, isUnneeded } = this.#entryOf(child);
+    return !isUnneeded && (manifest === undefined || manifest instanceof QuipuError || manifest.position === 0);
+  }
+
+  /** Lets the parent of a split child be stored without it, because other nodes have the child. */
+  declareUnneeded(child: number): void {
+    this.#entryOf(child).isUnneeded = true;
+  }
+
   /**
    * Replaces the shard's manifest by the result of `change`, atomically and durably. Changes of one shard run one after
    * another. `committed` is called before the next one, and before the files of the old manifest can be deleted.
+   * Refuses a manifest that names a new child which the store {@link awaits}.
    */
   update(shard: number, change: (present: Manifest | undefined) => Manifest, committed?: () => void): Promise<void> {
     return this.#change(shard, async (entry) => {
-      const manifest = change(entry.manifest instanceof QuipuError ? undefined : entry.manifest);
+      const present = entry.manifest instanceof QuipuError ? undefined : entry.manifest;
+      const manifest = change(present);
+      const early = manifest.children?.find(
+        (child) => present?.children?.includes(child) !== true && this.awaits(child),
+      );
+      invariant(early === undefined, `S5: shard ${shard} would be stored before its child, shard ${early}`);
       const files = filesOf(manifest);
       const lost = files.find(({ name }) => !this.#present.has(name));
       if (lost !== undefined) throw new QuipuError("STORE_CORRUPT", `${pathOf(lost)} is missing`);
@@ -208,6 +227,7 @@ export class StateStore {
 
   /** Deletes the shard's state, atomically and durably. */
   remove(shard: number): Promise<void> {
+    this.declareUnneeded(shard);
     return this.#change(shard, async (entry) => {
       if (await this.disk.exists(manifestPath(shard))) await this.disk.remove(manifestPath(shard));
       await this.disk.syncDirectory(storeDirectory);
@@ -221,7 +241,12 @@ export class StateStore {
   }
 
   #entryOf(shard: number): ShardEntry {
-    const entry = this.#shards.get(shard) ?? { manifest: undefined, pins: this.pin(), changes: new Serial() };
+    const entry = this.#shards.get(shard) ?? {
+      manifest: undefined,
+      pins: this.pin(),
+      changes: new Serial(),
+      isUnneeded: false,
+    };
     this.#shards.set(shard, entry);
     return entry;
   }

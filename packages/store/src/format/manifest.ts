@@ -34,6 +34,11 @@ export interface Manifest extends Checkpoint {
   /** The store writes it, so that a manifest under the name of another shard is noticed. */
   readonly shard?: number | undefined;
   readonly logStart?: StoredLogStart | undefined;
+  /**
+   * The shards to which splits have given keys of the previous checkpoint. The store refuses the manifest while it
+   * awaits one of them, because those keys would then be in no checkpoint.
+   */
+  readonly children?: readonly number[] | undefined;
   /** True if the state differs from that of a majority, and must never be used. */
   readonly isRejected?: boolean | undefined;
 }
@@ -65,6 +70,7 @@ const manifestSchema = checkpointSchema.and(
     format: z.literal(format),
     shard: count.optional(),
     logStart: z.object({ member: count, isOwn: z.boolean(), bytes: bytesSchema }).optional(),
+    children: z.array(count).optional(),
     isRejected: z.boolean().optional(),
   }),
 );
@@ -89,8 +95,9 @@ export function bytesOf(files: readonly StateFile[]): number {
 
 export function encodeManifest(manifest: Manifest): Uint8Array {
   const { logStart: start, isRejected, shard } = manifest;
+  const children = manifest.children?.length === 0 ? undefined : manifest.children;
   const logStart = start && { ...start, bytes: Buffer.from(start.bytes).toString("base64") };
-  const text = JSON.stringify({ format, ...checkpointOf(manifest), shard, logStart, isRejected });
+  const text = JSON.stringify({ format, ...checkpointOf(manifest), shard, logStart, children, isRejected });
   return new TextEncoder().encode(`${text}\n${crc32(text)}\n`);
 }
 
