@@ -233,7 +233,7 @@ export class Dispatcher implements AttemptOwner, Lane {
   /** Called when a batch of sharers was refused, and no attempt can be applied any more. Sends each of them alone. */
   #stopSharing(batch: Batch): void {
     this.#sharingLimit.failed();
-    if (!batch.isShared || this.#options.ports.failpoint === "sharers-fail-together") return;
+    if (!batch.isShared) return;
     this.#closeNumber(batch);
     batch.divide();
     for (const part of batch.parts) this.#queue.putBack(part);

@@ -39,5 +39,5 @@ export interface ClientPorts {
   /** Used for jitter and by the balancer. */
   readonly random: Random;
   /** A deliberate bug, which the simulator must catch. */
-  readonly failpoint?: "lanes-ignore-order" | "sharers-fail-together" | undefined;
+  readonly failpoint?: "lanes-ignore-order" | undefined;
 }

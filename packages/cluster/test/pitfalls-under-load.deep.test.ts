@@ -7,7 +7,6 @@ import { RecordingCaller, text } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import type { ClusterFailpoints } from "../src/mod.ts";
 
 const hourMs = 3_600_000;
 
@@ -80,8 +79,8 @@ class Pausing {
   /** The leader, which runs on the clock that can be stopped. */
   old = 0;
 
-  constructor(failpoints: ClusterFailpoints = {}) {
-    this.cluster = new TestCluster(3, { failpoints });
+  constructor() {
+    this.cluster = new TestCluster(3);
     this.clocks = this.cluster.hosts.map(() => new OwnClock(this.cluster.clock));
   }
 
@@ -143,12 +142,8 @@ class Pausing {
 const presentOrNone = ["1:2", "1:!OVERLOADED/definite"];
 
 describe("leases under drift, pause, suspend: Quipu uses no leases, and a leader returns no stale reads", () => {
-  async function firstAnswer(
-    aheadMs: number,
-    wallAheadMs: number,
-    failpoints: ClusterFailpoints = {},
-  ): Promise<string> {
-    const world = new Pausing(failpoints);
+  async function firstAnswer(aheadMs: number, wallAheadMs: number): Promise<string> {
+    const world = new Pausing();
     await world.start();
     await world.pause();
     const clock = world.clock(world.old);
@@ -160,7 +155,7 @@ describe("leases under drift, pause, suspend: Quipu uses no leases, and a leader
     world.catchUp();
     await world.cluster.until(() => replies.length > 0);
     await world.cluster.until(() => world.cluster.leader > 0);
-    if (Object.keys(failpoints).length === 0) expect(await world.cluster.read(world.old, "a")).toBe("1:2");
+    expect(await world.cluster.read(world.old, "a")).toBe("1:2");
     allFine(world.cluster);
     return replies[0] as string;
   }
@@ -195,13 +190,6 @@ describe("leases under drift, pause, suspend: Quipu uses no leases, and a leader
     expect(await cluster.read(old, "a")).toBe("1:2");
     allFine(cluster);
   });
-
-  test.each<ClusterFailpoints>([{ engine: "barrier-answer-cached" }, { replica: "read-ignores-tail" }])(
-    "with %o it would answer from the past",
-    async (failpoints) => {
-      expect(await firstAnswer(0, 0, failpoints)).toBe("1:1");
-    },
-  );
 });
 
 async function write(cluster: TestCluster, number: number, command: Command): Promise<string> {

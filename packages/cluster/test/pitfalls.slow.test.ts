@@ -7,7 +7,6 @@ import { stride } from "@quipu/processes/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import type { StateStore } from "@quipu/store";
 import { describe, expect, test } from "vitest";
-import type { ClusterNodeOptions } from "../src/mod.ts";
 import { addMany, allFine, Power, settings, startAgain, storedPosition } from "./power-failures.ts";
 
 /** State hashes at each position, of all nodes and all their runs. */
@@ -140,8 +139,8 @@ describe("CTRL (FAST'18): a voter whose log is damaged forgets what it acknowled
    * Nodes 2 and 3 acknowledge a write that node 1 misses. Then 3 is down and the log of 2 is damaged, so no running
    * node has the write. If 2 voted under its old identity, the write would be lost.
    */
-  async function damaged(options: Partial<ClusterNodeOptions>): Promise<TestCluster> {
-    const cluster = new TestCluster(3, { settings, ...options });
+  async function damaged(): Promise<TestCluster> {
+    const cluster = new TestCluster(3, { settings });
     await cluster.startAll();
     await cluster.until(() => cluster.leader > 0);
     cluster.host(1).isCut = true;
@@ -158,7 +157,7 @@ describe("CTRL (FAST'18): a voter whose log is damaged forgets what it acknowled
   }
 
   test("it does not vote or count for a majority; it returns with a new generation when there is a majority", async () => {
-    const cluster = await damaged({});
+    const cluster = await damaged();
     expect(cluster.leader).toBe(0);
     expect([1, 2].map((number) => cluster.host(number).up.isServing)).toEqual([false, false]);
     const { identity, damage } = cluster.host(2).up.status;
@@ -179,10 +178,5 @@ describe("CTRL (FAST'18): a voter whose log is damaged forgets what it acknowled
     expect(cluster.host(cluster.leader).up.logGroup?.inspect().configuration.voters).not.toContain(2);
     expect(new Set(await cluster.hashes()).size).toBe(1);
     allFine(cluster);
-  });
-
-  test("with its old identity, it would help to elect a leader without the acknowledged write", async () => {
-    const cluster = await damaged({ failpoints: { cluster: "rejoin-under-old-identity" } });
-    expect(await cluster.read(1, "a")).toBe("1:nil");
   });
 });

@@ -41,8 +41,8 @@ export class ReadQueue {
   }
 
   /** Turns the gathered requests into a batch. Everything committed when they arrived is at or below `committed`. */
-  ask(committed: LogIndex, reuseNumber: boolean): void {
-    this.#number = reuseNumber ? Math.max(1, this.#number) : this.#number + 1;
+  ask(committed: LogIndex): void {
+    this.#number += 1;
     this.#asked.push({ number: this.#number, requests: this.#gathering, index: committed });
     this.#gathering = [];
   }

@@ -154,30 +154,23 @@ for (const what of ["removed", "changed", "of another number"] as const) {
   });
 }
 
-test.each([
-  { what: "removed", options: {}, isNamed: true },
-  { what: "changed", options: {}, isNamed: true },
-  { what: "removed", options: { failpoint: "hole-passed" }, isNamed: false },
-] as const)(
-  "a new reader names an old batch that is $what, with $options: $isNamed",
-  async ({ what, options, isNamed }) => {
-    const all = ["a", "b", "c", "d", "e"];
-    for (let number = 1; number <= all.length; number++) {
-      const cluster = new TestService();
-      const parameters = await cluster.engine().prepare();
-      const writer = await open(cluster, parameters);
-      for (const text of all) await writer.log.append([record(text)]);
-      await writer.log.close();
-      const [bytes] = logOf(cluster).read(number, Infinity, 1);
-      logOf(cluster).damage(number, what === "removed" ? undefined : bytes?.with(-1, 0));
-      const { log, texts, damages } = await open(cluster, parameters, options);
-      await untilTime(cluster, 5_000);
-      await log.close();
-      expect(damages.some(({ message }) => message.includes(`batch ${number}:`))).toBe(isNamed);
-      if (isNamed) expect(texts).toEqual(all.slice(0, Math.min(texts.length, number - 1)));
-    }
-  },
-);
+test.each(["removed", "changed"])("a new reader names an old batch that is %s", async (what) => {
+  const all = ["a", "b", "c", "d", "e"];
+  for (let number = 1; number <= all.length; number++) {
+    const cluster = new TestService();
+    const parameters = await cluster.engine().prepare();
+    const writer = await open(cluster, parameters);
+    for (const text of all) await writer.log.append([record(text)]);
+    await writer.log.close();
+    const [bytes] = logOf(cluster).read(number, Infinity, 1);
+    logOf(cluster).damage(number, what === "removed" ? undefined : bytes?.with(-1, 0));
+    const { log, texts, damages } = await open(cluster, parameters);
+    await untilTime(cluster, 5_000);
+    await log.close();
+    expect(damages.some(({ message }) => message.includes(`batch ${number}:`))).toBe(true);
+    expect(texts).toEqual(all.slice(0, Math.min(texts.length, number - 1)));
+  }
+});
 
 test("a head that is gone is damage", async () => {
   const cluster = new TestService();

@@ -2,14 +2,7 @@
  * A cluster of consensus groups in one process: virtual time, a network that delays, loses, repeats and reorders, a
  * simulated disk for each member. A seed determines the whole run.
  */
-import {
-  type LogIndex,
-  type MemberId,
-  memberOf,
-  type MultiPaxosFailpoint,
-  type RaftFailpoint,
-  type RaftSettings,
-} from "@quipu/consensus";
+import { type LogIndex, type MemberId, memberOf, type RaftFailpoint, type RaftSettings } from "@quipu/consensus";
 import { type Clock, invariant, lsn, type Network, SeededRandom } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
 import { SimulatedDisk } from "@quipu/simulator";
@@ -23,7 +16,6 @@ import {
   type GroupEngines,
   openPeerHub,
   type PeerHub,
-  type GroupFailpoint,
   type GroupSettings,
   type ConsensusGroup,
   WriteAheadLog,
@@ -37,9 +29,7 @@ export interface ClusterOptions {
   readonly delayMsMax?: number;
   readonly settings?: Partial<GroupSettings>;
   readonly core?: Partial<RaftSettings>;
-  readonly failpoint?: GroupFailpoint;
   readonly coreFailpoint?: RaftFailpoint;
-  readonly multiPaxosFailpoint?: MultiPaxosFailpoint;
   /** The engine of the first group. Default: Raft. */
   readonly engine?: GroupEngine;
   /** Initial members, by node number. */
@@ -143,7 +133,7 @@ export class TestCluster {
     });
     const wal = await this.until(opening);
     const hub = openPeerHub({ network: this.#network(incarnation), cluster: 7, member });
-    const { settings, core, failpoint, coreFailpoint, multiPaxosFailpoint } = this.#options;
+    const { settings, core, coreFailpoint } = this.#options;
     const engines = groupEngines({
       wal,
       hub,
@@ -160,9 +150,7 @@ export class TestCluster {
         core: { messageBytesMax: 64 * 1024, ...core },
       },
       onFatal: (error) => fatal.push(error),
-      ...(failpoint !== undefined && { failpoint }),
       ...(coreFailpoint !== undefined && { coreFailpoint }),
-      ...(multiPaxosFailpoint !== undefined && { multiPaxosFailpoint }),
     });
     started.engines = engines;
     const parameters = encodeGroupParameters({ group: 1, members: bootstrap === "found" ? this.initialMembers : [] });

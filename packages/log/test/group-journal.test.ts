@@ -317,7 +317,7 @@ class Member {
         throw error;
       },
     };
-    const layout = new JournalLayout({ ...state, journal }, true);
+    const layout = new JournalLayout({ ...state, journal });
     return new Persister<PaxosMessage>(host as unknown as GroupHost, this.disk, hooks, layout);
   }
 

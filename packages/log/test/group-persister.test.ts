@@ -169,7 +169,7 @@ class Source {
       ...parts,
     };
     const hardState = decodeGroupState(this.#sequential.hardState)?.hardState ?? nothingPromised;
-    const layout = new DenseLayout({ engine: "raft", hardState, start: startAt(this.#sequential.first - 1) }, true);
+    const layout = new DenseLayout({ engine: "raft", hardState, start: startAt(this.#sequential.first - 1) });
     const writer: GroupWriter = {
       beforeFrame: (callback) => callback(),
       write: (_group, write, done) => this.#alone(write, done),
@@ -267,7 +267,7 @@ test("merged, refused and tried again: the disk is always as after some of the p
           throw error;
         },
       },
-      new DenseLayout({ engine: "raft", hardState: nothingPromised, start: startAt(0) }, true),
+      new DenseLayout({ engine: "raft", hardState: nothingPromised, start: startAt(0) }),
     );
     expect(disk.model.picture).toEqual(empty);
     for (const action of list) {

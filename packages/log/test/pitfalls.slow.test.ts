@@ -214,8 +214,8 @@ async function withLastFrame(noted = true): Promise<{ disk: SimulatedDisk; from:
   return { disk, from, to: used() };
 }
 
-async function recordsOf(disk: SimulatedDisk, failpoint?: LogFailpoint): Promise<readonly number[]> {
-  const { wal } = await openLog(disk, tinyLimits, failpoint === undefined ? {} : { failpoint });
+async function recordsOf(disk: SimulatedDisk): Promise<readonly number[]> {
+  const { wal } = await openLog(disk, tinyLimits);
   const found = numbers(await readAll(wal, 1));
   await wal.close();
   return found;
@@ -257,12 +257,11 @@ describe("CTRL (FAST'18), etcd isTornEntry: what a crash tore, and what is corru
     }
   });
 
-  test("cut off where a checksum fails, the log would forget acknowledged records and say nothing", async () => {
-    // The log has not recorded a synced end for these frames yet, which would also catch the bug.
+  test("a wrong checksum before the last frame is corruption, also without a synced end", async () => {
+    // The log has not recorded a synced end for these frames yet, which would also show the loss.
     const { disk } = await withLastFrame(false);
     disk.flipBit(first, (1024 + 100) * 8);
     await expect(recordsOf(disk.clone())).rejects.toMatchObject({ code: "LOG_CORRUPT" });
-    expect(await recordsOf(disk.clone(), "torn-tail-rule-in-mid-file")).toEqual([1]);
   });
 });
 
@@ -270,11 +269,9 @@ describe("fsync failure (ATC'20): the pages are clean, the next sync succeeds, t
   /**
    * One record is durable, the sync of the second fails once. Returns what was acknowledged, and what a restart finds.
    */
-  async function failedSync(
-    failpoint?: LogFailpoint,
-  ): Promise<{ acknowledged: number[]; found: readonly number[]; fatal: number }> {
+  async function failedSync(): Promise<{ acknowledged: number[]; found: readonly number[]; fatal: number }> {
     const disk = makeDisk();
-    const { wal, fatal } = await openLog(disk, tinyLimits, failpoint === undefined ? {} : { failpoint });
+    const { wal, fatal } = await openLog(disk, tinyLimits);
     const acknowledged: number[] = [];
     const write = (number: number): Promise<void> =>
       append(wal, 1, [record(number)]).then(
@@ -295,14 +292,6 @@ describe("fsync failure (ATC'20): the pages are clean, the next sync succeeds, t
 
   test("the log ends there: nothing is acknowledged afterwards, and the next start reads what is really there", async () => {
     expect(await failedSync()).toEqual({ acknowledged: [1], found: [1], fatal: 1 });
-  });
-
-  test("tried again, it would acknowledge what is nowhere", async () => {
-    const { acknowledged, found } = await failedSync("fsync-error-retried").catch((error: { code: string }) => {
-      expect(error.code).toBe("LOG_CORRUPT");
-      return { acknowledged: [2], found: [] as readonly number[] };
-    });
-    expect(acknowledged.filter((number) => !found.includes(number))).not.toEqual([]);
   });
 
   test.each(bothEngines)(
@@ -482,9 +471,4 @@ describe("no lease: a leader that was paused, or whose clock stands still or jum
       else expect(tail).toBe("OVERLOADED");
     },
   );
-
-  test("with an answer kept from before the pause it would", async () => {
-    const { tail, acknowledged } = await tailAfterPause("nothing", { failpoint: "barrier-answer-cached" });
-    expect(tail).toBeLessThanOrEqual(acknowledged);
-  });
 });

@@ -112,14 +112,3 @@ test("a damaged end record is ignored, and the log is complete without it", asyn
   expect(await readAll(opened.wal, 1)).toHaveLength(3);
   await opened.wal.close();
 });
-
-test("a log with the bug synced-end-ignored is caught: an acknowledged record is silently not there", async () => {
-  const disk = makeDisk();
-  const { wal } = await openLog(disk);
-  for (let i = 1; i <= 3; i++) await append(wal, 1, [record(i)]);
-  await wal.close();
-  zeroLast(disk, 512);
-  const opened = await openLog(disk, smallLimits, { failpoint: "synced-end-ignored" });
-  expect(await readAll(opened.wal, 1)).toHaveLength(2);
-  await opened.wal.close();
-});

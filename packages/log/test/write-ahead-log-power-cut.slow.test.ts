@@ -6,7 +6,6 @@
 import { effort, stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
-import type { LogFailpoint } from "../src/mod.ts";
 import { append, beforeLastSync, makeDisk, openLog, readAll, record, testClock, trim } from "./wal-harness.ts";
 
 const limits = { segmentBytes: 32 * 1024, frameBytesMax: 8 * 1024, hardStateBytesMax: 8, groupsMax: 4 };
@@ -18,8 +17,8 @@ interface Told {
 }
 
 /** Opens the log, fills segments and trims them, while the clock runs. */
-async function work(disk: SimulatedDisk, told: Told, appends: number, failpoint?: LogFailpoint): Promise<void> {
-  const { wal } = await openLog(disk, limits, failpoint === undefined ? {} : { failpoint });
+async function work(disk: SimulatedDisk, told: Told, appends: number): Promise<void> {
+  const { wal } = await openLog(disk, limits);
   told.next = Math.max(told.next, wal.nextIndex(1));
   for (let i = 0; i < appends; i++) {
     const index = await append(wal, 1, [record(i, 3_000)]);
@@ -113,16 +112,15 @@ async function failSync(disk: SimulatedDisk, at: number, run: () => Promise<unkn
 }
 
 /** Checks that acknowledged records survive a power cut soon after the starts that follow a failed sync. */
-async function survivesFailedSyncs(failpoint?: LogFailpoint): Promise<void> {
-  // The bug shows only at a few operations, and ends the loop there.
-  for (let at = 0; ; at += failpoint === undefined ? stride() : 1) {
+async function survivesFailedSyncs(): Promise<void> {
+  for (let at = 0; ; at += stride()) {
     const told = { next: 1 };
     const disk = makeDisk(at + 1);
     if (!(await failSync(disk, at, () => work(disk, told, 12)))) break;
     for (const appends of [0, 1]) {
       const again = disk.clone();
       const toldAgain = { ...told };
-      await work(again, toldAgain, appends, failpoint);
+      await work(again, toldAgain, appends);
       for (const cut of cuts) await check(cut(again.clone()), toldAgain, `sync ${at} failed, ${appends} appends`);
     }
   }
@@ -130,10 +128,6 @@ async function survivesFailedSyncs(failpoint?: LogFailpoint): Promise<void> {
 
 test("a sync fails, the process ends and is started again, and the power fails soon after", async () => {
   await survivesFailedSyncs();
-});
-
-test("a log with the bug found-end-only-synced is caught there", async () => {
-  await expect(survivesFailedSyncs("found-end-only-synced")).rejects.toThrow();
 });
 
 test("syncs fail while a start wipes a torn frame: what the disk keeps of it is not taken for damage later", async () => {

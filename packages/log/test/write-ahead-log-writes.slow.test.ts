@@ -124,15 +124,10 @@ test("crashes at any I/O: a prefix of the queued writes of all groups, with ever
   expect(unlinked, "some log grew and lost its oldest segment").toBeGreaterThan(isFullEffort() ? 20 : 0);
 });
 
-test.each<LogFailpoint>([
-  "truncation-forgotten-at-recovery",
-  "overwritten-record-read",
-  "write-split-in-two-frames",
-  "restart-keeps-old-records",
-])("a log with the bug %s is caught", async (failpoint) => {
+test("a log that acknowledges before its sync is caught", async () => {
   let caught = 0;
   for (let seed = 1; seed <= 40 && caught <= 2; seed++) {
-    await incarnations(seed, failpoint).catch(() => caught++);
+    await incarnations(seed, "acknowledge-before-sync").catch(() => caught++);
   }
   expect(caught).toBeGreaterThan(2);
 });

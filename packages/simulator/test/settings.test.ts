@@ -47,6 +47,53 @@ test("every two features meet in some seed, except that a service loses batches 
   ]);
 });
 
+/** The last failpoint of a check stays, also if a directed test shows its bug (docs/testing.md#failpoints). */
+test("no check loses its last failpoint", () => {
+  expect([...new Set(clusterFailpointCases.map(({ check }) => check))].sort()).toEqual([
+    "acknowledged-lost",
+    "applied-too-often",
+    "archive",
+    "bootstrap",
+    "bounds",
+    "chain",
+    "committed-changed",
+    "committed-old-term",
+    "committed-without-quorum",
+    "configuration",
+    "disk-rollback",
+    "durable-lost",
+    "election-safety",
+    "events",
+    "fatal-without-fault",
+    "history",
+    "leader-completeness",
+    "lock",
+    "log-order",
+    "log-time",
+    "merge",
+    "messages",
+    "not-live",
+    "placement",
+    "promise-not-durable",
+    "read-stale",
+    "record-changed",
+    "recovery",
+    "reply-differs",
+    "reply-order",
+    "retry-differs",
+    "scan",
+    "script-forgotten",
+    "seal",
+    "serializability",
+    "start-refused",
+    "state-diverged",
+    "state-hash",
+    "transaction-torn",
+    "trimmed-too-far",
+    "went-back",
+  ]);
+});
+
 test("every failpoint has a stored seed", () => {
   const stored = Object.keys(JSON.parse(testdata("failpoint-seeds.json")) as object);
   expect(stored, "run: npm run sim -- --failpoints --update").toEqual(clusterFailpointCases.map(({ name }) => name));

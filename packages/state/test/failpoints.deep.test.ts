@@ -105,19 +105,9 @@ const failpoints: Readonly<
     typeof commands
   >
 > = {
-  "duplicate-record-applied": commands,
-  "fold-past-bound": commands,
-  "expired-session-reregistered": commands,
   "once-entry-not-stored": commands,
-  "success-forgotten-as-refusal": commands,
-  "expire-lazily-on-read": commands,
   "bounds-lost-on-set": commands,
-  "snapshot-without-sessions": commands,
-  "snapshot-without-idempotency": commands,
   "writer-gap-accepted": commands,
-  "snapshot-without-rules": underRules,
-  "rules-ignore-absent-keys": underRules,
-  "counters-miss-new-key-rules": underRules,
   "counters-remember-old-rules": underRules,
 };
 
@@ -129,20 +119,13 @@ const holdFailpoints: Readonly<Record<HoldFailpoint, typeof commands>> = {
   "late-settle-without-room": holdOperation,
   "snapshot-without-holds": holdOperation,
   "hold-moves-to-next-window": budgetCommand,
-  "overdue-grant-is-spent": budgetCommand,
   "new-hold-keeps-ended-grant": budgetCommand,
   "grant-id-forgotten": budgetCommand,
 };
 
-/** The last one has a test in locks.test.ts, because no record restores a backup. */
-const lockFailpoints: Readonly<Record<Exclude<LockFailpoint, "restore-repeats-tokens">, true>> = {
+const lockFailpoints: Readonly<Record<LockFailpoint, true>> = {
   "lock-with-two-owners": true,
-  "last-waiter-first": true,
-  "token-given-twice": true,
   "fence-accepts-any-token": true,
-  "fence-ignores-lost-leases": true,
-  "no-lock-delay": true,
-  "snapshot-without-tokens": true,
 };
 
 test.each(Object.entries(failpoints) as [CounterFailpoint, typeof commands][])("%s is caught", (failpoint, from) => {

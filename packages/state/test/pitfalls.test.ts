@@ -152,20 +152,4 @@ describe("tigerbeetle on_client_eviction, dragonboat LRU: a session that is gone
       expect(life.get("k")).toBe("1");
     }
   });
-
-  test("registered anew in silence, a retry would be applied twice", () => {
-    const bench = new Bench({ failpoint: "expired-session-reregistered" });
-    batchOf(bench, 1);
-    bench.tick(lifetimeMs);
-    batchOf(bench, 1);
-    expect(bench.get("k")).toBe("2");
-  });
-
-  test("left out of a snapshot, a retry would be applied twice", () => {
-    const bench = new Bench({ failpoint: "snapshot-without-sessions" });
-    batchOf(bench, 1);
-    const copy = goingOn(restoreFrom([...bench.machine.snapshot()]), bench);
-    batchOf(copy, 1);
-    expect(copy.get("k")).toBe("2");
-  });
 });

@@ -56,8 +56,6 @@ export interface AccessChecker {
 export class State implements EndContext, Meta {
   readonly limits: MachineLimits;
   readonly failpoint: CounterFailpoint | undefined;
-  /** A failpoint: keys expire when a client reads, not at the start of a record. */
-  readonly expiresLazily: boolean;
   /** Hash of all entries. Log time is added when the state hash is computed. */
   readonly sum: HashSum = new HashSum();
   readonly counters: CounterStore;
@@ -129,7 +127,6 @@ export class State implements EndContext, Meta {
     this.limits = limits;
     this.failpoint = failpoint;
     this.budget = new Budget(limits.requestStepsMax);
-    this.expiresLazily = failpoint === "expire-lazily-on-read";
     invariant(2 * limits.keyBytesMax < tableKeyBytesMax, `keys of ${limits.keyBytesMax} bytes leave no room for names`);
     const writer = new ByteWriter(1_024);
     const tables: StateTable[] = [];
@@ -170,7 +167,7 @@ export class State implements EndContext, Meta {
     this.merge = store(new MergeTable(writer, this.sum));
     this.tables = tables;
     this.endings = [
-      ...endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters)),
+      ...endingsOf(tables),
       this.holds.dueParts,
       // After the holds, whose ends free what they have kept of ended grants.
       { expiry: this.counters.grants.expiry, table: this.counters.grants },
@@ -228,8 +225,8 @@ export class State implements EndContext, Meta {
   }
 
   hasIntent(key: number): boolean {
-    const { intents, counters, failpoint } = this;
-    if (intents.size === 0 || failpoint === "reserved-key-expires") return false;
+    const { intents, counters } = this;
+    if (intents.size === 0) return false;
     return intents.find(counters.database(key), counters.key(key))?.isOwned === true;
   }
 
@@ -241,7 +238,7 @@ export class State implements EndContext, Meta {
   noteOverdue(): void {
     const { expiry, rules, grants } = this.counters;
     const isDue = Math.min(expiry.nextMs, grants.expiry.nextMs) <= this.logTimeMs || grants.expiry.asideCount > 0;
-    this.hasOverdue = (isDue || !rules.areWindowsSettled) && !this.expiresLazily;
+    this.hasOverdue = isDue || !rules.areWindowsSettled;
   }
 
   /** Moves log time within a record, because a transaction has seen a later time on another shard. */

@@ -188,7 +188,7 @@ async function openMember(
       return isOnlyVoter || (await hasOnlyCopy(metadata, identity.present, member));
     },
     onFatal: options.onFatal,
-    trustsDisk: trustsDisk(options),
+    trustsDisk: options.failpoints?.cluster === "rolled-back-disk-trusted",
     hasPeers: options.network !== undefined,
   });
   closers.push(() => Promise.resolve(rollbackCheck.close()));
@@ -212,11 +212,6 @@ async function openMember(
 }
 
 const noNetwork: Network = { listen: () => undefined, send: () => undefined, peers: () => [] };
-
-/** Tests only. */
-function trustsDisk({ failpoints }: ClusterLogOptions): boolean {
-  return failpoints?.cluster === "rolled-back-disk-trusted" || failpoints?.cluster === "rejoin-under-old-identity";
-}
 
 /**
  * Opens the node's metadata file. A file that does not decode is moved aside, which loses the node's identity; `damage`
@@ -250,7 +245,7 @@ async function identify(
   identity: IdentityRegister,
   metadataDamage: string | undefined,
 ): Promise<string | undefined> {
-  const { cluster, node, bootstrap, random, failpoints } = options;
+  const { cluster, node, bootstrap, random } = options;
   const found = await identity.load();
   if (found !== undefined) {
     if (found.cluster === cluster && found.node === node) return undefined;
@@ -265,10 +260,9 @@ async function identify(
     !isInitialMember || initialMembers.includes(node),
     `J3: node ${node} is not among the initial members ${initialMembers.join()}`,
   );
-  const isOld = isInitialMember || failpoints?.cluster === "rejoin-under-old-identity";
-  const generation = isOld ? 0 : newGeneration(random, undefined);
+  const generation = isInitialMember ? 0 : newGeneration(random, undefined);
   const fresh = { incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
-  await identity.store({ cluster, node, generation, ...fresh, initialMembers: isOld ? initialMembers : [] });
+  await identity.store({ cluster, node, generation, ...fresh, initialMembers: isInitialMember ? initialMembers : [] });
   return damage;
 }
 
@@ -278,19 +272,8 @@ async function identify(
  */
 async function becomeNewMember(options: ClusterLogOptions, identity: IdentityRegister): Promise<void> {
   const { present } = identity;
-  if (options.failpoints?.cluster === "rejoin-under-old-identity") {
-    await identity.store({ ...present, state: "new", attempt: present.attempt + 1 });
-  } else {
-    const generation = newGeneration(options.random, present.generation);
-    await identity.store({
-      ...present,
-      generation,
-      state: "new",
-      initialMembers: [],
-      startsAfter: 0,
-      shards: undefined,
-    });
-  }
+  const generation = newGeneration(options.random, present.generation);
+  await identity.store({ ...present, generation, state: "new", initialMembers: [], startsAfter: 0, shards: undefined });
 }
 
 type SnapshotService = Pick<ExternalService, "blobs" | "valueBytesMax">;

@@ -200,7 +200,7 @@ export class BootstrapProtocol {
       throw refused(`${clusters}: no node can join both. List the nodes of one cluster.`);
     }
     const { cluster } = first;
-    const accepted = this.#options.failpoint === "empty-disk-bootstraps" ? this.#asIfAccepted(cluster) : this.#accepted;
+    const accepted = this.#accepted;
     if (accepted?.cluster === cluster) {
       this.#result = { type: "initialMember", proposal: accepted };
       return;
@@ -216,11 +216,6 @@ export class BootstrapProtocol {
     throw refused(
       `cluster ${cluster} exists, and has no node named ${this.#me}. To join it, start this node with --join`,
     );
-  }
-
-  /** Tests only. */
-  #asIfAccepted(cluster: number): Proposal {
-    return { cluster, coordinator: this.#me, names: this.#options.link.names };
   }
 
   // No cluster exists yet

@@ -27,16 +27,14 @@ export function onPrepare(state: PaxosState, from: MemberId, message: Prepare): 
   }
   const reply = tell(state, message);
   // A promise must survive a crash; otherwise this member could still accept lower ballots.
-  if (state.failpoint === "promise-not-durable") state.send(from, reply);
-  else state.answer(from, reply);
+  state.answer(from, reply);
 }
 
 function tell(state: PaxosState, { ballot, from }: Prepare): Promised {
   const { log, accepted } = state;
   const answer = { type: "promised", ballot, from, last: log.last, chosen: log.committed, accepted } as const;
-  const saysEmpty = state.failpoint === "trimmed-acceptor-says-empty";
   // Trimmed slots must not be reported as empty: the candidate would treat them as free.
-  if (from <= log.start.index && !saysEmpty) {
+  if (from <= log.start.index) {
     return { ...answer, through: moved(from, -1), start: log.start.index, entries: [] };
   }
   const { messageEntriesMax, messageBytesMax } = state.settings;
@@ -50,7 +48,7 @@ function tell(state: PaxosState, { ballot, from }: Prepare): Promised {
     if (entries.length > 0 && bytes > messageBytesMax) break;
     entries.push(entry);
   }
-  return { ...answer, through: moved(index, -1), start: saysEmpty ? moved(from, -1) : log.start.index, entries };
+  return { ...answer, through: moved(index, -1), start: log.start.index, entries };
 }
 
 /**
@@ -66,7 +64,6 @@ function hear(state: PaxosState, from: MemberId, ballot: Term, freeFrom: LogInde
     return false;
   }
   if (ballot < state.promised) {
-    if (state.failpoint === "accepts-below-promise") return true;
     // The sender was deposed, or the ballot promised since then never got a leader. In both cases it must learn of the
     // higher ballot.
     state.answer(from, { type: "rejected", ballot, promised: state.promised });

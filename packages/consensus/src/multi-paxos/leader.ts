@@ -169,7 +169,7 @@ function append(state: PaxosState, leader: Leader, entries: readonly Entry[]): v
  * caller to a successor that may never exist, but it is certain that nothing was proposed.
  */
 function refuseBehindSeal(state: PaxosState, request: RequestId): boolean {
-  if (state.log.sealIndex === undefined || state.failpoint === "proposes-behind-seal") return false;
+  if (state.log.sealIndex === undefined) return false;
   state.outbox.reply(request, state.log.sealedAt === undefined ? "dropped" : "sealed", undefined);
   return true;
 }

@@ -229,10 +229,10 @@ export class PaxosLog {
    * A state snapshot replaces everything up to `start.index`. Entries accepted above it stay, because an acceptor must
    * not forget them. Returns these entries, which the persist with this token writes again after the new start.
    */
-  restart(start: LogStart, token: number, forgets: boolean): readonly Entry[] {
+  restart(start: LogStart, token: number): readonly Entry[] {
     invariant(start.index > this.#committed, `A5: restarts at ${start.index}, but ${this.#committed} is chosen`);
     const above = this.#entries.slice(Math.max(0, start.index - this.#start.index));
-    const kept = forgets ? [] : above.filter((entry) => entry !== undefined);
+    const kept = above.filter((entry) => entry !== undefined);
     this.#start = start;
     this.#entries = [];
     this.#tokens.cutTo(0);

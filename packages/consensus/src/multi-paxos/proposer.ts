@@ -47,9 +47,8 @@ function ask(state: PaxosState, role: Candidate): void {
 function askFor(state: PaxosState, to: MemberId, answer: Answer | undefined): void {
   const from = moved(higher(answer?.covered ?? (0 as LogIndex), state.log.committed), 1);
   const message = { type: "prepare", ballot: state.promised, from } as const;
-  if (state.failpoint === "promise-not-durable") state.send(to, message);
   // Its own promise must be durable first: after a crash it must not use this ballot again.
-  else state.answer(to, message);
+  state.answer(to, message);
 }
 
 export function tickCandidate(state: PaxosState, role: Candidate): void {
@@ -77,7 +76,7 @@ export function onPromised(state: PaxosState, role: Candidate, from: MemberId, m
   answer.covered = higher(answer.covered, message.through);
   answer.chosen = higher(answer.chosen, message.chosen);
   answer.accepted = message.accepted;
-  if (answer.covered < message.last && state.failpoint !== "phase-1-takes-half-an-answer") {
+  if (answer.covered < message.last) {
     askFor(state, from, answer);
     return;
   }
@@ -128,11 +127,10 @@ function isWellFormed(state: PaxosState, message: Promised): boolean {
 
 /** The candidate's own promise counts only once it is durable, like any other. */
 export function concludePhase1(state: PaxosState, role: Candidate): void {
-  const ownCounts = state.failpoint === "promise-not-durable" || state.log.completedToken >= role.ownPromiseToken;
-  let count = ownCounts ? 1 : 0;
+  if (state.log.completedToken < role.ownPromiseToken) return;
+  let count = 1;
   for (const { isComplete } of role.answers.values()) count += isComplete ? 1 : 0;
-  const needed = state.failpoint === "phase-1-quorum-too-small" ? state.quorums.phase1 - 1 : state.quorums.phase1;
-  if (!ownCounts || count < needed) return;
+  if (count < state.quorums.phase1) return;
   becomeLeader(state, role.answers, recover(state, role));
 }
 

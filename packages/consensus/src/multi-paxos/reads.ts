@@ -13,10 +13,6 @@ export function readBarrier(state: PaxosState, leader: Leader, request: RequestI
     state.refuse(request, "overloaded");
     return;
   }
-  if (state.failpoint === "barrier-without-quorum") {
-    state.outbox.push({ type: "barrierReady", request, index: state.log.committed });
-    return;
-  }
   leader.reads.add(request);
   if (!leader.reads.asks) askBarrier(state, leader);
 }
@@ -26,10 +22,10 @@ export function readBarrier(state: PaxosState, leader: Leader, request: RequestI
  * chosen long ago.
  */
 export function askBarrier(state: PaxosState, leader: Leader): void {
-  const { log, failpoint } = state;
+  const { log } = state;
   const isRecovered = log.committed >= leader.recoveredUpTo || log.sealedAt !== undefined;
-  if (!leader.reads.gathers || !(isRecovered || failpoint === "read-before-recovered")) return;
-  leader.reads.ask(log.committed, failpoint === "barrier-reused");
+  if (!leader.reads.gathers || !isRecovered) return;
+  leader.reads.ask(log.committed);
   // A single voter is its own quorum: no other member could lead.
   confirmBarriers(state, leader);
   if (leader.reads.asks) broadcastBarrier(state, leader);

@@ -23,8 +23,7 @@ export function recover(state: PaxosState, role: Candidate): LogIndex {
   state.acceptIn(ballot, moved(last, 1));
   const entries: Entry[] = [];
   for (let index = moved(log.committed, 1); index <= last; index = moved(index, 1)) {
-    const content = contentFor(state, values.get(index));
-    if (content !== undefined) entries.push({ index, term: ballot, ...content });
+    entries.push({ index, term: ballot, ...contentFor(values.get(index)) });
   }
   if (entries.length > 0) state.write(entries);
   return last;
@@ -56,11 +55,10 @@ function gather(state: PaxosState, role: Candidate): Recovered {
     if (own !== undefined) report(state, values, own);
   }
   let last = chosen;
-  const keepsStale = state.failpoint === "stale-higher-slots-kept";
   for (const [index, { term }] of values) {
     // The order rule: the leader of the highest ballot found nothing in this slot, so no value of a lower ballot can
     // have been chosen there.
-    if (index > chosen && index >= accepted.freeFrom && term < accepted.ballot && !keepsStale) values.delete(index);
+    if (index > chosen && index >= accepted.freeFrom && term < accepted.ballot) values.delete(index);
     else last = higher(last, index);
   }
   return { chosen, values, last };
@@ -70,15 +68,12 @@ function gather(state: PaxosState, role: Candidate): Recovered {
 function report(state: PaxosState, values: Map<LogIndex, Entry>, entry: Entry): void {
   if (entry.index <= state.log.committed) return;
   const before = values.get(entry.index);
-  const isHigher = before === undefined || entry.term > before.term;
-  const wins = state.failpoint === "reported-lower-ballot-wins" ? before === undefined || !isHigher : isHigher;
-  if (wins) values.set(entry.index, entry);
+  if (before === undefined || entry.term > before.term) values.set(entry.index, entry);
 }
 
 /** Returns the content that the leader of a new ballot proposes for a slot. */
-function contentFor(state: PaxosState, reported: Entry | undefined): EntryContent | undefined {
-  if (reported === undefined) return state.failpoint === "no-noop-fill" ? undefined : { kind: "noop" };
-  if (reported.kind === "seal" && state.failpoint === "seal-forgotten-in-phase-1") return { kind: "noop" };
+function contentFor(reported: Entry | undefined): EntryContent {
+  if (reported === undefined) return { kind: "noop" };
   return reported.kind === "record" ? { kind: "record", data: reported.data } : { kind: reported.kind as "seal" };
 }
 

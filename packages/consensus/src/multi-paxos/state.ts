@@ -199,7 +199,7 @@ export class PaxosState {
     let received = higher(pending.received, this.log.committed);
     while (entries.has(moved(received, 1))) received = moved(received, 1);
     pending.received = received;
-    if (moved(received, 1) < freeFrom && this.failpoint !== "stale-higher-slots-kept") return;
+    if (moved(received, 1) < freeFrom) return;
     this.acceptIn(ballot, freeFrom);
     const fresh = [...entries.values()].filter(({ index }) => index > this.log.committed);
     if (fresh.length > 0) this.write(fresh.sort((a, b) => a.index - b.index));
@@ -215,7 +215,7 @@ export class PaxosState {
     if (!(ballot > this.#accepted.ballot)) invariant(false, `A6: accepts in ${ballot} after ${this.#accepted.ballot}`);
     const { log } = this;
     const stale = higher(freeFrom, moved(log.committed, 1));
-    if (log.last >= stale && this.failpoint !== "stale-higher-slots-kept") {
+    if (log.last >= stale) {
       log.truncateFrom(stale);
       this.outbox.persist().truncateFrom = stale;
     }
@@ -242,7 +242,7 @@ export class PaxosState {
   /** Records the chosen position that the latest leader reported. */
   hearChosen(upTo: LogIndex): void {
     // The report says nothing about values accepted under an earlier leader.
-    const pending = this.failpoint === "chosen-in-another-ballot" ? undefined : this.#pending;
+    const pending = this.#pending;
     if (pending !== undefined) pending.told = higher(pending.told, upTo);
     else this.#told = higher(this.#told, upTo);
   }
@@ -254,8 +254,7 @@ export class PaxosState {
     let chosen = log.committed;
     while (log.sealedAt === undefined && chosen < this.#told) {
       const next = moved(chosen, 1);
-      const term = log.entry(next)?.term;
-      if (term === undefined || (term !== ballot && this.failpoint !== "chosen-in-another-ballot")) break;
+      if (log.entry(next)?.term !== ballot) break;
       chosen = next;
     }
     this.commitTo(chosen);
@@ -283,7 +282,7 @@ export class PaxosState {
   /** A state snapshot replaces everything up to `start.index`. */
   restart(start: LogStart): void {
     const persist = this.outbox.persist();
-    const kept = this.log.restart(start, persist.token, this.failpoint === "install-forgets-accepted");
+    const kept = this.log.restart(start, persist.token);
     persist.restart = start;
     persist.append = kept;
     this.#delivered = start.index;

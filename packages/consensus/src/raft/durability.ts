@@ -6,7 +6,6 @@
 import { invariant } from "@quipu/core";
 import { lower, moved } from "../entries.ts";
 import type { LogIndex } from "../quantities.ts";
-import type { RaftFailpoint } from "./failpoint.ts";
 
 interface Issued {
   readonly token: number;
@@ -15,15 +14,13 @@ interface Issued {
 }
 
 export class Durability {
-  readonly #failpoint: RaftFailpoint | undefined;
   #inProgress: Issued[] = [];
   #persisted: LogIndex;
   #completedToken = 0;
   #issuedToken = 0;
 
-  constructor(persisted: LogIndex, failpoint: RaftFailpoint | undefined) {
+  constructor(persisted: LogIndex) {
     this.#persisted = persisted;
-    this.#failpoint = failpoint;
   }
 
   /** Every entry up to this one is durable in its current version. */
@@ -46,7 +43,6 @@ export class Durability {
   truncatedFrom(from: LogIndex): void {
     const kept = moved(from, -1);
     this.#persisted = lower(this.#persisted, kept);
-    if (this.#failpoint === "stale-acknowledgement") return;
     for (const issued of this.#inProgress) issued.end = lower(issued.end, kept);
   }
 

@@ -37,7 +37,7 @@ function preCampaign(state: RaftState): void {
     votes: new Map([[state.member, true]]),
   };
   state.role = role;
-  if (voteOutcome(state.quorum, role.votes) === "won") {
+  if (voteOutcome(state.log.configuration, role.votes) === "won") {
     campaign(state, false);
     return;
   }
@@ -53,12 +53,8 @@ function campaign(state: RaftState, transfer: boolean): void {
     votes: new Map(),
     ownVoteToken: state.outbox.persist().token,
   };
-  const early = state.failpoint === "vote-not-persisted";
   // A candidate has voted for itself, and that vote must be durable too.
-  for (const to of otherVoters(state)) {
-    if (early) state.send(to, request(state, state.term, false, transfer));
-    else state.outbox.sendAfter(to, request(state, state.term, false, transfer));
-  }
+  for (const to of otherVoters(state)) state.outbox.sendAfter(to, request(state, state.term, false, transfer));
 }
 
 /** The candidate's own vote counts only once it is durable, like any other. */
@@ -109,8 +105,7 @@ export function onRequestVote(state: RaftState, from: MemberId, message: Request
   if (state.vote !== from) state.setHardState(state.term, from);
   if (state.role.role === "follower") state.role.elapsedTicks = 0;
   // A vote that is lost in a crash could be given again, to another candidate (Raft §5.2).
-  if (state.failpoint === "vote-not-persisted") state.send(from, reply);
-  else state.answer(from, reply);
+  state.answer(from, reply);
 }
 
 /**
@@ -135,7 +130,7 @@ export function onVoteReply(state: RaftState, from: MemberId, message: VoteReply
 }
 
 function conclude(state: RaftState, role: PreCandidate | Candidate): void {
-  switch (voteOutcome(state.quorum, role.votes)) {
+  switch (voteOutcome(state.log.configuration, role.votes)) {
     case "won":
       if (role.role === "preCandidate") campaign(state, false);
       else becomeLeader(state);

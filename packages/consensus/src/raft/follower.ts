@@ -53,12 +53,6 @@ function isWellFormed(message: AppendEntries): boolean {
 /** The first entry of the message that is missing in the log or differs there; undefined if the log has them all. */
 function firstMissing(state: RaftState, message: AppendEntries): LogIndex | undefined {
   const { log } = state;
-  if (state.failpoint === "truncate-matching-suffix") {
-    const from = moved(message.previousIndex, 1);
-    return from > log.committed && from <= log.last
-      ? from
-      : message.entries.find((entry) => entry.index > log.last)?.index;
-  }
   // Entries below the start are committed, so they match.
   const skip = Math.max(0, log.start.index - message.previousIndex - 1);
   for (let at = skip; at < message.entries.length; at++) {
@@ -94,8 +88,7 @@ function accept(state: RaftState, from: MemberId, message: AppendEntries, append
   // Committed entries are the same in every leader's log.
   const end = moved(message.previousIndex, message.entries.length);
   const match = end > log.committed ? end : log.committed;
-  const beyond = state.failpoint === "commit-beyond-match";
-  state.commitTo(lower(message.commit, beyond ? log.last : lower(match, log.last)));
+  state.commitTo(lower(message.commit, lower(match, log.last)));
   const { term, barrier } = message;
   if (appended) {
     const early = state.failpoint === "acknowledge-before-persist";

@@ -46,7 +46,12 @@ export function tickLeader(state: RaftState, leader: Leader): void {
     leader.quorumCheckElapsedTicks = 0;
     // CheckQuorum (thesis §6.2): a leader that cannot reach a quorum must not keep the others from electing one that
     // can.
-    if (!isQuorum(state.quorum, (member) => member === state.member || leader.progress.get(member)?.active === true)) {
+    if (
+      !isQuorum(
+        state.log.configuration,
+        (member) => member === state.member || leader.progress.get(member)?.active === true,
+      )
+    ) {
       state.becomeFollower(state.term, undefined);
       return;
     }

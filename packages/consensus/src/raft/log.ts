@@ -159,7 +159,6 @@ export class RaftLog {
     }
     this.#entries.length = keep;
     if (this.#sealIndex !== undefined && this.#sealIndex >= from) this.#sealIndex = undefined;
-    if (this.#failpoint === "configuration-kept-after-truncation") return;
     this.#configurations = this.#configurations.filter((placed, at) => at === 0 || placed.index < from);
   }
 
@@ -205,10 +204,9 @@ export class RaftLog {
   restart(start: LogStart): void {
     invariant(start.index > this.#committed, `R4: restarts at ${start.index}, but ${this.#committed} is committed`);
     // The configuration comes from the snapshot, never from the log that it replaces.
-    const forgets = this.#failpoint === "restart-forgets-configuration";
-    this.#start = forgets ? { ...start, configuration: this.configuration } : start;
+    this.#start = start;
     this.#entries = [];
-    this.#configurations = [{ index: start.index, configuration: this.#start.configuration }];
+    this.#configurations = [{ index: start.index, configuration: start.configuration }];
     this.#sealIndex = undefined;
     this.#committed = start.index;
     this.#retainedBytes = 0;

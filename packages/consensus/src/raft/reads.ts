@@ -25,9 +25,8 @@ export function readBarrier(state: RaftState, leader: Leader, request: RequestId
  * leader may not know what is committed (thesis §6.4, step 1).
  */
 export function askBarrier(state: RaftState, leader: Leader): void {
-  const early = state.failpoint === "read-before-own-term-commit";
-  if (!leader.reads.gathers || (state.log.committed < leader.openedAt && !early)) return;
-  leader.reads.ask(state.log.committed, state.failpoint === "barrier-reused");
+  if (!leader.reads.gathers || state.log.committed < leader.openedAt) return;
+  leader.reads.ask(state.log.committed);
   // A single voter is its own quorum: no other member could have been elected.
   confirmBarriers(state, leader);
   if (leader.reads.asks) broadcastBarrier(state, leader);
@@ -36,7 +35,7 @@ export function askBarrier(state: RaftState, leader: Leader): void {
 /** Answers the requests whose barrier a quorum has echoed; then the next batch may start. */
 export function confirmBarriers(state: RaftState, leader: Leader): void {
   if (!leader.reads.asks) return;
-  const number = quorumIndex(state.quorum, (member) =>
+  const number = quorumIndex(state.log.configuration, (member) =>
     member === state.member ? leader.reads.number : (leader.progress.get(member)?.barrier ?? 0),
   );
   for (;;) {

@@ -105,8 +105,7 @@ export function broadcastBarrier(state: RaftState, leader: Leader): void {
 
 function sendHeartbeat(state: RaftState, leader: Leader, to: MemberId, progress: Progress): void {
   // Not above the member's match: its entries there may come from another leader (§5.3).
-  const known = state.failpoint === "commit-beyond-match" ? state.log.last : progress.match;
-  const commit = lower(state.log.committed, known);
+  const commit = lower(state.log.committed, progress.match);
   state.send(to, { type: "heartbeat", term: state.term, commit, barrier: leader.reads.number });
 }
 
@@ -136,7 +135,7 @@ export function announceCommit(state: RaftState, leader: Leader): void {
 export function countCommitted(state: RaftState, leader: Leader): boolean {
   const early = state.failpoint === "leader-counts-itself-early";
   const own = early ? state.log.last : state.durability.persisted;
-  const index = quorumIndex(state.quorum, (member) =>
+  const index = quorumIndex(state.log.configuration, (member) =>
     member === state.member ? own : (leader.progress.get(member)?.match ?? 0),
   ) as LogIndex;
   if (index <= state.log.committed) return false;

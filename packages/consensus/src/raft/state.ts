@@ -6,7 +6,7 @@ import { invariant, type Random } from "@quipu/core";
 import type { CoreOptions, LogStart, RequestId } from "../contract.ts";
 import { lower } from "../entries.ts";
 import { Outbox } from "../outbox.ts";
-import type { Configuration, LogIndex, MemberId, Term } from "../quantities.ts";
+import type { LogIndex, MemberId, Term } from "../quantities.ts";
 import { Durability } from "./durability.ts";
 import { RaftLog } from "./log.ts";
 import type { RaftMessage } from "./messages.ts";
@@ -40,7 +40,7 @@ export class RaftState {
     this.random = options.random;
     this.failpoint = options.failpoint;
     this.log = new RaftLog(options.restored, options.failpoint);
-    this.durability = new Durability(this.log.last, options.failpoint);
+    this.durability = new Durability(this.log.last);
     this.#term = options.restored.hardState.term;
     this.#vote = options.restored.hardState.vote;
     this.#delivered = this.log.start.index;
@@ -64,16 +64,6 @@ export class RaftState {
   get leader(): MemberId | undefined {
     if (this.role.role === "leader") return this.member;
     return this.role.role === "follower" ? this.role.leader : undefined;
-  }
-
-  /** The configuration whose majorities decide: the one in force. */
-  get quorum(): Configuration {
-    const configuration = this.log.configuration;
-    if (this.failpoint === "joint-quorum-of-new-only") return { ...configuration, outgoing: [] };
-    if (this.failpoint === "learner-counted") {
-      return { ...configuration, voters: [...configuration.voters, ...configuration.learners] };
-    }
-    return configuration;
   }
 
   /** Entries up to this one are known from a snapshot: a leader that contradicts them has been deposed. */

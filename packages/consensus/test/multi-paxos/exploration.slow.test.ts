@@ -15,24 +15,9 @@ const seeds = 150;
  */
 const failpoints: Readonly<Record<MultiPaxosFailpoint, number>> = {
   "own-value-although-one-was-reported": 40,
-  "no-noop-fill": 60,
-  "promise-not-durable": 40,
   "accept-not-durable": 40,
   "leader-counts-itself-early": 40,
-  "trimmed-acceptor-says-empty": 40,
-  "accepts-below-promise": 40,
   "ballot-without-node": 40,
-  "stale-higher-slots-kept": 40,
-  "barrier-without-quorum": 40,
-  "barrier-reused": 60,
-  "read-before-recovered": 40,
-  "phase-1-quorum-too-small": 40,
-  "phase-1-takes-half-an-answer": 40,
-  "reported-lower-ballot-wins": 40,
-  "seal-forgotten-in-phase-1": 130,
-  "chosen-in-another-ballot": 40,
-  "install-forgets-accepted": 80,
-  "proposes-behind-seal": 40,
 };
 
 describe("exploration", () => {

@@ -15,7 +15,6 @@ import {
   type MemberId,
   memberId,
   MultiPaxos,
-  type MultiPaxosFailpoint,
   type MultiPaxosSettings,
   type PaxosMessage,
   type Term,
@@ -42,7 +41,6 @@ export interface LoneOptions {
   readonly entries?: readonly Entry[];
   readonly start?: { readonly index: number; readonly ballot: Ballot };
   readonly settings?: Partial<MultiPaxosSettings>;
-  readonly failpoint?: MultiPaxosFailpoint | undefined;
 }
 
 export class Lone {
@@ -54,7 +52,6 @@ export class Lone {
   constructor(options: LoneOptions = {}) {
     this.member = memberId(options.member ?? 1);
     const settings = { ...defaultMultiPaxosSettings, ...options.settings };
-    const { failpoint } = options;
     this.#cluster = new PaxosCluster({
       create: (member, restored) => {
         const random = new SeededRandom(1);
@@ -63,7 +60,6 @@ export class Lone {
           random,
           settings,
           restored,
-          ...(failpoint === undefined ? {} : { failpoint }),
         });
       },
       watch: (event) => {

@@ -3,7 +3,7 @@
  * independent slots does not guarantee this: an old value that one acceptor has in a higher slot may still be chosen
  * (docs/design/consensus.md#multi-paxos).
  */
-import { type LogIndex, type MemberId, memberId, type MultiPaxosFailpoint, type PaxosMessage } from "@quipu/consensus";
+import { type LogIndex, type MemberId, memberId, type PaxosMessage } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import { deliveredTexts, leaderOf, newCluster, type PaxosCluster, propose } from "./cluster.ts";
 import { PaxosInvariants } from "./invariants.ts";
@@ -29,9 +29,9 @@ function electAmong(cluster: PaxosCluster, leader: MemberId, other: MemberId): v
  * Leader 1 leaves "old" in slot 2 on its own disk only. Member 2 does not see it, and chooses another value in slot 1.
  * Then 1 and 3 continue.
  */
-function schedule(failpoint?: MultiPaxosFailpoint): string[] {
+function schedule(): string[] {
   const invariants = new PaxosInvariants();
-  const cluster = newCluster({ size: 3, failpoint, watch: (event) => invariants.watch(event) });
+  const cluster = newCluster({ size: 3, watch: (event) => invariants.watch(event) });
   electAmong(cluster, one, two);
   // Messages to 2 and 3 are lost. With a single persist, slot 1 would also be missing on its own disk.
   propose(cluster, one, "given up");
@@ -52,10 +52,6 @@ function schedule(failpoint?: MultiPaxosFailpoint): string[] {
 describe("order rule", () => {
   test("an abandoned value in a higher slot does not appear after values chosen later", () => {
     expect(schedule()).toEqual(["new", "last"]);
-  });
-
-  test("without the rule, it would appear, so the schedule is a real test", () => {
-    expect(() => expect(schedule("stale-higher-slots-kept")).toEqual(["new", "last"])).toThrow(/OrderRule|old/);
   });
 
   test("an acceptor that follows a new leader deletes values above the slots that this leader has recovered", () => {

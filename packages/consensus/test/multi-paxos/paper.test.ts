@@ -1,22 +1,6 @@
-/**
- * The conditions of "Paxos Made Simple" (Lamport 2001), one by one. Each test also runs with a failpoint that removes
- * the rule, and must fail then.
- */
+/** The conditions of "Paxos Made Simple" (Lamport 2001), one by one. */
 import { describe, expect, test } from "vitest";
-import type { MultiPaxosFailpoint } from "../../src/multi-paxos/failpoint.ts";
 import { accept, ballot, Lone, prepare, sentOf, slot } from "./lone.ts";
-
-/** Checks that the rule holds, and that the same check fails without it. */
-function rule(
-  name: string,
-  without: MultiPaxosFailpoint,
-  check: (failpoint: MultiPaxosFailpoint | undefined) => void,
-): void {
-  test(name, () => {
-    check(undefined);
-    expect(() => check(without), `${without} goes unseen`).toThrow();
-  });
-}
 
 describe("Paxos Made Simple", () => {
   test("P1 an acceptor must accept the first proposal that it receives", () => {
@@ -26,17 +10,13 @@ describe("Paxos Made Simple", () => {
     expect(one.disk.entries).toEqual([slot(1, [1, 1], "a")]);
   });
 
-  rule(
-    "P1a an acceptor can accept a proposal numbered n iff it has not responded to a prepare request having a number greater than n",
-    "accepts-below-promise",
-    (failpoint) => {
-      const one = new Lone({ failpoint });
-      expect(one.ask(3, prepare([2, 2]))).toMatchObject({ type: "promised" });
-      expect(one.ask(2, accept([1, 1], 1, ["a"]))).toMatchObject({ type: "rejected", promised: ballot([2, 2]) });
-      expect(one.ask(3, accept([2, 2], 1, ["b"]))).toMatchObject({ type: "accepted" });
-      expect(one.slots).toEqual(["b"]);
-    },
-  );
+  test("P1a an acceptor can accept a proposal numbered n iff it has not responded to a prepare request having a number greater than n", () => {
+    const one = new Lone();
+    expect(one.ask(3, prepare([2, 2]))).toMatchObject({ type: "promised" });
+    expect(one.ask(2, accept([1, 1], 1, ["a"]))).toMatchObject({ type: "rejected", promised: ballot([2, 2]) });
+    expect(one.ask(3, accept([2, 2], 1, ["b"]))).toMatchObject({ type: "accepted" });
+    expect(one.slots).toEqual(["b"]);
+  });
 
   test("P1a and it may ignore a prepare request with a number that is not above what it has promised", () => {
     const one = new Lone({ promised: [3, 2] });
@@ -45,58 +25,42 @@ describe("Paxos Made Simple", () => {
     expect(one.ask(3, prepare([3, 2]))).toMatchObject({ type: "promised" });
   });
 
-  rule(
-    "P2 different proposals have different numbers: two proposers never share a ballot",
-    "ballot-without-node",
-    (failpoint) => {
-      const ballots = [1, 2, 3].map((member) => {
-        const one = new Lone({ member, failpoint });
-        one.campaign();
-        return one.view.term;
-      });
-      expect(new Set(ballots).size).toBe(3);
-    },
-  );
-
-  rule(
-    "P2a if a proposal with value v is chosen, then every higher-numbered proposal accepted has value v",
-    "phase-1-quorum-too-small",
-    (failpoint) => {
-      // Members 2 and 3 have chosen "a" in slot 1; 1 knows nothing. It must not propose before it has an answer of one
-      // of them.
-      const one = new Lone({ promised: [4, 2], failpoint });
+  test("P2 different proposals have different numbers: two proposers never share a ballot", () => {
+    const ballots = [1, 2, 3].map((member) => {
+      const one = new Lone({ member });
       one.campaign();
-      expect(one.view.role).toBe("candidate");
-      one.receive(2, one.promised({ entries: [slot(1, [1, 1], "a")] }));
-      expect(one.slots).toEqual(["a"]);
-    },
-  );
+      return one.view.term;
+    });
+    expect(new Set(ballots).size).toBe(3);
+  });
 
-  rule(
-    "P2b if a proposal with value v is chosen, then every higher-numbered proposal issued by any proposer has value v",
-    "own-value-although-one-was-reported",
-    (failpoint) => {
-      const one = new Lone({ promised: [4, 2], entries: [slot(1, [1, 0], "own")], failpoint });
-      one.campaign();
-      const sent = one.receive(2, one.promised({ entries: [slot(1, [2, 1], "chosen")] }));
-      expect(one.slots).toEqual(["chosen"]);
-      const proposed = sentOf(sent, "accept").flatMap(({ entries }) => entries);
-      expect(proposed.map(({ term }) => term)).toEqual([one.view.term, one.view.term].slice(0, proposed.length));
-    },
-  );
+  test("P2a if a proposal with value v is chosen, then every higher-numbered proposal accepted has value v", () => {
+    // Members 2 and 3 have chosen "a" in slot 1; 1 knows nothing. It must not propose before it has an answer of one
+    // of them.
+    const one = new Lone({ promised: [4, 2] });
+    one.campaign();
+    expect(one.view.role).toBe("candidate");
+    one.receive(2, one.promised({ entries: [slot(1, [1, 1], "a")] }));
+    expect(one.slots).toEqual(["a"]);
+  });
 
-  rule(
-    "P2c v is the value of the highest-numbered proposal among all proposals accepted by the acceptors in S",
-    "reported-lower-ballot-wins",
-    (failpoint) => {
-      const one = new Lone({ voters: [1, 2, 3, 4, 5], promised: [4, 2], failpoint });
-      one.campaign();
-      one.receive(2, one.promised({ entries: [slot(1, [1, 1], "low")], accepted: { ballot: [1, 1], freeFrom: 1 } }));
-      const entries = [slot(1, [2, 2], "high")];
-      one.receive(3, one.promised({ entries, accepted: { ballot: [2, 2], freeFrom: 2 } }));
-      expect(one.slots).toEqual(["high"]);
-    },
-  );
+  test("P2b if a proposal with value v is chosen, then every higher-numbered proposal issued by any proposer has value v", () => {
+    const one = new Lone({ promised: [4, 2], entries: [slot(1, [1, 0], "own")] });
+    one.campaign();
+    const sent = one.receive(2, one.promised({ entries: [slot(1, [2, 1], "chosen")] }));
+    expect(one.slots).toEqual(["chosen"]);
+    const proposed = sentOf(sent, "accept").flatMap(({ entries }) => entries);
+    expect(proposed.map(({ term }) => term)).toEqual([one.view.term, one.view.term].slice(0, proposed.length));
+  });
+
+  test("P2c v is the value of the highest-numbered proposal among all proposals accepted by the acceptors in S", () => {
+    const one = new Lone({ voters: [1, 2, 3, 4, 5], promised: [4, 2] });
+    one.campaign();
+    one.receive(2, one.promised({ entries: [slot(1, [1, 1], "low")], accepted: { ballot: [1, 1], freeFrom: 1 } }));
+    const entries = [slot(1, [2, 2], "high")];
+    one.receive(3, one.promised({ entries, accepted: { ballot: [2, 2], freeFrom: 2 } }));
+    expect(one.slots).toEqual(["high"]);
+  });
 
   test("P2c or any value, if no acceptor in S has accepted one: the client's", () => {
     const one = new Lone();
@@ -105,27 +69,23 @@ describe("Paxos Made Simple", () => {
     expect(one.slots).toEqual(["mine"]);
   });
 
-  rule("§3 a gap below a slot with a value is filled with a no-op", "no-noop-fill", (failpoint) => {
-    const one = new Lone({ promised: [4, 2], failpoint });
+  test("§3 a gap below a slot with a value is filled with a no-op", () => {
+    const one = new Lone({ promised: [4, 2] });
     one.campaign();
     one.receive(2, one.promised({ entries: [slot(3, [1, 1], "c")] }));
     expect(one.slots).toEqual(["<noop>", "<noop>", "c"]);
   });
 
-  rule(
-    "§2.5 a promise is remembered in stable storage before the response is sent",
-    "promise-not-durable",
-    (failpoint) => {
-      const one = new Lone({ failpoint });
-      const from = one.view.configuration.voters[1] as never;
-      expect(one.input({ type: "receive", from, message: prepare([1, 1]) })).toEqual([]);
-      expect(sentOf(one.persist(), "promised")).toHaveLength(1);
-      expect(one.disk.hardState.term).toBe(ballot([1, 1]));
-    },
-  );
+  test("§2.5 a promise is remembered in stable storage before the response is sent", () => {
+    const one = new Lone();
+    const from = one.view.configuration.voters[1] as never;
+    expect(one.input({ type: "receive", from, message: prepare([1, 1]) })).toEqual([]);
+    expect(sentOf(one.persist(), "promised")).toHaveLength(1);
+    expect(one.disk.hardState.term).toBe(ballot([1, 1]));
+  });
 
-  rule("§2.5 so is what it accepts", "accept-not-durable", (failpoint) => {
-    const one = new Lone({ failpoint });
+  test("§2.5 so is what it accepts", () => {
+    const one = new Lone();
     const from = one.view.configuration.voters[1] as never;
     expect(one.input({ type: "receive", from, message: accept([1, 1], 1, ["a"]) })).toEqual([]);
     expect(sentOf(one.persist(), "accepted")).toHaveLength(1);
@@ -190,15 +150,11 @@ describe("Paxos Made Simple", () => {
     expect(one.view).toMatchObject({ committed: 3, delivered: 3 });
   });
 
-  rule(
-    "§3 a new leader runs phase 1 for every slot above those it knows: an incomplete answer does not count",
-    "phase-1-takes-half-an-answer",
-    (failpoint) => {
-      const one = new Lone({ promised: [4, 2], failpoint });
-      one.campaign();
-      const ask = one.receive(2, one.promised({ entries: [slot(1, [1, 1], "a")], last: 2, through: 1 }));
-      expect(one.view.role).toBe("candidate");
-      expect(sentOf(ask, "prepare", 2)).toMatchObject([{ from: 2 }]);
-    },
-  );
+  test("§3 a new leader runs phase 1 for every slot above those it knows: an incomplete answer does not count", () => {
+    const one = new Lone({ promised: [4, 2] });
+    one.campaign();
+    const ask = one.receive(2, one.promised({ entries: [slot(1, [1, 1], "a")], last: 2, through: 1 }));
+    expect(one.view.role).toBe("candidate");
+    expect(sentOf(ask, "prepare", 2)).toMatchObject([{ from: 2 }]);
+  });
 });

@@ -2,7 +2,7 @@
  * Known bugs of Multi-Paxos implementations, and lessons of "Paxos Made Live" (Chandra, Griesemer, Redstone 2007), one
  * test each.
  */
-import { logIndex, memberId, type MultiPaxosFailpoint, term } from "@quipu/consensus";
+import { logIndex, memberId, term } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import { quorumsOf } from "../../src/multi-paxos/state.ts";
 import { defaultMultiPaxosSettings } from "../../src/multi-paxos/settings.ts";
@@ -14,9 +14,9 @@ import { accept, ballot, heartbeat, heartbeatReply, Lone, prepare, sentOf, slot 
 const members = [1, 2, 3].map(memberId);
 
 /** A cluster of three members, led by 1, in which these records are chosen and delivered everywhere. */
-function clusterWith(count: number, failpoint?: MultiPaxosFailpoint): PaxosCluster {
+function clusterWith(count: number): PaxosCluster {
   const invariants = new PaxosInvariants();
-  const cluster = newCluster({ size: 3, failpoint, watch: (event) => invariants.watch(event) });
+  const cluster = newCluster({ size: 3, watch: (event) => invariants.watch(event) });
   elect(cluster, 1);
   for (let record = 1; record <= count; record++) propose(cluster, memberId(1), `r${record}`);
   cluster.stabilize();

@@ -120,7 +120,7 @@ describe("the log", () => {
 
 describe("durability", () => {
   test("one answer stands for all before it", () => {
-    const durability = new Durability(at(0), undefined);
+    const durability = new Durability(at(0));
     durability.issued(1, at(3));
     durability.issued(2, at(5));
     durability.completed(2, at(5));
@@ -128,7 +128,7 @@ describe("durability", () => {
   });
 
   test("an answer for entries that were replaced says nothing about those in their place", () => {
-    const durability = new Durability(at(0), undefined);
+    const durability = new Durability(at(0));
     durability.issued(1, at(10)); // 1..10
     durability.truncatedFrom(at(5));
     durability.issued(2, at(10)); // 5..10 again, with different entries
@@ -139,13 +139,13 @@ describe("durability", () => {
   });
 
   test("truncation takes back what was durable", () => {
-    const durability = new Durability(at(7), undefined);
+    const durability = new Durability(at(7));
     durability.truncatedFrom(at(3));
     expect(durability.persisted).toBe(2);
   });
 
   test("a log that begins anew is durable up to its start, whatever is still in progress for the old one", () => {
-    const durability = new Durability(at(0), undefined);
+    const durability = new Durability(at(0));
     durability.issued(1, at(10));
     durability.restartedAt(at(20));
     durability.issued(2, at(20));
@@ -192,11 +192,11 @@ describe("the queue of reads", () => {
     const queue = new ReadQueue();
     queue.add(1);
     queue.add(2);
-    queue.ask(at(10), false);
+    queue.ask(at(10));
     queue.add(3);
     expect([queue.asks, queue.gathers, queue.waiting]).toEqual([true, true, 3]);
     expect(queue.takeConfirmed(0)).toBeUndefined();
-    queue.ask(at(12), false);
+    queue.ask(at(12));
     expect(queue.takeConfirmed(2)).toMatchObject({ requests: [1, 2], index: 10 });
     expect(queue.takeConfirmed(1)).toBeUndefined();
     expect(queue.takeConfirmed(2)).toMatchObject({ requests: [3], index: 12 });

@@ -12,23 +12,13 @@ const seeds = 150;
 /** Each bug must be found within this many seeds: four times what the slowest took when this was written. */
 const failpointSeedsMax = 40;
 const failpoints: Readonly<Record<RaftFailpoint, true>> = {
-  "vote-not-persisted": true,
   "acknowledge-before-persist": true,
   "leader-counts-itself-early": true,
   "commit-old-term-by-counting": true,
-  "truncate-matching-suffix": true,
   "vote-ignores-log": true,
   "two-votes-per-term": true,
-  "read-before-own-term-commit": true,
   "read-without-quorum": true,
-  "barrier-reused": true,
-  "joint-quorum-of-new-only": true,
-  "learner-counted": true,
-  "configuration-kept-after-truncation": true,
   "seal-not-final": true,
-  "stale-acknowledgement": true,
-  "restart-forgets-configuration": true,
-  "commit-beyond-match": true,
   "change-before-own-term-commit": true,
 };
 

@@ -12,8 +12,6 @@ export interface RpcServerOptions<Request> {
   readonly random: Pick<Random, "uint32">;
   /** The maximum number of known clients. Beyond it, the ticket of the one that has been silent longest expires. */
   readonly clientsMax: number;
-  /** A failpoint: the server executes every copy of an independent call. */
-  readonly executesDuplicates?: boolean;
 }
 
 /**
@@ -64,13 +62,13 @@ export class RpcServer<Request, Reply> {
     // A ticket counts only from its first call on, so a late or repeated request for one does no harm.
     if (message.kind === "open")
       return handler.send({ kind: "opened", nonce: message.nonce, ticket: ++this.#lastTicket });
-    const { mode, executesDuplicates } = this.#options;
+    const { mode } = this.#options;
     const { ticket, sequence, body } = message;
     const client = this.#clientOf(name, ticket);
     if (client === undefined) return handler.send({ kind: "expired", ticket });
     client.heardAt = ++this.#calls;
     const known = client.executed[sequence % mode.window];
-    if (known !== undefined && known.sequence >= sequence && executesDuplicates !== true) {
+    if (known !== undefined && known.sequence >= sequence) {
       const reply = known.sequence === sequence ? known.reply : undefined;
       if (reply !== undefined) handler.send({ kind: "reply", ticket, sequence, body: reply });
     } else if (mode.type === "calls") {

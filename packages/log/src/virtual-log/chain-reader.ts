@@ -1,7 +1,6 @@
 /** One reader of a virtual log: reads the segments in order and moves to the next one where a segment ends. */
 import { lsn, type Lsn } from "@quipu/core";
 import type { LogDelivery, Subscription } from "../loglet.ts";
-import type { VirtualLogFailpoint } from "./failpoint.ts";
 import type { OpenSegment } from "./open-segment.ts";
 
 /**
@@ -22,20 +21,17 @@ export class ChainReader implements Subscription {
   /** The reader's position at the last check; `#checks` counts the checks in which it has not moved. */
   #checkedAt = 0;
   #checks = 0;
-  readonly #failpoint: VirtualLogFailpoint | undefined;
 
   constructor(
     segments: () => readonly OpenSegment[],
     from: Lsn,
     onDelivery: (delivery: LogDelivery) => void,
     onClose: (reader: ChainReader) => void,
-    failpoint: VirtualLogFailpoint | undefined,
   ) {
     this.#segments = segments;
     this.#next = from;
     this.#onDelivery = onDelivery;
     this.#onClose = onClose;
-    this.#failpoint = failpoint;
   }
 
   /**
@@ -71,8 +67,7 @@ export class ChainReader implements Subscription {
   /** Subscribes to the segment that holds the next position, if the reader is not there already. */
   follow(): void {
     while (!this.#closed) {
-      const isEarly = this.#failpoint === "reader-crosses-early" && this.#segment !== undefined;
-      const segment = this.#segments().find(({ end }) => end === undefined || (!isEarly && end > this.#next));
+      const segment = this.#segments().find(({ end }) => end === undefined || end > this.#next);
       if (segment === undefined || segment === this.#segment) return;
       this.#subscription?.close();
       this.#segment = segment;
@@ -81,7 +76,7 @@ export class ChainReader implements Subscription {
       const begin = elsewhere ?? segment.base;
       if (begin > this.#next) {
         this.#next = begin;
-        if (!isEarly) this.#onDelivery({ type: "gap", trimmedUpTo: lsn(begin - 1) });
+        this.#onDelivery({ type: "gap", trimmedUpTo: lsn(begin - 1) });
         if (this.#isClosed()) return;
       }
       if (elsewhere !== undefined) continue;

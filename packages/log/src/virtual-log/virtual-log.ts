@@ -168,7 +168,6 @@ class ChainedLog implements VirtualLog {
       from,
       onDelivery,
       (closed) => this.#readers.delete(closed),
-      this.#options.failpoint,
     );
     this.#readers.add(reader);
     // `read` must return before the first delivery, and `follow` may deliver a gap at once.
@@ -270,10 +269,7 @@ class ChainedLog implements VirtualLog {
     const [first] = this.#segments;
     if (first?.isTrimmed !== true && first?.isNeededNoMore(members) !== true) return;
     await this.#exclusively(async () => {
-      const isLoose = this.#options.failpoint === "dropped-on-own-checkpoint";
-      const needed = this.#segments.findIndex(
-        (segment) => !(isLoose ? segment.isTrimmed : segment.isNeededNoMore(members)),
-      );
+      const needed = this.#segments.findIndex((segment) => !segment.isNeededNoMore(members));
       if (needed <= 0) return;
       const chain = without(this.#chain, needed);
       // The store fails if another node changed the chain or the placement first. The next trim retries.
@@ -436,10 +432,9 @@ class ChainedLog implements VirtualLog {
   }
 
   async #finalTail(segment: OpenSegment): Promise<Lsn> {
-    const { failpoint } = this.#options;
-    if (failpoint !== "tail-before-seal" && failpoint !== "extended-without-seal") return segment.seal();
+    if (this.#options.failpoint !== "tail-before-seal") return segment.seal();
     const { tail } = await segment.tail();
-    if (failpoint === "tail-before-seal") await segment.seal();
+    await segment.seal();
     return tail;
   }
 

@@ -23,7 +23,6 @@ import {
   segmentNumber,
 } from "./format.ts";
 import { type GroupState, LogTables } from "./log-tables.ts";
-import type { LogFailpoint } from "./failpoint.ts";
 import { corrupt, readFully, type Segment, segmentPath } from "./segment.ts";
 import { SegmentIndex } from "./segment-index.ts";
 import { readSyncedEnd, type SyncedEnd } from "./synced-end.ts";
@@ -61,7 +60,6 @@ class Recovery {
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #frameBytesMax: number;
-  readonly #failpoint: LogFailpoint | undefined;
   readonly #tables: LogTables = new LogTables();
   readonly #segments: Segment[] = this.#tables.segments;
   /** For each group in the oldest head: live records below this index were in segments that have been removed. */
@@ -77,8 +75,7 @@ class Recovery {
   #syncedEnd: SyncedEnd | undefined;
   #buffer: ArrayBuffer = new ArrayBuffer(0);
 
-  constructor(disk: Disk, directory: string, frameBytesMax: number, failpoint: LogFailpoint | undefined) {
-    this.#failpoint = failpoint;
+  constructor(disk: Disk, directory: string, frameBytesMax: number) {
     this.#disk = disk;
     this.#directory = directory;
     this.#frameBytesMax = frameBytesMax;
@@ -86,9 +83,7 @@ class Recovery {
 
   async run(): Promise<Recovered> {
     const numbers = await this.#segmentNumbers();
-    if (this.#failpoint !== "synced-end-ignored") {
-      this.#syncedEnd = await readSyncedEnd(this.#disk, this.#directory);
-    }
+    this.#syncedEnd = await readSyncedEnd(this.#disk, this.#directory);
     let unused: UnusedSegment | undefined;
     for (const number of numbers) {
       const path = segmentPath(this.#directory, number);
@@ -275,7 +270,6 @@ class Recovery {
     const words = new Int32Array(bytes.buffer, 0, bytes.length / 4);
     const end = position + paddedBytes(lengthBytes);
     if (end > bytes.length) throw corrupt(segment.path, position, "the frame is longer than the segment");
-    if (this.#failpoint === "torn-tail-rule-in-mid-file") return { position, tornBytes: end - position };
     let torn = false;
     for (let at = position; at < end && !torn; at += sectorBytes) torn = sectorIsZero(words, at);
     if (!torn) throw corrupt(segment.path, position, "the frame's checksum does not match");
@@ -332,7 +326,6 @@ class Recovery {
         this.#takeTruncation(segment, frameAt, group, index);
         return;
       case entryKind.restart:
-        if (this.#failpoint === "restart-keeps-old-records" && this.#forgetsToDrop(group, index)) return;
         this.#tables.restart(group, index);
         this.#goneBelow.delete(group);
         return;
@@ -344,7 +337,6 @@ class Recovery {
   #takeRecord(segment: Segment, frameAt: number, group: number, index: number): void {
     const { nextIndex } = this.#tables.ensure(group);
     if (index !== nextIndex) {
-      if (index < nextIndex && forgetsReplacements(this.#failpoint)) return;
       throw corrupt(segment.path, frameAt, `group ${group} continues at ${index} where ${nextIndex} is next`);
     }
     this.#tables.append(group, index, index, segment, frameAt);
@@ -360,21 +352,12 @@ class Recovery {
 
   #takeTruncation(segment: Segment, frameAt: number, group: number, from: number): void {
     const { firstIndex, nextIndex } = this.#tables.ensure(group);
-    if (this.#failpoint === "truncation-forgotten-at-recovery") return;
     if (from < firstIndex || from > nextIndex) {
       throw corrupt(segment.path, frameAt, `group ${group} is cut at ${from}, not in ${firstIndex} to ${nextIndex}`);
     }
     this.#tables.truncate(group, from);
     // The records that replace them are in segments that still exist.
     this.#goneBelow.set(group, Math.min(this.#goneBelow.get(group) ?? 0, from));
-  }
-
-  /** Tests only: a restart within the old log is treated as a trim. */
-  #forgetsToDrop(group: number, index: number): boolean {
-    const state = this.#tables.ensure(group);
-    if (index < state.firstIndex || index >= state.nextIndex) return false;
-    state.firstIndex = index;
-    return true;
   }
 
   /** If a frame was synced but is missing, the disk has lost it, and with it acknowledged changes. */
@@ -421,11 +404,6 @@ function sameState(left: GroupState, right: GroupState): boolean {
   return one.length === two.length && one.every((byte, i) => byte === two[i]);
 }
 
-/** Tests only: these failpoints keep replaced records, so their replacements appear to exist already. */
-function forgetsReplacements(failpoint: LogFailpoint | undefined): boolean {
-  return failpoint === "truncation-forgotten-at-recovery" || failpoint === "restart-keeps-old-records";
-}
-
 function sectorIsZero(words: Int32Array, position: number): boolean {
   const from = position / 4;
   for (let i = from; i < from + sectorBytes / 4; i++) if (words[i] !== 0) return false;
@@ -433,11 +411,6 @@ function sectorIsZero(words: Int32Array, position: number): boolean {
 }
 
 /** Reads the log in `directory`. Rejects with LOG_CORRUPT if its state cannot result from a crash. */
-export function recover(
-  disk: Disk,
-  directory: string,
-  frameBytesMax: number,
-  failpoint?: LogFailpoint,
-): Promise<Recovered> {
-  return new Recovery(disk, directory, frameBytesMax, failpoint).run();
+export function recover(disk: Disk, directory: string, frameBytesMax: number): Promise<Recovered> {
+  return new Recovery(disk, directory, frameBytesMax).run();
 }

@@ -2,7 +2,6 @@
  * Reads records from the segment files: for readers below the in-memory window, and for the groups' owners at start.
  */
 import { type Disk, DiskError, type DiskFile, invariant } from "@quipu/core";
-import type { LogFailpoint } from "./failpoint.ts";
 import {
   type Entry,
   entryKind,
@@ -63,11 +62,10 @@ export interface GroupsToRead {
   readonly ranges: ReadonlyMap<number, { readonly from: number; readonly to: number }>;
   /** Gets each group's records in index order, in pieces, as copies. */
   readonly onRecords: (group: number, first: number, records: readonly Uint8Array[]) => void;
-  readonly failpoint: LogFailpoint | undefined;
 }
 
 /** Reads several groups in one pass. They must not be written to or trimmed in the meantime. */
-export async function readGroups({ disk, segments, ranges, onRecords, failpoint }: GroupsToRead): Promise<void> {
+export async function readGroups({ disk, segments, ranges, onRecords }: GroupsToRead): Promise<void> {
   const from = new Map([...ranges].map(([group, range]) => [group, range.from]));
   // Copy the records, because the owner keeps them: otherwise one small record would keep a whole chunk in memory.
   const copyOut = (group: number, first: number, records: readonly Uint8Array[]): void =>
@@ -76,7 +74,7 @@ export async function readGroups({ disk, segments, ranges, onRecords, failpoint 
       first,
       records.map((record) => record.slice()),
     );
-  const collector = new RecordCollector(from, copyOut, failpoint);
+  const collector = new RecordCollector(from, copyOut);
   for (const segment of segments) await scanSegment(disk, segment, from, collector);
   for (const [group, { to }] of ranges) {
     const next = collector.next(group);
@@ -171,17 +169,14 @@ class RecordCollector {
   readonly #next: Map<number, number>;
   readonly #stretches: Map<number, Stretch> = new Map();
   readonly #onRecords: (group: number, first: number, records: readonly Uint8Array[]) => void;
-  readonly #failpoint: LogFailpoint | undefined;
 
   /** `onRecords` gets the records of one group in one frame, in index order; the bytes are views of the frame. */
   constructor(
     from: ReadonlyMap<number, number>,
     onRecords: (group: number, first: number, records: readonly Uint8Array[]) => void,
-    failpoint?: LogFailpoint,
   ) {
     this.#next = new Map(from);
     this.#onRecords = onRecords;
-    this.#failpoint = failpoint;
   }
 
   /** The next index of `group`. */
@@ -208,9 +203,7 @@ class RecordCollector {
   #take(segment: Segment, frameAt: number, { group, index, payload }: Entry): void {
     const run = segment.index.runWith(group, index);
     const stretch = this.#stretches.get(group);
-    if (this.#failpoint === "overwritten-record-read") {
-      if ((this.#next.get(group) ?? 0) + (stretch?.records.length ?? 0) !== index) return;
-    } else if (run === undefined || frameAt < startPosition(run)) return;
+    if (run === undefined || frameAt < startPosition(run)) return;
     if (stretch === undefined) {
       this.#stretches.set(group, { first: index, records: [payload] });
       return;

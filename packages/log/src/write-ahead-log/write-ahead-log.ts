@@ -24,7 +24,6 @@ import { makePreparer, type PreparedSegment, type SegmentPreparer } from "./segm
 import { readGroups, readRecords } from "./segment-reader.ts";
 import { SyncedEndFile } from "./synced-end.ts";
 import {
-  addEntries,
   appendOf,
   type Completion,
   mayFree,
@@ -100,7 +99,7 @@ export class WriteAheadLog {
     checkLimits(limits);
     const { disk, directory } = options;
     await ensureDirectory(disk, directory);
-    const recovered = await recover(disk, directory, limits.frameBytesMax, options.failpoint);
+    const recovered = await recover(disk, directory, limits.frameBytesMax);
     const active = recovered.tables.segments.at(-1);
     const preparer = await makePreparer(options, limits, (active?.number ?? 0) + 1, recovered.unused);
     if (active === undefined) {
@@ -111,7 +110,7 @@ export class WriteAheadLog {
       await log.#ready(options);
       return log;
     }
-    const file = await openActive(disk, active, recovered, options.failpoint);
+    const file = await openActive(disk, active, recovered);
     if (recovered.tornBytes > 0) {
       options.onTornTail?.({ path: active.path, offset: active.endPosition, bytes: recovered.tornBytes });
     }
@@ -308,7 +307,6 @@ export class WriteAheadLog {
         segments: [...this.#tables.segments],
         ranges,
         onRecords,
-        failpoint: this.#failpoint,
       });
     } catch (error) {
       this.fail(error);
@@ -392,9 +390,8 @@ export class WriteAheadLog {
       this.#writing = frame;
       this.#inFlight = writes;
       const position = active.endPosition;
-      if (this.#failpoint === "write-split-in-two-frames") await this.#writeSplit(frame, active);
       // A write without any effect still waits for its turn.
-      else if (!frame.empty) await this.#write(frame, frameKind.entries, active);
+      if (!frame.empty) await this.#write(frame, frameKind.entries, active);
       this.#publish(active, position);
       frame.reset();
     }
@@ -405,21 +402,12 @@ export class WriteAheadLog {
   async #write(frame: FrameBuilder, kind: number, segment: Segment): Promise<void> {
     const { bytes, checksum } = frame.close(kind, this.durableFrames + 1, this.#frameChecksum, segment);
     const { path, endPosition } = segment;
-    if (this.#failpoint === undefined) await writeAllAndSync(this.#file, path, bytes, endPosition);
-    else await writeWithFailpoint(this.#failpoint, this.#file, path, bytes, endPosition);
+    if (this.#failpoint !== "acknowledge-before-sync") await writeAllAndSync(this.#file, path, bytes, endPosition);
+    else for (let at = 0; at < bytes.length;) at += await this.#file.write(bytes.subarray(at), endPosition + at);
     segment.endPosition += bytes.length;
     this.durableFrames++;
     this.#frameChecksum = checksum;
     this.#syncedEnd?.advance(this.durableFrames, checksum);
-  }
-
-  /** Tests only: the hard states follow in a separate frame. */
-  async #writeSplit(frame: FrameBuilder, segment: Segment): Promise<void> {
-    for (const choice of ["all but hard state", "hard state"] as const) {
-      frame.reset();
-      for (const write of this.#inFlight) addEntries(frame, write, choice);
-      if (!frame.empty) await this.#write(frame, frameKind.entries, segment);
-    }
   }
 
   /** Updates the tables after the frame at `position` has become durable, and completes its writes in order. */
@@ -566,15 +554,9 @@ async function removeUnneeded(disk: Disk, directory: string, tables: LogTables, 
  * are the last frame, or the sectors of a torn frame that an earlier start wiped. Nothing before the last frame needs
  * to be written again.
  */
-async function openActive(
-  disk: Disk,
-  segment: Segment,
-  recovered: Recovered,
-  failpoint: LogFailpoint | undefined,
-): Promise<DiskFile> {
+async function openActive(disk: Disk, segment: Segment, recovered: Recovered): Promise<DiskFile> {
   const file = await disk.open(segment.path, { create: "no" });
-  if (failpoint === "found-end-only-synced") await file.sync();
-  else if (recovered.tornBytes > 0) await wipeTorn(file, segment, recovered);
+  if (recovered.tornBytes > 0) await wipeTorn(file, segment, recovered);
   else await writeAgain(file, segment, recovered.unprovenFrame);
   return file;
 }
@@ -614,26 +596,4 @@ async function wipeTorn(file: DiskFile, segment: Segment, recovered: Recovered):
     await writeAllAndSync(file, path, bytes, endPosition);
   }
   await writeAllAndSync(file, path, new Uint8Array(sectorBytes), endPosition);
-}
-
-/**
- * Tests only: like `writeAllAndSync`, but with the bug of a failpoint that breaks the rules of a commit.
- */
-async function writeWithFailpoint(
-  failpoint: LogFailpoint,
-  file: DiskFile,
-  path: string,
-  bytes: Uint8Array,
-  position: number,
-): Promise<void> {
-  if (failpoint === "acknowledge-before-sync") {
-    for (let at = 0; at < bytes.length;) at += await file.write(bytes.subarray(at), position + at);
-    return;
-  }
-  try {
-    await writeAllAndSync(file, path, bytes, position);
-  } catch (error) {
-    if (failpoint !== "fsync-error-retried") throw error;
-    await file.sync();
-  }
 }

@@ -31,9 +31,6 @@ export interface QueuedWrite {
   readonly done: Completion;
 }
 
-/** Selects the entries of a write that go into a frame. Always "all", except under a failpoint. */
-export type EntryChoice = "all" | "hard state" | "all but hard state";
-
 /** Writes that are refused because the disk is full, and the groups whose later writes depend on them. */
 export class Refusal {
   /** In queue order. */
@@ -112,7 +109,7 @@ export class WriteQueue {
   push(write: QueuedWrite): void {
     if (!this.#states.has(write.group)) this.#checkGroups(write.group);
     this.#checkRoom(write);
-    addEntries(this.#frame, write, "all");
+    addEntries(this.#frame, write);
     this.#waiting.push(write);
     this.#count(write);
   }
@@ -152,7 +149,7 @@ export class WriteQueue {
     }
     this.#waiting = kept;
     this.#frame.reset();
-    for (const write of kept) addEntries(this.#frame, write, "all");
+    for (const write of kept) addEntries(this.#frame, write);
   }
 
   /**
@@ -217,12 +214,9 @@ export class WriteQueue {
 }
 
 /** Encodes the entries of a write in the order in which they are applied. */
-export function addEntries(frame: FrameBuilder, write: QueuedWrite, choice: EntryChoice): void {
+function addEntries(frame: FrameBuilder, write: QueuedWrite): void {
   const { group } = write;
-  if (write.hardState !== undefined && choice !== "all but hard state") {
-    frame.add(entryKind.hardState, group, 0, write.hardState);
-  }
-  if (choice === "hard state") return;
+  if (write.hardState !== undefined) frame.add(entryKind.hardState, group, 0, write.hardState);
   if (write.removes) frame.add(entryKind.groupRemoved, group, 0, noPayload);
   if (write.restartAt !== undefined) frame.add(entryKind.restart, group, write.restartAt, noPayload);
   if (write.firstNeeded !== undefined) frame.add(entryKind.firstIndex, group, write.firstNeeded, noPayload);

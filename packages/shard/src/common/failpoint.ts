@@ -3,8 +3,6 @@
  * configuration reaches these; only a test that builds a replica by hand can set them.
  */
 export type ReplicaFailpoint =
-  | "resubmit-with-new-number"
-  | "read-ignores-tail"
   /** A replica applies records with the shortages that its own node measures, too. */
   | "own-shortage-decides"
   /** Log time follows every jump of the wall clock forward, at once. */
@@ -19,17 +17,13 @@ export type ReplicaFailpoint =
 export type ForwardingFailpoint =
   /** Replicas remember the outcomes of the last record of each forwarding node, whatever its number. */
   | "forwarded-outcomes-without-number"
-  /** A request that the network repeats is handled again. */
-  | "forwarded-request-handled-twice"
   /** Forwarded reads see the replica's present state, which may be stale. */
   | "service-reads-without-tail";
 
 /** Failpoints of a node without a replica of a shard. */
 export type RemoteShardFailpoint =
   /** A newly chosen forwarding service gets only the newest of the records in flight. */
-  | "new-service-gets-newest-record"
-  /** Forgotten outcomes are treated as a refusal. */
-  | "forgotten-means-refused";
+  "new-service-gets-newest-record";
 
 export type CheckpointerFailpoint = "trim-before-store-sync";
 
@@ -44,8 +38,6 @@ export type ShardFailpoint =
 
 export type ClusterFailpoint =
   | ShardFailpoint
-  /** A node whose disk was lost or is damaged returns under its old member id, with an empty log. */
-  | "rejoin-under-old-identity"
   /** A node continues as the same member although its disk was rolled back. */
   | "rolled-back-disk-trusted"
   /** Node 1 loses the bounds of a key when the key is set; the simulator's own check of the state is switched off. */
@@ -91,12 +83,7 @@ export type BootstrapFailpoint =
    */
   | "commit-before-all-accepted"
   /** A node reports that it has accepted without making that durable. */
-  | "accept-not-durable"
-  /**
-   * A node that hears of a cluster takes the place of an initial member, although its disk has no record of that
-   * cluster.
-   */
-  | "empty-disk-bootstraps";
+  | "accept-not-durable";
 
 /** Failpoints of events. */
 export type EventFailpoint =
@@ -105,10 +92,4 @@ export type EventFailpoint =
   /** A replica that takes over a reader from another one reports only later changes. */
   | "new-source-skips-recent-events"
   /** A subscription begins where the local replica is, however far that is behind. */
-  | "subscriber-begins-behind"
-  /** A reader that was away during a split is not told the earlier changes of the keys that have left. */
-  | "child-begins-at-split"
-  /** A reader that was away during a merge resumes in the slots of both shards from the higher of their positions. */
-  | "merged-slots-share-position"
-  /** A reader that has received only a part of a record resumes after that record. */
-  | "position-inside-record";
+  | "subscriber-begins-behind";

@@ -10,7 +10,6 @@
 import { type Lsn, type QuipuError, stringOfBytes } from "@quipu/core";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { digestOf, type KeyName } from "@quipu/state";
-import type { EventFailpoint } from "../common/failpoint.ts";
 import {
   allDatabases,
   type ChannelMessage,
@@ -103,8 +102,6 @@ export interface ReaderHost {
   readonly turns: Pick<SendingTurns, "run">;
   /** The cluster to which the positions belong. */
   readonly cluster?: string | undefined;
-  /** A deliberate bug. */
-  readonly failpoint?: EventFailpoint | undefined;
 }
 
 export class EventReader {
@@ -159,7 +156,7 @@ export class EventReader {
     const items = this.#queue.splice(0, this.#pageLength(count));
     this.#keyBytes -= keyBytesOf(items);
     for (const [at, item] of items.entries()) {
-      const isLast = !isSameRecord(item, items[at + 1]) || this.#host.failpoint === "position-inside-record";
+      const isLast = !isSameRecord(item, items[at + 1]);
       if (item.type === "mark" && item.isFirst) this.#takenSlots.set(item.shard, item.slots);
       const slots = item.type === "mark" ? item.slots : (this.#takenSlots.get(item.shard) as SlotSet);
       if (isLast) this.#taken = this.#taken.raised(slots, item.position);
@@ -216,7 +213,7 @@ export class EventReader {
   #pageLength(count: number): number {
     let events = 0;
     for (const [at, item] of this.#queue.entries()) {
-      const isInside = isSameRecord(item, this.#queue[at - 1]) && this.#host.failpoint !== "position-inside-record";
+      const isInside = isSameRecord(item, this.#queue[at - 1]);
       if (events >= count && !isInside) return at;
       if (item.type !== "mark") events++;
     }

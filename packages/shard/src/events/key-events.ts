@@ -139,7 +139,7 @@ export class KeyEvents implements ReaderHost {
    */
   async catchUp(handler: RequestHandler): Promise<ChannelStart> {
     // The cheapest read that goes to every shard.
-    if (this.failpoint !== "subscriber-begins-behind")
+    if (this.#options.failpoint !== "subscriber-begins-behind")
       await readNow(handler, { type: "knownScripts", database: 0, hashes: [] });
     const shards = this.#servingShards();
     const { map, events } = shards;
@@ -168,10 +168,6 @@ export class KeyEvents implements ReaderHost {
   }
 
   // ReaderHost
-
-  get failpoint(): EventFailpoint | undefined {
-    return this.#options.failpoint;
-  }
 
   get cluster(): string | undefined {
     return this.#supply?.cluster;

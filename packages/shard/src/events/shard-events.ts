@@ -2,7 +2,6 @@
  * Reports to readers the changes that the replica of one shard applies, and the earlier changes that they have missed.
  */
 import type { Clock } from "@quipu/core";
-import { firstEpoch } from "@quipu/routing";
 import {
   ChangeSearch,
   type CounterMachine,
@@ -118,7 +117,8 @@ export class ShardEvents implements KeyWatcher {
     this.#readers.add(reader);
     reader.attach(shard, this);
     if (recent !== undefined) this.#report(reader, upTo, recent);
-    else if (after.lowest() >= upTo || this.#skipsSearch) this.#report(reader, upTo, []);
+    else if (after.lowest() >= upTo || this.#options.failpoint === "missed-changes-not-told")
+      this.#report(reader, upTo, []);
     // The state has no messages.
     else if (isOnChannels(reader.query)) this.#report(reader, upTo, [], "changes");
     else if (reader.query.isPrefix) {
@@ -128,18 +128,9 @@ export class ShardEvents implements KeyWatcher {
     return true;
   }
 
-  /** Deliberate bugs. */
-  get #skipsSearch(): boolean {
-    const { failpoint, shard, machine } = this.#options;
-    if (failpoint === "child-begins-at-split") return shard > 0 && machine.epoch > firstEpoch;
-    return failpoint === "missed-changes-not-told";
-  }
-
   /** Returns the positions after which the reader needs events. The slots of a frozen source rest until the takeover. */
   #positionsOf(reader: EventReader, leg: Leg): SlotPositions {
     const seen = reader.seenIn(leg);
-    if (this.#options.failpoint === "merged-slots-share-position")
-      return seen.raised(leg.slots, seen.highest(leg.slots));
     const { arrival, position = 0 } = this.#starts.get(leg.epoch) ?? {};
     if (arrival === undefined) return seen;
     return seen.changed(reader.shareOf(arrival.slots), (own) => (own === arrival.upTo ? position : own));

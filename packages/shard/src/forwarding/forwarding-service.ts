@@ -76,7 +76,6 @@ export class ForwardingService implements RememberedListener {
       mode: forwardedCalls,
       random: options.random,
       clientsMax: this.#limits.forwardersMax,
-      executesDuplicates: options.forwardingFailpoint === "forwarded-request-handled-twice",
     });
     options.link.handle("shardRequest", (forwarder, { rpc }) => {
       this.#server.receive(forwarder, rpc, {

@@ -395,9 +395,6 @@ export class RemoteShard implements ShardHandler {
       this.#options.onReplaced();
       throw unknown("a later writer of this node has begun");
     }
-    if (answer.type === "forgotten" && this.#options.failpoint === "forgotten-means-refused") {
-      throw new QuipuError("OVERLOADED", "the node that serves this shard does not know the record");
-    }
     const forgottenBy = this.#forgottenBy.get(number) ?? new Set();
     this.#forgottenBy.set(number, forgottenBy.add(service));
     if (this.#link.candidates.every((candidate) => forgottenBy.has(candidate))) return "lost";

@@ -6,7 +6,6 @@
  */
 import { type Clock, InternalError, invariant, QuipuError } from "@quipu/core";
 import { type Command, type CounterMachine, featureLevelOf, isSlotChange } from "@quipu/state";
-import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { unknownToMembers } from "../common/log-errors.ts";
 import type {
@@ -43,7 +42,6 @@ export interface BatcherOptions {
   readonly applier: Applier;
   readonly knownLevel: Pick<KnownLevel, "knows">;
   readonly groupCommit?: GroupCommit | undefined;
-  readonly failpoint?: ReplicaFailpoint | undefined;
   /** Timestamps the batch and passes it to the proposer. Called only when the proposer has room. */
   readonly write: (batch: Batch) => void;
   /** True if this node has no state to read from, so that ordered reads become commands of the record. */
@@ -94,8 +92,8 @@ export class Batcher implements Admitted {
       },
       inFlight: (change: number): void => options.groupCommit?.count(change),
     };
-    const { log, clock, identity, limits, failpoint } = options;
-    this.proposer = new Proposer(log, clock, identity, limits, hooks, failpoint);
+    const { log, clock, identity, limits } = options;
+    this.proposer = new Proposer(log, clock, identity, limits, hooks);
   }
 
   get overloaded(): boolean {

@@ -10,7 +10,6 @@ import type { VirtualLog } from "@quipu/log";
 import { firstEpoch } from "@quipu/routing";
 import { type CounterMachine, type RecordId, type RecordOrigin, withoutCommands } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
-import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import type { Batch } from "./batch.ts";
 import type { LogClock } from "./log-clock.ts";
 import type { ReplicaOptions, WriterIdentity } from "./replica-options.ts";
@@ -48,7 +47,6 @@ export class Proposer {
   /** The maximum number of unresolved records. It is lowered once other nodes write to the log too. */
   recordsInFlightMax: number;
   readonly #hooks: ProposerHooks;
-  readonly #failpoint: ReplicaFailpoint | undefined;
   /** Unresolved records in the order of their numbers, which are consecutive. */
   readonly #unresolved: Batch[] = [];
   #nextNumber = 1;
@@ -68,21 +66,13 @@ export class Proposer {
   /** Cancels the timer of {@link Proposer.gather}. Set while that wait lasts. */
   #gathering: (() => void) | undefined;
 
-  constructor(
-    log: ProposerLog,
-    clock: Clock,
-    identity: WriterIdentity,
-    limits: ReplicaLimits,
-    hooks: ProposerHooks,
-    failpoint?: ReplicaFailpoint,
-  ) {
+  constructor(log: ProposerLog, clock: Clock, identity: WriterIdentity, limits: ReplicaLimits, hooks: ProposerHooks) {
     this.#log = log;
     this.#clock = clock;
     this.#identity = identity;
     this.#limits = limits;
     this.recordsInFlightMax = limits.recordsInFlightMax;
     this.#hooks = hooks;
-    this.#failpoint = failpoint;
   }
 
   /**
@@ -268,20 +258,10 @@ export class Proposer {
     this.#retryTimer = this.#clock.setTimer(delayMs, () => this.#repeat());
   }
 
-  /** Tests only: gives the records new numbers, so that the state machine cannot recognise them as duplicates. */
-  #renumber(): void {
-    for (const batch of this.#unresolved) {
-      batch.number = this.#nextNumber++;
-      batch.record = batch.record.slice();
-      new DataView(batch.record.buffer).setFloat64(12, batch.number, true);
-    }
-  }
-
   /** Go-back-N: appends every unresolved record again, in order, under the same numbers. */
   #repeat(): void {
     this.#retryTimer = undefined;
     this.#failure = undefined;
-    if (this.#failpoint === "resubmit-with-new-number") this.#renumber();
     for (const batch of this.#unresolved) this.#append(batch);
     this.#hooks.ready();
   }

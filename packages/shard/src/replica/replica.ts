@@ -146,7 +146,6 @@ export class Replica implements ReplicaHandler {
       knownLevel: this.#knownLevel,
       groupCommit,
       gate: options.gate,
-      failpoint,
       write: (batch) => this.#submit(batch, this.#logClock.nowMs()),
       isBehind: () => this.machine.dirtyCount > this.#limits.dirtyEntriesMax,
       late: (text) => notInTime(log, text),
@@ -155,8 +154,7 @@ export class Replica implements ReplicaHandler {
     });
     // Requests that come during the replay wait for the first record of this incarnation.
     void this.#batcher.hold();
-    const tail = (): Promise<{ readonly tail: Lsn }> =>
-      failpoint === "read-ignores-tail" ? Promise.resolve({ tail: lsn(0) }) : log.tail();
+    const tail = (): Promise<{ readonly tail: Lsn }> => log.tail();
     const late = (text: string): QuipuError => notInTime(log, text);
     const { appliedLsn } = options.machine;
     this.#reads = new ReadQueue(this.#applier, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);

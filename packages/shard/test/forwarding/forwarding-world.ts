@@ -6,7 +6,6 @@ import { memberId, type MemberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import { decodePeerFrame, encodePeerFrame, type PeerMessage } from "@quipu/protocol";
 import { CounterMachine } from "@quipu/state";
-import type { RemoteShardFailpoint } from "../../src/common/failpoint.ts";
 import { RemoteShard } from "../../src/forwarding/remote-shard.ts";
 import { ForwardingService } from "../../src/forwarding/forwarding-service.ts";
 import { Replica, type SnapshotLink } from "../../src/mod.ts";
@@ -17,7 +16,6 @@ import { ClusterLog, CommonLog } from "../cluster-log.ts";
 
 export interface ForwardingWorldOptions {
   readonly forwardingLimits?: Partial<ForwardingLimits>;
-  readonly remoteShardFailpoint?: RemoteShardFailpoint;
 }
 
 /** A node with a replica. */
@@ -127,7 +125,6 @@ export class ForwardingWorld {
 
   remoteShard(number = 0, incarnation = 1): RemoteShard {
     const member = memberId(firstForwarder + number);
-    const { remoteShardFailpoint } = this.#options;
     return new RemoteShard({
       shard,
       link: this.link(member),
@@ -139,7 +136,6 @@ export class ForwardingWorld {
       epoch: () => this.epoch,
       onReturned: (epoch) => this.epochsRefused.push(epoch),
       onReplaced: () => this.fatal.push(new Error(`guest ${member} was replaced`)),
-      failpoint: remoteShardFailpoint,
     });
   }
 

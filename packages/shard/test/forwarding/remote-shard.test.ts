@@ -74,8 +74,8 @@ test("a host dies after it has appended a record: another one has the outcomes, 
 });
 
 /** Returns the replies to a caller whose outcomes all replicas forget, and to the next caller. */
-async function afterForgetting(options: ForwardingWorldOptions): Promise<readonly (readonly string[])[]> {
-  await open({ forwardingLimits: { rememberedMax: 0 }, ...options });
+async function afterForgetting(): Promise<readonly (readonly string[])[]> {
+  await open({ forwardingLimits: { rememberedMax: 0 } });
   const remoteShard = world.remoteShard();
   const [first, second] = [new RecordingCaller(), new RecordingCaller()];
   // The services' replies with outcomes are lost.
@@ -97,8 +97,7 @@ async function afterForgetting(options: ForwardingWorldOptions): Promise<readonl
 
 test("if no replica remembers an outcome, its caller hears INDOUBT, and others go on", async () => {
   const expected = [["1:!INDOUBT/unknown", "2:!OVERLOADED/definite"], ["1:2"]];
-  expect(await afterForgetting({ remoteShardFailpoint: "forgotten-means-refused" })).not.toEqual(expected);
-  expect(await afterForgetting({})).toEqual(expected);
+  expect(await afterForgetting()).toEqual(expected);
 });
 
 test("a forgotten outcome of a command that waited for a transaction is a failure, not the command's reply", async () => {

@@ -43,7 +43,6 @@ export const disorder: Favours = {
   frameReplayed: 200,
   linkBytesMax: 1_048_576,
 };
-export const damage: Favours = { ...kills, wipes: 800, bitFlipPercent: 30, misdirectedWrites: 50 };
 /** Shards move all the time, between nodes that are killed now and then. */
 export const moves: Favours = {
   ...trims,
@@ -118,26 +117,6 @@ export const calm: Favours = {
   ...{ kills: 0, crashAtSend: 0, orderlyStops: 0, setBacks: 0, storeErrors: 0, wallJumps: 0, outages: 0 },
   ...{ partitions: 0, lateEchoes: 0, streamDamaged: 0, frameDamaged: 0, linkStaysCut: "none", tickMs: 50 },
 };
-/**
- * Members change all the time and nothing else goes wrong, so that much is committed in joint configurations. Disk
- * latencies vary by more than the network latency, so a majority of the new members often has an entry before a
- * majority of the old ones.
- */
-export const onlyChanges: Favours = {
-  ...noOtherFaults,
-  nodes: 5,
-  initialMembers: 5,
-  tickMs: 50,
-  messageBytesMax: 4_096,
-  ioLatencyUsMax: 20_000,
-  chaosEveryUs: 30_000,
-  memberChanges: 10_000,
-  kills: 0,
-  partitions: 0,
-  setBacks: 0,
-  thinkUs: 5_000,
-  goes: 300,
-};
 /** The base of all cases: a failpoint names the features, switches and shards that it needs. */
 export const plain: Favours = { ...noFeatures, switches: 0, initialEngine: "raft", engines: ["raft"], shards: 1 };
 export const readers: Favours = {
@@ -152,47 +131,6 @@ export const readers: Favours = {
   goes: 2_000,
   pauses: 600,
   pauseUsMax: 3_000_000,
-};
-
-/**
- * Frequent new leaders that get reads at once. The disk is slower than the network, so a quorum confirms the leader
- * before the term's first entry is durable.
- */
-export const newLeaders: Favours = {
-  ...noOtherFaults,
-  ...readers,
-  nodes: 3,
-  initialMembers: 3,
-  goes: 1_000,
-  kills: 2_000,
-  restartUsMax: 50_000,
-  heartbeatTicks: 2,
-  ioLatencyUsMax: 5_000,
-  slowIo: 100,
-  partitions: 0,
-  pauses: 0,
-  transfers: 0,
-  opportunism: 0,
-  setBacks: 0,
-};
-
-export const lateEchoes: Favours = {
-  lateEchoes: 3_000,
-  chaosEveryUs: 200_000,
-  partitions: 0,
-  kills: 0,
-  transfers: 0,
-  opportunism: 0,
-  pauses: 0,
-  tickMs: 50,
-  electionTicks: 10,
-  heartbeatTicks: 1,
-  latencyUs: 50,
-  jitterUs: 10,
-  frameLost: 0,
-  thinkUs: 20_000,
-  timeoutUs: 300_000,
-  linkBytesMax: 1_048_576,
 };
 
 /** Frequent engine switches, with few faults that could prevent them. */
@@ -216,14 +154,6 @@ export const switching: Favours = {
   minorityStaysDead: false,
 };
 export const quietSwitching: Favours = { ...noOtherFaults, ...switching, kills: 0, latencyUs: 50, jitterUs: 10 };
-/** Engine switches with partitions, so that some nodes are long past a segment that others still need. */
-export const lateSwitching: Favours = {
-  ...switching,
-  checkpoints: 5_000,
-  checkpointIntervalMs: 300,
-  partitions: 1_000,
-  partitionUsMax: 1_000_000,
-};
 
 /** Shards merge while clients are busy. */
 export const merges: Favours = { ...splits, kills: 0, shards: 3, splits: 0, merges: 10_000, thinkUs: 40_000 };

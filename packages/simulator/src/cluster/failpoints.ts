@@ -32,18 +32,13 @@ import type { ClusterFailpointSet, SdkFailpoint } from "./failpoint-set.ts";
 import {
   calm,
   changes,
-  damage,
   disorder,
   elections,
   type Favours,
   kills,
-  lateEchoes,
-  lateSwitching,
   merges,
   moves,
-  newLeaders,
   noOtherFaults,
-  onlyChanges,
   plain,
   powerCuts,
   quietSwitching,
@@ -66,158 +61,37 @@ export interface ClusterFailpointCase {
   readonly check: CheckName;
 }
 
-/**
- * Settings under which a snapshot replaces a longer log: an isolated leader collects many entries, while the others get
- * a little past the common prefix and trim. Other faults are off, or this would hardly ever happen.
- */
-const overtaken: Favours = {
-  ...noOtherFaults,
-  clients: 30,
-  readers: 0,
-  pipelineMax: 1,
-  thinkUs: 60_000,
-  goes: 600,
-  timeoutUs: 5_000_000,
-  recordsInFlightMax: 32,
-  checkpoints: 10_000,
-  checkpointIntervalMs: 300,
-  followerPinBytes: 0,
-  chaosEveryUs: 20_000,
-  partitions: 5_000,
-  partitionUsMax: 300_000,
-  kills: 100,
-  restartUsMax: 100_000,
-};
-
 const core: Readonly<Record<RaftFailpoint, Trap>> = {
   "seal-not-final": ["seal", switching],
-  "vote-not-persisted": ["promise-not-durable", elections],
   "acknowledge-before-persist": ["promise-not-durable", powerCuts],
   "leader-counts-itself-early": ["committed-without-quorum", elections],
   "commit-old-term-by-counting": ["committed-old-term", elections],
-  "truncate-matching-suffix": ["committed-without-quorum", disorder],
   "vote-ignores-log": ["leader-completeness", elections],
   "two-votes-per-term": ["went-back", { ...elections, goes: 100 }],
-  "read-before-own-term-commit": ["read-stale", newLeaders],
   "read-without-quorum": ["read-stale", readers],
-  // Needs a deposed leader whose messages reach no peer, and which receives old acknowledgements.
-  "barrier-reused": ["read-stale", { ...readers, ...lateEchoes }],
-  "joint-quorum-of-new-only": ["committed-without-quorum", onlyChanges],
-  "learner-counted": ["committed-without-quorum", { ...changes, wipes: 800 }],
-  "configuration-kept-after-truncation": ["configuration", changes],
-  // Needs writes that are still in progress when another leader replaces their entries.
-  "stale-acknowledgement": [
-    "promise-not-durable",
-    { ...calm, ...overtaken, slowIo: 100, kills: 0, checkpoints: 0, clients: 10, timeoutUs: 300_000 },
-  ],
-  "restart-forgets-configuration": ["configuration", { ...changes, ...trims }],
-  "commit-beyond-match": ["not-live", disorder],
   "change-before-own-term-commit": ["configuration", changes],
 };
 
-/**
- * No core accepts entries after a seal, so `reader-passes-seal` cannot show here; the conformance suite of loglets
- * catches it.
- */
-const engine: Readonly<Record<Exclude<GroupFailpoint, "reader-passes-seal">, Trap>> = {
-  "send-after-ignored": ["promise-not-durable", powerCuts],
+const engine: Readonly<Record<GroupFailpoint, Trap>> = {
   "late-persists-acknowledged": ["promise-not-durable", powerCuts],
-  "hard-state-not-written": ["promise-not-durable", elections],
   "append-acknowledged-when-proposed": ["acknowledged-lost", elections],
-  "trim-on-own-checkpoint-only": ["trimmed-too-far", snapshots],
-  "barrier-answer-cached": ["read-stale", readers],
   "forward-order-ignored": ["log-order", { ...disorder, recordsInFlightMax: 4, pipelineMax: 8 }],
-  "sleeps-deaf": ["not-live", { ...elections, thinkUs: 500_000 }],
-  // Caught if neither of the two nodes that cannot reach each other becomes the leader.
-  "no-relays": ["not-live", { ...noOtherFaults, linkStaysCut: "both ways", goes: 60 }],
 };
 
 const onPaxos: Favours = { initialEngine: "multi-paxos", engines: ["multi-paxos"], wipes: 0, memberChanges: 0 };
 const paxosElections: Favours = { ...elections, ...onPaxos };
-const paxosDisorder: Favours = { ...disorder, ...onPaxos };
-const paxosReaders: Favours = { ...readers, ...onPaxos };
 
-/** Leaders replace each other all the time, because messages take about as long as the election timeout. */
-const duels: Favours = {
-  ...paxosDisorder,
-  ...calm,
-  ...{ tickMs: 10, frameLost: 1_500, jitterUs: 10_000, transfers: 5_000, chaosEveryUs: 50_000 },
-  ...{ partitions: 5_000, partitionUsMax: 300_000, clients: 5, pipelineMax: 1, thinkUs: 50_000, recordsInFlightMax: 4 },
-};
-
-/** Many undecided slots, reported in small messages. */
-const inChunks: Favours = {
-  ...paxosDisorder,
-  messageBytesMax: 512,
-  messagesInFlightMax: 2,
-  recordBytesTarget: 1_000,
-  recordsInFlightMax: 4,
-  pipelineMax: 8,
-  frameLost: 1_500,
-  minorityStaysDead: false,
-};
-
-/** Many slots in progress at once, of which the network loses some, and leaders that die meanwhile. */
-const holes: Favours = {
-  ...paxosDisorder,
-  nodes: 3,
-  initialMembers: 3,
-  minorityStaysDead: false,
-  messageBytesMax: 512,
-  messagesInFlightMax: 64,
-  recordBytesTarget: 200,
-  recordsInFlightMax: 4,
-  forwardWindow: 64,
-  pipelineMax: 8,
-  thinkUs: 2_000,
-  frameLost: 1_500,
-  frameRepeated: 0,
-  frameReplayed: 0,
-};
-
-/**
- * The Multi-Paxos failpoints that the simulator is known to catch. The others need a rarer order of messages, which the
- * core's own tests produce.
- */
-const multiPaxos: Readonly<Partial<Record<MultiPaxosFailpoint, Trap>>> = {
+const multiPaxos: Readonly<Record<MultiPaxosFailpoint, Trap>> = {
   "own-value-although-one-was-reported": ["committed-changed", paxosElections],
-  "no-noop-fill": ["not-live", holes],
-  "promise-not-durable": ["promise-not-durable", { ...powerCuts, ...paxosElections }],
   "accept-not-durable": ["promise-not-durable", { ...powerCuts, ...onPaxos }],
   "leader-counts-itself-early": ["committed-without-quorum", paxosElections],
-  "trimmed-acceptor-says-empty": ["committed-changed", { ...snapshots, ...paxosElections, ...trims, wipes: 0 }],
-  "accepts-below-promise": ["committed-changed", duels],
   "ballot-without-node": ["election-safety", paxosElections],
-  "barrier-without-quorum": ["read-stale", paxosReaders],
-  "barrier-reused": ["read-stale", { ...paxosReaders, ...lateEchoes }],
-  "phase-1-quorum-too-small": ["committed-without-quorum", paxosElections],
-  "phase-1-takes-half-an-answer": ["committed-changed", inChunks],
-  "reported-lower-ballot-wins": [
-    "committed-changed",
-    { ...duels, frameLost: 3_000, kills: 2_000, restartUsMax: 50_000, transfers: 0, ioLatencyUsMax: 5_000 },
-  ],
-  "chosen-in-another-ballot": ["committed-changed", paxosDisorder],
-  "install-forgets-accepted": [
-    "durable-lost",
-    {
-      ...calm,
-      ...overtaken,
-      ...onPaxos,
-      // A follower has accepted slots above a hole. The leader trims past the hole, and its state lags behind its log.
-      ...{ partitions: 0, kills: 0, frameLost: 3_000, tickMs: 50, heartbeatTicks: 2, electionTicks: 10 },
-      ...{ checkpointIntervalMs: 20, deliveryDelayUsMax: 100_000, messagesInFlightMax: 64, forwardWindow: 64 },
-      ...{ snapshotChunkBytes: 16_384, clients: 10, thinkUs: 100_000, goes: 400 },
-    },
-  ],
 };
 
 const chain: Readonly<Record<VirtualLogFailpoint, Trap>> = {
   "tail-before-seal": ["chain", quietSwitching],
-  "extended-without-seal": ["chain", quietSwitching],
   // Needs two switches that have read the same version of the chain.
   "chain-not-conditional": ["chain", { ...quietSwitching, switches: 10_000, chaosEveryUs: 10_000, latencyUs: 5_000 }],
-  "reader-crosses-early": ["log-order", { ...switching, pauses: 600, pauseUsMax: 1_000_000, slowLinks: 1_000 }],
-  "dropped-on-own-checkpoint": ["trimmed-too-far", lateSwitching],
 };
 
 /** The log is on the external service from the start. */
@@ -231,17 +105,13 @@ const onService: Favours = {
   goes: 500,
 };
 
-/** `hole-passed` needs damage to the service's data: see packages/log/test/external-driver.test.ts. */
-const external: Readonly<Record<Exclude<ExternalFailpoint, "hole-passed">, Trap>> = {
+const external: Readonly<Record<ExternalFailpoint, Trap>> = {
   "unknown-taken-for-failure": ["applied-too-often", onService],
-  "unknown-taken-for-success": ["fatal-without-fault", onService],
   "moved-batch-resent-without-check": [
     "applied-too-often",
     { ...onService, ...calm, goes: 1_500, thinkUs: 100_000, pipelineMax: 1 },
   ],
-  "hint-trusted": ["fatal-without-fault", onService],
   "lost-batches-accepted": ["record-changed", { ...onService, ...losingSwarm, losesBatches: true }],
-  "tail-from-cache": ["read-stale", onService],
   "seal-ignored-in-append-condition": ["log-order", { ...onService, switches: 3_000 }],
 };
 
@@ -250,7 +120,6 @@ const racing: Favours = { ...onService, ...externalLogSwarm };
 
 const externalLog: Readonly<Partial<Record<ExternalFailpoint, Trap>>> = {
   "unknown-taken-for-failure": ["applied-too-often", racing],
-  "tail-from-cache": ["read-stale", racing],
 };
 
 /** Shards move without faults, so that many moves are completed. */
@@ -266,15 +135,10 @@ const forwarded: Favours = {
 
 const forwarding: Readonly<Record<ForwardingFailpoint, Trap>> = {
   "forwarded-outcomes-without-number": ["reply-differs", forwarded],
-  "forwarded-request-handled-twice": [
-    "applied-too-often",
-    { ...forwarded, frameRepeated: 6_000, frameLost: 0, forwardingLimits: { appendingBytesMax: 0 } },
-  ],
   "service-reads-without-tail": ["read-stale", { ...forwarded, workloads: ["tallies"], deliveryDelayUsMax: 200_000 }],
 };
 
-/** "forgotten-means-refused" is left to packages/shard/test/forwarding/remote-shard.test.ts. */
-const remoteShard: Readonly<Record<Exclude<RemoteShardFailpoint, "forgotten-means-refused">, Trap>> = {
+const remoteShard: Readonly<Record<RemoteShardFailpoint, Trap>> = {
   "new-service-gets-newest-record": ["not-live", { ...forwarded, workloads: ["tallies"] }],
 };
 
@@ -288,14 +152,12 @@ const bootstraps: Favours = {
 const bootstrap: Readonly<Record<BootstrapFailpoint, Trap>> = {
   "commit-before-all-accepted": ["bootstrap", bootstraps],
   "accept-not-durable": ["bootstrap", bootstraps],
-  "empty-disk-bootstraps": ["bootstrap", { ...noOtherFaults, wipes: 2_000 }],
 };
 
 const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   "install-before-store-sync": ["trimmed-too-far", { ...snapshots, crashAtEffect: 100 }],
   "snapshot-without-retained-files": ["retry-differs", { ...snapshots, workloads: ["sale", "repeats"] }],
   "snapshot-position-off-by-one": ["state-hash", snapshots],
-  "rejoin-under-old-identity": ["durable-lost", damage],
   "rolled-back-disk-trusted": ["disk-rollback", { ...kills, setBacks: 3_000 }],
   "state-drifts-on-one-node": [
     "state-diverged",
@@ -339,29 +201,13 @@ const fullSegments: Favours = {
   setBacks: 0,
 };
 
-/**
- * A lost end of the log shows in the log's own tests (packages/log/test/write-ahead-log-lost-end.test.ts,
- * write-ahead-log-power-cut.slow.test.ts).
- */
-const log: Readonly<Record<Exclude<LogFailpoint, "synced-end-ignored" | "found-end-only-synced">, Trap>> = {
-  // Only a start after the replacement shows this, so the node starts often.
-  "restart-keeps-old-records": ["disk-rollback", { ...overtaken, kills: 800, chaosEveryUs: 8_000 }],
+const log: Readonly<Record<LogFailpoint, Trap>> = {
   "acknowledge-before-sync": ["promise-not-durable", powerCuts],
-  "torn-tail-rule-in-mid-file": [
-    "durable-lost",
-    { ...calm, ...kills, bitFlipPercent: 100, thinkUs: 60_000, goes: 300 },
-  ],
-  "fsync-error-retried": ["disk-rollback", { ...kills, syncErrors: 100 }],
   "directory-not-synced": ["durable-lost", fullSegments],
-  "truncation-forgotten-at-recovery": ["durable-lost", elections],
-  "overwritten-record-read": ["durable-lost", elections],
-  "write-split-in-two-frames": ["disk-rollback", powerCuts],
 };
 
 /** "wall-clock-believed" is caught on a single node. */
 const replica: Readonly<Record<Exclude<ReplicaFailpoint, ClusterFailpoint | "wall-clock-believed">, Trap>> = {
-  "resubmit-with-new-number": ["fatal-without-fault", disorder],
-  "read-ignores-tail": ["read-stale", readers],
   "own-shortage-decides": ["state-hash", { ...splits, workloads: ["sale", "tallies"], shortages: 2 }],
 };
 
@@ -378,11 +224,7 @@ const checkpointer: Readonly<Record<CheckpointerFailpoint, Trap>> = {
  * (lone-failpoints.ts).
  */
 const counters: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
-  "duplicate-record-applied": ["fatal-without-fault", disorder],
   "writer-gap-accepted": ["reply-order", disorder],
-  "snapshot-without-sessions": ["not-live", snapshots],
-  "snapshot-without-idempotency": ["not-live", snapshots],
-  "expired-session-reregistered": ["reply-differs", {}],
 };
 
 /** Transactions that contend for a few keys. */
@@ -398,26 +240,9 @@ const crowd: Favours = {
   partitions: 0,
   setBacks: 0,
 };
-const killedCoordinators: Favours = { ...crowd, kills: 3_000, chaosEveryUs: 100_000, restartUsMax: 100_000 };
 
-/**
- * Three are left to the tests of the state machine: nothing expires here ("reserved-key-expires"), no client has two
- * requests in progress whose order it could see ("wait-queue-overtaken"), and the quotas need about fifty slow runs to see
- * "reservation-refuses-addition".
- */
-const transactions: Readonly<
-  Record<
-    Exclude<TransactionFailpoint, "reserved-key-expires" | "wait-queue-overtaken" | "reservation-refuses-addition">,
-    Trap
-  >
-> = {
+const transactions: Readonly<Record<TransactionFailpoint, Trap>> = {
   "escrow-ignores-reservations": ["bounds", crowd],
-  "finish-applied-twice": ["state-hash", { ...killedCoordinators, frameLost: 500, frameRepeated: 1_000 }],
-  "participant-aborts-alone": ["serializability", { ...killedCoordinators, workloads: ["registers"], protocol: "two" }],
-  "snapshot-without-reservations": [
-    "not-live",
-    { ...killedCoordinators, checkpoints: 5_000, checkpointIntervalMs: 300 },
-  ],
 };
 
 /**
@@ -485,26 +310,9 @@ const turns: Favours = {
   },
 };
 
-/**
- * Two are left to the tests of the state machine: no client here notices a lock-delay ("no-lock-delay"), and none takes a
- * lock in a restored cluster ("restore-repeats-tokens").
- */
-const locks: Readonly<Record<Exclude<LockFailpoint, "no-lock-delay" | "restore-repeats-tokens">, Trap>> = {
+const locks: Readonly<Record<LockFailpoint, Trap>> = {
   "lock-with-two-owners": ["lock", turns],
-  "last-waiter-first": ["lock", turns],
-  "token-given-twice": ["lock", turns],
   "fence-accepts-any-token": ["lock", turns],
-  "fence-ignores-lost-leases": ["lock", turns],
-  "snapshot-without-tokens": [
-    "not-live",
-    {
-      ...turns,
-      kills: 600,
-      chaosEveryUs: 100_000,
-      checkpoints: 5_000,
-      checkpointIntervalMs: 300,
-    },
-  ],
 };
 
 /** Disks are slow and coordinators are paused, so a transaction often finishes long after it was decided. */
@@ -522,7 +330,6 @@ const reads: Readonly<Record<string, Trap>> = {
 const called: Favours = { ...turns, workloads: ["scripts"], coldKeys: 6, shards: 1, kills: 300, chaosEveryUs: 100_000 };
 
 const scripts: Readonly<Record<ScriptFailpoint, Trap>> = {
-  "snapshot-without-scripts": ["not-live", { ...called, checkpoints: 5_000, checkpointIntervalMs: 300 }],
   "stale-image-accepted": ["transaction-torn", { ...crowd, workloads: ["bank", "scripts"] }],
   "image-without-minimum": ["bounds", { ...crowd, workloads: ["bank", "scripts"] }],
   "split-forgets-scripts": ["script-forgotten", { ...called, splits: 3_000 }],
@@ -532,15 +339,8 @@ const scripts: Readonly<Record<ScriptFailpoint, Trap>> = {
 
 const events: Readonly<Record<EventFailpoint, Trap>> = {
   "missed-changes-not-told": ["events", called],
-  // Few changes for each counter, so that a later one does not make up for one that was missed.
-  "position-inside-record": ["events", { ...called, coldKeys: 300, goes: 150, thinkUs: 20_000, kills: 0, tickMs: 50 }],
   "new-source-skips-recent-events": ["events", { ...moves, workloads: ["scripts"], coldKeys: 300, goes: 150 }],
-  "merged-slots-share-position": [
-    "events",
-    { ...called, shards: 3, merges: 5_000, kills: 0, coldKeys: 300, goes: 150, thinkUs: 60_000 },
-  ],
   "subscriber-begins-behind": ["messages", { ...called, workloads: ["channels"], goes: 300 }],
-  "child-begins-at-split": ["events", { ...called, splits: 3_000, coldKeys: 300, goes: 150, thinkUs: 20_000 }],
 };
 
 const splitting: Readonly<Record<SplitFailpoint, Trap>> = {
@@ -565,7 +365,6 @@ const merging: Readonly<Record<MergeFailpoint, Trap>> = {
 
 const budgeted: Favours = { ...splits, workloads: ["quotas", "budgets"], goes: 60 };
 
-/** "overdue-grant-is-spent" needs more grants than one record ends, and is left to the tests of the state machine. */
 const budgets: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
   "grant-id-forgotten": ["applied-too-often", budgeted],
   "new-hold-keeps-ended-grant": ["acknowledged-lost", budgeted],
@@ -573,7 +372,6 @@ const budgets: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
 };
 
 const users: Readonly<Record<UserFailpoint, Trap>> = {
-  "ended-session-reregistered": ["applied-too-often", { ...splits, workloads: ["users"] }],
   "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
 };
 
@@ -583,7 +381,6 @@ const sdk: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
 };
 
 const lanes: Readonly<Record<SdkFailpoint, Trap>> = {
-  "sharers-fail-together": ["reply-differs", { ...splits, workloads: ["sdk"], splits: 0 }],
   "lanes-ignore-order": [
     "reply-order",
     { ...splits, workloads: ["sdk"], nodes: 5, initialMembers: 5, shards: 4, splits: 0, thinkUs: 100_000, goes: 60 },

@@ -135,8 +135,7 @@ function admittedWithin(
   }
   // The first addition creates the counter, and a new counter must be within its bounds.
   if ((id < 0 || !counters.isPresent(id)) && isOutside(delta, minimum, maximum)) return 0;
-  const admitted = admittedOf(value, delta, count, minimum, maximum);
-  return failpoint === "fold-past-bound" && admitted > 0 ? count : admitted;
+  return admittedOf(value, delta, count, minimum, maximum);
 }
 
 /** Adds a detail to a refusal at a bound. */

@@ -12,7 +12,7 @@ import type { State } from "@quipu/tables/state";
  */
 function dueUntilMs(state: State, id: number): number {
   const { counters, intents, logTimeMs } = state;
-  if (!counters.grants.isDue(id, logTimeMs) || state.failpoint === "overdue-grant-is-spent") return -1;
+  if (!counters.grants.isDue(id, logTimeMs)) return -1;
   const intent = intents.size === 0 ? undefined : intents.find(counters.database(id), counters.key(id));
   if (intent?.isOwned !== true && state.context.pinnedMs === undefined) return logTimeMs;
   const isExclusive = intent?.isOwned === true && intent.mode === "write";

@@ -277,8 +277,7 @@ function storeOutcome(
   if (bornAtMs >= 0 && (head.terms & termForgetsRefusals) !== 0) {
     state.keyLagMs = Math.min(state.keyLagMs, Math.max(0, state.logTimeMs - bornAtMs));
   }
-  const isForgotten =
-    (isRefused || state.failpoint === "success-forgotten-as-refusal") && (head.terms & termForgetsRefusals) !== 0;
+  const isForgotten = isRefused && (head.terms & termForgetsRefusals) !== 0;
   const expiresAtMs = isForgotten
     ? state.clockMs + Math.min(retentionMs, head.refusalMs)
     : // If the request's time is ahead of log time, the entry stays until that time is older than the retention. Otherwise a late retry would be applied again.

@@ -29,11 +29,7 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
     if (!hasRoomForReply(state, owner)) return noRoom(owner, "replyBytes");
     return execute(state, command, sessions.add(command.session, command.expiresAtMs));
   }
-  if (sessions.lowestOpen(found) === revoked) {
-    if (state.failpoint !== "ended-session-reregistered") return failure("SESSION_EXPIRED");
-    sessions.remove(found);
-    return admit(state, command);
-  }
+  if (sessions.lowestOpen(found) === revoked) return failure("SESSION_EXPIRED");
   if (command.number < sessions.lowestOpen(found)) return failure("SESSION_NUMBER_USED");
   const reply = sessions.reply(found, command.number);
   if (reply !== undefined) {
@@ -58,7 +54,7 @@ function refusalOfSession(state: State, command: SessionCommand): ErrorCode | nu
   const { limits } = state;
   const lifetimeMs = command.expiresAtMs - state.logTimeMs;
   // The session id alone decides this, so an expired session stays refused, with or without an entry.
-  if (lifetimeMs <= 0 && state.failpoint !== "expired-session-reregistered") return "SESSION_EXPIRED";
+  if (lifetimeMs <= 0) return "SESSION_EXPIRED";
   if (command.expiresAtMs - state.clockMs > limits.sessionLifetimeMaxMs) return "INVALID_ARGUMENT";
   const givenLength = command.session.length - ownerBytesOf(command.session, 0, command.session.length);
   if (givenLength === 0 || givenLength > limits.sessionIdBytesMax || command.number >= revoked)

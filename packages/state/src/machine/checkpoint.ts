@@ -7,7 +7,6 @@
  */
 import { type ByteReader, type ByteWriter, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
-import type { CounterFailpoint } from "@quipu/tables/common/failpoint";
 import { ContentHash, HashSum } from "@quipu/tables/common/hash";
 import { type EntryCursor, writeEntry } from "@quipu/tables/common/store-entry";
 import { compareBytes, storeKeyHeadBytes, storeKeySlot } from "@quipu/tables/common/store-key";
@@ -44,19 +43,8 @@ export interface FrozenChanges {
   freeDeleted(): boolean;
 }
 
-/** Failpoints that omit a table from snapshots and checkpoints. */
-const forgotten: Readonly<Partial<Record<CounterFailpoint, (state: State) => StateTable>>> = {
-  "snapshot-without-sessions": (state) => state.sessions,
-  "snapshot-without-holds": (state) => state.holds,
-  "snapshot-without-tokens": (state) => state.fencingTokens,
-  "snapshot-without-reservations": (state) => state.branches,
-  "snapshot-without-rules": (state) => state.counters.rules,
-  "snapshot-without-scripts": (state) => state.scripts,
-};
-
-function storedTables(state: State): readonly StateTable[] {
-  const omitted = state.failpoint === undefined ? undefined : forgotten[state.failpoint]?.(state);
-  return omitted === undefined ? state.tables : state.tables.filter((table) => table !== omitted);
+function storedTables({ tables, holds, failpoint }: State): readonly StateTable[] {
+  return failpoint === "snapshot-without-holds" ? tables.filter((table) => table !== holds) : tables;
 }
 
 function trackersOf(state: State): readonly ChangeTracker[] {
@@ -87,7 +75,7 @@ export class FrozenSet implements FrozenChanges {
 
   constructor(state: State, position: Lsn, isWhole: boolean, released: (isWritten: boolean) => void) {
     this.isWhole = isWhole;
-    this.memtables = state.failpoint === "snapshot-without-idempotency" ? [] : state.retained.freeze();
+    this.memtables = state.retained.freeze();
     this.position = position;
     this.#released = released;
     this.#trackers = trackersOf(state);
@@ -138,9 +126,7 @@ export function snapshotEntries(state: State, position: Lsn): readonly StoreEntr
       if (entries.isPresent(id)) snapshot.push({ key: entries.storeKey(id), value: entries.storeValue(id) });
     }
   }
-  if (state.failpoint !== "snapshot-without-idempotency") {
-    state.retained.eachInMemory(({ key, value }) => void snapshot.push({ key, value }));
-  }
+  state.retained.eachInMemory(({ key, value }) => void snapshot.push({ key, value }));
   return snapshot.sort((left, right) => compareBytes(left.key, right.key));
 }
 

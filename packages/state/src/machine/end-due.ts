@@ -2,7 +2,6 @@
 import { isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import type { State } from "@quipu/tables/state";
 import type { Ending } from "@quipu/tables/storage/state-table";
-import { applyFinish } from "../transactions/finish.ts";
 
 /** A command that creates a session, a lock or a transaction takes at least this many bytes of its record. */
 const bytesPerEntryMin = 16;
@@ -23,7 +22,6 @@ const manyHoldsFactor = 4;
  * do not delay the end of a lease.
  */
 export function endDue(state: State, commandBytes: number): void {
-  if (state.failpoint === "participant-aborts-alone") abortOverdueBranches(state);
   state.hasMoreToEnd = false;
   for (const ending of state.endings) {
     if (ending.expiry.nextMs > state.logTimeMs) continue;
@@ -103,19 +101,4 @@ export function nextTickMs(state: State): number {
   let next = state.retained.nextDueMs;
   for (const { expiry, table } of state.endings) next = Math.min(next, expiry.nextMs + (table.tickDelayMs ?? 0));
   return next;
-}
-
-/** Failpoint: a participant aborts its overdue branches by itself. */
-function abortOverdueBranches(state: State): void {
-  for (const { head, state: decided } of [...state.branches.all()]) {
-    const { transaction, deadlineMs } = head;
-    if (decided !== "prepared" || deadlineMs >= state.logTimeMs) continue;
-    applyFinish(state, { type: "finish", transaction, deadlineMs, commit: false, decidedAtMs: 0 });
-  }
-}
-
-/** Failpoint: a read removes the keys that are due. */
-export function removeDueKeys(state: State): void {
-  const { counters } = state;
-  while (counters.expiry.nextMs <= state.logTimeMs) counters.end(counters.expiry.nextId, state);
 }

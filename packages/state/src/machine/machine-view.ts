@@ -28,7 +28,7 @@ import { hasPreparedChange, type TransactionInProgress, transactionsInProgress }
 import type { FoundChange } from "../watch/change-search.ts";
 import { watchedValue } from "../watch/key-watch.ts";
 import { hashChanges, hashPendingCountOf, stateHashOf } from "./checkpoint.ts";
-import { nextTickMs, removeDueKeys } from "./end-due.ts";
+import { nextTickMs } from "./end-due.ts";
 
 const namingHolds: ReadonlySet<string> = new Set(["hold", "settle", "release", "extend", "holdHead", "holdInfo"]);
 
@@ -328,7 +328,6 @@ export abstract class MachineView {
   /** Reads the present state, between records or between the commands of a record. */
   read(operation: ReadOperation): OutcomeValue {
     const state = this.state;
-    if (state.expiresLazily) removeDueKeys(state);
     const nowMs = readsTime.has(operation.type) ? this.presentMs : state.logTimeMs;
     state.budget.begin(this.stepsOfReads());
     state.context.unloggedRead = ++this.#reads;
@@ -395,7 +394,6 @@ export abstract class MachineView {
 
   /** GET without allocation. Returns a handle for valueOf, valid until the next change, or -1 if the key is missing. */
   find(database: number, bytes: Uint8Array, start: number, end: number): number {
-    if (this.state.expiresLazily) removeDueKeys(this.state);
     const handle = findForRead(this.state, database, bytes, start, end);
     if (handle < 0) this.lookups.misses++;
     else this.lookups.hits++;

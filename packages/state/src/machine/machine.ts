@@ -648,7 +648,7 @@ export class CounterMachine extends MachineView {
     const { locks, fencingTokens } = this.state;
     for (let id = 0; id < locks.entries.idLimit; id++) if (locks.entries.isPresent(id)) locks.drop(id);
     const skipped = Math.min(Math.max(Math.floor(nowMs), tokensSkippedMin), tokensSkippedMax);
-    if (this.state.failpoint !== "restore-repeats-tokens") fencingTokens.skip(highestToken, skipped);
+    fencingTokens.skip(highestToken, skipped);
   }
 
   /** The highest fencing token of any lock, or 0 if none was issued. */

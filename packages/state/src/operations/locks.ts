@@ -76,7 +76,7 @@ export const takeLock: WriteKind<TakeLock> = {
       (lock?.waiters.length ?? 0) >= limits.lockWaitersMax ||
       !state.hasRoomFor(key.length + (operation.owner?.length ?? 0));
     if (isFull) return failure("OVERLOADED");
-    const token = state.failpoint === "token-given-twice" && !isFree ? lockToken(state, key) : nextToken(state, key);
+    const token = nextToken(state, key);
     const owner = operation.owner?.slice() ?? null;
     const times = { leaseMs, untilMs: state.clockMs + waitMs, due: deadlineIn(limits.lockAbsenceMs, state) };
     locks.enter({ database, key }, { token, permits, owner, delayMs, ...times, answerTo: null }, state);
@@ -86,10 +86,6 @@ export const takeLock: WriteKind<TakeLock> = {
 
 function nextToken({ fencingTokens }: State, key: Uint8Array): number {
   return fencingTokens.next(keySlot(key));
-}
-
-function lockToken({ fencingTokens }: State, key: Uint8Array): number {
-  return fencingTokens.highest(keySlot(key));
 }
 
 function isValid({ limits }: State, { key, leaseMs, waitMs, permits, delayMs, owner }: TakeLock): boolean {

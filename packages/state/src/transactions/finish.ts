@@ -27,10 +27,6 @@ export function applyFinish(state: State, step: FinishCommand, isVoided = false)
   }
   if (branch.state !== "prepared") return answerAgain(branch);
   if (commit) state.catchUpWith(step.decidedAtMs);
-  if (commit && state.failpoint === "finish-applied-twice") {
-    for (const reservation of branch.slots.flatMap((slot) => slot.reservations)) become(state, reservation);
-    return { type: "committed", outcomes: branch.outcomes, decidedAtMs: step.decidedAtMs };
-  }
   const { protocol, remembers } = branch.head;
   state.branches.beforeChange(branch);
   branch.state = commit ? "committed" : "aborted";

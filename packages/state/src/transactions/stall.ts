@@ -36,7 +36,7 @@ export class Stall {
  * queue never stalls.
  */
 export function stallOf(state: State, needs: Needs): Stall | undefined {
-  const { intents, waitQueue, failpoint } = state;
+  const { intents, waitQueue } = state;
   if (intents.size === 0 || waitQueue.running !== undefined) return undefined;
   const { everything } = intents;
   let isStalled = everything.first !== undefined || needs.everything;
@@ -45,8 +45,7 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
   const check = ({ database, key }: KeyName, mode: IntentMode): void => {
     const intent = intents.find(database, key);
     if (intent === undefined) return;
-    const isBehind = intent.first !== undefined && failpoint !== "wait-queue-overtaken";
-    isStalled ||= isBehind || !intent.admits(mode) || isOverdue(state, intent);
+    isStalled ||= intent.first !== undefined || !intent.admits(mode) || isOverdue(state, intent);
     // Count these owners even if the key is free for the command: when its turn comes, an addition may have to wait for
     // them.
     oldest = oldestOf(oldest, intent.oldest);
@@ -69,7 +68,6 @@ export function mustStillWait(state: State, { places, fields }: Waiting): boolea
  * waits for them: a refusal must not depend on a transaction that then fails, nor miss one that is decided.
  */
 function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
-  if (state.failpoint === "reservation-refuses-addition") return false;
   let sums: Map<KeyIntents, { up: bigint; down: bigint }> | undefined;
   return needs.some(({ database, key, mode, delta, count = 1 }) => {
     if (mode !== "add" || delta === undefined) return false;

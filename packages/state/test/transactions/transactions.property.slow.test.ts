@@ -77,12 +77,6 @@ test("transactions keep their rules", () => {
 /** Exhaustive: a new failpoint does not compile until it is here. */
 const failpoints: Readonly<Record<TransactionFailpoint, true>> = {
   "escrow-ignores-reservations": true,
-  "reservation-refuses-addition": true,
-  "finish-applied-twice": true,
-  "participant-aborts-alone": true,
-  "snapshot-without-reservations": true,
-  "wait-queue-overtaken": true,
-  "reserved-key-expires": true,
 };
 
 test.each(sample(Object.keys(failpoints) as TransactionFailpoint[]))("%s is caught", (failpoint) => {

@@ -1,38 +1,23 @@
 /** Deliberate bugs that only tests switch on. The simulator must find every one of them. */
 
 export type CounterFailpoint =
-  | "duplicate-record-applied"
-  | "fold-past-bound"
-  | "expired-session-reregistered"
   | "once-entry-not-stored"
-  /** Changes under an idempotency key are remembered no longer than refusals. */
-  | "success-forgotten-as-refusal"
-  | "expire-lazily-on-read"
   | "bounds-lost-on-set"
-  | "snapshot-without-sessions"
-  | "snapshot-without-idempotency"
   | "writer-gap-accepted"
   | HoldFailpoint
   | LockFailpoint
-  | "snapshot-without-rules"
-  /** A counter that a command creates has no rule. */
-  | "rules-ignore-absent-keys"
   | ScriptFailpoint
   | SplitFailpoint
   | MergeFailpoint
   /** Counters do not look up their rule again after the rules have changed. */
   | "counters-remember-old-rules"
-  /** A counter that was used before its key got a rule ignores that rule. */
-  | "counters-miss-new-key-rules"
   | TransactionFailpoint
   | UserFailpoint;
 
 /** Bugs in the isolation of users. */
 export type UserFailpoint =
-  /** A session that an admin has ended starts again with its next batch. */
-  | "ended-session-reregistered"
   /** A command that has waited for a transaction runs without the limits of its user. */
-  | "waiting-command-loses-limits";
+  "waiting-command-loses-limits";
 
 /** Bugs in holds. */
 export type HoldFailpoint =
@@ -48,42 +33,18 @@ export type HoldFailpoint =
   | "late-settle-without-room"
   /** A hold on a missing counter is booked in the window in which it is settled. */
   | "hold-moves-to-next-window"
-  /** Commands can spend a grant between its end and the record that removes it. */
-  | "overdue-grant-is-spent"
   /** Holds that come after the end of a grant keep it alive. */
   | "new-hold-keeps-ended-grant"
   | "grant-id-forgotten"
   | "snapshot-without-holds";
 
 /** Bugs in locks. */
-export type LockFailpoint =
-  /** A lock is granted to the next waiter before its holder has lost it. */
-  | "lock-with-two-owners"
-  | "last-waiter-first"
-  /** A waiting request gets the same token as the request before it. */
-  | "token-given-twice"
-  | "fence-accepts-any-token"
-  /** An expired token is accepted until another client has the lock. */
-  | "fence-ignores-lost-leases"
-  | "no-lock-delay"
-  | "snapshot-without-tokens"
-  /** After a restore, tokens begin where they were at the time of the backup. */
-  | "restore-repeats-tokens";
+export type LockFailpoint = "lock-with-two-owners" | "fence-accepts-any-token";
 
 /** Bugs in transactions over shards. */
 export type TransactionFailpoint =
   /** Additions ignore reservations. */
-  | "escrow-ignores-reservations"
-  /** An addition that does not fit is refused at once, although the open transactions on its counter may fail. */
-  | "reservation-refuses-addition"
-  /** A finish leaves the branch as it was, so that the next one applies it again. */
-  | "finish-applied-twice"
-  /** A participant aborts by itself when the deadline has passed. */
-  | "participant-aborts-alone"
-  | "snapshot-without-reservations"
-  /** A command runs as soon as the intents allow it, ahead of others in the wait queue. */
-  | "wait-queue-overtaken"
-  | "reserved-key-expires";
+  "escrow-ignores-reservations";
 
 /** Bugs in splits of a shard. */
 export type SplitFailpoint =
@@ -113,7 +74,6 @@ export type MergeFailpoint =
 
 /** Bugs in scripts, messages and rate limiters. */
 export type ScriptFailpoint =
-  | "snapshot-without-scripts"
   /** The new shard does not know the scripts of the old one. */
   | "split-forgets-scripts"
   /** A shard takes the changes of a script that ran on another image of the key. */

@@ -131,7 +131,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   constructor(seed: number, writer: ByteWriter, sum: HashSum, failpoint?: CounterFailpoint) {
     this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
-    this.keyRules = new KeyRules(this, this.#table, failpoint);
+    this.keyRules = new KeyRules(this, this.#table);
     this.rules = new RuleTable(sum, this.keyRules, failpoint);
     this.#words = this.#table.entries;
     this.#writer = writer;

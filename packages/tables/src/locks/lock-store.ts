@@ -68,9 +68,8 @@ export class LockStore implements EndingTable {
 
   /** True if the token holds the lock now. */
   isHeldBy(name: KeyName, token: number | bigint, now: Now): boolean {
-    const { failpoint } = this.#options;
+    if (this.#options.failpoint === "fence-accepts-any-token") return true;
     const holders = this.find(name)?.holders ?? [];
-    if (failpoint === "fence-accepts-any-token") return true;
     // Holders are in the order of their tokens. One request may check thousands of times among thousands of them.
     let [from, to] = [0, holders.length];
     while (from < to) {
@@ -79,8 +78,7 @@ export class LockStore implements EndingTable {
       else to = middle;
     }
     const holder = holders[from];
-    if (holder?.token !== token) return false;
-    return failpoint === "fence-ignores-lost-leases" || (!holder.isLost && !isReached(holder.ends, now));
+    return holder?.token === token && !holder.isLost && !isReached(holder.ends, now);
   }
 
   /** Adds a request to the wait queue. It gets the lock at once if the lock has room and nobody is ahead of it. */
@@ -210,8 +208,7 @@ export class LockStore implements EndingTable {
     if (!isReached(holder.ends, now)) return false;
     if (!holder.isLost) {
       holder.isLost = true;
-      const delayMs = this.#options.failpoint === "no-lock-delay" ? 0 : holder.delayMs;
-      holder.ends = adjusted(deadlineAfter(holder.ends, delayMs), delayMs, now);
+      holder.ends = adjusted(deadlineAfter(holder.ends, holder.delayMs), holder.delayMs, now);
       if (!isReached(holder.ends, now)) return false;
     }
     this.#count(holder, -1);
@@ -252,7 +249,7 @@ export class LockStore implements EndingTable {
   }
 
   #next(lock: Lock, permitsOfHolders: number): Waiter | undefined {
-    const next = lock.waiters.at(this.#options.failpoint === "last-waiter-first" ? -1 : 0);
+    const next = lock.waiters[0];
     if (next === undefined) return undefined;
     return hasPlace(lock, next.permits, permitsOfHolders) || this.#options.failpoint === "lock-with-two-owners"
       ? next

@@ -5,7 +5,6 @@
  */
 import type { Int64 } from "@quipu/core";
 import { systemDatabase } from "../common/codec-fields.ts";
-import type { CounterFailpoint } from "../common/failpoint.ts";
 import { clientDatabaseOf, ruleDatabaseOf } from "../common/field-name.ts";
 import type { ByteTable } from "../storage/byte-table.ts";
 import { Int32Column } from "../storage/columns.ts";
@@ -27,7 +26,6 @@ export class KeyRules {
   onFirstWarning: (() => void) | undefined = undefined;
   readonly #entries: Entries;
   readonly #table: ByteTable;
-  readonly #failpoint: CounterFailpoint | undefined;
   /** A bit for each database in which a key has had a rule. */
   #databases = 0;
   /** By the id of a counter with the flag `hasKeyRule`: the id of its rule. */
@@ -37,10 +35,9 @@ export class KeyRules {
   #lastInherited = noRule;
   #last = noRule;
 
-  constructor(entries: Entries, table: ByteTable, failpoint: CounterFailpoint | undefined) {
+  constructor(entries: Entries, table: ByteTable) {
     this.#entries = entries;
     this.#table = table;
-    this.#failpoint = failpoint;
   }
 
   /** False if no key of the database has a rule of its own. */
@@ -116,8 +113,7 @@ export class KeyRules {
     const table = this.#table;
     this.noteDatabase(table.space(ruleId));
     const id = table.find(clientDatabaseOf(table.space(ruleId)), this.#keyOf(ruleId), 0, table.keyLength(ruleId));
-    const isMissed = this.#failpoint === "counters-miss-new-key-rules" && this.#entries.isPresent(ruleId);
-    if (id >= 0 && !isMissed) this.forgetCounter(id);
+    if (id >= 0) this.forgetCounter(id);
   }
 
   /** Records the value of a rule that is not packed into a number. */

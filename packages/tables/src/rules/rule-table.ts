@@ -132,7 +132,6 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /** Returns what holds for a key, by its own rule and those of its prefixes. The key need not exist. */
   find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
-    if (this.#failpoint === "rules-ignore-absent-keys") return noRule;
     const rule = this.inherited(database, bytes, start, end);
     return this.#keyRules.has(database) ? this.#keyRules.find(rule, database, bytes, start, end) : rule;
   }

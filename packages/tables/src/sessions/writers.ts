@@ -105,7 +105,7 @@ export class Writers implements StateTable {
       if (writer === undefined && this.size >= this.#writersMax) return "void";
     } else {
       if (incarnation < writer.incarnation) return "void";
-      if (number <= writer.lastNumber) return this.#failpoint === "duplicate-record-applied" ? "apply" : "duplicate";
+      if (number <= writer.lastNumber) return "duplicate";
       if (number !== writer.lastNumber + 1 && !allowsGap) return "void";
     }
     if (id === undefined || writer === undefined) this.#add({ node, isRemote, incarnation, lastNumber: number });

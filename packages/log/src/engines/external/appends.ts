@@ -236,10 +236,6 @@ export class Appends {
       if (!(error instanceof QuipuError)) throw error;
       if (error.outcome === "unknown") sent.maybeIn = true;
       if (failpoint === "unknown-taken-for-failure" && sent.maybeIn) return this.#putBack(sent, "moved");
-      if (failpoint === "unknown-taken-for-success" && sent.maybeIn) {
-        follower.appended(sent.batch, { ...sent.at, nextBatch: sent.at.nextBatch + 1, tail });
-        return "appended";
-      }
       if (error.code === "LOG_CORRUPT") follower.fail(error);
       if (sent.maybeIn) return this.#isGivenUp(sent, error) ? "unreachable" : undefined;
       if (isUnreachable(error)) {

@@ -8,7 +8,6 @@ import { RecordWindow } from "../../record-window.ts";
 import { Readers, type ReaderSource } from "../reader.ts";
 import { type Batch, checksumSeed, decodeBatch } from "./batch.ts";
 import { BatchIndex } from "./batch-index.ts";
-import type { ExternalFailpoint } from "./failpoint.ts";
 import { Heads } from "./heads.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
@@ -23,7 +22,6 @@ export interface FollowerOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
-  readonly failpoint: ExternalFailpoint | undefined;
   /** Called after a batch was delivered. */
   readonly onBatch: (batch: Batch) => void;
   /** Called if the log is damaged or a reader threw. Delivery stops. */
@@ -191,12 +189,11 @@ export class Follower implements ReaderSource {
   }
 
   async older(from: number): Promise<readonly Uint8Array[] | undefined> {
-    const { random, settings, failpoint } = this.#options;
+    const { random, settings } = this.#options;
     for (let failures = 1; !this.#isClosed; failures++) {
       try {
         return await this.#readFrom(from);
       } catch (error) {
-        if (isBugOrDamage(error) && failpoint === "hole-passed") return [new Uint8Array(0)];
         if (!isUnreachable(error)) throw error;
         await this.pauses.pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
       }
@@ -224,9 +221,6 @@ export class Follower implements ReaderSource {
 
   #hint(nextBatch: number | undefined): void {
     if (this.#isClosed) return;
-    if (nextBatch !== undefined && this.#options.failpoint === "hint-trusted") {
-      this.heads.learn({ ...this.heads.newest, nextBatch });
-    }
     if (nextBatch === undefined && !this.#isAppending) this.#hinted = true;
     else this.#hintedTo = Math.max(this.#hintedTo, nextBatch ?? this.#nextBatch + 1);
     if (this.#isHinted) this.#wake?.();

@@ -66,15 +66,13 @@ export class ExternalLoglet implements Loglet {
   }
 
   async tail(): Promise<Tail> {
-    const { settings, describe, failpoint } = this.#options;
+    const { settings, describe } = this.#options;
     if (this.#tails >= settings.tailsMax) {
       throw new QuipuError("OVERLOADED", `${describe}: ${this.#tails} reads wait for the tail of the log`);
     }
     this.#tails += 1;
     try {
-      if (!this.#follower.isFinal && failpoint !== "tail-from-cache") {
-        await this.#untilReached(() => this.#follower.heads.fresh());
-      }
+      if (!this.#follower.isFinal) await this.#untilReached(() => this.#follower.heads.fresh());
     } finally {
       this.#tails -= 1;
     }

@@ -39,8 +39,6 @@ export class Barriers {
   #requests = 0;
   /** The number of barriers in progress for other members. */
   #forPeers = 0;
-  /** The last answer. Only a failpoint reads it. */
-  #lastIndex: LogIndex | undefined;
 
   constructor(host: GroupHost, delivery: Delivery) {
     this.#host = host;
@@ -53,9 +51,8 @@ export class Barriers {
   }
 
   tail(): Promise<Tail> {
-    const { settings, nowTicks, failpoint } = this.#host;
+    const { settings, nowTicks } = this.#host;
     if (this.#delivery.sealedAt !== undefined) return Promise.resolve(this.#tail());
-    if (failpoint === "barrier-answer-cached" && this.#lastIndex !== undefined) return Promise.resolve(this.#tail());
     if (this.#waiting >= settings.tailsMax) {
       return Promise.reject(new QuipuError("OVERLOADED", `${this.#waiting} reads wait for the tail of the log`));
     }
@@ -158,7 +155,6 @@ export class Barriers {
     const round = this.#rounds.find((one) => one.request === request);
     if (round === undefined || round.index !== undefined || index === undefined) return;
     round.index = index;
-    this.#lastIndex = index;
     this.onDelivered();
     this.#host.run(() => this.#begin());
   }

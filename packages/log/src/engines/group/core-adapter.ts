@@ -47,7 +47,7 @@ export interface CoreAdapter<Message extends CoreMessage> {
     failpoints: CoreFailpoints,
   ): ConsensusCore<Message>;
   /** Returns the layout of the core's log in the write-ahead log. */
-  layoutOf(restored: RestoredGroup, keepsHardState: boolean): LogLayout;
+  layoutOf(restored: RestoredGroup): LogLayout;
   /** The maximum total size of the records that a leader sends at once. A single append may be larger. */
   messageBytesMax(settings: GroupSettings): number;
   toPeer(group: number, message: Message): CorePeerMessage;
@@ -81,7 +81,7 @@ export const raftAdapter: CoreAdapter<RaftMessage> = {
       restored,
       ...(raft !== undefined && { failpoint: raft }),
     }),
-  layoutOf: (restored, keepsHardState) => new DenseLayout(restored, keepsHardState),
+  layoutOf: (restored) => new DenseLayout(restored),
   messageBytesMax: (settings) => raftSettings(settings).messageBytesMax,
   toPeer: (group, message) => ({ type: "raft", group, message }),
   fromPeer: (message) => (message.type === "raft" ? message.message : undefined),
@@ -116,7 +116,7 @@ export const multiPaxosAdapter: CoreAdapter<PaxosMessage> = {
       restored,
       ...(multiPaxos !== undefined && { failpoint: multiPaxos }),
     }),
-  layoutOf: (restored, keepsHardState) => new JournalLayout(restored, keepsHardState),
+  layoutOf: (restored) => new JournalLayout(restored),
   messageBytesMax: (settings) => multiPaxosSettings(settings).messageBytesMax,
   toPeer: (group, message) => ({ type: "paxos", group, message }),
   fromPeer: (message) => (message.type === "paxos" ? message.message : undefined),

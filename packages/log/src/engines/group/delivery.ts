@@ -93,8 +93,7 @@ export class Delivery implements ReaderSource {
   // The first position not yet delivered. Readers that subscribe later can read everything below it.
 
   get end(): number {
-    const last = this.#host.failpoint === "reader-passes-seal" ? undefined : this.#sealedAt;
-    return Math.min(this.#delivered, last ?? this.#delivered) + 1;
+    return Math.min(this.#delivered, this.#sealedAt ?? this.#delivered) + 1;
   }
 
   get first(): number {
@@ -142,6 +141,6 @@ export class Delivery implements ReaderSource {
   }
 
   #readable(index: number): boolean {
-    return this.#sealedAt === undefined || index < this.#sealedAt || this.#host.failpoint === "reader-passes-seal";
+    return this.#sealedAt === undefined || index < this.#sealedAt;
   }
 }

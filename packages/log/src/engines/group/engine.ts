@@ -68,7 +68,7 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
   const { electionTicks } = raftSettings(settings);
   const ticks = startTicks(clock, settings, () => {
     // A relay is found as fast as a silent leader is replaced.
-    if (options.failpoint !== "no-relays") hub.tick(electionTicks);
+    hub.tick(electionTicks);
     groups.tick();
     preparations.tick();
   });

@@ -316,10 +316,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   receive(from: MemberId, message: GroupMessage): void {
-    if (this.quiesce.isQuiesced) {
-      if (this.failpoint === "sleeps-deaf") return;
-      if (this.quiesce.isEndedBy(message)) this.wake(from);
-    }
+    if (this.quiesce.isQuiesced && this.quiesce.isEndedBy(message)) this.wake(from);
     if (this.#jobs.length >= this.settings.waitingInputsMax) return;
     this.runWithoutWaking(() => this.#receive(from, message));
   }
@@ -485,7 +482,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     }
     if (effect.truncateFrom !== undefined) this.#sizes.truncateFrom(effect.truncateFrom);
     this.#sizes.append(effect.append);
-    if (this.failpoint === "send-after-ignored") for (const envelope of effect.sendAfter) this.#send(envelope);
     this.#persister.add(effect);
   }
 
@@ -494,7 +490,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       // Entries that became durable together need only the last acknowledgement, and are then committed together.
       const next = sendAfter[at + 1];
       const isCovered = next?.to === envelope.to && this.#adapter.repeats(envelope.message, next.message);
-      if (!isCovered && this.failpoint !== "send-after-ignored") this.#send(envelope);
+      if (!isCovered) this.#send(envelope);
     }
     this.run(() => this.step({ type: "persisted", token }));
   }

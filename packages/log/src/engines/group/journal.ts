@@ -66,7 +66,6 @@ function placeOf(record: JournalRecord): Place {
 
 export class JournalLayout implements LogLayout {
   readonly maySplit = true;
-  readonly #keepsHardState: boolean;
   #state: GroupState;
   /** The place of record `#first + i`. */
   readonly #places = new NumberQueue();
@@ -77,12 +76,8 @@ export class JournalLayout implements LogLayout {
   /** The start of the log on disk. */
   #below: number;
 
-  constructor(
-    { engine, hardState, start, journal }: GroupState & { readonly journal?: Journal },
-    keepsHardState: boolean,
-  ) {
+  constructor({ engine, hardState, start, journal }: GroupState & { readonly journal?: Journal }) {
     this.#state = { engine, hardState, start };
-    this.#keepsHardState = keepsHardState;
     this.#first = journal?.first ?? 1;
     this.#below = start.index;
     this.#append(journal?.places ?? []);
@@ -93,7 +88,7 @@ export class JournalLayout implements LogLayout {
   }
 
   plan(persists: readonly PersistContent[]): PlannedWrite | undefined {
-    const after = stateAfter(this.#state, persists, this.#keepsHardState);
+    const after = stateAfter(this.#state, persists);
     const written: Written = { places: [], records: [] };
     for (const persist of persists) {
       if (persist.restart !== undefined && this.#forgets(persist, written.places)) {

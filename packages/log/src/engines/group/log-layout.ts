@@ -31,14 +31,10 @@ export interface LogLayout {
 }
 
 /** The group's state after these persists; the same object if none changes it. */
-export function stateAfter(
-  before: GroupState,
-  persists: readonly PersistContent[],
-  keepsHardState: boolean,
-): GroupState {
+export function stateAfter(before: GroupState, persists: readonly PersistContent[]): GroupState {
   let { hardState, start }: { hardState: HardState; start: LogStart } = before;
   for (const persist of persists) {
-    if (keepsHardState) hardState = persist.hardState ?? hardState;
+    hardState = persist.hardState ?? hardState;
     start = persist.restart ?? start;
     // A later trim may have overtaken this one.
     if (persist.trim !== undefined && persist.trim.index > start.index) start = persist.trim;
@@ -50,12 +46,10 @@ export function stateAfter(
 /** The layout of a Raft log: entry i of the log is record i of the group. */
 export class DenseLayout implements LogLayout {
   readonly maySplit = false;
-  readonly #keepsHardState: boolean;
   #state: GroupState;
 
-  constructor({ engine, hardState, start }: GroupState, keepsHardState: boolean) {
+  constructor({ engine, hardState, start }: GroupState) {
     this.#state = { engine, hardState, start };
-    this.#keepsHardState = keepsHardState;
   }
 
   get start(): LogStart {
@@ -63,7 +57,7 @@ export class DenseLayout implements LogLayout {
   }
 
   plan(persists: readonly PersistContent[]): PlannedWrite | undefined {
-    const after = stateAfter(this.#state, persists, this.#keepsHardState);
+    const after = stateAfter(this.#state, persists);
     const write = mergedWrite(persists);
     if (after !== this.#state) write.hardState = encodeGroupState(after);
     return Object.keys(write).length === 0 ? undefined : this.#planned(write, after);

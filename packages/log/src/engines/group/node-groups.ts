@@ -214,7 +214,7 @@ export class NodeGroups {
       group,
       adapter,
       core: adapter.makeCore(hub.member, ofCore, this.#settings, restored, failpoints),
-      layout: adapter.layoutOf(restored, failpoint !== "hard-state-not-written"),
+      layout: adapter.layoutOf(restored),
       restored,
       writer: wal,
       hub,

@@ -116,7 +116,6 @@ export class Trimming {
 
   /** Returns the position up to which a majority no longer needs the log. */
   #agreed(): number {
-    if (this.#host.failpoint === "trim-on-own-checkpoint-only") return this.#own;
     const reportedBy = (member: MemberId): number =>
       member === this.#host.member ? this.#own : (this.#others.get(member) ?? 0);
     return Math.min(this.#own, quorumIndex(this.#host.configuration, reportedBy));
