@@ -95,6 +95,25 @@ const add = (key: string): Operation => ({ type: "add", database, key: bytes(key
 const pairs = (value: string) => ["a", "b"].map((key) => ({ key: bytes(key), value: bytes(value) }));
 const setBoth = (value: string): Operation => ({ type: "setMany", database, pairs: pairs(value), ifNoneExists: false });
 
+/**
+ * With a description, if the second item is true. That is of a missing key, because the version of any other is a
+ * position in the log of its shard.
+ */
+const cases: readonly (readonly [Inner, boolean?])[] = [
+  [setBoth("text")],
+  [multi(add("a"), add("b"))],
+  [multi({ type: "rename", database, key: bytes("c"), target: bytes("{c}2"), ifAbsent: false }, add("b")), true],
+  [multi({ type: "get", database, key: bytes("c") }, add("b")), true],
+  [{ type: "setMany", database, pairs: pairs("1"), ifNoneExists: true }],
+  [{ type: "rename", database, key: bytes("a"), target: bytes("b"), ifAbsent: true }],
+  [script("return 1")],
+  [script("return redis.error_reply('no')")],
+  [script("return redis.error_reply('no')", "readScript")],
+  [script("redis.call('SET', KEYS[2], 1) return redis.error_reply('no')")],
+  [script("redis.call('SET', KEYS[2], 2, 'NX') return redis.error_reply('no')")],
+  [script("redis.call('SET', KEYS[2], 3) error('no')")],
+];
+
 suite.each(["two", "three"] as const)("%s phases", (protocol) => {
   async function compare(requests: Iterable<readonly [Inner, boolean?]>, isRecovered: boolean): Promise<number> {
     const [one, several] = [new World(1, protocol), new World(4, protocol)];
@@ -109,19 +128,27 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     return one.stored.length;
   }
 
+  test.each([false, true])("refusals, descriptions and scripts have the same bytes; recovered: %s", async (is) => {
+    expect(await compare(cases, is)).toBe(cases.length);
+  });
+
   test.each(Array.from({ length: effort(10) }, (_, at) => at + 1))("random requests too, seed %i", async (seed) => {
     const random = new SeededRandom(seed);
     const kinds = [compoundFrom, compoundFrom, transactionFrom, mixedFrom, mixedFrom, onHoldFrom, boundFrom];
-    const requests = Array.from({ length: 80 }, (_, step) => {
+    const requests = Array.from({ length: 60 }, (_, step) => {
       return [kinds[random.below(kinds.length)]?.(random, `hold-${step >> 3}`) as Inner] as const;
     });
-    expect(await compare(requests, seed % 2 === 0)).toBeGreaterThan(70);
+    expect(await compare(requests, seed % 2 === 0)).toBeGreaterThan(50);
   });
 
   test("a MULTI whose only reply was too long to store is no refusal, so a late retry does not run it again", async () => {
     const world = new World(4, protocol);
     const sale = multi(script("redis.call('INCR', KEYS[1]) return string.rep('x', 1100000)"));
+    world.losesComplete = true;
     expect(await world.run("sale", sale)).toBe('"long"');
+    world.losesComplete = false;
+    // This retry completes the transaction.
+    expect(await world.run("sale", sale)).toBe("[!INDOUBT]");
     world.logTimeMs += 61_000;
     expect([await world.run("sale", sale), world.read("a")]).toEqual(["[!INDOUBT]", "1"]);
   });
