@@ -26,7 +26,7 @@ test("a draining source ends its open transactions, serves other commands, and b
   expect(shard.run(set("c", "1"))).toBe("OK");
   expect(shard.step(finish(1, true))).toMatchObject({ type: "committed" });
   expect([shard.machine.awaitsTransactions, shard.run(freeze)]).toEqual([true, "0"]);
-  shard.step({ type: "complete", transactions: [{ transaction: id(2), reply: null }] });
+  shard.step({ type: "complete", transactions: [{ transaction: id(2), outcomes: null }] });
   expect([shard.machine.awaitsTransactions, shard.run(freeze), shard.machine.isFrozen]).toEqual([false, "OK", true]);
 });
 
