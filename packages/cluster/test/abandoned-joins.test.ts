@@ -67,3 +67,14 @@ test("a removal that fails is tried again later", async () => {
   await leader.run(abandonedMs);
   expect(leader.asked).toEqual(["drain n2", "drain n2", "remove n2"]);
 });
+
+test.each([
+  ["active", []],
+  ["draining", ["drain n2", "remove n2"]],
+] as const)("if it becomes %s while it is away, the leader asks for %j", async (state, asked) => {
+  const leader = new Leader();
+  await leader.run(1_000);
+  const nodes = nodeRegistry.nodes.map((node) => (node.name === "n2" ? { ...node, state } : node));
+  await leader.run(abandonedMs, { ...nodeRegistry, nodes });
+  expect(leader.asked).toEqual(asked);
+});

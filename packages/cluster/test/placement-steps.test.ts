@@ -119,3 +119,14 @@ describe("a node that is drained", () => {
     expect(() => plan(after(fiveNodes, move([1, 2, 3], 4)), [1, 2, 3])).toThrow(text);
   });
 });
+
+test("a node joins without reading any shard, so that busy shards cannot keep it out", () => {
+  const unread = { ...fiveNodes, placementOf: () => expect.fail("a placement was read") };
+  const address = { host: "h", port: 6 };
+  const joined = after(
+    unread,
+    { type: "admitNode", name: null, address, labels: [], running: [] },
+    { type: "updateNode", node: 6, from: address, address, labels: [], hasServed: true },
+  );
+  expect(joined.registry?.nodes.at(-1)).toMatchObject({ name: "n6", state: "active" });
+});

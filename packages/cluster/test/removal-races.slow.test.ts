@@ -73,6 +73,29 @@ describe("a node that is being removed", () => {
     stalled.release();
     await cluster.result(second);
   });
+
+  test("stays after a cancellation, although a drain was waiting for its removal", async () => {
+    const cluster = await started({ nodes: 4 });
+    const log = await stallLog(cluster);
+    void cluster.request(1, { type: "remove", name: "n4" });
+    await cluster.until(() => stateOf(cluster, 4) === "decommissioning");
+    const drain = cluster.request(1, { type: "drain", name: "n4", isCancelled: false });
+    await cluster.run(100);
+    await cluster.operate(1, { type: "drain", name: "n4", isCancelled: true });
+    log.release();
+    expect(await cluster.result(drain)).toContain("the removal of n4 was cancelled");
+    expect(stateOf(cluster, 4)).toBe("active");
+  });
+
+  test("is not said to stay when the command is repeated while too few voters run", async () => {
+    const cluster = await started({ nodes: 3 });
+    await stallLog(cluster);
+    expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(/^INDOUBT/);
+    cluster.crash(2);
+    // The first request wakes the metadata group, whose leader then notices the loss.
+    await cluster.operate(1, { type: "remove", name: "n3" });
+    expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(/^INDOUBT.*only 1 of the 2 voters/);
+  });
 });
 
 describe.each(["raft", "multi-paxos"])(
@@ -137,6 +160,39 @@ test("a running machine with the only copy of a shard is not replaced", async ()
   const cluster = await started({ nodes: 3 });
   await move(cluster, [3]);
   expect(await cluster.operate(1, { type: "replace", name: "n3", force: true })).toContain("the only copy of shard 1");
+});
+
+test("a machine does not get the only copy of a shard while it is being replaced", async () => {
+  const cluster = await started({ nodes: 3 });
+  cluster.holdFrames({ log: 0 });
+  await cluster.until(() => cluster.hosts.every(({ number }) => !cluster.leads(0, number)));
+  void cluster.request(1, { type: "replace", name: "n3", force: true });
+  await cluster.until(() => stateOf(cluster, 3) === "decommissioning");
+  expect(await cluster.operate(1, { type: "moveShard", shard: 1, to: ["n3"] })).toContain("n3 is being replaced");
+});
+
+test("a cancelled replacement is reported as such, also for a node that has never joined", async () => {
+  const cluster = await started({ nodes: 3 });
+  await cluster.operate(1, { type: "add", name: "n4", address: { host: "here", port: 1 } });
+  await stallLog(cluster);
+  const address = { host: "elsewhere", port: 1 };
+  const replacement = cluster.request(1, { type: "replace", name: "n4", address, force: false });
+  await cluster.until(() => stateOf(cluster, 4) === "decommissioning");
+  await cluster.operate(1, { type: "drain", name: "n4", isCancelled: true });
+  expect(await cluster.result(replacement)).toContain("the replacement of n4 was cancelled");
+});
+
+test("a repeated drain does not begin again with the logs that have released the node", async () => {
+  const cluster = await started({ nodes: 4 });
+  const drain = () => cluster.request(1, { type: "drain", name: "n4", isCancelled: false });
+  const log = await stallLog(cluster);
+  void drain();
+  await cluster.until(() => stateOf(cluster, 4) === "draining" && cluster.placement(0).leaving.length === 0);
+  const { revision } = cluster.placement(0);
+  const repeated = drain();
+  log.release();
+  expect(await cluster.result(repeated)).toMatch(/^n4 /);
+  expect(cluster.placement(0).revision).toBe(revision);
 });
 
 test.each(["raft", "multi-paxos"])(

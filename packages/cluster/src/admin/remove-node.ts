@@ -13,6 +13,7 @@ import { hasReplicaOn } from "../topology/placement.ts";
 import { drainMoves } from "../topology/shard-steps.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
+import type { ClusterAnswer } from "./answer.ts";
 import { whyMoving } from "./move-shard.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 
@@ -41,11 +42,15 @@ export const drainNode: AdminOperation<DrainRequest> = {
       return { text: `${name} may have replicas and leaders again; what was moved away stays where it is` };
     }
     // Scripts repeat the drain before they repeat a removal.
-    if (isDeparting(registered) && registered.replacedAt === undefined)
-      return await removeNode.run({ type: "remove", name }, admin);
+    if (isDeparting(registered) && registered.replacedAt === undefined) {
+      await waitForDeparture(admin, node, undefined, untilMs);
+      return removalAnswer(admin, registered);
+    }
     requireOthers(admin, node);
     requireTargets(admin, node);
-    await topology.change({ type: "drainNode", node });
+    // This asks all logs anew. If each repetition did so, a drain that outlasts one request would never end.
+    if (registered.state !== "draining" || whyNeeded(admin, registered) === undefined)
+      await topology.change({ type: "drainNode", node });
     await admin.waitFor(untilMs, `${name} is being drained`, () => {
       if (!topology.draining.includes(node)) throw refuse(`the drain of ${name} was cancelled`);
       return whyNeeded(admin, registered) ?? whyInCharge(admin, registered);
@@ -70,10 +75,9 @@ export const removeNode: AdminOperation<RemoveRequest> = {
   runsOn: ["cluster"],
   isResumable: true,
   async run({ name }, admin) {
-    const { node } = await current(admin, name);
-    await decommission(admin, node, undefined);
-    if (nodeNumbered(admin.topology.registry, node) !== undefined) throw refuse(`the removal of ${name} was cancelled`);
-    return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
+    const registered = await current(admin, name);
+    await decommission(admin, registered.node, undefined);
+    return removalAnswer(admin, registered);
   },
 };
 
@@ -91,17 +95,15 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
   runsOn: ["cluster"],
   isResumable: true,
   async run({ name, address, force }, admin) {
-    const { node, address: former } = await current(admin, name);
-    const { configuration, member: leader } = admin.requireLeader().view;
-    const old = [...configuration.voters, ...configuration.learners].find((member) => nodeOf(member) === node);
-    if (old === leader) throw refuse(`${name} leads, so it is alive; it need not be replaced`);
+    const { node, address: former, replacements } = await current(admin, name);
+    if (nodeOf(admin.requireLeader().view.member) === node)
+      throw refuse(`${name} leads, so it is alive; it need not be replaced`);
     if (admin.nodes.running.includes(node)) {
       if (!force) throw refuse(`${name} is alive; stop it first, or add --force`);
       requireCopies(admin, node);
     }
     await decommission(admin, node, address ?? former);
-    const { voters, learners } = admin.topology.members;
-    if (old !== undefined && [...voters, ...learners].includes(old))
+    if ((nodeNumbered(admin.topology.registry, node)?.replacements ?? 0) <= (replacements ?? 0))
       throw refuse(`the replacement of ${name} was cancelled`);
     const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
     return { text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself` };
@@ -118,17 +120,31 @@ async function current(admin: AdminContext, name: string): Promise<RegisteredNod
 function decommission(admin: AdminContext, node: number, replacedAt: PeerAddress | undefined): Promise<void> {
   const { topology } = admin;
   return admin.inTurn(async (untilMs) => {
-    requireOthers(admin, node);
+    // A refusal says that the node stays, but a departure that is stored goes on as soon as the voters are back.
+    if (topology.registry?.nodes.find(isDeparting)?.node !== node) requireOthers(admin, node);
     await topology.change({ type: "decommissionNode", node, replacedAt });
-    const what = `${admin.nameOf(node)} is being ${replacedAt === undefined ? "removed; do not stop it yet" : "replaced"}`;
-    await admin.waitFor(untilMs, what, () => {
-      const departing = nodeNumbered(topology.registry, node);
-      if (departing === undefined || !isDeparting(departing)) return undefined;
-      return (
-        lackOfVoters(admin.requireLeader().view, node) ?? whyNeeded(admin, departing) ?? "its vote is being removed"
-      );
-    });
+    await waitForDeparture(admin, node, replacedAt, untilMs);
   });
+}
+
+function waitForDeparture(
+  admin: AdminContext,
+  node: number,
+  replacedAt: PeerAddress | undefined,
+  untilMs: number,
+): Promise<void> {
+  const what = `${admin.nameOf(node)} is being ${replacedAt === undefined ? "removed; do not stop it yet" : "replaced"}`;
+  return admin.waitFor(untilMs, what, () => {
+    const departing = nodeNumbered(admin.topology.registry, node);
+    if (departing === undefined || !isDeparting(departing)) return undefined;
+    return lackOfVoters(admin.requireLeader().view, node) ?? whyNeeded(admin, departing) ?? "its vote is being removed";
+  });
+}
+
+/** Returns the answer for a removal that has ended. Throws INVALID_ARGUMENT if it was cancelled. */
+function removalAnswer({ topology }: AdminContext, { name, node }: RegisteredNode): ClusterAnswer {
+  if (nodeNumbered(topology.registry, node) !== undefined) throw refuse(`the removal of ${name} was cancelled`);
+  return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
 }
 
 /** Throws INVALID_ARGUMENT if the node may have the only copy of a shard with listed nodes, which its replacement would lose. */

@@ -35,9 +35,9 @@ export class AbandonedJoins {
    */
   async reconcile(nodeRegistry: NodeRegistry | undefined, isReachable: (name: string) => boolean): Promise<void> {
     const nowMs = this.#options.clock.monotonicMs();
-    // A node whose removal has failed here is draining by now.
+    // A node whose removal has failed here is draining by now. An active one has served, or an operator wants it.
     const away = (nodeRegistry?.nodes ?? []).filter(
-      ({ name, state }) => (state === "joining" || this.#awayMs.has(name)) && !isReachable(name),
+      ({ name, state }) => state !== "active" && (state === "joining" || this.#awayMs.has(name)) && !isReachable(name),
     );
     for (const name of this.#awayMs.keys()) if (!away.some((node) => node.name === name)) this.#awayMs.delete(name);
     for (const { name } of away) {

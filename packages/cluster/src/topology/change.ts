@@ -4,7 +4,7 @@ import type { ShardMap } from "@quipu/routing";
 import { type ChainChange, changeChain } from "./chain-changes.ts";
 import { violationsOf } from "./invariants.ts";
 import { changeNode, type NodeChange } from "./node-life.ts";
-import type { NodeRegistry } from "./node-registry.ts";
+import { isDeparting, type NodeRegistry } from "./node-registry.ts";
 import { changeMerge, changeShard, type MergeChange, type ShardChange } from "./shard-life.ts";
 import { busy, liveShards, noWrites, refuse, type TopologyState, type TopologyWrites, withWrites } from "./state.ts";
 
@@ -80,12 +80,18 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
  * it checks, so it checks no others.
  */
 function shardsAffected(before: TopologyState, after: TopologyState, writes: TopologyWrites): readonly number[] {
-  const statesOf = ({ registry }: TopologyState): string | undefined =>
-    registry?.nodes.map(({ node, state }) => `${node} ${state}`).join();
-  if (writes.registry !== undefined && statesOf(before) !== statesOf(after)) return liveShards(after);
+  if (writes.registry !== undefined && concernsShards(before.registry, writes.registry)) return liveShards(after);
   const { placements, chains, groups, map } = writes;
   const written = [placements, chains, groups].flatMap((part) => [...(part?.keys() ?? [])]);
   const splitting = map?.splits.flatMap(({ shard, child }) => [shard, child]) ?? [];
   const merging = map?.merges.flatMap(({ source, target }) => [source, target]) ?? [];
   return [...new Set([...written, ...splitting, ...merging])];
+}
+
+/** The invariants of a shard ask only whether its nodes are registered and depart, so a new node cannot break them. */
+function concernsShards(before: NodeRegistry | undefined, after: NodeRegistry): boolean {
+  const fatesIn = ({ nodes }: NodeRegistry): readonly string[] =>
+    nodes.map((each) => `${each.node} ${isDeparting(each)} ${each.replacedAt === undefined}`);
+  const fates = fatesIn(after);
+  return before === undefined || fatesIn(before).some((fate) => !fates.includes(fate));
 }

@@ -153,6 +153,9 @@ function move(state: TopologyState, map: ShardMap, change: MoveShard): TopologyW
     nodes.filter((node) => expected?.includes(node) !== true),
   );
   if (present.nodes.join() === nodes.join()) return noWrites;
+  const replaced = state.registry?.nodes.find(({ replacedAt }) => replacedAt !== undefined);
+  if (replaced !== undefined && nodes.every((node) => node === replaced.node))
+    throw busy(`${replaced.name} is being replaced, and would lose the only copy of shard ${shard}; retry afterwards`);
   if (present.split !== undefined || map.splitOf(shard) !== undefined)
     throw busy(`shard ${shard} is being split, and cannot move before that is done; retry in a moment`);
   // A node that is registered may be about to join the log of a shard on all nodes, even if it is no member yet.
