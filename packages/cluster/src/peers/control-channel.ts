@@ -2,7 +2,7 @@
  * The channel for messages between nodes other than log replication: node reports, operators' requests to the leader,
  * and bootstrap and join messages. They are small JSON messages, addressed by node name and sent over the peer
  * transport without a delivery guarantee. If there is no link to a node, they are relayed by a node that has one, as
- * frames are (docs/design/consensus.md#relays).
+ * frames are (docs/design/peers.md#relays).
  */
 import {
   type Clock,

@@ -1,6 +1,6 @@
 /**
  * Finds the route to each other member. If two nodes cannot reach each other but a third reaches both, the third relays
- * their messages, so the layers above see a complete network (docs/design/consensus.md#relays).
+ * their messages, so the layers above see a complete network (docs/design/peers.md#relays).
  *
  * Several times per second, each node tells every other one directly which nodes it hears. A node can reach exactly
  * those that report hearing it. A frame takes at most one relay, so frames cannot loop.

@@ -1,5 +1,5 @@
 /**
- * The calling side of calls between nodes (docs/design/consensus.md#calls-between-nodes): it gets a ticket from one
+ * The calling side of calls between nodes (docs/design/peers.md#calls-between-nodes): it gets a ticket from one
  * server, numbers the calls, repeats them, and reports how each one has ended. It has no timer and no connection. Its
  * owner passes it ticks and messages, and replaces it when it has ended.
  */

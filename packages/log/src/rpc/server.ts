@@ -1,5 +1,5 @@
 /**
- * The serving side of calls between nodes (docs/design/consensus.md#calls-between-nodes). It executes each call at most
+ * The serving side of calls between nodes (docs/design/peers.md#calls-between-nodes). It executes each call at most
  * once, although messages are repeated and late, and although it restarts or forgets clients. So a definite error is
  * final: no copy of the call can succeed afterwards.
  */

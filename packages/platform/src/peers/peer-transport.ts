@@ -1,6 +1,6 @@
 /**
  * The transport between the nodes of a cluster. It implements the port `Network`, which addresses members, and sends
- * control messages to nodes by name. docs/design/consensus.md#peer-transport explains the design.
+ * control messages to nodes by name. docs/design/peers.md#peer-transport explains the design.
  */
 import type { AddressInfo, Server, Socket } from "node:net";
 import {

@@ -1,5 +1,5 @@
 /**
- * One datagram between nodes: header, type, body. docs/design/consensus.md#peer-frames shows the layout and the
+ * One datagram between nodes: header, type, body. docs/design/peers.md#peer-frames shows the layout and the
  * reasons. Every message has exactly one encoding; anything else is refused as a whole.
  */
 import { crc32 } from "../crc32.ts";

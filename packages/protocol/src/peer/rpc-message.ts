@@ -1,5 +1,5 @@
 /**
- * The messages of calls between nodes (docs/design/consensus.md#calls-between-nodes), and their codecs. They travel
+ * The messages of calls between nodes (docs/design/peers.md#calls-between-nodes), and their codecs. They travel
  * inside a peer message, which names the group, log or shard that is called.
  */
 import { type Codec, codec } from "@quipu/core";

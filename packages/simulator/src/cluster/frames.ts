@@ -1,7 +1,7 @@
 /** Reads a few fields of a peer frame without decoding it. */
 
 /**
- * The offset of the message type in a frame, and the type of a snapshot chunk (docs/design/consensus.md#peer-frames).
+ * The offset of the message type in a frame, and the type of a snapshot chunk (docs/design/peers.md#peer-frames).
  */
 const typeAt = 26;
 const snapshotChunkType = 39;
