@@ -17,7 +17,7 @@ export async function readStoredLog(disk: Disk, directory: string): Promise<Stor
     readAll(group, take) {
       const ranges = new Map([[group, { from: firstIndex(group), to: groups.get(group)?.nextIndex ?? 1 }]]);
       const onRecords = (_: number, first: number, records: readonly Uint8Array[]): void => take(first, records);
-      return readGroups({ disk, segments, ranges, onRecords, failpoint: undefined });
+      return readGroups({ disk, segments, ranges, onRecords });
     },
   };
 }
