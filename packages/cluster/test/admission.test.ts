@@ -71,6 +71,15 @@ describe("a new node", () => {
     expect(() => admit(nodeRegistry, refused, all)).toThrow(text);
   });
 
+  test("waits while the node whose place it takes is being replaced", () => {
+    const { registry = nodeRegistry } = after(newTopology(nodeRegistry), {
+      type: "decommissionNode",
+      node: 3,
+      replacedAt: at("10.0.0.3"),
+    });
+    expect(() => admit(registry, request(null, "10.0.0.3"), none)).toThrow("n4 is being replaced; retry");
+  });
+
   test("on another machine is told which node has an address that only works on its own machine", () => {
     const local: NodeRegistry = {
       nodes: [{ name: "n1", node: 1, address: at("127.0.0.1"), state: "active" }],

@@ -156,10 +156,36 @@ test.each(["raft", "multi-paxos"])(
   },
 );
 
-test("a running machine with the only copy of a shard is not replaced", async () => {
+test.each([[[3]], [[1, 3]]])("a running machine that a shard on %j needs is not replaced", async (nodes) => {
+  const cluster = await started({ nodes: 3 });
+  await move(cluster, nodes);
+  expect(await cluster.operate(1, { type: "replace", name: "n3", force: true })).toContain("shard 1 needs n3");
+});
+
+test("a machine that is down with the only copy of a shard is replaced only by force", async () => {
   const cluster = await started({ nodes: 3 });
   await move(cluster, [3]);
-  expect(await cluster.operate(1, { type: "replace", name: "n3", force: true })).toContain("the only copy of shard 1");
+  cluster.crash(3);
+  await cluster.run(5_000);
+  expect(await cluster.operate(1, { type: "replace", name: "n3", force: false })).toContain(
+    "add --force if its data is lost",
+  );
+});
+
+test("the logs keep a leaving node while they need it, because another one has died meanwhile", async () => {
+  const cluster = await started({ nodes: 3 });
+  const topology = cluster.host(1).up.topology ?? expect.fail();
+  cluster.crash(2);
+  await cluster.run(5_000);
+  // These steps were chosen while node 2 still ran, and arrive late.
+  await cluster.result(topology.change({ type: "decommissionNode", node: 3 }));
+  for (const shard of [0, 1])
+    await cluster.result(topology.change({ type: "releaseNode", shard, node: 3, revision: 1, chainVersion: 1 }));
+  await cluster.result(topology.change({ type: "beginLeaving", node: 3 }));
+  await cluster.run(5_000);
+  expect([stateOf(cluster, 3), await count(cluster, 1)]).toEqual(["leaving", "1:2"]);
+  await cluster.result(cluster.start(2));
+  await cluster.until(() => stateOf(cluster, 3) === undefined);
 });
 
 test("a machine does not get the only copy of a shard while it is being replaced", async () => {

@@ -1,6 +1,7 @@
 /** Implements `quipu shards move`: stores the new placement, and waits while the controllers move the shard. */
 import { z } from "zod";
 import { isMoving, type Placement, replicasMax } from "../topology/placement.ts";
+import { cancelledMove } from "../topology/shard-life.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, nameField, shardField } from "./operation.ts";
@@ -26,7 +27,9 @@ export const moveShard: AdminOperation<MoveShardRequest> = {
     await topology.change({ type: "moveShard", shard, nodes, reason: "an operator moved it", nowMs: clock.wallMs() });
     await admin.waitFor(untilMs, `shard ${shard} is being moved`, () => whyMoving(admin, shard));
     const { nodes: reached, reason } = topology.state.placementOf(shard);
-    if (!nodes.every((node) => reached.includes(node)))
+    if (topology.map?.hasEnded(shard) === true) throw refuse(`shard ${shard} was merged into another one meanwhile`);
+    // The planner may have added replicas since.
+    if (!nodes.every((node) => reached.includes(node)) || (reason === cancelledMove && reached.length > nodes.length))
       throw refuse(`shard ${shard} has other nodes by now: ${reason}`);
     const wanted = topology.replicas;
     const fewer = `. Shards of this cluster are to have ${wanted}, so the planner adds the others, unless it is off`;

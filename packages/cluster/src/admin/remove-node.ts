@@ -98,10 +98,9 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
     const { node, address: former, replacements } = await current(admin, name);
     if (nodeOf(admin.requireLeader().view.member) === node)
       throw refuse(`${name} leads, so it is alive; it need not be replaced`);
-    if (admin.nodes.running.includes(node)) {
-      if (!force) throw refuse(`${name} is alive; stop it first, or add --force`);
-      requireCopies(admin, node);
-    }
+    const isAlive = admin.nodes.running.includes(node);
+    if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
+    if (isAlive || !force) requireCopies(admin, node, isAlive);
     await decommission(admin, node, address ?? former);
     if ((nodeNumbered(admin.topology.registry, node)?.replacements ?? 0) <= (replacements ?? 0))
       throw refuse(`the replacement of ${name} was cancelled`);
@@ -147,13 +146,21 @@ function removalAnswer({ topology }: AdminContext, { name, node }: RegisteredNod
   return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
 }
 
-/** Throws INVALID_ARGUMENT if the node may have the only copy of a shard with listed nodes, which its replacement would lose. */
-function requireCopies({ topology, nameOf }: AdminContext, node: number): void {
+/**
+ * Throws INVALID_ARGUMENT if a shard with listed nodes depends on the node, because a replacement does not wait for such
+ * shards. A node that is down is no help to their majority, but it may return with the only copy.
+ */
+function requireCopies({ topology, nameOf, nodes: { running } }: AdminContext, node: number, isAlive: boolean): void {
   const shard = topology.map?.shards.find((each) => {
     const placement = topology.state.placementOf(each);
-    return placement.phase === "copying" ? hasReplicaOn(placement, node) : placement.nodes.join() === `${node}`;
+    const { phase, nodes } = placement;
+    if (phase === "everywhere" || !hasReplicaOn(placement, node)) return false;
+    const others = nodes.filter((other) => other !== node && (!isAlive || running.includes(other)));
+    return isAlive ? phase !== "placed" || 2 * others.length <= nodes.length : others.length === 0;
   });
-  if (shard !== undefined) throw refuse(`${nameOf(node)} may have the only copy of shard ${shard}; drain it first`);
+  if (shard === undefined) return;
+  const advice = isAlive ? "drain it first" : "start it, or add --force if its data is lost for good";
+  throw refuse(`shard ${shard} needs ${nameOf(node)} for its majority or its only copy; ${advice}`);
 }
 
 function requireOthers(admin: AdminContext, node: number): void {

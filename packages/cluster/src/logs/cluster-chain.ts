@@ -56,6 +56,7 @@ import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts"
 import { chainKey, isOfEarlierMember, metadataKey, registryKey } from "../metadata/register-names.ts";
 import { decodeCommand } from "../metadata/registers.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
+import { isDeparting } from "../topology/node-registry.ts";
 import { hasReplicaOn, staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
 import type { OpenWal } from "./node-wal.ts";
@@ -358,7 +359,7 @@ class ClusterChain {
       const entry = group.entry(logIndex(index));
       if (entry?.kind === "record" && decodeCommand(index, entry.data).values.has(registryKey)) return false;
     }
-    return this.#stores.topology.registry?.nodes.some((each) => each.node === node && each.state !== "leaving") ?? true;
+    return this.#stores.topology.registry?.nodes.some((each) => each.node === node && !isDeparting(each)) ?? true;
   }
 
   /**

@@ -43,7 +43,11 @@ export function writesOf(
 ): TopologyWrites {
   const writes = rules(state, change);
   if (writes === noWrites) return writes;
-  if (writes.registry !== undefined && Buffer.byteLength(JSON.stringify(writes.registry)) > registryBytesMax) {
+  // A change of state must not be refused for its few bytes.
+  if (
+    ("address" in change || "registry" in change) &&
+    Buffer.byteLength(JSON.stringify(writes.registry ?? "")) > registryBytesMax
+  ) {
     const what = `the names, addresses and labels of all nodes may have ${registryBytesMax / 1024} KiB together`;
     throw refuse(`${what}. Use fewer or shorter labels`);
   }

@@ -212,7 +212,9 @@ function admit(registry: NodeRegistry, { name, address, labels, running }: Admit
     const advice = "Start the new node with another --name, or without --name";
     throw refuse(`a node named ${former.name} is running at ${formatAddress(former.address)}. ${advice}`);
   }
-  if (former?.state === "leaving") throw busy(`${former.name} is being ${departureOf(former)}; retry in a moment`);
+  // A machine that joined now would be taken out in place of the old one.
+  if (former !== undefined && isDeparting(former))
+    throw busy(`${former.name} is being ${departureOf(former)}; retry in a moment`);
   requireSameReach(registry, address);
   const reported = { address, labels: labels.length === 0 ? undefined : labels };
   if (former !== undefined) return withNode(registry, { ...former, ...reported });

@@ -94,6 +94,8 @@ export type MergeChange =
   | { readonly type: "cancelMerge"; readonly id: number; readonly reason: string }
   | { readonly type: "commitMerge" | "finishMerge" | "dropMerge"; readonly id: number };
 
+/** The reason in a placement whose last move was cancelled. */
+export const cancelledMove = "an operator cancelled its move";
 const reasonLengthMax = 120;
 /** No split or merge begins in a larger map, so that it cannot fill the metadata. The planner uses half of it. */
 const mapBytesMax = 512 * 1024;
@@ -187,12 +189,21 @@ function cancelMove(state: TopologyState, map: ShardMap, shard: number, nowMs: n
   const { phase, origin, revision, highestUnusableGroup, settled } = state.placementOf(shard);
   if (phase === "releasing") throw refuse(`it is too late to cancel the move of shard ${shard}; move it back instead`);
   if (phase !== "copying") return noWrites;
-  const reason = "an operator cancelled its move";
-  if (origin.length > 0) return move(state, map, { type: "moveShard", shard, nodes: origin, reason, nowMs });
+  const reason = cancelledMove;
+  if (origin.length > 0) {
+    const back = move(state, map, { type: "moveShard", shard, nodes: origin, reason, nowMs }).placements?.get(shard);
+    return placed(shard, copied(back ?? state.placementOf(shard)));
+  }
   // The log was not asked to release any node while it was moving.
   const asked = (state.registry?.nodes ?? []).filter((node) => isDraining(node) || isDeparting(node));
   const leaving = asked.map(({ node }) => node);
   return placed(shard, { ...everywhere, revision: revision + 1, leaving, highestUnusableGroup, settled, reason });
+}
+
+/** Returns the placement once all its nodes have the data. */
+function copied(placement: Placement): Placement {
+  const { leaving, drained } = placement;
+  return { ...placement, phase: leaving.length + drained.length > 0 ? "releasing" : "placed", origin: [] };
 }
 
 function takeStep(state: TopologyState, step: ShardStep): TopologyWrites {
@@ -200,10 +211,7 @@ function takeStep(state: TopologyState, step: ShardStep): TopologyWrites {
   const [placement, chain] = [state.placementOf(shard), state.chainOf(shard)];
   if (placement.revision !== step.revision || chain?.version !== step.chainVersion) return noWrites;
   const { phase, leaving, drained } = placement;
-  if (step.type === "finishCopy") {
-    const next = leaving.length + drained.length > 0 ? "releasing" : "placed";
-    return phase === "copying" ? placed(shard, { ...placement, phase: next, origin: [] }) : noWrites;
-  }
+  if (step.type === "finishCopy") return phase === "copying" ? placed(shard, copied(placement)) : noWrites;
   if (chain.next !== undefined) return noWrites;
   if (step.type === "releaseNode") {
     const settled = { group: Math.max(placement.settled.group, ...groupsOf(chain)), index: 0 };

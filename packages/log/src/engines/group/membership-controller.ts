@@ -224,7 +224,9 @@ export class MembershipController {
     const out = membersOf(configuration).find((member) => expels(member, group));
     if (out === undefined) return;
     const voters = configuration.voters.filter((member) => member !== out);
-    if (voters.length === 0) return;
+    // The member may still be needed for the majority, if another one has failed since its removal began.
+    const running = voters.filter((voter) => voter === self || this.#nodeHeartbeats.silentTicks(voter) === 0);
+    if (2 * running.length <= voters.length) return;
     if (out !== self) {
       this.#begin(
         voters,
