@@ -12,6 +12,7 @@ import { generate, modeOf } from "../packages/e2e/test/fuzz/generator.ts";
 import { startRedisPeer } from "../packages/e2e/test/fuzz/redis-peer.ts";
 import { runScenario } from "../packages/e2e/test/fuzz/run.ts";
 import { report, shrink } from "../packages/e2e/test/fuzz/shrink.ts";
+import { writeStoredRuns } from "../packages/e2e/test/fuzz/stored-logs.ts";
 import { startWatchdog } from "../packages/e2e/test/fuzz/watchdog.ts";
 
 const usage = `npm run fuzz -- --minutes 30           fresh seeds for this long; by default one minute
@@ -19,7 +20,8 @@ npm run fuzz -- --seed 17              one scenario
 npm run fuzz -- --seed 17 --minutes 2  the seeds from 17 on
 npm run fuzz -- --mode tight           only the seeds of one mode: usual, redis, large or tight
 npm run fuzz -- --no-shrink            prints the last commands before a failure instead of shrinking it, which is faster
-npm run fuzz -- --write-page           only writes docs/reference/differences.md`;
+npm run fuzz -- --write-page           only writes docs/reference/differences.md
+npm run fuzz -- --write-logs           only writes the stored logs again (docs/testing.md#stored-logs)`;
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`);
 
@@ -30,6 +32,7 @@ const { values } = parseArgs({
     minutes: { type: "string" },
     "no-shrink": { type: "boolean" },
     "write-page": { type: "boolean" },
+    "write-logs": { type: "boolean" },
     help: { type: "boolean", short: "h" },
   },
 });
@@ -39,6 +42,10 @@ if (values.help === true) {
 }
 if (values["write-page"] === true) {
   writeFileSync(differencesPageUrl, differencesPage());
+  process.exit(0);
+}
+if (values["write-logs"] === true) {
+  print(`${await writeStoredRuns()} bytes`);
   process.exit(0);
 }
 const firstSeed = Number(values.seed ?? randomInt(1, 2 ** 30));

@@ -4,7 +4,7 @@
  */
 import { Duplex } from "node:stream";
 import { ClusterHandler, ClusterNode, type ClusterNodeSettings, requestMerge, watchedShards } from "@quipu/cluster";
-import { type Clock, SeededRandom } from "@quipu/core";
+import { type Clock, lsn, type Lsn, SeededRandom } from "@quipu/core";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { type RequestHandler, type EventReader, KeyEvents, machinesOf } from "@quipu/shard";
@@ -90,6 +90,8 @@ const shortTimerMs = 20;
 const shortTimersMax = 50;
 /** No request may wait longer, unless it asks for it. */
 const replyMsMax = 2_000;
+/** More shards than any scenario makes. */
+const shardsMax = 64;
 
 /** The start of a node fills a file of its log with zeroes, so the files are no larger than the requests need. */
 function logSettings(requestBytesMax: number): ClusterNodeSettings {
@@ -116,6 +118,8 @@ export interface MemoryNodeOptions {
   readonly thrown: unknown[];
   readonly failpoint: CounterFailpoint | undefined;
   readonly limits?: Partial<MachineLimits> | undefined;
+  /** Gets each record of each shard's log once, in order. */
+  readonly onRecord?: ((shard: number, position: Lsn, record: Uint8Array) => void) | undefined;
 }
 
 /** The parts of a node that last from a start to a crash. */
@@ -128,6 +132,8 @@ interface Incarnation {
   /** The readers of all channels. */
   readonly subscribers: readonly EventReader[];
   readonly sockets: Map<string, MemorySocket>;
+  /** The shards whose logs are read for `onRecord`. */
+  readonly followed: Set<number>;
 }
 
 export class MemoryNode {
@@ -139,6 +145,8 @@ export class MemoryNode {
   #clock: SteppedClock;
   #incarnation: Incarnation | undefined;
   readonly #entries = new WeakMap<CounterMachine, { at: string; entries: readonly StoredEntry[] }>();
+  /** By shard: the last position that `onRecord` has got. */
+  readonly #readUpTo = new Map<number, number>();
 
   constructor(options: MemoryNodeOptions) {
     this.#options = options;
@@ -248,7 +256,11 @@ export class MemoryNode {
         events.open({ database, key: new Uint8Array(0), isPrefix: true }),
       ),
       sockets: new Map(),
+      followed: new Set(),
     };
+    // A split child would trim its first record before it is read.
+    if (this.#options.onRecord !== undefined)
+      for (let shard = 0; shard < shardsMax; shard++) node.openShards?.keepLog(shard, 0, "backup");
     await this.#settle();
   }
 
@@ -386,11 +398,29 @@ export class MemoryNode {
     return true;
   }
 
+  /** Begins to read the logs of new shards. */
+  #followLogs(): void {
+    const { onRecord } = this.#options;
+    if (onRecord === undefined || this.#incarnation === undefined) return;
+    const { node, followed } = this.#incarnation;
+    for (const [shard, { isServing }] of node.openShards?.entries() ?? []) {
+      if (!isServing || followed.has(shard)) continue;
+      followed.add(shard);
+      node.logOf(shard).log.read(lsn((this.#readUpTo.get(shard) ?? 0) + 1), (delivery) => {
+        // The log of a split child begins with a gap.
+        if (delivery.type === "gap") return;
+        for (const [index, record] of delivery.records.entries()) onRecord(shard, lsn(delivery.first + index), record);
+        this.#readUpTo.set(shard, delivery.first + delivery.records.length - 1);
+      });
+    }
+  }
+
   /** Runs everything that needs no time. */
   async #settle(): Promise<void> {
     const clock = this.#clock;
     const { thrown } = this.#options;
     for (let round = 0; ; round++) {
+      this.#followLogs();
       await new Promise(setImmediate);
       if (thrown.length > 0) throw thrown[0];
       if (clock.turns.length === 0) return;

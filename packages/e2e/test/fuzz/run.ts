@@ -43,6 +43,8 @@ export interface RunOptions {
   readonly hasEnding?: boolean;
   /** A deliberate bug, to test the checks. */
   readonly failpoint?: CounterFailpoint;
+  /** Gets the logs of the node with several shards. */
+  readonly onRecord?: MemoryNodeOptions["onRecord"];
 }
 
 export interface FailedRun {
@@ -359,7 +361,8 @@ class Run {
       limits: scenario.limits,
     };
     this.#single = new CheckedNode("one shard", { ...common, shards: 1 });
-    this.#sharded = new CheckedNode("several shards", { ...common, shards: scenario.shards }, options.coverage);
+    const sharded = { ...common, shards: scenario.shards, onRecord: options.onRecord };
+    this.#sharded = new CheckedNode("several shards", sharded, options.coverage);
     this.transcript.push(`# quipu dev --shards ${scenario.shards}`);
     if (scenario.limits !== undefined) this.transcript.push(`# with the limits ${JSON.stringify(scenario.limits)}`);
   }

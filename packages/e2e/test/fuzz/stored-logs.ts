@@ -1,0 +1,140 @@
+/**
+ * Logs of generated scenarios, with the state hash after each record. They are in the repository, so that a change of
+ * what a command computes fails a test (docs/testing.md#stored-logs).
+ */
+import { readFileSync, writeFileSync } from "node:fs";
+import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
+import { ChunkBuilder, recordsOf } from "@quipu/backup";
+import { ByteReader, ByteWriter, invariant, type Lsn, version } from "@quipu/core";
+import { CounterMachine, type MachineLimits, operationsOf, readableCommandsOf } from "@quipu/state";
+import { generate } from "./generator.ts";
+import { plain, type Request, type Scenario, type Step } from "./request.ts";
+import { runScenario } from "./run.ts";
+
+const file = new URL("../../testdata/stored-logs.br", import.meta.url);
+
+/** The logs of a node that has run one scenario. */
+export interface StoredRun {
+  readonly name: string;
+  readonly limits: Partial<MachineLimits>;
+  /** By shard, in ascending order, so a parent comes before its children. Each is one chunk of records. */
+  readonly logs: readonly (readonly [shard: number, chunk: Uint8Array])[];
+}
+
+interface Applied {
+  readonly machine: CounterMachine;
+  readonly shard: number;
+  readonly position: Lsn;
+  readonly record: Uint8Array;
+  readonly admission: string;
+}
+
+/** Replays a run from the beginning. Throws if a record gives another state than it names. */
+export function replayRun({ name, limits, logs }: StoredRun, applied: (applied: Applied) => void): void {
+  const children = new Map<number, CounterMachine>();
+  for (const [shard, chunk] of logs) {
+    const machine = children.get(shard) ?? new CounterMachine(limits);
+    for (const [position, record] of recordsOf(chunk)) {
+      try {
+        const admission = machine.apply(position, record);
+        const { stateSplit } = machine;
+        while (stateSplit?.next(Infinity) === true);
+        if (stateSplit !== undefined) children.set(stateSplit.split.child, stateSplit.child);
+        applied({ machine, shard, position, record, admission });
+      } catch (cause) {
+        const what = `${name}, shard ${shard}, record ${position} (${[...new Set(typesIn(record))].join(", ")})`;
+        throw new Error(`${what} is not replayed as it was: see docs/testing.md#stored-logs`, { cause });
+      }
+    }
+  }
+}
+
+/** Returns the types of the commands in a record, and of their operations. */
+function typesIn(record: Uint8Array): readonly string[] {
+  return readableCommandsOf(record).flatMap((command) => [command, ...operationsOf(command)].map(({ type }) => type));
+}
+
+export function readStoredRuns(): readonly StoredRun[] {
+  const reader = new ByteReader();
+  reader.reset(brotliDecompressSync(readFileSync(file)));
+  const runs: StoredRun[] = [];
+  while (reader.remaining > 0) {
+    const head = JSON.parse(new TextDecoder().decode(reader.bytes())) as Omit<StoredRun, "logs">;
+    runs.push({ ...head, logs: Array.from({ length: reader.varint() }, () => [reader.varint(), reader.bytes()]) });
+  }
+  return runs;
+}
+
+/** Runs the scenarios, and replaces the stored logs. Resolves to the size of the file. */
+export async function writeStoredRuns(): Promise<number> {
+  const writer = new ByteWriter();
+  for (const [name, scenario] of scenarios()) {
+    const { logs, ...head } = withHashes(await recorded(name, scenario));
+    writer.bytesWithLength(new TextEncoder().encode(JSON.stringify(head)));
+    writer.varint(logs.length);
+    for (const [shard, chunk] of logs) {
+      writer.varint(shard);
+      writer.bytesWithLength(chunk);
+    }
+  }
+  const params = { [constants.BROTLI_PARAM_QUALITY]: 9, [constants.BROTLI_PARAM_LGWIN]: 24 };
+  const bytes = brotliCompressSync(writer.bytes(), { params });
+  writeFileSync(file, bytes);
+  return bytes.length;
+}
+
+/** The seeds of the stored scenarios. They were chosen for their operations, and for the small size of their logs. */
+const seeds = [1, 2, 3, 4, 6, 7, 10, 13];
+
+function scenarios(): readonly (readonly [name: string, scenario: Scenario])[] {
+  return [...seeds.map((seed) => [`seed ${seed}`, generate(seed)] as const), ["rare commands", rareCommands()]];
+}
+
+/**
+ * What the generator seldom has: scripts that catch an error and then write, so that the state shows which errors can be
+ * caught, and their text; and a few commands.
+ */
+function rareCommands(): Scenario {
+  const source =
+    "local reply = redis.pcall(ARGV[1], KEYS[1], unpack(ARGV, 2)) return redis.call('SET', KEYS[2], cjson.encode(reply))";
+  const calls = ["SADD", "ZADD 1", "ZINCRBY 1", "HSET f", "HINCRBY f", "INCRBY", "INCRBYFLOAT", "APPEND", "EXPIRE"];
+  const odd = ["m".repeat(20_000), "9223372036854775807", "1.5", "nan"];
+  const script = (call: string, key: string, word: string): Request =>
+    plain("EVAL", source, "2", key, "{a}reply", ...call.split(" "), word);
+  const steps = calls.flatMap((call) =>
+    odd.flatMap((word): Step[] =>
+      [
+        plain("SET", "{a}counter", "5"),
+        plain("DEL", "{a}new"),
+        script(call, "{a}counter", word),
+        script(call, "{a}new", word),
+      ].map((request) => ({ type: "send", client: "admin", requests: [request] })),
+    ),
+  );
+  const others = ["SET a 1", "DELEX a IFEQ 2", "DELEX a IFEQ 1", "Q.RULE SET a EXACT MAX 5", "Q.RULE DEL a EXACT"];
+  steps.push({ type: "send", client: "admin", requests: others.map((line) => plain(...line.split(" "))) });
+  return { shards: 1, isForRedis: false, steps };
+}
+
+async function recorded(name: string, scenario: Scenario): Promise<StoredRun> {
+  const chunks = new Map<number, ChunkBuilder>();
+  const onRecord = (shard: number, position: Lsn, record: Uint8Array): void => {
+    chunks.set(shard, chunks.get(shard) ?? new ChunkBuilder());
+    chunks.get(shard)?.record(position, record);
+  };
+  const failed = await runScenario(scenario, { onRecord, hasEnding: false });
+  if (failed !== undefined) throw new Error(`${name} fails at step ${failed.steps}`, { cause: failed.failure });
+  const logs = [...chunks].map(([shard, chunk]) => [shard, chunk.take()] as const);
+  return { name, limits: scenario.limits ?? {}, logs: logs.sort(([left], [right]) => left - right) };
+}
+
+/** Adds the hash of the state after each record. This replay also compares the hashes that the node has logged. */
+function withHashes(run: StoredRun): StoredRun {
+  const chunks = new Map(run.logs.map(([shard]) => [shard, new ChunkBuilder()]));
+  replayRun(run, ({ machine, shard, position, record, admission }) => {
+    const chunk = chunks.get(shard) as ChunkBuilder;
+    invariant(admission === "apply" || !chunk.isEmpty, `${run.name} lacks the first record of shard ${shard}`);
+    chunk.record(position, record, { position, hash: machine.stateHash(), version, isConfirmed: true });
+  });
+  return { ...run, logs: [...chunks].map(([shard, chunk]) => [shard, chunk.take()]) };
+}

@@ -1,0 +1,41 @@
+/** This version replays the stored logs to the states that they name (docs/testing.md#stored-logs). */
+import { recordsOf } from "@quipu/backup";
+import { operationCodec, operationsOf, readableCommandsOf } from "@quipu/state";
+import { expect, test } from "vitest";
+import { readStoredRuns, replayRun } from "./fuzz/stored-logs.ts";
+
+const runs = readStoredRuns();
+
+/**
+ * The opcodes that the generated test does not get into a log: the delivery of warnings, the end of a user's sessions, and
+ * reads that only a node without a replica logs.
+ */
+const neverLogged = [35, 36, 69, 70, 71, 72, 73, 74, 75, 76, 86, 92, 95, 120];
+
+test.each(runs)("the commands of $name mean what they meant", (run) => {
+  replayRun(run, ({ machine, position }) => expect(machine.check.checkedUpTo).toBe(position));
+});
+
+test("the stored logs have the operations, transactions over shards, splits and merges", () => {
+  const records = runs.flatMap(({ logs }) => logs.flatMap(([, chunk]) => [...recordsOf(chunk)]));
+  const commands = records.flatMap(([, record]) => readableCommandsOf(record));
+  const stored = new Set(commands.flatMap(operationsOf).map((operation) => operationCodec.variantOf(operation)));
+  const missing = Array.from({ length: 256 }, (_, opcode) => opcode).filter((opcode) => {
+    const variant = operationCodec.variantWithTag(opcode);
+    return variant !== undefined && !stored.has(variant);
+  });
+  expect(missing.filter((opcode) => !neverLogged.includes(opcode))).toEqual([]);
+  const compound = [
+    "once",
+    "session",
+    "transaction",
+    "split",
+    "merge",
+    "prepare",
+    "amend",
+    "decide",
+    "finish",
+    "resolve",
+  ];
+  expect([...new Set(commands.map(({ type }) => type))]).toEqual(expect.arrayContaining(compound));
+});
