@@ -97,9 +97,11 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   // Doing this first, where the need is known, keeps the shard from being in memory twice.
   let withOwnLog =
     skip > 0 && shards.some(({ hasOnlyUp }) => hasOnlyUp === true) ? await numbersGiven(options) : undefined;
-  for await (const { replay, late, mayHaveLateNumbers, lateByClock } of replayed(options, cutMs)) {
+  let needsCheck = false;
+  for await (const { replay, late, mayHaveLateNumbers, lateByClock, isUnchecked } of replayed(options, cutMs)) {
     const { shard, machine } = replay;
     if (replay.origin !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
+    needsCheck ||= isUnchecked;
     const claim = claimIn(backup, replay);
     machine.abandonMerge();
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
@@ -118,6 +120,16 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots: claim.slots }) : [];
     yield { shard, machine, writer, skipped, claim, lateByClock };
   }
+  if (needsCheck) await checkHashes(options);
+}
+
+/** The log time within which a hash follows a change, in the log or at the end of an archived piece. */
+const hashFollowsMsMax = 10_000;
+
+/** Replays a backup a little beyond its cut, so that all changes up to the cut meet a hash. Throws STATE_DIVERGED. */
+export async function checkHashes(options: Parameters<typeof replayed>[0]): Promise<void> {
+  for await (const { replay } of replayed(options, options.backup.description.cutMs + hashFollowsMsMax))
+    await options.workspace?.drop(replay.machine);
 }
 
 export function claimIn({ description }: StoredBackup, replay: Replay): SlotClaim {
@@ -259,6 +271,8 @@ interface Replayed {
   readonly late: readonly FinishCommand[];
   /** True if an ONLYUP rule may apply after the cut, in this log or in that of a target. */
   readonly mayHaveLateNumbers: boolean;
+  /** True if the log is of another version, and its last commands before the cut have met no hash. */
+  readonly isUnchecked: boolean;
   readonly lateByClock: LateByClock | undefined;
 }
 
@@ -269,8 +283,12 @@ async function replayUpTo(backup: StoredBackup, replay: Replay, cutMs: number, p
   let isBefore = true;
   let hasLateRule = false;
   let lateByClock: LateByClock | undefined;
-  const apply: ApplyRecord = (position, record, { stampMs, clockMs, commandCount }) => {
+  let [isOfOtherVersion, changedAt] = [false, 0];
+  const apply: ApplyRecord = (position, record, header) => {
+    const { stampMs, clockMs, commandCount } = header;
     if (isBefore) isBefore = machine.applyUntil(position, record, cutMs);
+    isOfOtherVersion ||= machine.check.isOfOtherVersion(header);
+    if (commandCount > 0 && machine.appliedLsn === position) changedAt = position;
     if (!isBefore) {
       const { finishes, bringsOnlyUp } = readBehindCut(record.slice(), cutMs);
       late.push(...finishes);
@@ -289,6 +307,7 @@ async function replayUpTo(backup: StoredBackup, replay: Replay, cutMs: number, p
     replay,
     late,
     lateByClock,
+    isUnchecked: isOfOtherVersion && changedAt > machine.check.checkedUpTo,
     mayHaveLateNumbers: hasRule || (!isBefore && (hasLateRule || machine.hasWaiting)),
   };
 }

@@ -1,11 +1,17 @@
-/** Reads and checks all that a restore would read, as a stream, and applies nothing (docs/design/backup.md#verifying). */
+/**
+ * Reads and checks all that a restore would read, as a stream. It applies records only if another version has written
+ * them (docs/design/backup.md#verifying).
+ */
 import { type Command, CounterMachine, readableCommandsOf } from "@quipu/state";
 import { verifyCheckpoint } from "@quipu/store";
 import { logIn, recordsOf, stateName, type StoredBackup } from "../format/backup.ts";
 import { understoodHeader } from "../replay/replay.ts";
-import { damaged, errorOfState, firstChangesMissing } from "./restored-machine.ts";
+import { checkHashes, damaged, errorOfState, firstChangesMissing } from "./restored-machine.ts";
 
-/** Resolves to the number of keys in the backup's states. Rejects with BACKUP_CORRUPT, LOG_CORRUPT or VERSION_TOO_OLD. */
+/**
+ * Resolves to the number of keys in the backup's states. Rejects with BACKUP_CORRUPT, LOG_CORRUPT, VERSION_TOO_OLD or
+ * STATE_DIVERGED.
+ */
 export async function verifyBackup(backup: StoredBackup): Promise<number> {
   const { shards, cutMs } = backup.description;
   let keys = 0;
@@ -18,8 +24,11 @@ export async function verifyBackup(backup: StoredBackup): Promise<number> {
   }
   // The loop also visits the shards that it adds.
   const starts = new Map(shards.map(({ shard, position }) => [shard, position]));
+  let needsReplay = false;
   for (const [shard, after] of starts) {
-    for (const { child, base, stampMs, isRefuted } of await readLog(backup, shard, after)) {
+    const { splits, isOfOtherVersion } = await readLog(backup, shard, after);
+    needsReplay ||= isOfOtherVersion;
+    for (const { child, base, stampMs, isRefuted } of splits) {
       if (starts.has(child)) continue;
       const begin = backup.beginsAfter?.(child);
       if (begin !== undefined && begin > base) throw firstChangesMissing(child, shard);
@@ -27,6 +36,7 @@ export async function verifyBackup(backup: StoredBackup): Promise<number> {
       else if (!isRefuted) backup.requireArchived?.(child, stampMs);
     }
   }
+  if (needsReplay) await checkHashes({ backup });
   return keys;
 }
 
@@ -41,10 +51,14 @@ interface SeenSplit extends Extract<Command, { readonly type: "split" }> {
  * Decodes the records above position `after`, and returns the last split within the cut for each epoch. Positions may
  * have holes, where a log has entries of its own; gaps show in the names of the archive's pieces.
  */
-async function readLog(backup: StoredBackup, shard: number, after: number): Promise<readonly SeenSplit[]> {
+async function readLog(
+  backup: StoredBackup,
+  shard: number,
+  after: number,
+): Promise<{ readonly splits: readonly SeenSplit[]; readonly isOfOtherVersion: boolean }> {
   const ofThisVersion = new CounterMachine();
   const splits = new Map<number, Omit<SeenSplit, "isRefuted"> & { readonly position: number }>();
-  let [end, epoch] = [after, 0];
+  let [end, epoch, isOfOtherVersion] = [after, 0, false];
   for await (const chunk of logIn(backup, shard)) {
     let previous = -1;
     for (const [position, record] of recordsOf(chunk)) {
@@ -53,12 +67,15 @@ async function readLog(backup: StoredBackup, shard: number, after: number): Prom
       // Pieces of an archive may overlap.
       if (position <= end) continue;
       end = position;
-      const { stampMs, commandCount, epoch: recordEpoch } = understoodHeader(position, record, ofThisVersion);
-      epoch = Math.max(epoch, recordEpoch);
+      const header = understoodHeader(position, record, ofThisVersion);
+      const { stampMs, commandCount } = header;
+      epoch = Math.max(epoch, header.epoch);
+      isOfOtherVersion ||= ofThisVersion.check.isOfOtherVersion(header);
       // A split is alone in its record.
       const [command] = commandCount === 1 && stampMs <= backup.description.cutMs ? readableCommandsOf(record) : [];
       if (command?.type === "split") splits.set(command.epoch, { ...command, stampMs, position });
     }
   }
-  return [...splits.values()].map((split) => ({ ...split, isRefuted: split.position < end && epoch < split.epoch }));
+  const seen = [...splits.values()].map((each) => ({ ...each, isRefuted: each.position < end && epoch < each.epoch }));
+  return { splits: seen, isOfOtherVersion };
 }
