@@ -70,7 +70,6 @@ export type {
   LockFailpoint,
   ScriptFailpoint,
   SplitFailpoint,
-  MergeFailpoint,
   TransactionFailpoint,
   UserFailpoint,
 } from "@quipu/tables/common/failpoint";

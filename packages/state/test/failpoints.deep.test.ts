@@ -12,7 +12,6 @@ import type {
   HoldFailpoint,
   LockFailpoint,
   ScriptFailpoint,
-  MergeFailpoint,
   SplitFailpoint,
   TransactionFailpoint,
   UserFailpoint,
@@ -94,13 +93,7 @@ const failpoints: Readonly<
   Record<
     Exclude<
       CounterFailpoint,
-      | HoldFailpoint
-      | LockFailpoint
-      | ScriptFailpoint
-      | SplitFailpoint
-      | MergeFailpoint
-      | TransactionFailpoint
-      | UserFailpoint
+      HoldFailpoint | LockFailpoint | ScriptFailpoint | SplitFailpoint | TransactionFailpoint | UserFailpoint
     >,
     typeof commands
   >

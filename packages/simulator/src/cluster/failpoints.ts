@@ -18,7 +18,6 @@ import type {
 import type {
   CounterFailpoint,
   LockFailpoint,
-  MergeFailpoint,
   ScriptFailpoint,
   SplitFailpoint,
   TransactionFailpoint,
@@ -345,22 +344,6 @@ const events: Readonly<Record<EventFailpoint, Trap>> = {
 
 const splitting: Readonly<Record<SplitFailpoint, Trap>> = {
   "older-epoch-applied": ["fatal-without-fault", splits],
-  "split-forgets-requests": ["retry-differs", { ...splits, workloads: ["tallies", "repeats"] }],
-  "split-misses-changes": ["state-hash", splits],
-  "split-keeps-reservations": [
-    "state-hash",
-    { ...splits, workloads: ["bank"], shards: 2, clients: 10, accounts: 20, splits: 10_000 },
-  ],
-};
-
-const merging: Readonly<Record<MergeFailpoint, Trap>> = {
-  "merge-forgets-requests": ["retry-differs", { ...merges, workloads: ["tallies", "repeats"] }],
-  "merge-keeps-one-share": ["applied-too-often", { ...merges, workloads: ["users"] }],
-  "merge-misses-changes": ["merge", { ...merges, workloads: ["tallies"] }],
-  "merge-keeps-own-time": ["state-hash", { ...merges, workloads: ["tallies"], driftPerThousand: 150 }],
-  "merge-forgets-rules": ["merge", { ...merges, workloads: ["quotas"], thinkUs: 10_000, goes: 1_500 }],
-  "merge-forgets-holds": ["reply-differs", { ...merges, workloads: ["sale"] }],
-  "merge-forgets-tokens": ["state-hash", { ...merges, workloads: ["locks"] }],
 };
 
 const budgeted: Favours = { ...splits, workloads: ["quotas", "budgets"], goes: 60 };
@@ -438,7 +421,6 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
-  ...casesOf(merging, (name) => ({ counters: name }), "merges: "),
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
   ...casesOf(budgets, (counters) => ({ counters }), "budgets: "),
   ...casesOf(users, (name) => ({ counters: name }), "users: "),

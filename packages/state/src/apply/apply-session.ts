@@ -5,6 +5,7 @@ import { viewOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
 import { positionText } from "@quipu/tables/common/keys";
 import { array, bytes, failure, one, type OutcomeValue, textOutcome, zero } from "@quipu/tables/common/outcome";
 import { overUserLimit, ownerBytesOf, ownerOf, resourceBits, type StateResource } from "@quipu/tables/common/owners";
+import { type BatchReply, joinReplies, noSlot, readReply } from "@quipu/tables/sessions/batch-reply";
 import { revoked } from "@quipu/tables/sessions/session-store";
 import type { State } from "@quipu/tables/state";
 import { applyOperation, eachKey, opcodeOf, type Operation } from "../operations/operations.ts";
@@ -79,13 +80,6 @@ function inBatch(operation: Operation): Operation {
   return type === "settle" || type === "release" || type === "extend" ? { ...operation, isInBatch: true } : operation;
 }
 
-// The stored reply to a batch of an SDK session: `position with length | varint count | (u16 slot | u8 opcode |
-// outcome) for each operation`. If the shard is split, each half keeps the outcomes of its slots
-// (docs/design/sharding.md#splits).
-
-/** Stands for the slot of an operation without keys. */
-const noSlot = 0xffff;
-
 const writer = new ByteWriter(256);
 const reader = new ByteReader();
 
@@ -100,6 +94,7 @@ function slotOf(operation: Operation): number {
   return slot ?? noSlot;
 }
 
+/** Returns the stored form of a reply: see batch-reply.ts. */
 function encodeReply(
   position: Uint8Array,
   operations: readonly Operation[],
@@ -137,30 +132,12 @@ function repeatReply(reply: Uint8Array, operations: readonly Operation[]): Outco
 }
 
 /**
- * Returns a reply with only the outcomes whose slots `has` accepts: `reply` itself if it accepts all, undefined if it
- * accepts none.
- */
-export function cutReply(reply: Uint8Array, has: (slot: number | undefined) => boolean): Uint8Array | undefined {
-  const { position, outcomes } = read(reply);
-  const own = outcomes.filter(({ slot }) => has(slot === noSlot ? undefined : slot));
-  if (own.length === outcomes.length && (own.length > 0 || has(undefined))) return reply;
-  return own.length === 0 ? undefined : write({ position, outcomes: own });
-}
-
-/** Adds the outcomes of `other` to a reply, except those of slots for which it has some. */
-export function joinReplies(reply: Uint8Array, other: Uint8Array): Uint8Array {
-  const { position, outcomes } = read(reply);
-  const slots = new Set(outcomes.map(({ slot }) => slot));
-  return write({ position, outcomes: [...outcomes, ...read(other).outcomes.filter(({ slot }) => !slots.has(slot))] });
-}
-
-/**
  * Like {@link repeatReply}, after a merge. The batch may have had a share for each of the two shards, of which only one was
  * applied, or which come one after the other. So the operations of a slot are applied if it has no outcomes.
  */
 function repeatBySlot(state: State, command: SessionCommand, session: number, reply: Uint8Array): OutcomeValue {
-  const bySlot = new Map<number, Read["outcomes"][number][]>();
-  for (const each of read(reply).outcomes.toReversed()) {
+  const bySlot = new Map<number, BatchReply["outcomes"][number][]>();
+  for (const each of readReply(reply).outcomes.toReversed()) {
     if (bySlot.get(each.slot)?.push(each) === undefined) bySlot.set(each.slot, [each]);
   }
   const { operations } = command;
@@ -184,33 +161,4 @@ function repeatBySlot(state: State, command: SessionCommand, session: number, re
   );
   if (missing.length > 0) state.sessions.addReply(session, command.number, joinReplies(reply, added));
   return array([position, missing.length < operations.length ? one : zero, array(outcomes)]);
-}
-
-function write({ position, outcomes: own }: Read): Uint8Array {
-  writer.reset();
-  writer.bytesWithLength(position);
-  writer.varint(own.length);
-  for (const { slot, opcode, outcome } of own) {
-    writer.u16(slot);
-    writer.u8(opcode);
-    writeOutcome(writer, outcome);
-  }
-  return writer.copy();
-}
-
-interface Read {
-  readonly position: Uint8Array;
-  readonly outcomes: readonly { readonly slot: number; readonly opcode: number; readonly outcome: OutcomeValue }[];
-}
-
-function read(reply: Uint8Array): Read {
-  reader.reset(reply);
-  const position = reader.bytes().slice();
-  const count = reader.itemCount(reply.length, 4);
-  const outcomes = Array.from({ length: count }, () => ({
-    slot: reader.u16(),
-    opcode: reader.u8(),
-    outcome: viewOutcome(reader),
-  }));
-  return { position, outcomes };
 }

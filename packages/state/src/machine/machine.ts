@@ -244,7 +244,7 @@ export class CounterMachine extends MachineView {
    */
   beginRecord(position: Lsn, record: Uint8Array): Admission {
     invariant(!this.#inRecord, `record ${position} begins inside another`);
-    invariant(this.state.split === undefined, `record ${position} begins before the state is divided`);
+    invariant(this.state.split === undefined, `M2: record ${position} begins before the state is divided`);
     invariant(position > this.#appliedLsn, `position went back: ${this.#appliedLsn} -> ${position}`);
     const previous = this.#appliedLsn;
     this.#appliedLsn = position;

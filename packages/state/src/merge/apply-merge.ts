@@ -1,4 +1,5 @@
 /** Applies the steps of a merge, on its source and on its target (docs/design/sharding.md#merges). */
+import { invariant } from "@quipu/core";
 import type { ShardMerge } from "@quipu/routing";
 import type { ImportStep, MergeCommand } from "@quipu/tables/common/merge-command";
 import { failure, ok, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
@@ -20,6 +21,7 @@ const firstDrainMs = 2_000;
  */
 export function applyMerge(state: State, { merge, step }: MergeCommand, isAlone: boolean): OutcomeValue {
   const { sourceSlots, targetSlots } = merge;
+  invariant(state.merge.frozen === undefined, `M6: a frozen source applies the step "${step.type}"`);
   const isValid =
     isAlone && merge.source > 0 && sourceSlots.size > 0 && sourceSlots.without(targetSlots).equals(sourceSlots);
   if (!isValid) return failure("INVALID_ARGUMENT");
@@ -46,7 +48,7 @@ export function flushCountOf({ flushes }: State): number {
   return flushes.reduce((sum, count) => sum + count, 0);
 }
 
-/** A shard freezes only without transactions (M3). While it has some, it drains: it lets no new ones begin. */
+/** A shard freezes only without transactions (M5). While it has some, it drains: it lets no new ones begin. */
 function freeze(state: State, merge: ShardMerge, flushes: number): OutcomeValue {
   if (flushes !== flushCountOf(state) || state.merge.imported !== undefined) return failure("CONFLICT");
   if (!state.counters.rules.areWindowsSettled || awaitsTransactions(state)) return zero;
@@ -63,7 +65,7 @@ function freeze(state: State, merge: ShardMerge, flushes: number): OutcomeValue 
 
 /**
  * True while a transaction from before the end of the latest drain is open. No other drain begins until then, so a stuck
- * transaction keeps the others away only once (M7).
+ * transaction keeps the others away only once (M9).
  */
 export function awaitsTransactions({ merge, branches, decisions, logTimeMs }: State): boolean {
   const { role } = merge.progress;
@@ -81,10 +83,11 @@ function applyImport(state: State, merge: ShardMerge, step: ImportStep): Outcome
     return failure("CONFLICT");
   if (step.number !== role.next) return step.number < role.next ? ok : zero;
   if (step.mayRefuse && state.context.exhausted !== 0) return failure("OVERLOADED");
+  invariant(state.lsn >= role.merge.base, `M8: the target imports at ${state.lsn}, below ${role.merge.base}`);
   // If an entry cannot be decoded, the attempt must not go on.
   state.merge.stopImport();
-  if (state.failpoint !== "merge-keeps-own-time") state.catchUpWith(step.timeMs);
-  state.merge.change({ role: { ...role, next: role.next + 1, rest: importEntries(state, role.rest, step) } });
+  state.catchUpWith(step.timeMs);
+  state.merge.change({ role: { ...role, next: role.next + 1, rest: importEntries(state, merge, role.rest, step) } });
   if (step.isLast) takeOver(state, merge);
   state.noteOverdue();
   return ok;

@@ -12,6 +12,7 @@ import {
 } from "@quipu/tables/common/codec-fields";
 import type { Database } from "@quipu/tables/common/keys";
 import { array, bytes, failure, integer, nil, ok, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { pageOf, type Room } from "@quipu/tables/counters/key-page";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import type { State } from "@quipu/tables/state";
 import {
@@ -22,7 +23,7 @@ import {
   type SlotLists,
   slotOfCursor,
 } from "@quipu/tables/storage/slot-lists";
-import { listSteps, pageOf, type Room, Search, slotPageKeys } from "../access/key-search.ts";
+import { listSteps, Search, slotPageKeys } from "../access/key-search.ts";
 import { isOverdue } from "../access/overdue.ts";
 import { isAnyKeyInDoubt } from "../access/time-in-doubt.ts";
 import { sortBytes } from "../common/sort-bytes.ts";

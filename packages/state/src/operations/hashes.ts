@@ -16,10 +16,11 @@ import {
   valueOutcome,
   zero,
 } from "@quipu/tables/common/outcome";
+import { pageOf } from "@quipu/tables/counters/key-page";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
-import { listSteps, checkSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
+import { listSteps, checkSteps, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
 import { globMatches } from "../common/glob.ts";
 import { orderOf, type PackedStrings } from "../common/sort-bytes.ts";

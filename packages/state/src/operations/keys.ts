@@ -17,12 +17,13 @@ import {
   zero,
 } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
+import { pageEndSteps, pageOf } from "@quipu/tables/counters/key-page";
 import type { CounterStore } from "@quipu/tables/counters/counter-store";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
-import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../access/key-search.ts";
+import { listSteps, slotPageKeys } from "../access/key-search.ts";
 import { findForRead } from "../access/overdue.ts";
 import { isExpiryInDoubt } from "../access/time-in-doubt.ts";
 import { versionAt } from "../access/version.ts";

@@ -2,10 +2,11 @@
  * Splits the shard (docs/design/sharding.md#splits). From this command on it has fewer slots, and records that were
  * sent to it before are void. Its state still has to be divided: see {@link StateSplit}.
  */
+import type { SlotSet } from "@quipu/routing";
 import { failure, ok, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
+import { isChangedBySplit } from "@quipu/tables/holds/moved-holds";
 import type { State } from "@quipu/tables/state";
-import { contentToCut, isReplacedPart, SplitRange } from "./table-splitters.ts";
 
 /**
  * ok | error, and nothing is done: CONFLICT if the slots have changed, or if a transaction changes a hold that would
@@ -22,7 +23,7 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
   if (!isValid) return failure("INVALID_ARGUMENT");
   const isPresent = epoch === state.epoch + 1 && (state.slots?.equals(leaving.with(staying)) ?? true);
   const isMerging = state.merge.imported !== undefined;
-  if (!isPresent || isMerging || isHoldInTransaction(state, new SplitRange(leaving))) return failure("CONFLICT");
+  if (!isPresent || isMerging || isHoldInTransaction(state, leaving)) return failure("CONFLICT");
   state.waitQueue.returnAll();
   state.locks.answerAll(state);
   state.epoch = epoch;
@@ -35,11 +36,11 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
  * True if a cross-shard transaction has prepared a new entry for a hold that the split would cut into parts. It would
  * then finish without the parts. Such a transaction soon ends, and then the shard can be split.
  */
-function isHoldInTransaction({ branches, holds }: State, range: SplitRange): boolean {
+function isHoldInTransaction({ branches, holds }: State, leaving: SlotSet): boolean {
   for (const { slots } of branches.all()) {
     for (const { mode, database, key } of slots.flatMap(({ reservations }) => reservations)) {
       const id = mode === "write" ? holds.find(database, key) : -1;
-      if (id >= 0 && (contentToCut(holds, range, id) !== undefined || isReplacedPart(holds, range, id))) return true;
+      if (id >= 0 && isChangedBySplit(holds, leaving, id)) return true;
     }
   }
   return false;

@@ -1,22 +1,20 @@
 /**
  * Divides the state of a shard that is split (docs/design/sharding.md#splits), in slices, so that a million keys do not
- * block the process.
+ * block the process. Each table says where its entries go: see {@link TableSplit}.
  *
  * Keys and fields are copied ahead, while the shard still applies records. After the record that splits
  * it, the shard applies none until the rest is divided. The new shard gets all copies first, and only then are the
  * entries removed here. So until then, reads see the state from before the split.
  */
-import { databaseEnd } from "@quipu/tables/common/field-name";
-import { ByteWriter, invariant } from "@quipu/core";
+import { invariant } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
-import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
-import { EntryCursor } from "@quipu/tables/common/store-entry";
-import { storeKeyHeadBytes } from "@quipu/tables/common/store-key";
+import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { metaEntry } from "@quipu/tables/meta-entry";
 import type { State } from "@quipu/tables/state";
-import { checkCost, EarlyCopy } from "./early-copy.ts";
-import { type Put, SplitRange, splittersOf, type TableSplitter } from "./table-splitters.ts";
+import { checkCost } from "@quipu/tables/storage/early-copy";
+import type { StateTable } from "@quipu/tables/storage/state-table";
+import { type SplitChild, staysInParent, type TableSplit } from "@quipu/tables/storage/table-split";
 
 /** The methods by which a machine loads the state of the new shard. */
 interface NewShard {
@@ -29,49 +27,35 @@ interface NewShard {
 export class SplitPreparation<Child extends NewShard> {
   readonly leaving: SlotSet;
   readonly child: Child;
-  readonly counters: EarlyCopy;
   readonly childState: State;
-  readonly put: Put;
-  readonly #state: State;
+  readonly tables: readonly { readonly table: StateTable; readonly steps: TableSplit }[];
 
   /** `childState` is the state of `child`, which must be empty. */
   constructor(state: State, leaving: SlotSet, child: Child, childState: State) {
-    const { counters, failpoint } = state;
-    const range = new SplitRange(leaving);
-    this.#state = state;
     this.leaving = leaving;
     this.child = child;
     this.childState = childState;
     for (const { entries } of childState.tables) entries.tracker.expectUnstored();
-    this.put = (key, value) => child.loadEntry(key, value);
-    const [buffer, entry] = [new ByteWriter(), new EntryCursor()];
-    this.counters = new EarlyCopy({
-      copy: (id) => {
-        buffer.truncate(0);
-        counters.writeEntry(id, buffer);
-        entry.moveTo(buffer.buffer, 0, buffer.length);
-        child.load(entry);
-        return buffer.length;
-      },
-      missesChanges: failpoint === "split-misses-changes",
-      table: counters,
-      leaves: (id) => range.hasKey(counters.database(id), counters.slot(id)),
-      takeBack: (key) => childState.counters.drop(childState.counters.find(key[3] as number, key, storeKeyHeadBytes)),
+    const into: SplitChild = {
+      slots: leaving,
+      put: (key, value) => child.loadEntry(key, value),
+      load: (entry) => child.load(entry),
+    };
+    this.tables = state.tables.map((table, at) => {
+      const isForgotten = state.failpoint === "split-forgets-scripts" && table === state.scripts;
+      return { table, steps: isForgotten ? staysInParent : table.split(into, childState.tables[at] as StateTable) };
     });
   }
 
   /** Copies about `count` entries. Returns true if there are more. Call it between records. */
   next(count: number): boolean {
-    // First sweep the departed entries of an earlier split or a flush, because a table has only one set of them.
-    let left = this.#state.counters.departed?.sweep(count) ?? count;
-    left = this.#state.holds.lostNames.sweep(left);
-    const hasMore = left <= 0 || this.counters.next(left) <= 0;
-    this.childState.counters.linkLoaded();
-    return hasMore;
+    let left = count;
+    for (const { steps } of this.tables) if (left > 0) left = steps.prepare?.(left) ?? left;
+    return left <= 0;
   }
 
   close(): void {
-    this.counters.close();
+    for (const { steps } of this.tables) steps.close?.();
   }
 }
 
@@ -108,7 +92,7 @@ export class StateSplit<Child extends NewShard> {
     const [state, prepared, { leaving, base }] = [this.#state, this.#prepared, this.split];
     while (prepared.next(this.#left)) yield;
     prepared.close();
-    const { logTimeMs, keyLagMs, featureLevel, epoch, counters, retained, shortageEnds, flushes, scriptClock } = state;
+    const { logTimeMs, keyLagMs, featureLevel, epoch, retained, shortageEnds, flushes, scriptClock } = state;
     const meta = metaEntry(
       {
         logTimeMs,
@@ -124,34 +108,30 @@ export class StateSplit<Child extends NewShard> {
       },
       base,
     );
-    prepared.put(meta.key, meta.value);
-    const splitters = splittersOf(state, new SplitRange(leaving));
-    invariant(
-      state.tables.every((table) => table === counters || splitters.some((splitter) => splitter.table === table)),
-      "a table of the state is not divided",
-    );
-    for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.copy(id, prepared.put));
+    this.child.loadEntry(meta.key, meta.value);
+    yield* this.#walk("copy");
     this.child.finishLoad("snapshot");
-    prepared.childState.counters.removals.recent.inherit(counters.removals.recent);
-    for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.cut(id));
-    for (let database = 0; database < databaseEnd; database++)
-      if (database !== systemDatabase) counters.slotLists(database)?.clear(leaving);
-    prepared.counters.copied.depart();
-    if (state.failpoint !== "split-forgets-requests") retained.shareWith(prepared.childState.retained);
+    const { slots, epoch: ofChild } = prepared.childState;
+    invariant(
+      slots?.equals(leaving) === true && ofChild === epoch,
+      `M1: the new shard has other slots, or epoch ${ofChild}`,
+    );
+    yield* this.#walk("cut");
+    for (const { steps } of prepared.tables) steps.finish?.();
+    retained.shareWith(prepared.childState.retained);
     state.split = undefined;
     state.noteOverdue();
     this.#onDivided();
   }
 
-  /**
-   * Calls `visit` for each entry of a table; `visit` returns true if it has moved anything. Entries that are added
-   * during the walk stay.
-   */
-  *#walk({ table: { entries } }: TableSplitter, visit: (id: number) => boolean): Generator<void> {
-    const count = entries.idLimit;
-    for (let id = 0; id < count; id++) {
-      if (this.#left <= 0) yield;
-      this.#left -= entries.isPresent(id) && visit(id) ? 1 : checkCost;
+  /** Takes a step for each entry of the tables that have this step. Entries that are added during the walk stay. */
+  *#walk(step: "copy" | "cut"): Generator<void> {
+    for (const { table, steps } of this.#prepared.tables) {
+      const count = steps[step] === undefined ? 0 : table.entries.idLimit;
+      for (let id = 0; id < count; id++) {
+        if (this.#left <= 0) yield;
+        this.#left -= table.entries.isPresent(id) && steps[step]?.(id) === true ? 1 : checkCost;
+      }
     }
   }
 }

@@ -8,7 +8,6 @@ export type CounterFailpoint =
   | LockFailpoint
   | ScriptFailpoint
   | SplitFailpoint
-  | MergeFailpoint
   /** Counters do not look up their rule again after the rules have changed. */
   | "counters-remember-old-rules"
   | TransactionFailpoint
@@ -49,28 +48,7 @@ export type TransactionFailpoint =
 /** Bugs in splits of a shard. */
 export type SplitFailpoint =
   /** A record that was sent before the split is applied after it. */
-  | "older-epoch-applied"
-  /** The new shard does not know which requests were already applied. */
-  | "split-forgets-requests"
-  /** An entry that changes after its early copy is not copied again. */
-  | "split-misses-changes"
-  /** Reservations of transactions stay in the old shard. */
-  | "split-keeps-reservations";
-
-/** Bugs in merges of shards. */
-export type MergeFailpoint =
-  /** The target does not know which requests the source has applied. */
-  | "merge-forgets-requests"
-  /** Of an SDK batch with shares on both shards, the target keeps only the outcomes of its own. */
-  | "merge-keeps-one-share"
-  /** An entry that changes after it was sent is not sent again. */
-  | "merge-misses-changes"
-  /** The log time of the target may stay behind that of the source. */
-  | "merge-keeps-own-time"
-  /** The target keeps its rules although those of the source are newer. */
-  | "merge-forgets-rules"
-  | "merge-forgets-holds"
-  | "merge-forgets-tokens";
+  "older-epoch-applied";
 
 /** Bugs in scripts, messages and rate limiters. */
 export type ScriptFailpoint =

@@ -72,11 +72,14 @@ import { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { FlushedDatabases } from "../storage/flushed-databases.ts";
 import { SlotLists } from "../storage/slot-lists.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
+import type { TableMerge } from "../storage/table-merge.ts";
+import type { SplitChild, TableSplit } from "../storage/table-split.ts";
 import { hashCounter } from "./counter-hash.ts";
 import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
 import { CounterGrants } from "./grants.ts";
 import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
 import type { Lookahead } from "./lookahead.ts";
+import { mergeCounters, splitCounters } from "./moved-counters.ts";
 import { Removals } from "./removals.ts";
 
 /** First byte of its keys in the store. */
@@ -647,6 +650,14 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       warned: this.warned(id),
       grants: this.#hasGrants(id) ? this.grants.get(id) : null,
     };
+  }
+
+  split(child: SplitChild, twin: CounterStore): TableSplit {
+    return splitCounters(this, child, twin);
+  }
+
+  merge(): TableMerge {
+    return mergeCounters(this);
   }
 
   /** Prepares an empty table for a load of about `count` entries. */

@@ -12,6 +12,8 @@ import { makeStoreKey } from "../common/store-key.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { Float64Column } from "../storage/columns.ts";
 import type { StateTable } from "../storage/state-table.ts";
+import { exportFacts, type TableMerge, valueOf } from "../storage/table-merge.ts";
+import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-split.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x72; // r
@@ -97,12 +99,24 @@ export class Removals implements StateTable, TrackedEntries {
     return this.#writer.copy();
   }
 
+  /** Both shards get all places, which do not depend on slots. */
+  split(child: SplitChild, twin: Removals): TableSplit {
+    return { ...copyToChild(this, child), finish: () => twin.recent.inherit(this.recent) };
+  }
+
+  merge(): TableMerge {
+    return {
+      export: (source) => exportFacts(this, source),
+      import: (entry, { merge }) => this.#import(entry.slot, valueOf(entry), merge),
+    };
+  }
+
   load(place: number, _: Uint8Array, reader: ByteReader): void {
     this.set(place, reader.varint(), reader.u32());
   }
 
   /** Takes the removal of a merge's source at this place, if it is the later one. */
-  import(place: number, reader: ByteReader, { id, sourceSlots: slots }: ShardMerge): void {
+  #import(place: number, reader: ByteReader, { id, sourceSlots: slots }: ShardMerge): void {
     const [own, lsn, index] = [this.get(place), reader.varint(), reader.u32()];
     if (lsn > (this.recent.unnamed.get(id)?.lastLsn ?? 0)) this.recent.unnamed.set(id, { slots, lastLsn: lsn });
     if ((lsn - own.lsn || index - own.index) > 0) this.set(place, lsn, index);

@@ -22,6 +22,8 @@ import { Int32Column } from "../storage/columns.ts";
 import { skipCost } from "../storage/copied-entries.ts";
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import type { EndContext, Ending, EndingTable } from "../storage/state-table.ts";
+import type { TableMerge } from "../storage/table-merge.ts";
+import type { SplitChild, TableSplit } from "../storage/table-split.ts";
 import { ClosedHolds, type ShardOfHolds } from "./closed-holds.ts";
 import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
 import {
@@ -38,6 +40,7 @@ import {
   holdStateOf,
   withoutNames,
 } from "./hold.ts";
+import { mergeHolds, splitHolds } from "./moved-holds.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x68; // h
@@ -596,6 +599,14 @@ export class HoldStore implements EndingTable, TrackedEntries {
     writer.varint(this.openedAtMs(id));
     this.#ends.write(id, writer);
     return writer;
+  }
+
+  split(child: SplitChild): TableSplit {
+    return splitHolds(this, child);
+  }
+
+  merge(): TableMerge {
+    return mergeHolds(this);
   }
 
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {

@@ -12,6 +12,8 @@ import { makeStoreKey } from "../common/store-key.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { Float64Column } from "../storage/columns.ts";
 import type { StateTable } from "../storage/state-table.ts";
+import { exportFacts, importedSlot, type TableMerge, valueOf } from "../storage/table-merge.ts";
+import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-split.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x66; // f
@@ -75,6 +77,18 @@ export class FencingTokens implements StateTable, TrackedEntries {
     this.#writer.reset();
     this.#writer.varint(this.highest(slot));
     return this.#writer.copy();
+  }
+
+  split(child: SplitChild): TableSplit {
+    return copyToChild(this, child);
+  }
+
+  /** The source also has old tokens of slots that it has lost in splits. Those stay behind. */
+  merge(): TableMerge {
+    return {
+      export: (source) => exportFacts(this, source, (slot) => source.slots.has(slot)),
+      import: (entry, target) => this.load(importedSlot(entry, target), entry.key, valueOf(entry)),
+    };
   }
 
   load(slot: number, _: Uint8Array, reader: ByteReader): void {

@@ -20,6 +20,8 @@ import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
 import { hasPlace, leastPermits, type Holder, type Lock, nextChangeMs, placesCodec, type Waiter } from "./lock.ts";
+import { exportWhenFrozen, importedSlot, type TableMerge, valueOf } from "../storage/table-merge.ts";
+import { type SplitChild, splitBySlot, type TableSplit } from "../storage/table-split.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x6c; // l
@@ -271,6 +273,33 @@ export class LockStore implements EndingTable {
     const lock = this.entries.item(id);
     for (const place of [...lock.holders, ...lock.waiters]) this.#count(place, -1);
     this.#remove(lock);
+  }
+
+  #slotOf(id: number): number {
+    return keySlot(this.entries.item(id).name.key);
+  }
+
+  split(child: SplitChild): TableSplit {
+    return splitBySlot(
+      this.entries,
+      child,
+      (id) => this.#slotOf(id),
+      (id) => this.drop(id),
+    );
+  }
+
+  /** Locks travel after the freeze, because they would end by themselves in the target. */
+  merge(): TableMerge {
+    const { entries } = this;
+    return {
+      export: (source) => exportWhenFrozen(entries, source),
+      import: (entry, target) => this.load(importedSlot(entry, target), entry.key, valueOf(entry)),
+      discard: ({ merge: { sourceSlots } }) => {
+        for (let id = 0; id < entries.idLimit; id++)
+          if (entries.isPresent(id) && sourceSlots.has(this.#slotOf(id))) this.drop(id);
+        return true;
+      },
+    };
   }
 
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {

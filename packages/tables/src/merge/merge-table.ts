@@ -7,6 +7,8 @@ import { makeStoreKey } from "../common/store-key.ts";
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { KeptEntries } from "../storage/kept-entries.ts";
 import type { EndContext, StateTable } from "../storage/state-table.ts";
+import { staysInSource, type TableMerge } from "../storage/table-merge.ts";
+import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-split.ts";
 
 /** First byte of its key in the store. */
 const prefix = 0x67; // g
@@ -105,6 +107,16 @@ export class MergeTable implements StateTable {
     if (this.entries.size === 0) this.entries.add(this);
     else this.entries.beforeChange(0);
     this.#progress = { ...this.#progress, ...changes };
+  }
+
+  /** The new shard has to know if any of its entries may have been imported. */
+  split(child: SplitChild): TableSplit {
+    return copyToChild(this.entries, child);
+  }
+
+  /** The target has a part of its own. */
+  merge(): TableMerge {
+    return staysInSource;
   }
 
   load(_slot: number, _storeKey: Uint8Array, reader: ByteReader): void {

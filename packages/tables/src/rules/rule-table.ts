@@ -27,6 +27,8 @@ import {
 } from "./rule.ts";
 import { type EffectiveRule, haveSameEnds, noRule, RuleSet, rulesInForce } from "./rule-set.ts";
 import { isWarningLevel } from "./warning-level.ts";
+import { exportWhenFrozen, type TableMerge, valueOf } from "../storage/table-merge.ts";
+import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-split.ts";
 
 const knownMax = 255;
 
@@ -247,6 +249,14 @@ export class RuleTable implements StateTable, TrackedEntries {
     return this.#encoded;
   }
 
+  split(child: SplitChild): TableSplit {
+    return copyToChild(this, child);
+  }
+
+  merge(): TableMerge {
+    return { export: (source) => exportWhenFrozen(this, source), import: (entry) => this.#import(valueOf(entry)) };
+  }
+
   load(_slot: number, _storeKey: Uint8Array, reader: ByteReader): void {
     this.tracker.beforeChange(0);
     this.#before = { untilMs: reader.varint(), shortestMs: reader.varint() };
@@ -262,7 +272,7 @@ export class RuleTable implements StateTable, TrackedEntries {
    * Takes the stored rules of a merge's source, whose windows are settled. A change of rules may have reached only one of
    * the two shards; the newer list counts.
    */
-  import(reader: ByteReader): void {
+  #import(reader: ByteReader): void {
     const other = new RuleTable(new HashSum(), this.#keyRules, undefined);
     other.load(0, this.storeKey(), reader);
     this.tracker.beforeChange(0);

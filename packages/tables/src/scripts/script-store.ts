@@ -11,6 +11,8 @@ import { isWithinShare, OwnerUsage } from "../common/owners.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { StateTable } from "../storage/state-table.ts";
+import { staysInSource, type TableMerge } from "../storage/table-merge.ts";
+import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-split.ts";
 
 /** The longest script in bytes. A longer one would take too long to parse. */
 export const scriptBytesMax: number = 256 * 1024;
@@ -126,6 +128,16 @@ export class ScriptStore implements StateTable {
     }
     this.#ids.clear();
     this.#bytes = 0;
+  }
+
+  /** Every shard knows every script. */
+  split(child: SplitChild): TableSplit {
+    return copyToChild(this.entries, child);
+  }
+
+  /** The target has them already, because scripts are loaded on every shard. */
+  merge(): TableMerge {
+    return staysInSource;
   }
 
   load(_: number, storeKey: Uint8Array, reader: ByteReader): void {

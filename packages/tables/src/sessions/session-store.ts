@@ -13,6 +13,9 @@ import { ByteTable } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { ExpiryHeap } from "../storage/expiry-heap.ts";
 import type { EndingTable } from "../storage/state-table.ts";
+import { exportFacts, type TableMerge, valueOf } from "../storage/table-merge.ts";
+import type { SplitChild, TableSplit } from "../storage/table-split.ts";
+import { cutReply, joinReplies } from "./batch-reply.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x73; // s
@@ -166,7 +169,7 @@ export class SessionStore implements EndingTable, TrackedEntries {
   }
 
   /** Replaces each reply by the result of `cut`, or drops it if that is undefined. */
-  cutReplies(id: number, cut: (reply: Uint8Array) => Uint8Array | undefined): void {
+  #cutReplies(id: number, cut: (reply: Uint8Array) => Uint8Array | undefined): void {
     const { replies } = this.#session(id);
     for (const [number, reply] of [...replies]) {
       const left = cut(reply);
@@ -198,11 +201,11 @@ export class SessionStore implements EndingTable, TrackedEntries {
   }
 
   storeValue(id: number): Uint8Array {
-    return this.storeValueWith(id, (reply) => reply);
+    return this.#storeValueWith(id, (reply) => reply);
   }
 
   /** Returns the stored value with each reply replaced by the result of `cut`, or left out if that is undefined. */
-  storeValueWith(id: number, cut: (reply: Uint8Array) => Uint8Array | undefined): Uint8Array {
+  #storeValueWith(id: number, cut: (reply: Uint8Array) => Uint8Array | undefined): Uint8Array {
     const { lowestOpen, replies } = this.#session(id);
     const stored: [number: number, reply: Uint8Array][] = [];
     for (const [number, reply] of replies) {
@@ -220,15 +223,40 @@ export class SessionStore implements EndingTable, TrackedEntries {
     return writer.copy();
   }
 
+  /** Both shards know every session, and have the outcomes of their own slots. Those of operations without keys stay. */
+  split(child: SplitChild): TableSplit {
+    const leaves = (slot: number | undefined): boolean => slot !== undefined && child.slots.has(slot);
+    return {
+      copy: (id) => {
+        child.put(
+          this.storeKey(id),
+          this.#storeValueWith(id, (reply) => cutReply(reply, leaves)),
+        );
+        return true;
+      },
+      cut: (id) => {
+        this.#cutReplies(id, (reply) => cutReply(reply, (slot) => !leaves(slot)));
+        return true;
+      },
+    };
+  }
+
+  merge(): TableMerge {
+    return {
+      export: (source) => exportFacts(this, source),
+      import: (entry) => this.#read(entry.key, valueOf(entry), joinReplies),
+    };
+  }
+
   load(_: number, storeKey: Uint8Array, reader: ByteReader): void {
-    this.import(storeKey, reader, undefined);
+    this.#read(storeKey, reader, undefined);
   }
 
   /**
    * Adds a stored session. If it exists, `join` combines the replies that both have for a number. Without `join`, it must
    * be new. Throws DecodeError.
    */
-  import(
+  #read(
     storeKey: Uint8Array,
     reader: ByteReader,
     join: ((own: Uint8Array, other: Uint8Array) => Uint8Array) | undefined,

@@ -15,6 +15,8 @@ import type { RecordId } from "../common/record-header.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { StateTable } from "../storage/state-table.ts";
+import { staysInSource, type TableMerge } from "../storage/table-merge.ts";
+import { staysInParent, type TableSplit } from "../storage/table-split.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x77; // w
@@ -119,6 +121,16 @@ export class Writers implements StateTable {
 
   #add(writer: Writer): void {
     this.#ids.set(numberOf(writer.node, writer.isRemote), this.entries.add(writer));
+  }
+
+  /** The log of the new shard has no records yet. */
+  split(): TableSplit {
+    return staysInParent;
+  }
+
+  /** The numbers are those of records in the log that ends. */
+  merge(): TableMerge {
+    return staysInSource;
   }
 
   load(_: number, storeKey: Uint8Array, reader: ByteReader): void {

@@ -1,12 +1,14 @@
 /**
  * The interface of a table: one kind of entries in the state, such as counters, sessions or transactions. Checkpoints,
- * snapshots, the state hash and expiry work on all tables, so a new table needs only a file with its class, and its
- * lines in {@link State}.
+ * snapshots, the state hash, expiry, splits and merges work on all tables, so a new table needs only a file with its class,
+ * and its lines in {@link State}.
  */
 import type { ByteReader, Lsn } from "@quipu/core";
 import type { ChangeTracker, TrackedEntries } from "./change-tracker.ts";
 import type { Needs } from "./intents.ts";
 import type { ExpiryHeap } from "./expiry-heap.ts";
+import type { TableMerge } from "./table-merge.ts";
+import type { SplitChild, TableSplit } from "./table-split.ts";
 
 export interface StateTable {
   /** First byte of its keys in the store, different from that of every other table. Never changes. */
@@ -23,6 +25,10 @@ export interface StateTable {
    * DecodeError.
    */
   finishLoad?(needsOfBytes: (bytes: Uint8Array) => Needs): void;
+  /** Says where the entries go when the shard is split. `twin` is this table in the new shard. */
+  split(child: SplitChild, twin: this): TableSplit;
+  /** Says how the entries get to the target when the shard is merged. */
+  merge(): TableMerge;
 }
 
 /** The part of the state that a table can access when one of its entries ends. */

@@ -1,5 +1,5 @@
 /** The branches that this shard has prepared and not forgotten, with their intents on keys. */
-import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
+import { type ByteReader, ByteWriter, DecodeError, invariant } from "@quipu/core";
 import type { HashSum } from "../common/hash.ts";
 import { outcomeBytes, type OutcomeValue } from "../common/outcome.ts";
 import type { TransactionId } from "../common/transaction-id.ts";
@@ -21,6 +21,8 @@ import {
 } from "./branch.ts";
 import { isPendingReply, type PendingReplies } from "./pending-replies.ts";
 import { TransactionMap } from "./transaction-map.ts";
+import { staysInSource, type TableMerge } from "../storage/table-merge.ts";
+import type { SplitChild, TableSplit } from "../storage/table-split.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x70; // p
@@ -154,10 +156,40 @@ export class BranchStore implements EndingTable {
     if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
   }
 
-  /** Removes the part of a branch in one slot, which moves to another shard. Returns the intents that it had. */
-  cut(id: number): readonly KeyIntents[] {
+  /** Each slot of a branch has an entry of its own. The lowest one in each shard has the participants. */
+  split(child: SplitChild): TableSplit {
+    const { entries } = this;
+    const leaves = ({ slot }: BranchSlot): boolean => child.slots.has(slot);
+    let firsts: ReadonlySet<BranchSlot | undefined> | undefined;
+    const writer = new ByteWriter(256);
+    return {
+      copy: (id) => {
+        const part = entries.item(id);
+        if (!leaves(part)) return false;
+        firsts ??= new Set([...this.all()].map(({ slots }) => slots.find(leaves)));
+        writer.reset();
+        writeBranchSlot(writer, part, firsts.has(part));
+        child.put(entries.storeKey(id), writer.copy());
+        return true;
+      },
+      cut: (id) => {
+        if (!leaves(entries.item(id))) return false;
+        this.#cut(id);
+        return true;
+      },
+    };
+  }
+
+  /** A source freezes only without branches. */
+  merge(): TableMerge {
+    return staysInSource;
+  }
+
+  /** Removes the part of a branch in one slot, which moves to another shard. No command waits for its keys. */
+  #cut(id: number): void {
     const { branch, slot, reservations } = this.entries.item(id);
-    const intents = [...new Set(reservations.map((reservation) => this.release(branch, reservation)))];
+    const intents = new Set(reservations.map((reservation) => this.release(branch, reservation)));
+    for (const intent of intents) this.#intents.dropIfIdle(intent);
     this.#byteLength -= bytesOf(this.entries.item(id));
     this.entries.remove(id);
     // The next slot gets the participants.
@@ -169,7 +201,6 @@ export class BranchStore implements EndingTable {
       this.#branches.delete(branch);
       if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
     } else if (branch.state === "prepared") this.entries.expiry.set(first.entry, branch.head.deadlineMs + 1);
-    return intents;
   }
 
   /** The deadlines of the branches. */

@@ -23,6 +23,8 @@ import {
 } from "./branch.ts";
 import { isPendingReply, type PendingReplies } from "./pending-replies.ts";
 import { type OfTransaction, TransactionMap } from "./transaction-map.ts";
+import { exportFacts, type TableMerge, valueOf } from "../storage/table-merge.ts";
+import { type SplitChild, splitBySlot, type TableSplit } from "../storage/table-split.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x64; // d
@@ -126,7 +128,7 @@ export class DecisionStore implements EndingTable {
   }
 
   /** Removes a commitment whose primary slot moves to another shard. */
-  cut(id: number): void {
+  #cut(id: number): void {
     const commitment = this.commitments.get(id);
     invariant(commitment !== undefined, "cut what is not committed");
     this.commitments.delete(id);
@@ -149,9 +151,24 @@ export class DecisionStore implements EndingTable {
     this.#remove(this.entries.item(id));
   }
 
-  /** Takes the decision of another shard, unless this one knows the transaction's end. */
-  import(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
-    if (this.get(transactionOfKey(storeKey, prefix, slot)) === undefined) this.load(slot, storeKey, reader);
+  /**
+   * A commitment moves with its primary slot. Both shards must know that a transaction was aborted or is complete,
+   * because a late step may reach either.
+   */
+  split(child: SplitChild): TableSplit {
+    const slotOf = (id: number): number | undefined => this.commitments.get(id)?.transaction.primarySlot;
+    return splitBySlot(this.entries, child, slotOf, (id) => this.#cut(id));
+  }
+
+  /** The target learns the ends of transactions, unless it knows them. A frozen source has no commitments. */
+  merge(): TableMerge {
+    return {
+      export: (source) => exportFacts(this.entries, source, (id) => this.commitments.get(id) === undefined),
+      import: (entry) => {
+        const { slot, key } = entry;
+        if (this.get(transactionOfKey(key, prefix, slot)) === undefined) this.load(slot, key, valueOf(entry));
+      },
+    };
   }
 
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {

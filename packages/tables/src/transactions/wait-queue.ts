@@ -26,6 +26,8 @@ import {
 import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { EndingTable } from "../storage/state-table.ts";
 import { encodeStepAnswer } from "./answers.ts";
+import { staysInSource, type TableMerge } from "../storage/table-merge.ts";
+import { staysInParent, type TableSplit } from "../storage/table-split.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x71; // q
@@ -200,6 +202,16 @@ export class WaitQueue implements EndingTable {
       this.entries.item(waiting.entry) === waiting &&
       waiting.places.every(({ intent, mode, previous }) => previous === undefined && intent.admits(mode))
     );
+  }
+
+  /** The record of the split has emptied the queue. */
+  split(): TableSplit {
+    return staysInParent;
+  }
+
+  /** The freeze has emptied the queue. */
+  merge(): TableMerge {
+    return staysInSource;
   }
 
   load(_: number, storeKey: Uint8Array, reader: ByteReader): void {

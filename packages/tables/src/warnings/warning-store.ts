@@ -9,10 +9,13 @@ import { copiedKeyFields, positionCodec } from "../common/codec-fields.ts";
 import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "../common/field-name.ts";
 import type { HashSum } from "../common/hash.ts";
 import type { KeyName, Position } from "../common/keys.ts";
+import { writeEntry } from "../common/store-entry.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import type { WarningEnd } from "../rules/warning-level.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { StateTable } from "../storage/state-table.ts";
+import { importedSlot, type TableMerge, valueOf } from "../storage/table-merge.ts";
+import { type SplitChild, splitBySlot, type TableSplit } from "../storage/table-split.ts";
 
 /**
  * A warning that a rule has raised, and its encoding (docs/design/state-machine.md#warnings).
@@ -174,29 +177,51 @@ export class WarningStore implements StateTable {
   }
 
   /** Removes a warning that has moved to another shard. */
-  drop(id: number): void {
+  #drop(id: number): void {
     this.entries.remove(id);
     this.#ids.splice(this.#ids.indexOf(id), 1);
   }
 
   /** Returns the slot of a warning, or undefined for the entry with the delivered position. */
-  slotOf(id: number): number | undefined {
+  #slotOf(id: number): number | undefined {
     const entry = this.entries.item(id);
     return "deliveredUpTo" in entry ? undefined : warningSlot(entry);
   }
 
-  /** Yields the warnings for the target of a merge. Each value begins with the position up to which they were delivered. */
-  *export(): Generator<{ readonly key: Uint8Array; readonly value: Uint8Array }> {
+  /** Both shards get the delivered position. This is safe, because the positions of the new shard are higher. */
+  split(child: SplitChild): TableSplit {
+    return splitBySlot(
+      this.entries,
+      child,
+      (id) => this.#slotOf(id),
+      (id) => this.#drop(id),
+    );
+  }
+
+  /** Warnings travel after the freeze, because the target would deliver them too. */
+  merge(): TableMerge {
+    return {
+      export: ({ out }) => ({ writeFrozen: () => this.#export(out) }),
+      import: (entry, target) => this.#import(importedSlot(entry, target), entry.key, valueOf(entry), target.lsn),
+      discard: ({ merge: { sourceSlots } }) => {
+        for (const id of this.#ids.filter((each) => sourceSlots.has(this.#slotOf(each) as number))) this.#drop(id);
+        return true;
+      },
+    };
+  }
+
+  /** Writes the warnings for the target of a merge. Each value begins with the position up to which they were delivered. */
+  *#export(out: ByteWriter): Generator<void> {
     for (const id of this.#ids) {
       const value = new ByteWriter();
       positionCodec.write(value, this.deliveredUpTo);
       value.raw(this.entries.storeValue(id));
-      yield { key: this.entries.storeKey(id), value: value.bytes() };
+      yield writeEntry(out, this.entries.storeKey(id), value.bytes());
     }
   }
 
   /** Takes an exported warning. It comes before all others if it was delivered, and otherwise in the record `now`. */
-  import(slot: number, storeKey: Uint8Array, reader: ByteReader, now: Lsn): void {
+  #import(slot: number, storeKey: Uint8Array, reader: ByteReader, now: Lsn): void {
     const deliveredThere = positionCodec.read(reader);
     const warning = readWarning(slot, storeKey, reader);
     const isDelivered = comparePositions(warning.position, deliveredThere) <= 0;

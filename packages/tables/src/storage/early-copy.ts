@@ -1,18 +1,16 @@
 /** Copies a large table to another shard while records change it, ahead of a split or a merge. */
-import { IdList, Uint8Column } from "@quipu/tables/storage/columns";
-import { CopiedEntries, type LargeTable } from "@quipu/tables/storage/copied-entries";
-import type { StateTable } from "@quipu/tables/storage/state-table";
+import { IdList, Uint8Column } from "./columns.ts";
+import { CopiedEntries, type LargeTable } from "./copied-entries.ts";
+import type { StateTable } from "./state-table.ts";
 
 export interface EarlyCopyOptions {
-  readonly table: StateTable & LargeTable;
+  readonly table: Pick<StateTable, "entries"> & LargeTable;
   /** True if a present entry moves to the new shard. */
   readonly leaves: (id: number) => boolean;
   /** Gives the new shard a copy of an entry, and returns its size in bytes. */
   readonly copy: (id: number) => number;
   /** Takes an entry back from the new shard, by its key in the store. */
   readonly takeBack: (key: Uint8Array) => void;
-  /** A failpoint: changed entries are not copied again. */
-  readonly missesChanges: boolean;
 }
 
 /** The cost of checking an entry that stays, as a fraction of the cost of moving one. */
@@ -50,9 +48,8 @@ export class EarlyCopy {
   }
 
   #beforeChange(id: number): void {
-    const { table, takeBack, missesChanges } = this.#options;
+    const { table, takeBack } = this.#options;
     if (this.copied.has(id)) {
-      if (missesChanges) return;
       takeBack(table.entries.storeKey(id));
       this.copied.delete(id);
     }
