@@ -110,10 +110,10 @@ async function start(nodes = 1) {
       other.isAlone = true;
       const choice = new RestoreChoice(place, { from: "the place", ...selector });
       const { keys } = await choice.use(({ backup, later }) => restoreInto(other, backup, { later, keepsLocks: true }));
-      const { shards, merges, lastMergeId, past } = other.host(1).up.shards.map;
+      const { shards, merges, isUndivided, past } = other.host(1).up.shards.map;
       expect([keys, merges]).toEqual([1, []]);
       const planned = past.filter(({ isPlanned }) => isPlanned).map(({ child }) => child);
-      return { shards, lastMergeId, ...(planned.length > 0 && { planned }), next: await count(other, key) };
+      return { shards, isUndivided, ...(planned.length > 0 && { planned }), next: await count(other, key) };
     },
     /** Loads a standby from the place. It fetches records only when it is asked for something. */
     follow: async () => {
@@ -149,7 +149,7 @@ test("a restore takes back a merge before its takeover, and has only the target 
   await add();
   await settle();
   expect(await restore({ backup: ofFrozen })).toMatchObject({ shards: [0, 1], next: 3 });
-  expect(await restore()).toEqual({ shards: [0], lastMergeId: 1, next: 4 });
+  expect(await restore()).toEqual({ shards: [0], isUndivided: false, next: 4 });
 });
 
 test("a restored cluster knows which of the shards since its backup the planner has made, and may merge", async () => {
@@ -279,7 +279,7 @@ test("a standby that has missed the end of the source's log goes on with the tar
   const restarted = await follow();
   expect(await restarted.read("readAfter")).toBe("2");
   await restarted.finish();
-  expect(await restore()).toEqual({ shards: [0], lastMergeId: 1, next: 4 });
+  expect(await restore()).toEqual({ shards: [0], isUndivided: false, next: 4 });
 });
 
 test("a recovery combines directories from before and after a merge", async () => {

@@ -158,6 +158,14 @@ export class ShardMap implements ShardHistory {
     return SlotSet.of(this.rangesOf(shard).map(({ first, last }) => [first, last]));
   }
 
+  /**
+   * True if one shard has had all slots from the start, so that it needs no router and no coordinator. A shard that is
+   * left after merges needs both: it may have holds in parts, and transactions to recover.
+   */
+  get isUndivided(): boolean {
+    return this.shards.length === 1 && this.epochOf(0) === firstEpoch;
+  }
+
   /** Returns the epoch since which the shard has had its slots. */
   epochOf(shard: number): number {
     return this.epochs.get(shard) ?? firstEpoch;

@@ -12,7 +12,6 @@ export interface SlotClaim {
   /** The epoch since which it has had them. */
   readonly epoch: number;
   readonly position: number;
-  readonly hasImported: boolean;
   /** The split that has made the shard, if the replay has passed it. */
   readonly origin: ShardSplit | undefined;
 }
@@ -45,7 +44,6 @@ export function mapOfCopies(known: ShardMap, claims: readonly SlotClaim[]): Shar
     past: [...past, ...origins.filter(({ child }) => !past.some((split) => split.child === child))],
     merged: known.merged.filter(({ source }) => !epochs.has(source)),
     forgotten: known.forgotten,
-    // A cluster that has merged needs its router, even with one shard.
-    lastMergeId: Math.max(known.lastMergeId, Number(owners.some(({ hasImported }) => hasImported))),
+    lastMergeId: known.lastMergeId,
   });
 }

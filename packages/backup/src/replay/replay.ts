@@ -112,8 +112,8 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
   /** `firstSlots` count if the shard has never changed its slots, since its state then does not name them. */
   claim(firstSlots: SlotSet): SlotClaim {
     const { shard, origin, machine } = this;
-    const { slots = firstSlots, epoch, isFrozen, appliedLsn: position, hasImported } = machine;
-    return { shard, slots, epoch: isFrozen ? epoch - 1 : epoch, position, hasImported, origin };
+    const { slots = firstSlots, epoch, isFrozen, appliedLsn: position } = machine;
+    return { shard, slots, epoch: isFrozen ? epoch - 1 : epoch, position, origin };
   }
 
   #failure(cause: unknown): unknown {

@@ -215,7 +215,7 @@ export class StandbyFollower implements ShardSet {
   /** The current request handler for clients. It changes at a split: see {@link StandbyFollowerOptions.onHandler}. */
   get clientsHandler(): RequestHandler {
     const [only] = this.#shards.values();
-    return this.#shards.size === 1 && this.#map.lastMergeId === 0 && only !== undefined ? only : this.#routerNow();
+    return this.#shards.size === 1 && this.#map.isUndivided && only !== undefined ? only : this.#routerNow();
   }
 
   #routerNow(): Router {

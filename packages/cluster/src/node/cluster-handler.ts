@@ -39,9 +39,7 @@ export class ClusterHandler {
     this.#options = options;
     const { node } = options;
     this.#handler = node.handler;
-    const { shards, lastMergeId } = node.shards.map;
-    // A merged shard has holds in parts, which only a coordinator understands.
-    if (shards.length > 1 || lastMergeId > 0) this.#route();
+    if (!node.shards.map.isUndivided) this.#route();
     else if (node.openShards !== undefined) {
       node.openShards.sendAgain = (returned, slots): void => {
         const router = this.#route();
