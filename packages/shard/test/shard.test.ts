@@ -464,9 +464,9 @@ describe("damage to the store of a running shard", () => {
   });
 });
 
-describe("failpoints show", () => {
-  test("snapshot-position-off-by-one: a record after the snapshot is skipped, and the states differ", async () => {
-    const { world, one, two } = await oneBehind({ failpoint: "snapshot-position-off-by-one" });
+describe("after a snapshot", () => {
+  test("no record is skipped", async () => {
+    const { world, one, two } = await oneBehind();
     two.log.connected = true;
     world.links.passes = (from, to) => !(from === 1 && to === 2) || world.common.entries.length > 0;
     two.log.deliver();
@@ -475,6 +475,6 @@ describe("failpoints show", () => {
     await world.settle(3_000);
     await one.add("key 1");
     await world.settle(500);
-    expect(two.shard.machine.stateHash()).not.toBe(one.shard.machine.stateHash());
+    expect(two.shard.machine.stateHash()).toBe(one.shard.machine.stateHash());
   });
 });

@@ -6,12 +6,7 @@ export type ReplicaFailpoint =
   /** A replica applies records with the shortages that its own node measures, too. */
   | "own-shortage-decides"
   /** Log time follows every jump of the wall clock forward, at once. */
-  | "wall-clock-believed"
-  /**
-   * The log is read from one position too late. The {@link ClusterFailpoint} of the same name sets this after a
-   * snapshot is installed.
-   */
-  | "snapshot-position-off-by-one";
+  | "wall-clock-believed";
 
 /** Failpoints of the forwarding service, which serves nodes without a replica of a shard. */
 export type ForwardingFailpoint =
@@ -32,9 +27,7 @@ export type ShardFailpoint =
   /** The log restarts after a snapshot before the snapshot is durable. */
   | "install-before-store-sync"
   /** A snapshot is installed without its files of retained entries. */
-  | "snapshot-without-retained-files"
-  /** The first record after an installed snapshot is skipped. */
-  | "snapshot-position-off-by-one";
+  | "snapshot-without-retained-files";
 
 export type ClusterFailpoint =
   | ShardFailpoint

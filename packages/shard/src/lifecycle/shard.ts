@@ -22,7 +22,6 @@ import { type ApplyFailure, CounterMachine } from "@quipu/state";
 import { type Checkpoint, damagedFilesOf, loadMachine, mayHaveDamage, type Pins } from "@quipu/store";
 import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
 import { Checkpointer } from "../checkpoint/checkpointer.ts";
-import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
 import { Room } from "../common/room.ts";
 import { ForwardingService } from "../forwarding/forwarding-service.ts";
@@ -342,7 +341,7 @@ export class Shard {
     if (this.#isStopped) return await checkpointer.retire();
     this.#identity = identity;
     this.#counts.incarnations += 1;
-    const replica = this.#newReplica(identity, checkpointer, initial.origin === "snapshot");
+    const replica = this.#newReplica(identity, checkpointer);
     const incarnation = { replica, checkpointer };
     // The store is offered as a snapshot from here on: the quorum that this start waits for may need it.
     this.#enter({ type: "replaying", incarnation });
@@ -446,29 +445,15 @@ export class Shard {
     });
   }
 
-  #newReplica(identity: WriterIdentity, checkpointer: Checkpointer, isAboveSnapshot: boolean): Replica {
-    const { shard, log, clock, random, nextIdentity, replica: limits, voided, replicaFailpoint } = this.#options;
-    const { votersClocks, writeTimes, gate, groupCommit, onRecord, forwardingLimits, forwardingFailpoint } =
-      this.#options;
-    const offByOne: ReplicaFailpoint = "snapshot-position-off-by-one";
-    const failpoint = this.#options.failpoint === offByOne && isAboveSnapshot ? offByOne : replicaFailpoint;
+  #newReplica(identity: WriterIdentity, checkpointer: Checkpointer): Replica {
+    const { shard, log, clock, random, nextIdentity, voided, votersClocks, latest, writeTimes, gate } = this.#options;
+    const { groupCommit, onRecord, forwardingLimits, forwardingFailpoint } = this.#options;
     return new Replica({
-      log,
+      ...{ log, clock, identity, votersClocks, latest, writeTimes, gate },
+      ...{ groupCommit, onRecord, forwardingLimits, forwardingFailpoint },
       machine: this.machine,
-      clock,
-      identity,
-      ...{
-        limits,
-        votersClocks,
-        latest: this.#options.latest,
-        writeTimes,
-        gate,
-        groupCommit,
-        onRecord,
-        forwardingLimits,
-        forwardingFailpoint,
-        failpoint,
-      },
+      limits: this.#options.replica,
+      failpoint: this.#options.replicaFailpoint,
       onSplit: (applied) => {
         checkpointer.addChild(applied.split.child);
         this.#split(applied);

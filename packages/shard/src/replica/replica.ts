@@ -126,7 +126,7 @@ export class Replica implements ReplicaHandler {
     this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
     this.#serveReads();
-    const { log, clock, identity, groupCommit, failpoint } = options;
+    const { log, clock, identity, groupCommit } = options;
     const forwardingLimits = { ...defaultForwardingLimits, ...options.forwardingLimits };
     this.remembered = new RememberedRecords(
       options.machine,
@@ -158,7 +158,7 @@ export class Replica implements ReplicaHandler {
     const late = (text: string): QuipuError => notInTime(log, text);
     const { appliedLsn } = options.machine;
     this.#reads = new ReadQueue(this.#applier, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
-    this.#nextPosition = appliedLsn + (failpoint === "snapshot-position-off-by-one" ? 2 : 1);
+    this.#nextPosition = appliedLsn + 1;
     this.#ticker = this.#newTicker();
   }
 

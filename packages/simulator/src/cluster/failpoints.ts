@@ -156,7 +156,6 @@ const bootstrap: Readonly<Record<BootstrapFailpoint, Trap>> = {
 const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
   "install-before-store-sync": ["trimmed-too-far", { ...snapshots, crashAtEffect: 100 }],
   "snapshot-without-retained-files": ["retry-differs", { ...snapshots, workloads: ["sale", "repeats"] }],
-  "snapshot-position-off-by-one": ["state-hash", snapshots],
   "rolled-back-disk-trusted": ["disk-rollback", { ...kills, setBacks: 3_000 }],
   "state-drifts-on-one-node": [
     "state-diverged",
@@ -206,7 +205,7 @@ const log: Readonly<Record<LogFailpoint, Trap>> = {
 };
 
 /** "wall-clock-believed" is caught on a single node. */
-const replica: Readonly<Record<Exclude<ReplicaFailpoint, ClusterFailpoint | "wall-clock-believed">, Trap>> = {
+const replica: Readonly<Record<Exclude<ReplicaFailpoint, "wall-clock-believed">, Trap>> = {
   "own-shortage-decides": ["state-hash", { ...splits, workloads: ["sale", "tallies"], shortages: 2 }],
 };
 
