@@ -157,7 +157,7 @@ test("a log in a service is split although the replica on the cluster's leader d
 
 test("a node refuses a data directory of another format", async () => {
   const file = memoryMetadataStore();
-  const numbers = { cluster: 7, node: 1, generation: 0, incarnation: 1, attempt: 1, startsAfter: 0 };
+  const numbers = { cluster: 7, node: 1, generation: 0, incarnation: 1, startsAfter: 0 };
   const identity = { ...numbers, state: "member", initialMembers: [1] };
   await file.compareAndSet("identity", 0, new TextEncoder().encode(JSON.stringify(identity)));
   await expect(new IdentityRegister(file).load()).rejects.toMatchObject({ code: "DATA_DIRECTORY_UNUSABLE" });

@@ -64,12 +64,11 @@ test.each([1, 4])(
       extraArguments,
     });
     clusters.push(cluster);
-    const client = await connect(cluster.url);
+    let client = await connect(cluster.url);
     const add = (rounds: number): Promise<unknown> =>
       Promise.all(Array.from({ length: rounds * keys }, (_, i) => client.counter(`key ${i % keys}`).add()));
     await add(10);
     await answers(cluster.node("n1"), "Q.ONCE order-17 INCRBY stock 5", ":5\r\n");
-    // The client keeps its session, so its later batches continue the numbers.
     const [n1, n2, n3] = cluster.nodes as [LocalNode, LocalNode, LocalNode];
     await whole(cluster);
     // A read at n3 reflects everything that was acknowledged, so n3 has all data.
@@ -106,6 +105,9 @@ test.each([1, 4])(
       ["n2", 2],
       ["n3", 3],
     ]);
+    // A client stays with its cluster.
+    await client.close();
+    client = await connect(cluster.url);
     await add(5);
     for (let i = 0; i < keys; i++) expect(await client.counter(`key ${i}`).get()).toBe(15n);
     await client.close();

@@ -72,7 +72,7 @@ export class NewCluster {
     await disk.syncDirectory(".");
     const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
     if (known !== undefined) await new KnownClusterRegister(metadata).store(known);
-    const fresh = { generation: this.#generation, state: "new", attempt: 0, initialMembers: [node] } as const;
+    const fresh = { generation: this.#generation, state: "new", initialMembers: [node] } as const;
     await new IdentityRegister(metadata).store({ cluster, node, incarnation, inherited, ...fresh, ...starts });
     return cluster;
   }

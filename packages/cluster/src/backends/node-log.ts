@@ -261,7 +261,7 @@ async function identify(
     `J3: node ${node} is not among the initial members ${initialMembers.join()}`,
   );
   const generation = isInitialMember ? 0 : newGeneration(random, undefined);
-  const fresh = { incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
+  const fresh = { incarnation: 0, state: "new", startsAfter: 0 } as const;
   await identity.store({ cluster, node, generation, ...fresh, initialMembers: isInitialMember ? initialMembers : [] });
   return damage;
 }

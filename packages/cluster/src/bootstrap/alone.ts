@@ -57,7 +57,7 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
     }
     const kind = await kindOfDirectory(disk, store, metadata, undefined);
     if (kind !== "empty") throw withoutIdentity("the data directory holds a log");
-    const fresh = { generation: 0, incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
+    const fresh = { generation: 0, incarnation: 0, state: "new", startsAfter: 0 } as const;
     await identity.store({ cluster: drawCluster(random), node, ...fresh, initialMembers: [node] });
     return membershipOf(identity.present, "bootstrapped", undefined);
   } finally {

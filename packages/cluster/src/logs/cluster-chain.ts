@@ -155,9 +155,9 @@ export async function openClusterChain(
 ): Promise<OpeningChain> {
   const { clock, random, onFatal, monitor } = options;
   const { identity, file } = files;
-  const { generation, attempt } = identity.present;
-  const floors = new GroupFloors(file, `group-floor/${generation}.${attempt}`);
-  const renounced = new GroupFloors(file, `group-renounced/${generation}.${attempt}`);
+  const { generation } = identity.present;
+  const floors = new GroupFloors(file, `group-floor/${generation}`);
+  const renounced = new GroupFloors(file, `group-renounced/${generation}`);
   for (const register of [floors, renounced]) await register.load();
   // Each earlier member has left a whole copy of the metadata. On a full disk, the next start removes it.
   await file

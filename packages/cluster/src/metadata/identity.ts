@@ -23,8 +23,6 @@ export interface ClusterIdentity {
   /** The incarnation of the last replica that was started here. Each is higher than all earlier ones. */
   readonly incarnation: number;
   readonly state: "new" | "member";
-  /** With the generation, it names this member's registers in the metadata file. */
-  readonly attempt: number;
   /** The node numbers with which the cluster was bootstrapped. Empty on a node that joined. */
   readonly initialMembers: readonly number[];
   /**
@@ -50,7 +48,7 @@ export function startOf({ startsAfter, shards }: ClusterIdentity, shard: number)
 }
 
 /** Raise it when a stored name or layout changes. A node would otherwise take the old data for damaged or absent. */
-const format = 3;
+const format = 4;
 const incarnationMax = 0xffff_ffff;
 
 export class IdentityRegister extends OwnRegister<ClusterIdentity> {
@@ -116,8 +114,8 @@ export function newGeneration(random: Random, last: number | undefined): number 
 }
 
 function isIdentity(value: Partial<ClusterIdentity>): boolean {
-  const { cluster, node, generation, incarnation, state, attempt, initialMembers, startsAfter } = value;
-  const numbers = [cluster, node, generation, incarnation, attempt, startsAfter];
+  const { cluster, node, generation, incarnation, state, initialMembers, startsAfter } = value;
+  const numbers = [cluster, node, generation, incarnation, startsAfter];
   const isNumbers = numbers.every((number) => Number.isSafeInteger(number));
   return isNumbers && (state === "new" || state === "member") && Array.isArray(initialMembers);
 }

@@ -3,13 +3,13 @@ import { type Chain, decodeChain, type Register } from "@quipu/log";
 import type { ClusterIdentity } from "./identity.ts";
 
 /** Returns the key under which a node's own file holds this member's copy of the cluster's registers. */
-export function metadataKey({ generation, attempt }: ClusterIdentity): string {
-  return `cluster-metadata/${generation}.${attempt}`;
+export function metadataKey({ generation }: ClusterIdentity): string {
+  return `cluster-metadata/${generation}`;
 }
 
-/** True if a key of the node's own file belongs to another member or log than that of `identity`. */
-export function isOfEarlierMember(key: string, { generation, attempt }: ClusterIdentity): boolean {
-  return /\/\d+\.\d+$/.test(key) && !key.endsWith(`/${generation}.${attempt}`);
+/** True if a key of the node's own file belongs to another member than that of `identity`. */
+export function isOfEarlierMember(key: string, { generation }: ClusterIdentity): boolean {
+  return /^(?:cluster-metadata|group-\w+)\//.test(key) && !key.endsWith(`/${generation}`);
 }
 
 /** The key of the node registry. */

@@ -69,23 +69,10 @@ export function generationOf(member: MemberId): number {
   return Math.floor(member / nodesMax);
 }
 
-/**
- * Returns the index up to which the node's file has the registers of the newest member of `generation`, or 0 if it has
- * none.
- */
+/** Returns the index up to which the node's file has the registers of its member of `generation`, or 0 if it has none. */
 export function durableMetadataPosition(disk: SimulatedDisk, generation: number): number {
-  const bytes = disk.durable(metadataFile);
-  if (bytes === undefined) return 0;
-  let newest = -1;
-  let position = 0;
-  for (const [key, value] of registersOf(bytes)) {
-    if (!key.startsWith(`${statePrefix}${generation}.`)) continue;
-    const attempt = Number(key.slice(key.lastIndexOf(".") + 1));
-    if (attempt <= newest || value.length < 9) continue;
-    newest = attempt;
-    position = new DataView(value.buffer, value.byteOffset).getFloat64(1, true);
-  }
-  return position;
+  const value = storedRegister(disk, `${statePrefix}${generation}`);
+  return value === undefined || value.length < 9 ? 0 : new DataView(value.buffer, value.byteOffset).getFloat64(1, true);
 }
 
 /** Returns a register of the node's file as a crash right now would leave it, or undefined if it is not there. */
