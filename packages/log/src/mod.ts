@@ -28,14 +28,7 @@ export { readStoredLog, type StoredLog } from "./write-ahead-log/stored-log.ts";
 export { setAside } from "./write-ahead-log/set-aside.ts";
 export { fileMetadataStore } from "./metadata/file-metadata-store.ts";
 export { memoryMetadataStore } from "./metadata/memory-metadata-store.ts";
-export {
-  decodeChain,
-  encodeChain,
-  bootstrappedChain,
-  isNamed,
-  positionInLog,
-  positionInLoglet,
-} from "./virtual-log/chain.ts";
+export { decodeChain, encodeChain, bootstrappedChain, isNamed, positionInLog } from "./virtual-log/chain.ts";
 export type { ChainMembers } from "./virtual-log/chain-members.ts";
 export { decodeSegmentStart, encodeSegmentStart } from "./virtual-log/chain-replication.ts";
 export type { VirtualLogFailpoint } from "./virtual-log/failpoint.ts";

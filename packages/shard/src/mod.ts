@@ -13,7 +13,6 @@ export {
 } from "./common/log-errors.ts";
 export type {
   ArchiveFailpoint,
-  BackupFailpoint,
   ClusterFailpoint,
   CheckpointerFailpoint,
   EventFailpoint,

@@ -10,7 +10,6 @@ import { type Clock, invariant, type Lineage, lsn, type Lsn, QuipuError, type Ra
 import type { ShardMap, ShardMerge } from "@quipu/routing";
 import {
   Applier,
-  type BackupFailpoint,
   type Caller,
   Controller,
   type ControllerMonitor,
@@ -71,8 +70,6 @@ export interface StandbyFollowerOptions {
    * disk is full.
    */
   readonly onStopped: (error: unknown) => void;
-  /** Tests only. */
-  readonly failpoint?: BackupFailpoint | undefined;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
 }
@@ -169,7 +166,7 @@ export class StandbyFollower implements ShardSet {
     do {
       known = this.#map;
       // The moment that is made complete is the time of the latest local record, so fetch the records first.
-      if (this.#shards.size > 1 && this.#options.failpoint !== "replica-finishes-behind") await this.#catchUpAll(0);
+      if (this.#shards.size > 1) await this.#catchUpAll(0);
       await this.#complete();
     } while (this.#map !== known);
     await this.#store();

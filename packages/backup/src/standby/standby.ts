@@ -51,7 +51,7 @@ export interface NoticeOptions {
   readonly monitor?: ControllerMonitor | undefined;
 }
 
-export interface StandbyOptions extends NoticeOptions, Pick<StandbyFollowerOptions, "failpoint" | "stepsMax"> {
+export interface StandbyOptions extends NoticeOptions, Pick<StandbyFollowerOptions, "stepsMax"> {
   /** Called with the handler that clients must use from now on. */
   readonly serve: (handler: RequestHandler) => void;
   /** Called with a description of what the standby waits for, while it cannot copy the state. */
@@ -168,7 +168,7 @@ export class Standby {
   // Following the primary cluster
 
   async #follow(): Promise<void> {
-    const { directory, link, log, monitor, serve, notReady, failpoint } = this.#options;
+    const { directory, link, log, monitor, serve, notReady } = this.#options;
     const { clock, random } = directory.place;
     const stored = (await this.#files.stored()) ?? (await this.#copy(link));
     if (stored === undefined) return;
@@ -178,7 +178,7 @@ export class Standby {
     for (const [shard, position] of ends) spool.collect(cluster, shard, position);
     const follower: StandbyFollower = await StandbyFollower.load(stored, {
       ...{ source: spool.forFollower(cluster), sink: this.#files.sink(cluster), clock, random },
-      ...{ monitor, failpoint, store: directory.scratchStore() },
+      ...{ monitor, store: directory.scratchStore() },
       readOnly: () => this.readOnly(),
       stepsMax: this.#options.stepsMax,
       onHandler: serve,

@@ -52,14 +52,6 @@ export type ClusterFailpoint =
   /** Each start of a node writes under the incarnation of the previous one. */
   | "incarnation-not-raised";
 
-/** Failpoints of standby clusters. */
-export type BackupFailpoint =
-  /**
-   * A standby cluster that is behind is promoted at the time of its own latest record, although it could catch up
-   * first.
-   */
-  "replica-finishes-behind";
-
 /** Failpoints of the archive. */
 export type ArchiveFailpoint =
   /**

@@ -6,7 +6,6 @@ import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { ExternalFailpoint, GroupFailpoint, LogFailpoint, VirtualLogFailpoint } from "@quipu/log";
 import type {
   ArchiveFailpoint,
-  BackupFailpoint,
   BootstrapFailpoint,
   ClusterFailpoint,
   CheckpointerFailpoint,
@@ -244,36 +243,6 @@ const transactions: Readonly<Record<TransactionFailpoint, Trap>> = {
 };
 
 /**
- * Transfers between shards all the time, and one backup after another. The clocks differ and few clients write, so the
- * shards reach the cut at different moments.
- */
-const backedUp: Favours = {
-  ...crowd,
-  ...{
-    workloads: ["bank"],
-    backsUp: true,
-    clients: 4,
-    accounts: 6,
-    tickMs: 50,
-    latencyUs: 5_000,
-    driftPerThousand: 150,
-  },
-  ...{
-    kills: 0,
-    orderlyStops: 0,
-    crashAtSend: 0,
-    lateEchoes: 0,
-    streamDamaged: 0,
-    storeErrors: 0,
-    linkStaysCut: "none",
-  },
-};
-
-const backups: Readonly<Record<BackupFailpoint, Trap>> = {
-  "replica-finishes-behind": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
-};
-
-/**
  * No disk is lost and no node stays dead, so nothing excuses a gap. With few other faults, moves are
  * faster than a round of the archiver.
  */
@@ -415,7 +384,6 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(repairs, (name) => ({ store: name })),
   ...casesOf(counters, (name) => ({ counters: name })),
   ...casesOf(transactions, (name) => ({ counters: name }), "transactions: "),
-  ...casesOf(backups, (name) => ({ backup: name })),
   ...casesOf(archive, (name) => ({ archive: name })),
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),

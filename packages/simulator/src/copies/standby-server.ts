@@ -39,7 +39,7 @@ export class StandbyServer {
 
   /** Cuts the power, and starts a new process. */
   restart(): void {
-    const { hosts, failpoints, fail, trace, scheduler } = this.#options;
+    const { hosts, fail, trace, scheduler } = this.#options;
     this.machine.crash();
     const { clock, random } = this.machine;
     if (random.chance(1, 2)) for (const [name, bytes] of this.#removed) this.#copy.set(name, bytes);
@@ -56,7 +56,7 @@ export class StandbyServer {
       return;
     }
     this.standby = new Standby({
-      ...{ ...parts, openNode, onFatal: fail, failpoint: failpoints.backup },
+      ...{ ...parts, openNode, onFatal: fail },
       serve: () => undefined,
       onWaiting: () => undefined,
       notReady: () => new QuipuError("NOT_READY", "the standby has no state yet"),
