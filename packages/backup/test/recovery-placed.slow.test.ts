@@ -4,7 +4,7 @@
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { RecoveryPlan } from "../src/mod.ts";
 import { failRecovery, planOf, recover, startRecovered } from "./recovering.ts";
 
@@ -56,6 +56,27 @@ test("one node is not enough, and it says who has the rest; with another one, th
   await next.until(() => [1, 2].every((number) => next.host(number).node?.isServing === true));
   for (const key of keys) expect(await next.count(1, key)).toBe("1:6");
   next.allFine();
+});
+
+test("a node whose log does not continue its state does no harm beside one that has all of that log", async () => {
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  await cluster.add(1, "key");
+  await cluster.result(cluster.host(1).up.log.reconfigure("raft"));
+  await cluster.add(1, "key");
+  // Node 3 has applied everything and stored nothing when the others drop the first segment.
+  await cluster.run(1_000);
+  vi.spyOn(cluster.host(3).store, "update").mockReturnValue(new Promise(() => undefined));
+  for (const number of [1, 2]) await cluster.result(cluster.host(number).up.checkpoint());
+  await cluster.until(() => cluster.host(3).up.log.chain().segments.length === 1);
+  cluster.crash(2);
+  await cluster.add(1, "key");
+  await cluster.run(1_000);
+  for (const number of [1, 3]) cluster.crash(number);
+  const [one, two, three] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+  expect(valueIn(await planOf(cluster, three, one), 0, "key")).toMatchObject({ value: 3 });
+  // Node 2 lacks the last change, which node 3 has acknowledged.
+  await expect(planOf(cluster, two, three)).rejects.toThrow("source 1: the state store is at position 0");
 });
 
 test("the new cluster has the newest node registry of the survivors, and the planner's settings", async () => {

@@ -39,7 +39,9 @@ export async function planRecovery(sources: readonly RecoverySource[]): Promise<
         const node = await readStoppedNode(store.disk);
         for (const earlier of nodes) requirePeer(node, earlier);
         nodes.push(node);
-        copies.push(await copiesOn(node, store));
+        const found = await copiesOn(node, store);
+        const detached = found.detached.map((each) => ({ ...each, error: withSubject(name, each.error) }));
+        copies.push({ ...found, detached });
       } catch (error) {
         throw withSubject(name, error);
       }

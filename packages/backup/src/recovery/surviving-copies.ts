@@ -12,7 +12,7 @@ import { mapOfCopies, type SlotClaim } from "../replay/map-of-copies.ts";
 import { Replay } from "../replay/replay.ts";
 
 /** One node's copy of a shard, replayed to the end of its log. */
-export interface ShardCopy extends Omit<SurvivingLog, "records"> {
+export interface ShardCopy extends Omit<SurvivingLog, "records" | "gap"> {
   readonly shard: number;
   /** The node that has it, and that node's store. */
   readonly node: number;
@@ -38,6 +38,8 @@ export interface SurvivingCopies {
   readonly shards: readonly ShardCopy[];
   /** The shards of which no copy is known to be complete, with the nodes of their replicas. */
   readonly elsewhere: readonly { readonly shard: number; readonly nodes: readonly number[] }[];
+  /** The logs that do not continue their node's state. Each is an error, unless another copy reaches its `end`. */
+  readonly detached: readonly { readonly shard: number; readonly end: Lsn; readonly error: unknown }[];
 }
 
 /**
@@ -51,13 +53,15 @@ export async function copiesOn(stopped: StoppedNode, store: StateStore): Promise
   const children = new Map<number, Replay<ShardSplit>>();
   const shards: ShardCopy[] = [];
   const elsewhere: SurvivingCopies["elsewhere"][number][] = [];
-  const replayShard = async (shard: number): Promise<ShardCopy> => {
+  const detached: SurvivingCopies["detached"][number][] = [];
+  const replayShard = async (shard: number): Promise<ShardCopy | SurvivingCopies["detached"][number]> => {
     const stored = new CounterMachine();
     await loadMachine(store, shard, stored);
     const storedPosition = stored.appliedLsn;
     const replay = (storedPosition === 0 ? children.get(shard) : undefined) ?? new Replay(shard, stored, undefined);
     const { machine } = replay;
-    const { records, ...log } = await stopped.logOf(shard, machine.appliedLsn);
+    const { records, gap, ...log } = await stopped.logOf(shard, machine.appliedLsn);
+    if (gap !== undefined) return { shard, end: records.at(-1)?.[0] ?? gap.upTo, error: gap.error };
     const hashes = new Map<Lsn, string>();
     const apply = (position: Lsn, record: Uint8Array): boolean => {
       hashes.set(machine.appliedLsn, machine.stateHash());
@@ -92,18 +96,20 @@ export async function copiesOn(stopped: StoppedNode, store: StateStore): Promise
     const mayBeIncomplete = !isHere || !isPresent || map.mergeOf(shard)?.source === shard;
     try {
       const copy = await replayShard(shard);
-      if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
+      if ("error" in copy) detached.push(...(mayBeIncomplete ? [] : [copy]));
+      else if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
     } catch (error) {
       const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
       if (!isDamage || !mayBeIncomplete) throw error;
     }
   }
+  if (detached.length > 0) return { map, merges, shards, elsewhere, detached };
   // If this node is the only voter, the cluster can have lost only a log in an external service.
   if (stopped.isOnlyVoter && elsewhere.length === 0 && shards.every(({ missingOn }) => missingOn === undefined))
     throw nothingToRecover("is that of its cluster's only voter, which needs no other node: start it as usual");
   if (shards.every(({ position }) => position === 0))
     throw nothingToRecover("holds no record: start its node empty instead");
-  return { map, merges, shards, elsewhere };
+  return { map, merges, shards, elsewhere, detached };
 }
 
 async function* chunksOf(records: SurvivingLog["records"]): Chunks {
@@ -141,6 +147,9 @@ function firstSlotsOf(map: ShardMap, shard: number): SlotSet {
  */
 export function bestCopies(ofNodes: readonly SurvivingCopies[]): SurvivingCopies {
   const all = ofNodes.reduce(joined);
+  for (const { shard, end, error } of all.detached)
+    if (!all.shards.some((copy) => copy.shard === shard && copy.position >= end) && !isTakenOver(all, shard))
+      throw error;
   const elsewhere = all.elsewhere.filter(({ shard }) => !isTakenOver(all, shard));
   const shards = all.shards.filter(({ shard }) => !isTakenOver(all, shard) && isComplete(all, shard));
   if (elsewhere.length > 0) return { ...all, shards, elsewhere };
@@ -178,6 +187,7 @@ function joined(one: SurvivingCopies, other: SurvivingCopies): SurvivingCopies {
   return {
     map: map.with({ nextShard: Math.max(one.map.nextShard, other.map.nextShard) }),
     merges: [...one.merges, ...other.merges],
+    detached: [...one.detached, ...other.detached],
     shards: [...best.values()].toSorted((left, right) => left.shard - right.shard),
     elsewhere: [...elsewhere.values()].filter(({ shard }) => !isComplete(one, shard) && !isComplete(other, shard)),
   };

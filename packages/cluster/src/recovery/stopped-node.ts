@@ -40,7 +40,7 @@ export interface StoppedNode {
   readonly lastEntry: { readonly term: number; readonly index: number };
   /** Returns the nodes with a replica of the shard, and whether this one's is complete. One that was arriving may not be. */
   replicasOf(shard: number): { readonly nodes: readonly number[]; readonly isHere: boolean };
-  /** Reads the log above a state, up to the first record that this node lacks. Rejects with LOG_CORRUPT or STORE_CORRUPT. */
+  /** Reads the log above a state, up to the first record that this node lacks. Rejects with LOG_CORRUPT. */
   logOf(shard: number, after: Lsn): Promise<SurvivingLog>;
 }
 
@@ -51,6 +51,11 @@ export interface SurvivingLog {
   readonly leader: { readonly base: number; readonly term: number };
   /** The engine that stored the rest of the log, if not on this node. `local` means the disk of one other node. */
   readonly missingOn: string | undefined;
+  /**
+   * Set if the log continues only after a later position than the state's. The others may have dropped a segment before
+   * this node has stored its state, so `records` are of use only to tell how far the node was.
+   */
+  readonly gap: { readonly upTo: Lsn; readonly error: QuipuError } | undefined;
 }
 
 type PlacedRecord = readonly [position: Lsn, record: Uint8Array];
@@ -119,23 +124,25 @@ async function readChain(
 ): Promise<SurvivingLog> {
   let records: readonly PlacedRecord[] = [];
   let leader = { base: 0, term: 0 };
+  let gap: SurvivingLog["gap"];
   for (const segment of segments) {
     const { base, end = Infinity, engine } = segment;
     const reached = records.at(-1)?.[0] ?? after;
     if (end - 1 <= reached) continue;
     const group = engine === "local" && onlyMemberOf(segment) !== self ? undefined : groupOf(segment);
     // Later segments cannot be applied without this one.
-    if (group === undefined) return { records, leader, missingOn: engine };
+    if (group === undefined) return { records, leader, gap, missingOn: engine };
     const read = await (engine === "local" ? readLocalSegment : readGroupSegment)(wal, group, segment);
     if (reached < read.after) {
       const what = `the state store is at position ${reached}, but the log continues only after ${read.after}`;
-      throw new QuipuError("STORE_CORRUPT", `${what}: was store/ removed? Recover another node instead.`);
+      const error = new QuipuError("STORE_CORRUPT", `${what}: was store/ removed? Recover another node instead.`);
+      gap = { upTo: read.after, error };
     }
     records = records.concat(read.records.filter(([position]) => position > reached));
     leader = { base, term: read.term };
     if (!read.isWhole) break;
   }
-  return { records, leader, missingOn: undefined };
+  return { records, leader, gap, missingOn: undefined };
 }
 
 /** This node's part of a segment. */
