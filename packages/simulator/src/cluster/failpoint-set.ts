@@ -11,8 +11,16 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   readonly sdk?: SdkFailpoint;
   readonly store?: StoreFailpoint;
   readonly archive?: ArchiveFailpoint;
+  readonly copies?: CopyFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";
 }
+
+/** Bugs that the simulator adds around the code that reads copies. */
+export type CopyFailpoint =
+  /** A recovery ends each shard at its stored state. */
+  | "recovery-without-log"
+  /** A history is that of the key with the same name in another database. */
+  | "history-of-another-database";
 
 export type SdkFailpoint = NonNullable<ClientPorts["failpoint"]>;

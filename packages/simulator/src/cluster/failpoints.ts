@@ -26,7 +26,7 @@ import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
 import { externalLogSwarm } from "./external-log-swarm.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
-import type { ClusterFailpointSet, SdkFailpoint } from "./failpoint-set.ts";
+import type { ClusterFailpointSet, CopyFailpoint, SdkFailpoint } from "./failpoint-set.ts";
 import {
   calm,
   changes,
@@ -242,6 +242,33 @@ const transactions: Readonly<Record<TransactionFailpoint, Trap>> = {
   "escrow-ignores-reservations": ["bounds", crowd],
 };
 
+/** Transfers between shards all the time, and few faults. */
+const transferring: Favours = {
+  ...crowd,
+  ...{
+    workloads: ["bank"],
+    clients: 4,
+    accounts: 6,
+    tickMs: 50,
+    latencyUs: 5_000,
+    driftPerThousand: 150,
+  },
+  ...{
+    kills: 0,
+    orderlyStops: 0,
+    crashAtSend: 0,
+    lateEchoes: 0,
+    streamDamaged: 0,
+    storeErrors: 0,
+    linkStaysCut: "none",
+  },
+};
+
+const copies: Readonly<Record<CopyFailpoint, Trap>> = {
+  "recovery-without-log": ["recovery", { ...noOtherFaults, recovers: true, tickMs: 50, goes: 60 }],
+  "history-of-another-database": ["history", { ...transferring, archives: true, goes: 60 }],
+};
+
 /**
  * No disk is lost and no node stays dead, so nothing excuses a gap. With few other faults, moves are
  * faster than a round of the archiver.
@@ -384,6 +411,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(repairs, (name) => ({ store: name })),
   ...casesOf(counters, (name) => ({ counters: name })),
   ...casesOf(transactions, (name) => ({ counters: name }), "transactions: "),
+  ...casesOf(copies, (name) => ({ copies: name }), "copies: "),
   ...casesOf(archive, (name) => ({ archive: name })),
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),

@@ -112,7 +112,9 @@ export class Recoveries {
 
   /** Checks the positions of the shards, and the states that are known to have only committed records. */
   #checkKept(name: string, { shards }: RecoveryPlan, survivors: readonly Survivor[]): void {
-    for (const { shard, position, storedPosition, missingOn, machine } of shards) {
+    const losesLog = this.#options.failpoints.copies === "recovery-without-log";
+    for (const { shard, position: reached, storedPosition, missingOn, machine } of shards) {
+      const position = losesLog ? storedPosition : reached;
       const applied = Math.max(...survivors.map((survivor) => survivor.applied[shard] ?? 0));
       const text = (): string => `${name} ends shard ${shard} at ${position}, but ${applied} was applied and durable`;
       check(position >= applied || missingOn !== undefined, "recovery", text);

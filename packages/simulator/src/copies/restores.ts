@@ -164,12 +164,12 @@ export class Restores {
 
   /** Reads histories as `quipu history` does. The archive is whole, so each leads to the key's value without a gap. */
   async checkHistories(archive: SimulatedArchive, values: ReadonlyMap<Uint8Array, number>): Promise<void> {
-    const { effects } = this.#options;
+    const { effects, failpoints } = this.#options;
     const machine = new SpareMachine(this.#options, this.#random);
     const place = { ...placeOn(archive.files, machine), name: "the bucket" };
     for (const [key, expected] of [...values].slice(0, historiesMax)) {
       const { value, changes } = await readHistory(place, {
-        database: 0,
+        database: failpoints.copies === "history-of-another-database" ? 1 : 0,
         key,
         sinceMs: 0,
         untilMs: Infinity,
