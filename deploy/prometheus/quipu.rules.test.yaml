@@ -128,4 +128,4 @@ tests:
             exp_annotations:
               summary: "n1: the archive is 40m 0s behind, and a restore would end at 1970-01-01 00:00:30 +0000 UTC"
               meaning: If all disks were lost now, so would be the changes since then.
-              action: quipu status says what is missing, or why the place cannot be reached. Ask each node, because each archives the shards that it leads.
+              action: quipu status says what is missing, or why the location cannot be reached. Ask each node, because each archives the shards that it leads.

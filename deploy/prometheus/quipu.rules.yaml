@@ -180,7 +180,7 @@ groups:
             {{ with printf "quipu_archive_restorable_timestamp_seconds{instance='%s'}" $labels.instance | query }}a restore would end at
             {{ . | first | value | humanizeTimestamp }}{{ else }}nothing can be restored{{ end }}
           meaning: If all disks were lost now, so would be the changes since then.
-          action: quipu status says what is missing, or why the place cannot be reached. Ask each node, because each archives the shards that it leads.
+          action: quipu status says what is missing, or why the location cannot be reached. Ask each node, because each archives the shards that it leads.
 
       - alert: QuipuBackupOld
         # Twice the default of quipu backup schedule --every.
@@ -190,7 +190,7 @@ groups:
         annotations:
           summary: "the last backup that {{ $labels.instance }} finds is {{ $value | humanizeDuration }} old"
           meaning: A restore has to replay all changes since then, and needs every file of them.
-          action: Start quipu backup schedule with the place of the archive, or look at its output.
+          action: Start quipu backup schedule with the location of the archive, or look at its output.
 
       - alert: QuipuSettingsDiffer
         expr: quipu_settings_warnings > 0

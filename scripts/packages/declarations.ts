@@ -26,15 +26,15 @@ export function copyDeclarations(entry: string, output: string): string {
         if (specifier === "quipudb-client") return same;
         const target = declarationOf(from, specifier);
         open.push(target);
-        const relative = path.relative(path.dirname(placeOf(from)), placeOf(target)).replace(/\.d\.ts$/, ".js");
+        const relative = path.relative(path.dirname(indexOf(from)), indexOf(target)).replace(/\.d\.ts$/, ".js");
         return `${before}"${relative.startsWith(".") ? relative : `./${relative}`}"`;
       })
       .replace(/\n\/\/# sourceMappingURL=.*$/, "\n");
-    const place = path.join(output, placeOf(file));
-    mkdirSync(path.dirname(place), { recursive: true });
-    writeFileSync(place, text);
+    const index = path.join(output, indexOf(file));
+    mkdirSync(path.dirname(index), { recursive: true });
+    writeFileSync(index, text);
   }
-  return placeOf(entry);
+  return indexOf(entry);
 }
 
 /**
@@ -49,6 +49,6 @@ function declarationOf(file: string, specifier: string): string {
 }
 
 /** `client/dist/mod.d.ts` becomes `client/mod.d.ts`. */
-function placeOf(file: string): string {
+function indexOf(file: string): string {
   return file.replace("/dist/", "/");
 }

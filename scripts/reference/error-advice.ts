@@ -62,7 +62,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   STORE_CORRUPT:
     "Do not change the data directory. Check the disk, and restore a backup. A node of a cluster [repairs itself](../operate/operations.md#trouble-with-disks).",
   BACKUP_CORRUPT: "Check the key. Use another backup, or another copy of this one (`quipu backup verify`).",
-  BACKUP_PLACE_UNUSABLE: "The message says why: check owner and permissions, or the credentials of the store.",
+  BACKUP_LOCATION_UNUSABLE: "The message says why: check owner and permissions, or the credentials of the store.",
   STATE_DIVERGED:
     "Retry on another node. If a start, a restore or a standby ends with this error and names two versions, use the one that wrote the log. Otherwise keep the data directory and report a bug.",
   REPLICA_STOPPED:

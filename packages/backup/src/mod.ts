@@ -9,7 +9,7 @@ export {
   mergeRanges,
   type SharedArchive,
 } from "./archive/archiver.ts";
-export { type BackupKey, type BackupPlace, errorText, type OnRead, parseTime } from "./common/context.ts";
+export { type BackupKey, type BackupLocation, errorText, type OnRead, parseTime } from "./common/context.ts";
 export { archivedShards, ArchiveFiles, plainFileNotes } from "./files/archive-files.ts";
 export { BackupFiles, BackupWriter, type ListedBackup, timeOf } from "./files/backup-files.ts";
 export { backupsOfCluster, type ClusterSelector } from "./files/cluster-choice.ts";

@@ -17,7 +17,7 @@ import { isFullEffort } from "@quipu/processes/testing";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test } from "vitest";
-import { DirectoryStore, placeOf } from "@quipu/testkit/fixtures/real-ports";
+import { DirectoryStore, locationOf } from "@quipu/testkit/fixtures/real-ports";
 
 const root = temporaryDirectory();
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
@@ -45,7 +45,7 @@ async function archive(
   pieces: readonly (readonly [after: number, end: number])[],
   reaches: readonly ArchiveReach[],
 ): Promise<ArchiveFiles> {
-  const files = new ArchiveFiles({ ...placeOf(path.join(root, name)), cluster: "7" });
+  const files = new ArchiveFiles({ ...locationOf(path.join(root, name)), cluster: "7" });
   for (const [after, end] of pieces) {
     const chunk = new ChunkBuilder();
     chunk.record(lsn(end), Buffer.from(`${after}-${end}`));
@@ -96,7 +96,7 @@ test("small pieces are asked for together, in order, large ones a few at a time"
     remove: (name) => Promise.resolve(void contents.delete(name)),
     list: (prefix) => Promise.resolve([...contents.keys()].filter((name) => name.startsWith(prefix)).toSorted()),
   };
-  const files = new ArchiveFiles({ ...placeOf(blobs), cluster: "7" });
+  const files = new ArchiveFiles({ ...locationOf(blobs), cluster: "7" });
   const read = async (shard: number, count: number, rest: Uint8Array): Promise<readonly number[]> => {
     for (let at = 0; at < count; at++) {
       await files.sink(1).write(shard, { after: at, end: at + 1 }, [Buffer.concat([Uint8Array.of(at), rest])]);
@@ -176,14 +176,14 @@ test("a shard of which no node says how far it is archived is a problem, and not
 test("a directory that cannot be listed is an expected failure", async () => {
   const store = new DirectoryStore(root);
   const name = "x".repeat(300);
-  await expect(store.list(`${name}/`)).rejects.toMatchObject({ code: "BACKUP_PLACE_UNUSABLE" });
-  await expect(store.get(name)).rejects.toMatchObject({ code: "BACKUP_PLACE_UNUSABLE" });
+  await expect(store.list(`${name}/`)).rejects.toMatchObject({ code: "BACKUP_LOCATION_UNUSABLE" });
+  await expect(store.get(name)).rejects.toMatchObject({ code: "BACKUP_LOCATION_UNUSABLE" });
 });
 
 test("pieces without encryption are read also if the backups have a key", async () => {
   await archive("plain", [[8, 40]], [{ shard: 0, position: 40, untilMs: cutMs + 60_000 }]);
   const key = Buffer.from("a key of more than thirty-two characters");
-  const files = new ArchiveFiles({ ...placeOf(path.join(root, "plain"), key), cluster: "7" });
+  const files = new ArchiveFiles({ ...locationOf(path.join(root, "plain"), key), cluster: "7" });
   expect(await logOf((await files.since(backupOf(8), Infinity)).later)).toBe("8-40");
   // A restore warns of them.
   expect(files.plainCount).toBe(2);
@@ -205,8 +205,9 @@ test("clocks may differ also between shards that were split after the backup", a
 });
 
 test("what a node has said under an earlier key matters only if the others know less", async () => {
-  const place = { ...placeOf(path.join(root, "new key")), cluster: "7" };
-  const withKey = (letter: string): ArchiveFiles => new ArchiveFiles({ ...place, key: Buffer.from(letter.repeat(32)) });
+  const location = { ...locationOf(path.join(root, "new key")), cluster: "7" };
+  const withKey = (letter: string): ArchiveFiles =>
+    new ArchiveFiles({ ...location, key: Buffer.from(letter.repeat(32)) });
   await withKey("a")
     .sink(1)
     .reaches([{ shard: 0, position: 5, untilMs: cutMs - 1 }]);

@@ -115,7 +115,7 @@ const work = (...operations: readonly Operation[]): Extract<Command, { readonly 
   watches: [],
   conditions: [],
   operations,
-  places: operations.map((_, place) => place),
+  indexes: operations.map((_, index) => index),
   atomicity: "all",
 });
 
@@ -201,12 +201,12 @@ describe("the cut", () => {
   });
 });
 
-test.each(["state", "log"])("a backup fails if the %s has a split that the node's shard map lacks", async (place) => {
+test.each(["state", "log"])("a backup fails if the %s has a split that the node's shard map lacks", async (where) => {
   const shard = new LoggedShard(105);
-  if (place === "log") shard.write(100, split);
+  if (where === "log") shard.write(100, split);
   const source: BackupSource = {
     cluster: () => Promise.resolve(shard.description),
-    openState: () => Promise.resolve({ ...shard.open(), epoch: place === "state" ? 2 : 1 }),
+    openState: () => Promise.resolve({ ...shard.open(), epoch: where === "state" ? 2 : 1 }),
     readLog: () => shard.read("shard-0/log-0"),
   };
   await expect(createBackup(source, new MemoryBackup())).rejects.toMatchObject({ code: "CONFLICT" });

@@ -48,8 +48,8 @@ export class MemoryBackup implements BackupSink, StoredBackup {
   }
 }
 
-/** The place to which the nodes of a cluster archive. */
-export class MemoryPlace {
+/** The location to which the nodes of a cluster archive. */
+export class MemoryLocation {
   readonly pieces: (ArchivedPiece & { readonly shard: number })[] = [];
   readonly failures: unknown[] = [];
   readonly #reaches = new Map<string, ArchiveReach>();

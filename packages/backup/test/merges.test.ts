@@ -4,7 +4,7 @@ import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { submit } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { placeOn } from "@quipu/simulator";
+import { locationOn } from "@quipu/simulator";
 import { announceSplit, PlacedCluster, skipShardNumbers } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 import {
@@ -38,8 +38,8 @@ async function start(nodes = 1) {
   const cluster = new PlacedCluster(nodes, { shards: 2 });
   await cluster.startAll();
   const [{ clock }, { up: node }, key] = [cluster, cluster.host(1), cluster.keyOf(1)];
-  const place = placeOn(new Map(), { clock, random: random() });
-  const [files, archive] = [new BackupFiles(place), new ArchiveFiles({ ...place, cluster: "7" })];
+  const location = locationOn(new Map(), { clock, random: random() });
+  const [files, archive] = [new BackupFiles(location), new ArchiveFiles({ ...location, cluster: "7" })];
   const source = sourceOf(cluster, 1);
   const backUp = async (): Promise<string> => {
     const writer = files.create();
@@ -69,7 +69,7 @@ async function start(nodes = 1) {
   };
 
   return {
-    ...{ cluster, node, key, place, files, first, backUp, freeze },
+    ...{ cluster, node, key, location, files, first, backUp, freeze },
     /** Adds 1 to the key, and resolves to a moment before any later change. */
     add: async (): Promise<number> => {
       await count(cluster, key);
@@ -108,14 +108,14 @@ async function start(nodes = 1) {
     restore: async (selector: Omit<RestoreSelector, "from"> = {}) => {
       const other = new PlacedCluster(1, { shards: 2 });
       other.isAlone = true;
-      const choice = new RestoreChoice(place, { from: "the place", ...selector });
+      const choice = new RestoreChoice(location, { from: "the location", ...selector });
       const { keys } = await choice.use(({ backup, later }) => restoreInto(other, backup, { later, keepsLocks: true }));
       const { shards, merges, isUndivided, past } = other.host(1).up.shards.map;
       expect([keys, merges]).toEqual([1, []]);
       const planned = past.filter(({ isPlanned }) => isPlanned).map(({ child }) => child);
       return { shards, isUndivided, ...(planned.length > 0 && { planned }), next: await count(other, key) };
     },
-    /** Loads a standby from the place. It fetches records only when it is asked for something. */
+    /** Loads a standby from the location. It fetches records only when it is asked for something. */
     follow: async () => {
       const backup = await files.open(first);
       const follower = await StandbyFollower.load((await archive.since(backup, Infinity)).later ?? backup, {
@@ -162,7 +162,7 @@ test("a restored cluster knows which of the shards since its backup the planner 
 });
 
 test("restores and histories follow a key through splits and merges in any order", async () => {
-  const { add, archive, backUp, files, first, key, merge, place, restore, split } = await start();
+  const { add, archive, backUp, files, first, key, merge, location, restore, split } = await start();
   const settle = archive();
   await split(0, 7);
   await merge(1, 2);
@@ -176,7 +176,7 @@ test("restores and histories follow a key through splits and merges in any order
   expect(await restore({ at: inChild })).toMatchObject({ shards: [0, 2], next: 3 });
   expect(await restore()).toMatchObject({ shards: [0], next: 5 });
   const query = { database: 0, key: bytes(key), sinceMs: 0, untilMs: Infinity, limit: 10 };
-  const { changes } = await readHistory({ ...place, name: "the place" }, query);
+  const { changes } = await readHistory({ ...location, name: "the location" }, query);
   expect(changes.map(({ cause, after }) => `${cause.type} ${String(after)}`)).toEqual(["add 2", "add 3", "add 4"]);
   // The sum of the positions is lower after this merge.
   await split(0, 7);
@@ -187,7 +187,7 @@ test("restores and histories follow a key through splits and merges in any order
 });
 
 test("the archive follows shards with high numbers, and drops those that its oldest backup has forgotten", async () => {
-  const { add, archive, backUp, cluster, files, merge, node, place, restore, split } = await start();
+  const { add, archive, backUp, cluster, files, merge, node, location, restore, split } = await start();
   const [settle, high] = [archive(), 2_000_000_000];
   await cluster.result(skipShardNumbers(node, high));
   await split(0, 7);
@@ -198,17 +198,17 @@ test("the archive follows shards with high numbers, and drops those that its old
   await add();
   await settle();
   expect(await restore()).toMatchObject({ shards: [0, high], next: 3 });
-  const archived = new ArchiveFiles({ ...place, cluster: "7" });
+  const archived = new ArchiveFiles({ ...location, cluster: "7" });
   await archived.trim(description);
   await split(0, 8);
   await settle();
-  expect(await place.blobs.list("log/7/shard-1/")).toEqual([]);
+  expect(await location.blobs.list("log/7/shard-1/")).toEqual([]);
   expect(JSON.stringify(await archived.sink(1).readReaches())).not.toContain('"shard":1,');
   expect(await restore()).toMatchObject({ shards: [0, high, high + 1], next: 3 });
 });
 
 test("backups, standbys and histories cross a time in which shard 0 has no slots", async () => {
-  const { add, archive, backUp, cluster, follow, key, merge, node, place, restore } = await start();
+  const { add, archive, backUp, cluster, follow, key, merge, node, location, restore } = await start();
   const [settle, standby] = [archive(), await follow()];
   await during(cluster, announceSplit(node, 0, node.shards.map.slotsOf(0)));
   await cluster.until(() => node.topology?.map?.shards.length === 3);
@@ -219,7 +219,7 @@ test("backups, standbys and histories cross a time in which shard 0 has no slots
   expect(await standby.read("read")).toBe("2");
   expect(await restore()).toMatchObject({ shards: [0, 2], next: 3 });
   const query = { database: 0, key: bytes(key), sinceMs: 0, untilMs: Infinity, limit: 10 };
-  expect(await readHistory({ ...place, name: "the place" }, query)).toMatchObject({ value: 2 });
+  expect(await readHistory({ ...location, name: "the location" }, query)).toMatchObject({ value: 2 });
 });
 
 test("an ONLYUP counter jumps above the numbers that the target of a later merge has given out", async () => {

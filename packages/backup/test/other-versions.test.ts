@@ -4,7 +4,7 @@ import { readRecordId } from "@quipu/state";
 import { expect, test } from "vitest";
 import { type Chunks, recordsOf } from "../src/format/backup.ts";
 import { restoreMachines, type StoredBackup, verifyBackup } from "../src/mod.ts";
-import { backUp, during, MemoryPlace, sourceOf } from "./memory-backup.ts";
+import { backUp, during, MemoryLocation, sourceOf } from "./memory-backup.ts";
 
 /** A single server of an earlier version. With `keysMax` 1, it refuses a key that this version would create. */
 async function earlierServer(keysMax: number): Promise<TestCluster> {
@@ -48,10 +48,10 @@ async function endHashOf(chunks: Chunks | readonly Uint8Array[]): Promise<unknow
 
 test("the piece that a stopping server archives, and the reply to a standby, end with the hash of the state", async () => {
   const cluster = await earlierServer(100);
-  const [source, place, written] = [sourceOf(cluster, 1), new MemoryPlace().of(1), Array<Uint8Array>()];
+  const [source, location, written] = [sourceOf(cluster, 1), new MemoryLocation().of(1), Array<Uint8Array>()];
   const write = (_: number, __: unknown, chunks: readonly Uint8Array[]): Promise<void> =>
     Promise.resolve(void written.push(...chunks));
-  const archiver = source.archive({ ...place, sink: { ...place.sink, write } });
+  const archiver = source.archive({ ...location, sink: { ...location.sink, write } });
   await cluster.add(1, "second");
   await during(cluster, archiver.close());
   const { machine } = cluster.host(1).up;

@@ -29,7 +29,7 @@ test.each<[ErrorCode, boolean]>([
   };
   const monitor = new ControllerMonitor(clock, () => undefined);
   const options = {
-    directory: { blobs, place: { blobs, clock } },
+    directory: { blobs, location: { blobs, clock } },
     link: { endpoints: ["http://old:7380"], retire },
     log: { info: () => undefined },
     monitor,

@@ -1,6 +1,6 @@
 /** Whoever replays a log stops at a record that this version cannot apply, or applies differently, and says so. */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
-import { placeOn } from "@quipu/simulator";
+import { locationOn } from "@quipu/simulator";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 import { lastPositionOf } from "../src/format/backup.ts";
@@ -39,8 +39,8 @@ async function start() {
   const cluster = new PlacedCluster(1, { shards: 1 });
   await cluster.startAll();
   await cluster.add(1, "key");
-  const place = placeOn(new Map(), { clock: cluster.clock, random: new SeededRandom(5) });
-  const [files, source] = [new BackupFiles(place), sourceOf(cluster, 1)];
+  const location = locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(5) });
+  const [files, source] = [new BackupFiles(location), sourceOf(cluster, 1)];
   const writer = files.create();
   await during(cluster, createBackup(source, writer));
   const after = cluster.host(1).up.machine.appliedLsn;
@@ -51,13 +51,13 @@ async function start() {
   unknown.record(end, Uint8Array.of(255));
   const chunk = new Uint8Array([...known, ...unknown.take()]);
   const message = `the log of shard 0 cannot be replayed: the record at position ${end} is of`;
-  return { cluster, place, backup: await files.open(writer.id), after, end, chunk, message };
+  return { cluster, location, backup: await files.open(writer.id), after, end, chunk, message };
 }
 
 test("a history does not pass over an unknown record", async () => {
-  const { cluster, place, after, end, chunk, message } = await start();
-  await new ArchiveFiles({ ...place, cluster: "7" }).sink(1).write(0, { after, end }, [chunk]);
-  await expect(during(cluster, readHistory({ ...place, name: "the place" }, query))).rejects.toThrow(message);
+  const { cluster, location, after, end, chunk, message } = await start();
+  await new ArchiveFiles({ ...location, cluster: "7" }).sink(1).write(0, { after, end }, [chunk]);
+  await expect(during(cluster, readHistory({ ...location, name: "the location" }, query))).rejects.toThrow(message);
 });
 
 test("a standby that stops within a chunk does not claim to have stored its first records", async () => {
@@ -78,8 +78,8 @@ test("a restore, a history, a standby and a recovery stop if they compute other 
   const cluster = new PlacedCluster(3, { shards: 1, settings });
   await cluster.startAll();
   await cluster.add(1, "key");
-  const place = placeOn(new Map(), { clock: cluster.clock, random: new SeededRandom(5) });
-  const [files, archive] = [new BackupFiles(place), new ArchiveFiles({ ...place, cluster: "7" })];
+  const location = locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(5) });
+  const [files, archive] = [new BackupFiles(location), new ArchiveFiles({ ...location, cluster: "7" })];
   const [source, writer] = [sourceOf(cluster, 1), files.create()];
   await during(cluster, createBackup(source, writer));
   const archiver = source.archive({ sink: archive.sink(1), onFailure: vi.fn(), onGap: vi.fn() });
@@ -93,7 +93,7 @@ test("a restore, a history, a standby and a recovery stop if they compute other 
   const standby = await follow(cluster, backup, source);
   for (const replay of [
     () => restoreMachines({ backup: later, initialMember: 99, ageMs: 0, skip: 0 }).next(),
-    () => readHistory({ ...place, name: "the place" }, query),
+    () => readHistory({ ...location, name: "the location" }, query),
     () => standby.finish(),
     () => planRecovery([{ name: "n2", disk: cluster.host(2).disk.clone() }]),
   ]) {

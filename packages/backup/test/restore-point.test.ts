@@ -7,14 +7,14 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { DirectoryStore, placeOf } from "@quipu/testkit/fixtures/real-ports";
+import { DirectoryStore, locationOf } from "@quipu/testkit/fixtures/real-ports";
 
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
 
-test("the moment follows the archive, and stands still when a shard is not archived or the place is away", async () => {
-  const place = placeOf(path.join(temporaryDirectory(), "place"));
+test("the moment follows the archive, and stands still when a shard is not archived or the location is away", async () => {
+  const location = locationOf(path.join(temporaryDirectory(), "location"));
   const backUp = (cluster: string, atMs: number): Promise<void> =>
-    new BackupFiles(place).create(atMs).finish({
+    new BackupFiles(location).create(atMs).finish({
       ...{
         cluster,
         cutMs: atMs,
@@ -29,7 +29,7 @@ test("the moment follows the archive, and stands still when a shard is not archi
       shards: [0, 1].map((shard) => ({ shard, position: 8, ...noState })),
     });
   const archive = async (shard: number, after: number, end: number, untilMs: number): Promise<void> => {
-    const sink = new ArchiveFiles({ ...place, cluster: "7" }).sink(shard + 1);
+    const sink = new ArchiveFiles({ ...location, cluster: "7" }).sink(shard + 1);
     const chunk = new ChunkBuilder();
     chunk.record(lsn(end), Buffer.from("x"));
     await sink.write(shard, { after, end }, [chunk.take()]);
@@ -52,7 +52,7 @@ test("the moment follows the archive, and stands still when a shard is not archi
   await backUp("8", cutMs + 500_000);
   const shards = [0, 1];
   const clock = { setTimer, monotonicMs: () => nowMs, wallMs: () => cutMs, endOfTurn: queueMicrotask };
-  const watch = new RestorePointWatch({ ...place, clock }, { id: "7", shards: () => shards });
+  const watch = new RestorePointWatch({ ...location, clock }, { id: "7", shards: () => shards });
   onTestFinished(() => watch.close());
   await watch.first;
   expect(watch.point).toMatchObject({ restorableMs: undefined, problem: expect.stringContaining("no backup") });
@@ -71,7 +71,7 @@ test("the moment follows the archive, and stands still when a shard is not archi
   await readAgain();
   expect([watch.point?.restorableMs, watch.stalledMs]).toEqual([cutMs + 10_000, 0]);
 
-  vi.spyOn(place.blobs, "list").mockRejectedValueOnce(new QuipuError("CONNECTION_LOST", "the store is away"));
+  vi.spyOn(location.blobs, "list").mockRejectedValueOnce(new QuipuError("CONNECTION_LOST", "the store is away"));
   await readAgain();
   expect(watch).toMatchObject({ point: { restorableMs: cutMs + 10_000, problem: "the store is away" }, ageMs: 5_000 });
 
@@ -83,7 +83,7 @@ test("the moment follows the archive, and stands still when a shard is not archi
 
   // The moment advances, but a restore would refuse to go there without --at.
   await archive(2, 2 ** 36, 2 ** 36 + 1, cutMs + 15_000);
-  await new ArchiveFiles({ ...place, cluster: "7" }).sink(9).write(0, { after: 20, end: 22 }, []);
+  await new ArchiveFiles({ ...location, cluster: "7" }).sink(9).write(0, { after: 20, end: 22 }, []);
   await readAgain();
   expect(watch.point).toMatchObject({
     restorableMs: cutMs + 15_000,
@@ -93,7 +93,7 @@ test("the moment follows the archive, and stands still when a shard is not archi
 });
 
 test("one slow read does not stop the watch for long, but an archive that is always slow is read seldom", async () => {
-  const blobs = new DirectoryStore(path.join(temporaryDirectory(), "place"));
+  const blobs = new DirectoryStore(path.join(temporaryDirectory(), "location"));
   let [nowMs, readMs] = [0, 0];
   vi.spyOn(blobs, "list").mockImplementation(() => {
     nowMs += readMs;
@@ -108,7 +108,7 @@ test("one slow read does not stop the watch for long, but an archive that is alw
   };
   const clock = { setTimer, monotonicMs: () => nowMs, wallMs: () => cutMs, endOfTurn: queueMicrotask };
   const monitor = new ControllerMonitor(clock, () => undefined);
-  const watch = new RestorePointWatch({ ...placeOf(blobs), clock }, { id: "7", shards: () => [0] }, monitor);
+  const watch = new RestorePointWatch({ ...locationOf(blobs), clock }, { id: "7", shards: () => [0] }, monitor);
   onTestFinished(() => watch.close());
   await watch.first;
   for (readMs of [9_000, 0, 9_000, 9_000, 9_000, 9_000]) {

@@ -4,7 +4,7 @@ import { lsn, QuipuError, SeededRandom, sleep } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
 import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { placeOn, SimulatedDisk, storeOn } from "@quipu/simulator";
+import { locationOn, SimulatedDisk, storeOn } from "@quipu/simulator";
 import { announceSplit, PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import type { CounterMachine, Operation, ReadOperation } from "@quipu/state";
 import type { StateFile } from "@quipu/store";
@@ -262,12 +262,15 @@ describe("a standby cluster", () => {
       const [files, { clock }, source] = [new Map<string, Uint8Array>(), cluster, sourceOf(cluster, 2)];
       const leftover = "parts/20260101T000000Z-abcdef/shard-0/log-0/000000";
       files.set(leftover, bytes("of a copy that was killed"));
-      const place = placeOn(files, { clock, random: new SeededRandom(1) });
-      const [troubles, getAtOnce]: [unknown[], typeof place.blobs.get] = [[], place.blobs.get.bind(place.blobs)];
+      const location = locationOn(files, { clock, random: new SeededRandom(1) });
+      const [troubles, getAtOnce]: [unknown[], typeof location.blobs.get] = [
+        [],
+        location.blobs.get.bind(location.blobs),
+      ];
       const note = (...what: unknown[]): void => void troubles.push(what);
-      place.blobs.get = (name) => sleep(clock, name.includes("/state/") ? 70_000 : 0).then(() => getAtOnce(name));
+      location.blobs.get = (name) => sleep(clock, name.includes("/state/") ? 70_000 : 0).then(() => getAtOnce(name));
       const options = {
-        directory: { place, exists: () => false, scratchStore: () => undefined },
+        directory: { location, exists: () => false, scratchStore: () => undefined },
         link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
         ...{ log: { info: () => undefined, warn: note }, onFatal: note, serve: () => undefined },
       };
@@ -310,10 +313,13 @@ describe("a standby cluster", () => {
       sourceOf(cluster, 2),
       new SimulatedDisk({ random: new SeededRandom(6), complete: queueMicrotask }),
     ];
-    const [place, store] = [placeOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) }), storeOn(disk)];
+    const [location, store] = [
+      locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) }),
+      storeOn(disk),
+    ];
     const [fatal, ignore] = [[] as unknown[], (): void => undefined];
     const standby = new Standby({
-      directory: { place, exists: () => false, scratchStore: () => store },
+      directory: { location, exists: () => false, scratchStore: () => store },
       link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
       ...{ log: { info: ignore, warn: ignore }, serve: ignore, notReady: () => new QuipuError("NOT_READY", "") },
       onFatal: (error: unknown) => fatal.push(error),
@@ -356,10 +362,10 @@ describe("a standby cluster", () => {
     expect(files).toHaveLength(1);
     disk.flipBit(files[0] as string, 8 * 20);
     const source = sourceOf(cluster, 2);
-    const place = placeOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) });
+    const location = locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) });
     const [fatal, waits, ignore] = [[] as unknown[], [] as string[], (): void => undefined];
     const standby = new Standby({
-      directory: { place, exists: () => false, scratchStore: () => undefined },
+      directory: { location, exists: () => false, scratchStore: () => undefined },
       link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
       ...{ log: { info: ignore, warn: ignore }, serve: ignore },
       onWaiting: (what: string) => waits.push(what),

@@ -46,9 +46,12 @@ async function addAll(
 }
 
 async function voidFailed(cluster: TestCluster): Promise<void> {
-  const { position, place } = failureOf(cluster, 1) as ApplyFailure;
+  const { position, commandId } = failureOf(cluster, 1) as ApplyFailure;
   const metadata = cluster.host(1).up.metadata as MetadataStore;
-  await during(cluster, storeVoided(metadata, { shard: 0, position, place: place as NonNullable<typeof place> }));
+  await during(
+    cluster,
+    storeVoided(metadata, { shard: 0, position, commandId: commandId as NonNullable<typeof commandId> }),
+  );
 }
 
 async function crashAndStart(cluster: TestCluster, options: Partial<ClusterNodeOptions> = {}): Promise<void> {
@@ -93,7 +96,7 @@ describe.each([
     await during(cluster, cluster.host(1).up.checkpoint());
     await cluster.stop(1);
     await during(cluster, cluster.start(1));
-    expect(failureOf(cluster, 1)).toMatchObject({ position, place: { lsn: position, command: 1 } });
+    expect(failureOf(cluster, 1)).toMatchObject({ position, commandId: { lsn: position, command: 1 } });
     const node = cluster.host(1).up;
     expect(node.isServing).toBe(true);
     const { handler } = new ClusterHandler({

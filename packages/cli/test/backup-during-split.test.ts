@@ -2,7 +2,7 @@
 import { BackupFiles, type BackupSource } from "@quipu/backup";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { chunksOf, noState } from "@quipu/testkit/fixtures/written-cluster";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 import { expect, test } from "vitest";
 import { create } from "../src/commands/run-backup.ts";
 
@@ -26,7 +26,7 @@ test("it waits for the split to end before it begins again", async () => {
     },
     readLog: () => chunksOf(),
   };
-  const files = new BackupFiles(placeOf(root));
+  const files = new BackupFiles(locationOf(root));
   const { id } = await create(files, source);
   expect(await files.ids()).toEqual([id]);
   expect(opened).toBe(2);

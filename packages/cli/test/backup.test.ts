@@ -8,14 +8,14 @@ import { bytesOf, entriesIn } from "@quipu/store";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
-import { openPlace, placeOf } from "quipudb/backup/place";
+import { openLocation, locationOf } from "quipudb/backup/location";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import type { QuipuServer } from "quipudb/node/node";
 import { expect, test } from "vitest";
 import { parseMoment } from "../src/commands/moment.ts";
 
 const root = temporaryDirectory();
-const files = new BackupFiles(placeOf(path.join(root, "backups")));
+const files = new BackupFiles(locationOf(path.join(root, "backups")));
 
 async function restore(id: string, data: string): Promise<RestoreReport> {
   const directory = await takeDataDirectory(data);
@@ -78,8 +78,8 @@ test("no server starts on a directory whose restore was interrupted", async () =
   await expect(openNodeIn(data)).rejects.toThrow("a restore or a recovery into it was interrupted");
 });
 
-test.each(["s3:/bucket/prefix", "s3:bucket", "gs://bucket"])("%s is not taken for a directory", async (place) => {
-  await expect(openPlace(place)).rejects.toThrow("s3://BUCKET/PREFIX");
+test.each(["s3:/bucket/prefix", "s3:bucket", "gs://bucket"])("%s is not taken for a directory", async (location) => {
+  await expect(openLocation(location)).rejects.toThrow("s3://BUCKET/PREFIX");
 });
 
 test("a moment whose form leaves room for a guess is refused, and a day alone begins at local midnight", () => {

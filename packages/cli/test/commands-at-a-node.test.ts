@@ -19,7 +19,7 @@ let endpoint: readonly string[] = [];
 
 beforeAll(async () => {
   node = await openNodeIn(path.join(root, "data"), {
-    archive: { place: path.join(root, "place"), keyFile: undefined },
+    archive: { location: path.join(root, "location"), keyFile: undefined },
   });
   endpoint = ["--endpoint", `http://127.0.0.1:${node.endpoints.http.port}`];
 });

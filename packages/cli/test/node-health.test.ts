@@ -98,7 +98,7 @@ const notReady = { isReady: false, phase: "fetching" } as const;
 
 /** A cluster with one log, which was on these engines. */
 function growing(engines: readonly string[], cluster: ClusterStatus): NodeStatus {
-  const chain = engines.map((engine, place) => ({ engine, base: String(1 + place * 10), end: null }));
+  const chain = engines.map((engine, location) => ({ engine, base: String(1 + location * 10), end: null }));
   return statusOf({ cluster, engine: engines.at(-1) ?? "", chain, shards: [{ chain } as unknown as ShardStatus] });
 }
 

@@ -8,14 +8,14 @@ import { BackupFiles, createBackup, RestoreChoice, type RestoreSelector } from "
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { runVerify } from "../src/commands/run-backup.ts";
 
 const root = temporaryDirectory();
-const original = path.join(root, "place");
+const original = path.join(root, "location");
 let count = 0;
 let from = "";
 let backups: readonly string[] = [];
@@ -24,10 +24,10 @@ let backups: readonly string[] = [];
  * Two backups, the first with `key 0`, the second with three keys more. Each key is in an archived piece of its own.
  */
 beforeAll(async () => {
-  const node = await openNodeIn(path.join(root, "data"), { archive: { place: original, keyFile: undefined } });
+  const node = await openNodeIn(path.join(root, "data"), { archive: { location: original, keyFile: undefined } });
   const client = await connect(`quipu://127.0.0.1:${node.endpoints.resp.port}`);
   const http = `http://127.0.0.1:${node.endpoints.http.port}`;
-  const files = new BackupFiles(placeOf(original));
+  const files = new BackupFiles(locationOf(original));
   const ids: string[] = [];
   for (let i = 0; i <= 6; i++) {
     await client.counter(`key ${i}`).set(BigInt(i));
@@ -70,7 +70,7 @@ function flipBit(file: string): void {
 
 /** Resolves to the number of keys. */
 async function restore(selector: Omit<RestoreSelector, "from"> = {}): Promise<number> {
-  const choice = new RestoreChoice(placeOf(from), { from, ...selector });
+  const choice = new RestoreChoice(locationOf(from), { from, ...selector });
   return await choice.use(async ({ backup }) => {
     const data = path.join(root, "restored");
     rmSync(data, { recursive: true, force: true });

@@ -5,7 +5,7 @@ import { BackupFiles, RestoreChoice } from "@quipu/backup";
 import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { add, printedBy, secondMs, WrittenCluster } from "@quipu/testkit/fixtures/written-cluster";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { expect, test } from "vitest";
 import { runRemove, runVerify } from "../src/commands/run-backup.ts";
@@ -209,7 +209,7 @@ test("a plain backup is not added to encrypted ones, and one that is there does 
   await cluster.archive(20, add("c", 1));
   expect(await restore(from, { keyFile })).toMatchObject({ keys: 3 });
   await expect(restore(from, {})).rejects.toThrow("set --key-file");
-  await expect(new BackupFiles(placeOf(from)).requireKeyIfUsed()).rejects.toThrow("add --key-file");
+  await expect(new BackupFiles(locationOf(from)).requireKeyIfUsed()).rejects.toThrow("add --key-file");
 });
 
 test("a new volume counts as empty, and keeps its lost+found if the restore fails", async () => {
@@ -231,7 +231,7 @@ test("fencing tokens go on above those of a cluster that was restored from the s
   for (const cluster of [own, first]) await cluster.backUp();
   let token = 0;
   const onSystemState = (machine: CounterMachine): void => void (token = machine.highestToken);
-  const choice = new RestoreChoice(placeOf(from), { from, cluster: "7" });
+  const choice = new RestoreChoice(locationOf(from), { from, cluster: "7" });
   await choice.use(({ backup, later }) =>
     restoreInto({ data: `${from} again`, skip: 0, onSystemState }, backup, later),
   );

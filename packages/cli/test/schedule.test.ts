@@ -6,14 +6,14 @@ import { ArchiveFiles, BackupFiles } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { chunksOf, noState } from "@quipu/testkit/fixtures/written-cluster";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 import { expect, test } from "vitest";
 import { Schedule } from "../src/commands/run-schedule.ts";
 
 const hourMs = 3_600_000;
 const yearMs = 365 * 24 * hourMs;
 
-/** A cluster with a schedule that makes a backup every hour and keeps three hours, and their place in memory. */
+/** A cluster with a schedule that makes a backup every hour and keeps three hours, and their location in memory. */
 class World {
   readonly contents = new Map<string, Uint8Array>();
   readonly warnings: string[] = [];
@@ -37,10 +37,10 @@ class World {
     list: (prefix) =>
       this.#unless("list", () => [...this.contents.keys()].filter((name) => name.startsWith(prefix)).sort()),
   };
-  readonly place = placeOf(this.blobs);
-  readonly files = new BackupFiles(this.place);
+  readonly location = locationOf(this.blobs);
+  readonly files = new BackupFiles(this.location);
   readonly schedule = new Schedule({
-    place: this.place,
+    location: this.location,
     retention: { everyMs: hourMs, keepMs: 3 * hourMs },
     cluster: () => Promise.resolve(this.cluster),
     create: () => this.backUp(),
@@ -80,7 +80,7 @@ class World {
 test("old backups go, with the changes that only they need, and with the parts of backups that were killed", async () => {
   const world = new World();
   await world.files.create(world.nowMs).write("shard-0/state", chunksOf(Buffer.from("x")));
-  const sink = new ArchiveFiles({ ...world.place, cluster: "1" }).sink(1);
+  const sink = new ArchiveFiles({ ...world.location, cluster: "1" }).sink(1);
   for (const after of [10, 20, 30]) await sink.write(0, { after, end: after + 10 }, []);
   await world.runHours(7);
   // A restore to three hours ago needs the backup from before that.
@@ -135,7 +135,7 @@ test("a cluster without a backup gets one at once, and those of the cluster befo
   expect(await world.positions("1")).toEqual([10, 20]);
 });
 
-test("in a full place, old backups go one by one, but neither fresh ones nor the last one", async () => {
+test("in a full location, old backups go one by one, but neither fresh ones nor the last one", async () => {
   const world = new World();
   await world.runHours(3);
   world.backupsMax = 3;
@@ -152,24 +152,24 @@ test("in a full place, old backups go one by one, but neither fresh ones nor the
 
 test("a store that lets nothing be removed gets its backups", async () => {
   const world = new World();
-  world.refused.remove = new QuipuError("BACKUP_PLACE_UNUSABLE", "these credentials have no permission");
+  world.refused.remove = new QuipuError("BACKUP_LOCATION_UNUSABLE", "these credentials have no permission");
   await world.runHours(8);
   expect(await world.positions()).toHaveLength(8);
   expect(world.warnings.at(-1)).toContain("old backups stay");
 });
 
-test.each([new QuipuError("BACKUP_PLACE_UNUSABLE", "the store does not know the access key"), new TypeError("a bug")])(
-  "the schedule goes on after: $message",
-  async (error) => {
-    const world = new World();
-    world.refused.list = error;
-    expect(await world.schedule.step()).toBe(60_000);
-    expect(world.warnings).toEqual([expect.stringContaining(error.message)]);
-    world.refused = {};
-    await world.schedule.step();
-    expect(await world.positions()).toEqual([10]);
-  },
-);
+test.each([
+  new QuipuError("BACKUP_LOCATION_UNUSABLE", "the store does not know the access key"),
+  new TypeError("a bug"),
+])("the schedule goes on after: $message", async (error) => {
+  const world = new World();
+  world.refused.list = error;
+  expect(await world.schedule.step()).toBe(60_000);
+  expect(world.warnings).toEqual([expect.stringContaining(error.message)]);
+  world.refused = {};
+  await world.schedule.step();
+  expect(await world.positions()).toEqual([10]);
+});
 
 test("a cluster that was rolled back to an older copy keeps its fresh backups, and gets them no more often", async () => {
   const world = new World();

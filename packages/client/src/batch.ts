@@ -328,7 +328,7 @@ const utf8BytesPerUnitMax = 3;
 /** The most held batches that others overtake. It limits the work of a turn, however long the queue is. */
 const passedMax = 256;
 
-/** The place for a batch that accepts more operations, and for its words. */
+/** The list for a batch that accepts more operations, and for its words. */
 class OpenBatch {
   batch: Batch | undefined = undefined;
   readonly words = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes));
@@ -352,7 +352,7 @@ export class BatchQueue {
   readonly #held = new OpenBatch();
   readonly #freeSharers = new OpenBatch();
   readonly #heldSharers = new OpenBatch();
-  readonly #places = [this.#free, this.#held, this.#freeSharers, this.#heldSharers];
+  readonly #lists = [this.#free, this.#held, this.#freeSharers, this.#heldSharers];
   /** The one that {@link select} has chosen. */
   #open = this.#free;
   /** The number of held batches at the head of #waiting that {@link next} has passed. */
@@ -401,7 +401,7 @@ export class BatchQueue {
 
   /** Closes the open batches for further operations if their deadline is before `timeMs`. */
   sealDueBefore(timeMs: number): void {
-    for (const open of this.#places) if ((open.batch?.deadlineMs ?? Infinity) < timeMs) open.seal();
+    for (const open of this.#lists) if ((open.batch?.deadlineMs ?? Infinity) < timeMs) open.seal();
   }
 
   /** Chooses the open batch for an operation of `lane` that stays behind `earlier`. It must not be older than they. */
@@ -425,7 +425,7 @@ export class BatchQueue {
   next(): Batch | undefined {
     while (this.#passed < Math.min(passedMax, this.#waiting.length)) {
       const batch = this.#waiting[this.#passed] as Batch;
-      for (const open of this.#places) if (batch === open.batch) open.seal();
+      for (const open of this.#lists) if (batch === open.batch) open.seal();
       if (batch.isOver) this.shift();
       else if (batch.release()) return batch;
       else this.#passed++;

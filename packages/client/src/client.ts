@@ -185,7 +185,7 @@ export class Client {
     const words = builder.take();
     const replies = words === undefined ? [] : await this.#send(words, options);
     const results = transactionResults(words?.asked ?? [], replies);
-    return withJson(steps.map(({ place }) => results[place])) as StepResults<Steps>;
+    return withJson(steps.map(({ index }) => results[index])) as StepResults<Steps>;
   }
 
   /**

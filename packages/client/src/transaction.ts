@@ -60,7 +60,7 @@ export type Requirement =
 /** An operation of a transaction; `Result` is what it resolves with. */
 export interface Step<Result> {
   /** The index of the step among the transaction's operations. */
-  readonly place: number;
+  readonly index: number;
   /** Never set; only carries the type. */
   readonly result?: Result;
 }
@@ -192,7 +192,7 @@ export class TransactionBuilder {
     this.#operations.bulkText(`*${words.length}`);
     for (const word of words) this.#operations.bulkText(word);
     this.#words += words.length + 1;
-    return { place: this.#asked.push(operation) - 1 };
+    return { index: this.#asked.push(operation) - 1 };
   }
 
   #operation<Result>(operation: Operation, key: string, value?: Int64): Step<Result> {
@@ -202,7 +202,7 @@ export class TransactionBuilder {
     words.bulkText(key);
     if (value !== undefined) words.bulkInteger(value);
     this.#words += value === undefined ? 2 : 3;
-    return { place: this.#asked.push(operation) - 1 };
+    return { index: this.#asked.push(operation) - 1 };
   }
 
   #begin(key: string): void {
@@ -223,8 +223,8 @@ export function transactionResults(
   asked: readonly Operation[],
   replies: readonly ReplyValue[],
 ): readonly OperationResult[] {
-  return asked.map((operation, place) => {
-    const result = readResult(operation, replies[place]);
+  return asked.map((operation, index) => {
+    const result = readResult(operation, replies[index]);
     // The transaction read a value that is not an integer. It was still committed, so the error must not say that
     // nothing changed.
     if (result instanceof QuipuError) {
@@ -241,7 +241,7 @@ export function transactionResults(
  * commit would look like a failed transaction.
  */
 export function checkSteps(steps: unknown): void {
-  if (Array.isArray(steps) && steps.every((step: Step<unknown> | undefined) => typeof step?.place === "number")) return;
+  if (Array.isArray(steps) && steps.every((step: Step<unknown> | undefined) => typeof step?.index === "number")) return;
   // An unhandled rejection of that promise would end the process.
   if (steps instanceof Promise) steps.catch(() => undefined);
   const text = "the function of a transaction must return an array of its steps, and cannot be async; nothing was done";

@@ -48,7 +48,7 @@ export class BootstrapWorld {
     this.#options = options;
     this.random = new SeededRandom(options.seed);
     this.#seed = options.seed * 1_000;
-    this.hosts = options.names.map((name, place) => new BootstrapHost(name, options.seed * 10 + place));
+    this.hosts = options.names.map((name, index) => new BootstrapHost(name, options.seed * 10 + index));
   }
 
   host(name: string): BootstrapHost {
@@ -74,8 +74,8 @@ export class BootstrapWorld {
         if (!incarnation.alive) return;
         host.membership = membership;
         const numberOf = (name: string): number | undefined => {
-          const place = this.#options.names.indexOf(name);
-          return place < 0 ? undefined : place + 1;
+          const index = this.#options.names.indexOf(name);
+          return index < 0 ? undefined : index + 1;
         };
         // A joining node has nothing of the cluster on its disk until it has started.
         if (membership.origin !== "joined") new BootstrapResponder({ link, cluster: membership.cluster, numberOf });

@@ -257,7 +257,7 @@ test.each(["two", "three"] as const)(
     const [node, caller] = [cluster.host(1).up, new RecordingCaller()];
     const name = { database: 0, key: bytesOf("{a}hold") };
     const amounts = ["{a}", "{b}"].map((key) => ({ key: bytesOf(key), delta: 5 }));
-    const settle = { type: "settle", ...name, amounts: null, places: [], counters: [], parts: 0 } as const;
+    const settle = { type: "settle", ...name, amounts: null, indexes: [], counters: [], parts: 0 } as const;
     const { handler } = new ClusterHandler({
       ...{ node, clock: cluster.clock, random: new SeededRandom(1), protocol },
       // At this moment the map has the split, and the replica still has the whole hold.

@@ -65,7 +65,7 @@ test.each([
 ])("in front of a service, an error in storing %s says that nodes may be retired", async (_, stored) => {
   const done: string[] = [];
   const away = (): Promise<never> => Promise.reject(new QuipuError("NOQUORUM", "etcd has no leader"));
-  const failure = { position: 7, place: { lsn: 7, command: 2 }, what: "command 7/2 (add)" };
+  const failure = { position: 7, commandId: { lsn: 7, command: 2 }, what: "command 7/2 (add)" };
   const replica = { failure, status: { phase: "failed", appliedLsn: 7 } };
   const node = {
     openShards: { find: () => replica, entries: () => [[0, replica]] },

@@ -63,7 +63,7 @@ class Server {
       transaction: { primarySlot: protocol === "two" ? slotOfB : slotOfA, node: 9, incarnation: 1, number: 1 },
       ...{ startedAtMs, deadlineMs: startedAtMs + 500, protocol, remembers: false, once: null },
       participants: protocol === "two" ? [slotOfB, slotOfA] : [slotOfA],
-      work: { ...plainWork, operations: [add("a")], places: [0] },
+      work: { ...plainWork, operations: [add("a")], indexes: [0] },
     };
     return this.send(prepare, this.cluster.host(1).up.shards.handler(1));
   }

@@ -93,7 +93,7 @@ export function sameConfiguration(a: Configuration, b: Configuration): boolean {
 }
 
 function sameMembers(a: readonly MemberId[], b: readonly MemberId[]): boolean {
-  return a.length === b.length && a.every((member, place) => member === b[place]);
+  return a.length === b.length && a.every((member, index) => member === b[index]);
 }
 
 function ascending(members: readonly MemberId[]): readonly MemberId[] {

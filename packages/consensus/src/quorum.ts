@@ -53,12 +53,12 @@ export function reachedBy(members: readonly MemberId[], count: number, numberOf:
   const ascending = size <= usualVotersMax ? usualSpace : new Float64Array(size);
   for (let filled = 0; filled < size; filled++) {
     const number = numberOf(members[filled] as MemberId);
-    let place = filled;
-    while (place > 0 && (ascending[place - 1] as number) > number) {
-      ascending[place] = ascending[place - 1] as number;
-      place--;
+    let index = filled;
+    while (index > 0 && (ascending[index - 1] as number) > number) {
+      ascending[index] = ascending[index - 1] as number;
+      index--;
     }
-    ascending[place] = number;
+    ascending[index] = number;
   }
   // In ascending order, `count` members are at or above this position: for a majority of 5 it is the third, of 4 the
   // second.

@@ -150,14 +150,14 @@ describe("changes of members", () => {
     ["a voter that is also a learner", [1, 2, 3], [3]],
     ["a member listed twice", [1, 2, 2], []],
     ["no change", [3, 2, 1], []],
-    ["too many voters", Array.from({ length: votersMax + 1 }, (_, place) => place + 1), []],
-    ["too many members", [1, 2, 3], Array.from({ length: membersMax - 2 }, (_, place) => place + 4)],
+    ["too many voters", Array.from({ length: votersMax + 1 }, (_, index) => index + 1), []],
+    ["too many members", [1, 2, 3], Array.from({ length: membersMax - 2 }, (_, index) => index + 4)],
   ])("invalid: %s", (_, voters, learners) => {
     expect(enterChange(bootstrapConfiguration(ids(1, 2, 3)), ids(...voters), ids(...learners))).toBeUndefined();
   });
 
   test("outgoing members count towards the limit while the configuration is joint", () => {
-    const many = Array.from({ length: membersMax }, (_, place) => memberId(place + 2));
+    const many = Array.from({ length: membersMax }, (_, index) => memberId(index + 2));
     expect(enterChange(bootstrapConfiguration(ids(1)), many.slice(0, 3), many.slice(3))).toBeUndefined();
     expect(enterChange(bootstrapConfiguration(ids(1)), many.slice(0, 3), many.slice(4))).toBeDefined();
   });

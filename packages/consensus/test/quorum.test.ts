@@ -31,7 +31,7 @@ function membersOfBoth(configuration: Configuration): MemberId[] {
 function subsets(members: readonly MemberId[]): Set<MemberId>[] {
   const all: Set<MemberId>[] = [];
   for (let bits = 0; bits < 2 ** members.length; bits++) {
-    all.push(new Set(members.filter((_, place) => (bits >>> place) & 1)));
+    all.push(new Set(members.filter((_, index) => (bits >>> index) & 1)));
   }
   return all;
 }
@@ -45,7 +45,7 @@ function naiveIsQuorum(configuration: Configuration, having: ReadonlySet<MemberI
 }
 
 function configurationOf(voters: number, outgoing: readonly number[] = []): Configuration {
-  const members = Array.from({ length: voters }, (_, place) => memberId(place + 1));
+  const members = Array.from({ length: voters }, (_, index) => memberId(index + 1));
   return { voters: members, outgoing: outgoing.map(memberId), learners: [], learnersNext: [] };
 }
 

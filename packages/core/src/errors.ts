@@ -78,7 +78,7 @@ export type ErrorCode =
   | "NOQUORUM"
   | "STORE_CORRUPT"
   | "BACKUP_CORRUPT"
-  | "BACKUP_PLACE_UNUSABLE"
+  | "BACKUP_LOCATION_UNUSABLE"
   | "STATE_DIVERGED"
   | "REPLICA_STOPPED"
   | "INTERNAL"
@@ -211,7 +211,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
     "SERVERERROR",
     "A backup is damaged or incomplete, or the key does not fit; the message names the file.",
   ),
-  BACKUP_PLACE_UNUSABLE: definite(
+  BACKUP_LOCATION_UNUSABLE: definite(
     500,
     "SERVERERROR",
     "The directory or bucket for backups and archives cannot be read or written.",

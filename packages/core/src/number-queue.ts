@@ -29,7 +29,7 @@ export class NumberQueue {
   }
 
   set(index: number, value: number): void {
-    if (!(index >= 0 && index < this.#length)) invariant(false, `place ${index} of ${this.#length}`);
+    if (!(index >= 0 && index < this.#length)) invariant(false, `index ${index} of ${this.#length}`);
     this.#ring[(this.#head + index) & (this.#ring.length - 1)] = value;
   }
 

@@ -33,7 +33,7 @@ test("a queue of numbers holds what an array would", () => {
         queue.set(amount, ++next);
         plain[amount] = next;
       }
-      expect(Array.from({ length: queue.length }, (_, place) => queue.at(place))).toEqual(plain);
+      expect(Array.from({ length: queue.length }, (_, index) => queue.at(index))).toEqual(plain);
     }
     expect(queue.at(-1)).toBeUndefined();
     expect(queue.at(queue.length)).toBeUndefined();

@@ -18,7 +18,7 @@ import { openLink } from "@quipu/testkit/chaos/peer-proxy";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 import { quipuCommand } from "quipudb/quipu-command";
 
 const deploy = path.resolve(import.meta.dirname, "../../../deploy");
@@ -219,7 +219,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     onTestFinished(() => first.killNow());
     // A request for a history lets it archive at once, and then it makes its first backup.
     await fetch(`${first.httpUrl}/v1/counters/a/history`);
-    const backups = new BackupFiles(placeOf(archive));
+    const backups = new BackupFiles(locationOf(archive));
     await expect.poll(() => backups.ids(), { timeout: timeoutMs }).toHaveLength(1);
     await first.stop("SIGTERM");
     const server = await ChildServer.start({ dataDirectory, extraArguments: ["--archive", archive] });

@@ -94,16 +94,16 @@ describe.skipIf(swiftMissing() !== undefined)("a cluster under load", () => {
     writeFileSync(keyFile, "0123456789abcdef".repeat(4), { mode: 0o600 });
 
     const stop = transfer(client);
-    const places = [["s3://backups/shop", "--key-file", keyFile], [path.join(root, "backups")]] as const;
-    for (const [place, ...withKey] of places) {
-      await quipu(s3, "backup", "create", "--to", place, ...withKey);
+    const locations = [["s3://backups/shop", "--key-file", keyFile], [path.join(root, "backups")]] as const;
+    for (const [location, ...withKey] of locations) {
+      await quipu(s3, "backup", "create", "--to", location, ...withKey);
     }
     expect(await stop()).toBeGreaterThan(0);
 
-    for (const [at, [place, ...withKey]] of places.entries()) {
-      expect(await quipu(s3, "backup", "verify", "--from", place, ...withKey)).toMatchObject({ shards: 4 });
+    for (const [at, [location, ...withKey]] of locations.entries()) {
+      expect(await quipu(s3, "backup", "verify", "--from", location, ...withKey)).toMatchObject({ shards: 4 });
       const data = path.join(root, `restored-${at}`);
-      await quipu(s3, "restore", "--from", place, ...withKey, "--data", data);
+      await quipu(s3, "restore", "--from", location, ...withKey, "--data", data);
       const server = await startRestored(data);
       const restored = await connect(`quipu://127.0.0.1:${server.respPort}`);
       expect(await sumOf(restored)).toBe(opening * BigInt(accounts.length));
@@ -111,9 +111,9 @@ describe.skipIf(swiftMissing() !== undefined)("a cluster under load", () => {
       expect(await RawConnection.askOnce(server.respPort, ...order)).toBe(-3);
     }
 
-    const [[place]] = places;
+    const [[location]] = locations;
     // Without the key only its name is known.
-    expect((await runCli(["backup", "list", "--from", place], s3)).stdout).toContain("--key-file");
+    expect((await runCli(["backup", "list", "--from", location], s3)).stdout).toContain("--key-file");
     await expectDamageNamed(path.join(root, "backups"));
   });
 });
@@ -127,13 +127,15 @@ async function createBucket(endpoint: string, bucket: string): Promise<void> {
   await client.send(new CreateBucketCommand({ Bucket: bucket }));
 }
 
-async function expectDamageNamed(place: string): Promise<void> {
-  const name = readdirSync(place, { recursive: true, encoding: "utf8" }).find((each) => /\/state\/\w+\/0+$/.test(each));
-  const file = path.join(place, name ?? "");
+async function expectDamageNamed(location: string): Promise<void> {
+  const name = readdirSync(location, { recursive: true, encoding: "utf8" }).find((each) =>
+    /\/state\/\w+\/0+$/.test(each),
+  );
+  const file = path.join(location, name ?? "");
   const bytes = readFileSync(file);
   bytes[60] = (bytes[60] as number) ^ 4;
   writeFileSync(file, bytes);
-  const { code, stderr } = await runCli(["backup", "verify", "--from", place]);
+  const { code, stderr } = await runCli(["backup", "verify", "--from", location]);
   expect(code).toBe(1);
   expect(stderr).toContain(`${name} is damaged`);
 }

@@ -9,7 +9,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 import type { HistoryDocument } from "quipudb/history/history-document";
 import { adminSecret, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
 
@@ -30,7 +30,7 @@ test.each([1, 2])("each change has its user, with %i shards", { timeout: 120_000
   const archive = path.join(root, `archive-${shards}`);
   const server = await openSecured({ archive, shards });
   // The history of a server with several shards begins with its first backup.
-  const backups = new BackupFiles(placeOf(archive));
+  const backups = new BackupFiles(locationOf(archive));
   await until(async () => (await backups.ids()).length > 0, 60_000);
   const ann = await server.add("ann", { write: ["a", "b", "{a}"] });
   const bob = await server.add("bob", { write: [""] });

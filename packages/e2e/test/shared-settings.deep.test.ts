@@ -14,7 +14,7 @@ import { RawConnection } from "@quipu/testkit/raw-connection";
 import { askCluster } from "quipudb/admin/endpoint";
 import { healthOf } from "quipudb/admin/node-health";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { loadConfiguration } from "quipudb/config/load";
 import { openNode, type QuipuServer } from "quipudb/node/node";
@@ -110,8 +110,8 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
 
   // What the status names can be restored.
   const at = first.status().archive?.restorableUntilMs ?? 0;
-  const place = placeOf(archive, Buffer.from("k".repeat(64)));
-  await new RestoreChoice(place, { from: archive, at }).use(({ backup }) => {
+  const location = locationOf(archive, Buffer.from("k".repeat(64)));
+  await new RestoreChoice(location, { from: archive, at }).use(({ backup }) => {
     expect(backup.description.cutMs).toBeGreaterThanOrEqual(at);
     return restoreInto({ data: path.join(root, "restored"), skip: 0 }, backup);
   });

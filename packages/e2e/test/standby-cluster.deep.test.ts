@@ -12,7 +12,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;
@@ -80,7 +80,7 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   replica = await ChildServer.start({ dataDirectory, startTimeoutMs, extraArguments });
   const again = await clientOf(`${replica.url}?acceptDataLoss=true`);
   // The standby finds the key in a file, or it would apply the retry.
-  const { clusters } = await new BackupFiles(placeOf(path.join(dataDirectory, "standby"))).catalog();
+  const { clusters } = await new BackupFiles(locationOf(path.join(dataDirectory, "standby"))).catalog();
   expect([...clusters.values()].flat()[0]?.description.shards.flatMap(({ retained }) => retained)).toHaveLength(1);
   expect(await client.counter("stock").add(-3n, order)).toBe(-3n);
   expect(await again.counter("stock").get()).toBe(-7n);
@@ -116,7 +116,7 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
 });
 
 test(
-  "a cluster moves to another place while clients count, and no addition is lost",
+  "a cluster moves to another location while clients count, and no addition is lost",
   { timeout: 200_000 },
   async () => {
     const first = await ChildServer.start({

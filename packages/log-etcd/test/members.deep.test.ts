@@ -22,9 +22,9 @@ describe.skipIf(etcdMissing() !== undefined)("three etcd members", () => {
       const { endpoints } = members;
       const prefix = `/${how}/`;
       const timing = { requestTimeoutMs: 1500, connectTimeoutMs: 300 };
-      const nodes = endpoints.map((_, place) =>
+      const nodes = endpoints.map((_, index) =>
         // Each node begins with a different member.
-        makeNode({ endpoints: [...endpoints.slice(place), ...endpoints.slice(0, place)], prefix, ...timing }),
+        makeNode({ endpoints: [...endpoints.slice(index), ...endpoints.slice(0, index)], prefix, ...timing }),
       );
       const parameters = await nodes[0]?.engine.prepare();
       const workload = new Workload();

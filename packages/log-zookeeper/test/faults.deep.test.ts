@@ -122,7 +122,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, three servers${missing === un
           const records = [`${writer}:${i}a`, `${writer}:${i}b`];
           try {
             const appended: Appended = await loglet.append(records.map(bytes));
-            records.forEach((record, place) => outcomes.acknowledged.set(record, appended.first + place));
+            records.forEach((record, index) => outcomes.acknowledged.set(record, appended.first + index));
           } catch (error) {
             const isUnknown = (error as { readonly outcome?: string }).outcome === "unknown";
             for (const record of records) (isUnknown ? outcomes.unknown : outcomes.refused).add(record);
@@ -209,8 +209,8 @@ function follow(loglet: Loglet): Map<number, string> {
   loglet.read(lsn(1), (delivery) => {
     expect(delivery.type).toBe("records");
     if (delivery.type !== "records") return;
-    for (const [place, record] of delivery.records.entries()) {
-      expect(delivery.first + place).toBe(found.size + 1);
+    for (const [index, record] of delivery.records.entries()) {
+      expect(delivery.first + index).toBe(found.size + 1);
       found.set(found.size + 1, text(record));
     }
   });

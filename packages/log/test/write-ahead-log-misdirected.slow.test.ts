@@ -21,9 +21,9 @@ interface Frame {
 /** A log of two segments and a prepared one; the frames as they were written, heads included. */
 async function writtenFrames(): Promise<{ disk: SimulatedDisk; frames: readonly Frame[] }> {
   const disk = makeDisk();
-  const places: { readonly path: string; readonly position: number; readonly length: number }[] = [];
+  const indexes: { readonly path: string; readonly position: number; readonly length: number }[] = [];
   disk.fault = ({ type, path, position, length }) => {
-    if (type === "write" && path.startsWith("wal/wal-0")) places.push({ path, position, length });
+    if (type === "write" && path.startsWith("wal/wal-0")) indexes.push({ path, position, length });
     return undefined;
   };
   const { wal } = await openLog(disk, tinyLimits);
@@ -31,7 +31,7 @@ async function writtenFrames(): Promise<{ disk: SimulatedDisk; frames: readonly 
   for (let i = 1; i <= 15; i++) await append(wal, 1, [record(i, i % 3 === 0 ? 2600 : 100)]);
   await wal.close();
   disk.fault = undefined;
-  const frames = places.map(({ path, position, length }) => ({
+  const frames = indexes.map(({ path, position, length }) => ({
     path,
     position,
     bytes: disk.bytes(path).slice(position, position + length),

@@ -63,10 +63,10 @@ test("a crash at any step: the damaged log is under one name or the other, whole
       });
       await Promise.race([setAside(disk, "wal", 2), crashed]);
       const found = after ?? disk.crash(keeps);
-      const places = found.paths().filter((path) => Buffer.compare(found.bytes(path), damaged) === 0);
-      expect(places).toHaveLength(1);
+      const indexes = found.paths().filter((path) => Buffer.compare(found.bytes(path), damaged) === 0);
+      expect(indexes).toHaveLength(1);
       // If the damaged log is still there, set it aside again. Otherwise a fresh log begins.
-      if (places[0] === first) await setAside(found, "wal", 2);
+      if (indexes[0] === first) await setAside(found, "wal", 2);
       const { wal } = await openLog(found);
       expect(wal.groups()).toEqual([]);
       await wal.close();

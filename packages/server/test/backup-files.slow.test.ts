@@ -10,14 +10,14 @@ import type { BlobStore } from "@quipu/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { chunksOf, noState } from "@quipu/testkit/fixtures/written-cluster";
 import { describe, expect, test } from "vitest";
-import { placeOf } from "../src/backup/place.ts";
+import { locationOf } from "../src/backup/location.ts";
 
 const root = temporaryDirectory();
 const key = Buffer.from("a key of more than thirty-two characters");
 const chunks = [Buffer.from("first"), Buffer.alloc(5_000, "second "), Buffer.from("last")];
 
 async function partOf(name: string, withKey: Uint8Array | undefined): Promise<Uint8Array> {
-  const part = new PartWriter(name, placeOf(root, withKey));
+  const part = new PartWriter(name, locationOf(root, withKey));
   for (const chunk of chunks) await part.add(chunk);
   return part.finish();
 }
@@ -52,7 +52,7 @@ describe.each([
   test("is not taken for another one, and its chunks keep their order", async () => {
     const part = await partOf("a", withKey);
     await expect(read("b", part, withKey)).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
-    const twins = new PartWriter("a", placeOf(root, withKey));
+    const twins = new PartWriter("a", locationOf(root, withKey));
     for (const text of ["one", "two", "end"]) await twins.add(Buffer.from(text));
     const bytes = Buffer.from(twins.finish());
     const [head, size] = [26, (bytes.length - 26) / 3];
@@ -65,7 +65,7 @@ describe.each([
 });
 
 test("an encrypted part shows nothing of its content, and only its own key opens it", async () => {
-  const part = new PartWriter("a", placeOf(root, key));
+  const part = new PartWriter("a", locationOf(root, key));
   const secret = randomBytes(64);
   await part.add(secret);
   const bytes = Buffer.from(part.finish());
@@ -104,14 +104,14 @@ describe.each([
       remove: (name) => Promise.resolve(void contents.delete(name)),
       list: (prefix) => Promise.resolve([...contents.keys()].filter((name) => name.startsWith(prefix))),
     };
-    const place = { ...placeOf(blobs, withKey), cluster: "7" };
-    const writer = new BackupFiles(place).create(0);
+    const location = { ...locationOf(blobs, withKey), cluster: "7" };
+    const writer = new BackupFiles(location).create(0);
     await writer.write("state", chunksOf(...chunks));
     await writer.finish(description);
-    await new ArchiveFiles(place).sink(1).write(0, { after: 9, end: 10 }, chunks);
+    await new ArchiveFiles(location).sink(1).write(0, { after: 9, end: 10 }, chunks);
     const readAll = async (): Promise<string> => {
-      const backup = await new BackupFiles(place).open(writer.id);
-      for (const file of [backup.read("state"), new ArchiveFiles(place).logAfter(0, 9)]) {
+      const backup = await new BackupFiles(location).open(writer.id);
+      for (const file of [backup.read("state"), new ArchiveFiles(location).logAfter(0, 9)]) {
         for await (const chunk of file) expect(chunk.length).toBeGreaterThan(0);
       }
       return "sound";
@@ -139,7 +139,7 @@ describe("a directory of backups", () => {
 
   test("has only complete backups, and names what is missing or damaged", async () => {
     const directory = path.join(root, "backups");
-    const files = new BackupFiles(placeOf(directory));
+    const files = new BackupFiles(locationOf(directory));
     const writer = files.create(Date.parse("2026-12-24T18:00:00Z"));
     expect(writer.id).toMatch(/^20261224T180000Z-/);
     await writer.write("shard-0/state", large());
@@ -174,15 +174,15 @@ test("a command that was started with nice keeps that priority", () => {
 
 test("chunks keep their order, although only the large ones are decompressed ahead", async () => {
   const mixed = [400_000, 300_000, 500_000, 10, 300_000, 5_000, 300_000].map((size) => Buffer.alloc(size, `${size} `));
-  const readBack = async (place: ReturnType<typeof placeOf>): Promise<Buffer> => {
-    const files = new BackupFiles(place);
+  const readBack = async (location: ReturnType<typeof locationOf>): Promise<Buffer> => {
+    const files = new BackupFiles(location);
     const writer = files.create();
     await writer.write("mixed", chunksOf(...mixed));
     await writer.finish({ cluster: "a", cutMs: 1, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards: [] });
     return await buffer((await files.open(writer.id)).read("mixed"));
   };
-  const place = placeOf(path.join(root, "mixed"));
-  expect((await readBack(place)).equals(Buffer.concat(mixed))).toBe(true);
+  const location = locationOf(path.join(root, "mixed"));
+  expect((await readBack(location)).equals(Buffer.concat(mixed))).toBe(true);
   const compress = (): Promise<Uint8Array> => Promise.resolve(Buffer.alloc(400_000, 255));
-  await expect(readBack({ ...place, compress })).rejects.toThrow("cannot be decompressed");
+  await expect(readBack({ ...location, compress })).rejects.toThrow("cannot be decompressed");
 });

@@ -9,7 +9,7 @@ import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { askCluster } from "../src/admin/endpoint.ts";
 import { healthOf } from "../src/admin/node-health.ts";
-import { placeOf } from "../src/backup/place.ts";
+import { locationOf } from "../src/backup/location.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import type { Configuration } from "../src/config/settings.ts";
 import type { QuipuServer } from "../src/node/node.ts";
@@ -46,20 +46,20 @@ async function add(node: QuipuServer, key: string, by: bigint): Promise<bigint> 
 
 /** Id of the cluster with the most ancestors. */
 async function latestCluster(from: string): Promise<string | undefined> {
-  const backups = [...(await new BackupFiles(placeOf(from)).catalog()).clusters.values()].flat();
+  const backups = [...(await new BackupFiles(locationOf(from)).catalog()).clusters.values()].flat();
   const all = backups.map(({ description: { cluster, ancestors = [] } }) => ({ cluster, restores: ancestors.length }));
   return all.toSorted((left, right) => left.restores - right.restores).at(-1)?.cluster;
 }
 
 async function restore(from: string, data: string): Promise<void> {
-  const choice = new RestoreChoice(placeOf(from), { from, cluster: await latestCluster(from) });
+  const choice = new RestoreChoice(locationOf(from), { from, cluster: await latestCluster(from) });
   await choice.use(({ backup }) => restoreInto({ data, skip: 0 }, backup));
 }
 
 test("what a restored cluster archives can be restored again, without a backup by hand", async () => {
   const from = path.join(root, "twice");
-  const archive = { place: from, keyFile: undefined };
-  const files = new BackupFiles(placeOf(from));
+  const archive = { location: from, keyFile: undefined };
+  const files = new BackupFiles(locationOf(from));
   let data = path.join(root, "cluster 0");
   const clusters = new Set<string | undefined>();
   for (let incarnation = 1; incarnation <= 3; incarnation++) {
@@ -82,15 +82,15 @@ test("what a restored cluster archives can be restored again, without a backup b
 
 test("numbers that a later cluster has given out are not given out again, also after a restore to the time before it", async () => {
   const from = path.join(root, "numbers");
-  const archive = { place: from, keyFile: undefined };
-  const files = new BackupFiles(placeOf(from));
+  const archive = { location: from, keyFile: undefined };
+  const files = new BackupFiles(locationOf(from));
   const [first, second, third] = ["first", "second", "third"].map((name) => path.join(root, name)) as [
     string,
     string,
     string,
   ];
   const restoreTo = (data: string, selector: { at?: number; cluster?: string | undefined } = {}): Promise<string> =>
-    new RestoreChoice(placeOf(from), { from, ...selector }).use(async (chosen) => {
+    new RestoreChoice(locationOf(from), { from, ...selector }).use(async (chosen) => {
       await restoreInto({ data, skip: 10 }, chosen.backup, chosen.later);
       return chosen.moment;
     });
@@ -120,9 +120,9 @@ test("a replica archives from the moment when it has taken over", async () => {
   const first = await openNodeIn(path.join(root, "followed"));
   expect(await add(first, "key", 5n)).toBe(5n);
   const standbyOf = [`http://127.0.0.1:${first.endpoints.http.port}`];
-  const archive = { place: from, keyFile: undefined };
+  const archive = { location: from, keyFile: undefined };
   const replica = await openNodeIn(path.join(root, "follower"), { standbyOf, archive });
-  const files = new BackupFiles(placeOf(from));
+  const files = new BackupFiles(locationOf(from));
   await archiveNow(replica);
   expect(await files.ids()).toEqual([]);
   await askCluster(`http://127.0.0.1:${replica.endpoints.http.port}`, { type: "promoteStandby", force: true }, {});
@@ -143,8 +143,8 @@ test("a replica archives from the moment when it has taken over", async () => {
 
 test("changes of a time without the archive are a gap, and a new backup closes it", async () => {
   const from = path.join(root, "gap");
-  const archive = { place: from, keyFile: undefined };
-  const files = new BackupFiles(placeOf(from));
+  const archive = { location: from, keyFile: undefined };
+  const files = new BackupFiles(locationOf(from));
   const data = path.join(root, "with a gap");
   const first = await openNodeIn(data, { archive });
   await add(first, "key", 1n);
@@ -176,7 +176,7 @@ test("changes of a time without the archive are a gap, and a new backup closes i
 test("an invoice counter that began after the moment of a restore jumps ahead too", async () => {
   const from = path.join(root, "new year");
   const node = await openNodeIn(path.join(root, "old year"), {
-    archive: { place: from, keyFile: undefined },
+    archive: { location: from, keyFile: undefined },
     shards: 2,
   });
   const client = await connect(`quipu://127.0.0.1:${node.endpoints.resp.port}`);
@@ -184,18 +184,18 @@ test("an invoice counter that began after the moment of a restore jumps ahead to
   await client.close();
   await add(node, "invoice:2026", 7n);
   await archiveNow(node);
-  await until(async () => (await new BackupFiles(placeOf(from)).ids()).length > 0);
+  await until(async () => (await new BackupFiles(locationOf(from)).ids()).length > 0);
   const at = Date.now() + 1;
   await until(() => Promise.resolve(Date.now() > at));
   // In different shards.
   for (const key of ["invoice:{a}2027", "invoice:{b}2027"]) await add(node, key, 40n);
   await until(async () => {
     await archiveNow(node);
-    return await new RestoreChoice(placeOf(from), { from, at }).use(() => Promise.resolve(true)).catch(() => false);
+    return await new RestoreChoice(locationOf(from), { from, at }).use(() => Promise.resolve(true)).catch(() => false);
   });
   await node.close();
   const data = path.join(root, "restored year");
-  const choice = new RestoreChoice(placeOf(from), { from, at });
+  const choice = new RestoreChoice(locationOf(from), { from, at });
   const { skipped } = await choice.use(({ backup, later }) => restoreInto({ data, skip: 100 }, backup, later));
   expect(skipped.map((each) => `${Buffer.from(each.key).toString()} ${each.from} ${each.to}`).toSorted()).toEqual([
     "invoice:2026 7 107",
@@ -230,10 +230,10 @@ test("a replica that is stopped while it takes over goes on with that, and never
   await second.close();
 });
 
-test("a cluster that was replaced says so, and its successor can be restored from the same place", async () => {
+test("a cluster that was replaced says so, and its successor can be restored from the same location", async () => {
   const from = path.join(root, "shared");
-  const archive = { place: from, keyFile: undefined };
-  const files = new BackupFiles(placeOf(from));
+  const archive = { location: from, keyFile: undefined };
+  const files = new BackupFiles(locationOf(from));
   const first = await openNodeIn(path.join(root, "replaced"), { archive });
   await add(first, "key", 5n);
   await archiveNow(first);
@@ -258,21 +258,21 @@ test.each([
   ["has fewer changes than", 0],
   ["has more changes than", 10],
 ])("an older copy of the data that %s the archive is not mixed into it", async (name, changes) => {
-  const [from, data, copy] = ["place", "data", "copy"].map((each) => path.join(root, `${name} ${each}`)) as [
+  const [from, data, copy] = ["location", "data", "copy"].map((each) => path.join(root, `${name} ${each}`)) as [
     string,
     string,
     string,
   ];
-  const archive = { place: from, keyFile: undefined };
+  const archive = { location: from, keyFile: undefined };
   const first = await openNodeIn(data, { archive });
   await archiveNow(first);
-  await until(async () => (await new BackupFiles(placeOf(from)).ids()).length === 1);
+  await until(async () => (await new BackupFiles(locationOf(from)).ids()).length === 1);
   await first.close();
   copyWithoutLock(data, copy);
   const second = await openNodeIn(data, { archive });
   for (let count = 0; count < 5; count++) await add(second, "old", 1n);
   await second.close();
-  const files = await placeOf(from).blobs.list("log/");
+  const files = await locationOf(from).blobs.list("log/");
 
   // Also after a restart.
   for (let start = 0; start < 2; start++) {
@@ -285,5 +285,5 @@ test.each([
       await setBack.close();
     }
   }
-  expect(await placeOf(from).blobs.list("log/")).toEqual(files);
+  expect(await locationOf(from).blobs.list("log/")).toEqual(files);
 });

@@ -18,7 +18,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { turns, until } from "@quipu/testkit/fixtures/until";
 import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { placeOf } from "../src/backup/place.ts";
+import { locationOf } from "../src/backup/location.ts";
 
 const root = temporaryDirectory();
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
@@ -46,27 +46,27 @@ async function lookAt(blobs: BlobStore, options: Partial<BaseBackupOptions> = {}
     return Promise.reject(new QuipuError("NOT_READY", "the server starts"));
   };
   const source: BackupSource = { cluster: unreadable, openState: unreadable, readLog: () => expect.unreachable() };
-  const place = placeOf(blobs);
-  const base = new BaseBackup({ place, cluster: "7", source, isMaker: () => true, log, ...options });
+  const location = locationOf(blobs);
+  const base = new BaseBackup({ location, cluster: "7", source, isMaker: () => true, log, ...options });
   base.check();
   await until(() => warnings.length > 0 || base.missingMs === 0);
   return { base, warnings, made };
 }
 
-/** A place with a backup of the cluster, and these pieces of its only shard. */
-async function placeWith(
+/** A location with a backup of the cluster, and these pieces of its only shard. */
+async function locationWith(
   name: string,
   cluster: string,
   pieces: readonly (readonly [after: number, end: number])[],
   backupKey?: BackupKey,
 ): Promise<DirectoryStore> {
   const blobs = new DirectoryStore(path.join(root, name));
-  const place = placeOf(blobs, backupKey);
-  await new BackupFiles(place).create(cutMs).finish({
+  const location = locationOf(blobs, backupKey);
+  await new BackupFiles(location).create(cutMs).finish({
     ...{ cluster, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] } },
     shards: [{ shard: 0, position: 8, ...noState }],
   });
-  const sink = new ArchiveFiles({ ...place, cluster }).sink(1);
+  const sink = new ArchiveFiles({ ...location, cluster }).sink(1);
   for (const [after, end] of pieces) {
     const chunk = new ChunkBuilder();
     chunk.record(lsn(end), Buffer.from("x"));
@@ -77,14 +77,14 @@ async function placeWith(
 }
 
 test("a backup of the same cluster is enough if the archive goes on from it", async () => {
-  const blobs = await placeWith("sound", "7", [[8, 40]]);
+  const blobs = await locationWith("sound", "7", [[8, 40]]);
   expect(await lookAt(blobs)).toMatchObject({ made: 0, warnings: [] });
-  expect(await lookAt(await placeWith("other", "8", [[8, 40]]))).toMatchObject({ made: 1 });
+  expect(await lookAt(await locationWith("other", "8", [[8, 40]]))).toMatchObject({ made: 1 });
 });
 
 test("a backup of another version is replaced, and the archive counts as restorable meanwhile", async () => {
-  const blobs = await placeWith("upgraded", "7", [[8, 40]]);
-  const { base, warnings } = await lookAt(blobs, { place: { ...placeOf(blobs), version: "9.0.0" } });
+  const blobs = await locationWith("upgraded", "7", [[8, 40]]);
+  const { base, warnings } = await lookAt(blobs, { location: { ...locationOf(blobs), version: "9.0.0" } });
   await until(() => (base.check(), warnings.length > 0));
   expect(warnings).toEqual([expect.stringContaining("the server starts")]);
   expect(base.missingMs).toBe(0);
@@ -95,25 +95,25 @@ test("a gap that was found before a restart still needs a new backup", async () 
     [8, 10],
     [20, 40],
   ] as const;
-  const { base, made } = await lookAt(await placeWith("gap", "7", pieces));
+  const { base, made } = await lookAt(await locationWith("gap", "7", pieces));
   expect(made).toBe(1);
   expect(base.missingMs).toBeGreaterThan(0);
 });
 
 test.each([
-  new QuipuError("BACKUP_PLACE_UNUSABLE", "these credentials have no permission"),
+  new QuipuError("BACKUP_LOCATION_UNUSABLE", "these credentials have no permission"),
   new TypeError("a bug in the library of the store"),
-])("a place that cannot be read ends no server, and counts as one without a backup: $message", async (error) => {
-  const blobs = await placeWith("denied", "7", [[8, 40]]);
+])("a location that cannot be read ends no server, and counts as one without a backup: $message", async (error) => {
+  const blobs = await locationWith("denied", "7", [[8, 40]]);
   for (const denied of ["get", "list"] as const) {
-    const place: BlobStore = {
+    const location: BlobStore = {
       put: (name, bytes) => blobs.put(name, bytes),
       get: (name) => blobs.get(name),
       remove: (name) => blobs.remove(name),
       list: (prefix) => blobs.list(prefix),
       [denied]: () => Promise.reject(error),
     };
-    const { base, warnings, made } = await lookAt(place);
+    const { base, warnings, made } = await lookAt(location);
     expect(warnings).toEqual([expect.stringContaining(error.message)]);
     expect(made).toBe(0);
     expect(base.missingMs).toBeGreaterThan(0);
@@ -121,57 +121,60 @@ test.each([
 });
 
 test("a server without the key of the backups adds none in the clear, and says that changes are not safe", async () => {
-  const blobs = await placeWith("encrypted", "7", [], key);
+  const blobs = await locationWith("encrypted", "7", [], key);
   const { base, warnings, made } = await lookAt(blobs);
   expect(warnings).toEqual([expect.stringContaining("set --archive-key-file")]);
   expect(made).toBe(0);
   await base.close();
   expect(base.missingMs).toBeGreaterThan(0);
   // With a key, it need not care about backups in the clear.
-  const plain = await placeWith("plain", "7", []);
-  expect(await lookAt(plain, { place: placeOf(plain, key) })).toMatchObject({ made: 1 });
+  const plain = await locationWith("plain", "7", []);
+  expect(await lookAt(plain, { location: locationOf(plain, key) })).toMatchObject({ made: 1 });
 });
 
 test.each([
   ["everything", ".", 20_000],
   ["a piece of the log", "log/7/shard-0/0000000000000008-0000000000000020", 1_000_000],
-])("if %s disappears from the place, changes count as not safe, and a backup is begun", async (name, lost, afterMs) => {
-  const pieces = [
-    [8, 20],
-    [20, 40],
-  ] as const;
-  const { base, warnings } = await lookAt(await placeWith(name, "7", pieces));
-  rmSync(path.join(root, name, lost), { recursive: true });
-  const now = performance.now.bind(performance);
-  const later = vi.spyOn(performance, "now").mockImplementation(() => now() + afterMs);
-  onTestFinished(() => later.mockRestore());
-  await until(() => {
-    base.check();
-    return warnings.length > 0;
-  });
-  expect(warnings).toEqual([expect.stringContaining("a restore needs a backup of this cluster")]);
-  expect(base.missingMs).toBeGreaterThanOrEqual(afterMs);
-});
+])(
+  "if %s disappears from the location, changes count as not safe, and a backup is begun",
+  async (name, lost, afterMs) => {
+    const pieces = [
+      [8, 20],
+      [20, 40],
+    ] as const;
+    const { base, warnings } = await lookAt(await locationWith(name, "7", pieces));
+    rmSync(path.join(root, name, lost), { recursive: true });
+    const now = performance.now.bind(performance);
+    const later = vi.spyOn(performance, "now").mockImplementation(() => now() + afterMs);
+    onTestFinished(() => later.mockRestore());
+    await until(() => {
+      base.check();
+      return warnings.length > 0;
+    });
+    expect(warnings).toEqual([expect.stringContaining("a restore needs a backup of this cluster")]);
+    expect(base.missingMs).toBeGreaterThanOrEqual(afterMs);
+  },
+);
 
 test("a server with another key says that earlier backups need the old one", async () => {
-  const blobs = await placeWith("old key", "7", [], key);
-  const { warnings } = await lookAt(blobs, { place: placeOf(blobs, Buffer.concat([key, key])) });
+  const blobs = await locationWith("old key", "7", [], key);
+  const { warnings } = await lookAt(blobs, { location: locationOf(blobs, Buffer.concat([key, key])) });
   expect(warnings[0]).toContain("keep the old key");
 });
 
 test("a node that looks before the others have stored their first round soon looks again", async () => {
-  const place = placeOf(await placeWith("early", "7", [[20, 40]]));
-  const nowMs = vi.spyOn(place.clock, "monotonicMs").mockReturnValue(0);
+  const location = locationOf(await locationWith("early", "7", [[20, 40]]));
+  const nowMs = vi.spyOn(location.clock, "monotonicMs").mockReturnValue(0);
   onTestFinished(() => nowMs.mockRestore());
   const unused = (): never => expect.unreachable();
   const source: BackupSource = { cluster: unused, openState: unused, readLog: unused };
   const log = { info: unused, warn: unused, error: unused };
   const isMaker = vi.fn<() => boolean>(() => false);
-  const base = new BaseBackup({ place, cluster: "7", source, isMaker, log });
+  const base = new BaseBackup({ location, cluster: "7", source, isMaker, log });
   nowMs.mockReturnValue(5_000);
   base.check();
   await until(() => isMaker.mock.calls.length > 0);
-  await placeWith("early", "7", [
+  await locationWith("early", "7", [
     [8, 20],
     [20, 40],
   ]);
@@ -182,11 +185,11 @@ test("a node that looks before the others have stored their first round soon loo
 });
 
 test("a backup that fails is soon tried again, and then less often", async () => {
-  const place = placeOf(new DirectoryStore(path.join(root, "failing")));
-  const nowMs = vi.spyOn(place.clock, "monotonicMs").mockReturnValue(0);
+  const location = locationOf(new DirectoryStore(path.join(root, "failing")));
+  const nowMs = vi.spyOn(location.clock, "monotonicMs").mockReturnValue(0);
   onTestFinished(() => nowMs.mockRestore());
-  const searches = vi.spyOn(place.blobs, "list");
-  const { base, warnings } = await lookAt(place.blobs, { place });
+  const searches = vi.spyOn(location.blobs, "list");
+  const { base, warnings } = await lookAt(location.blobs, { location });
   await until(() => warnings.length > 0);
   const triedAt: number[] = [];
   for (let seconds = 5; seconds <= 200; seconds += 5) {

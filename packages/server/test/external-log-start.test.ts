@@ -36,8 +36,8 @@ test("it answers, says what it waits for, and can be stopped", async () => {
     abortion.abort();
     await opening.catch(() => undefined);
   });
-  const ask = async (place: string): Promise<string> =>
-    fetch(`http://127.0.0.1:${httpPort}${place}`).then(
+  const ask = async (location: string): Promise<string> =>
+    fetch(`http://127.0.0.1:${httpPort}${location}`).then(
       (response) => response.text(),
       () => "",
     );

@@ -4,7 +4,7 @@ import {
   ArchiveFiles,
   type BackupDescription,
   BackupFiles,
-  type BackupPlace,
+  type BackupLocation,
   type FoundHistory,
   readHistory,
 } from "@quipu/backup";
@@ -14,7 +14,7 @@ import { type Command, CounterMachine, fieldName, RecordBuilder } from "@quipu/s
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { writeState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test } from "vitest";
-import { placeOf } from "../src/backup/place.ts";
+import { locationOf } from "../src/backup/location.ts";
 import { historyDocument, historyTable } from "../src/history/history-document.ts";
 import { underSession } from "../src/resp/commands/strict-transaction.ts";
 
@@ -27,15 +27,15 @@ const add = (delta: number): Command => ({ type: "add", database: 0, key, delta 
 class Shard {
   readonly machine: CounterMachine;
   readonly #shard: number;
-  readonly #place: Place;
+  readonly #location: Location;
   #number = 0;
   #pending: (readonly [position: number, record: Uint8Array])[] = [];
   #archived: number;
   /** The user that sends the next commands. */
   user: string | undefined;
 
-  constructor(place: Place, shard: number = 0, machine: CounterMachine = new CounterMachine()) {
-    this.#place = place;
+  constructor(location: Location, shard: number = 0, machine: CounterMachine = new CounterMachine()) {
+    this.#location = location;
     this.#shard = shard;
     this.machine = machine;
     this.#archived = machine.appliedLsn;
@@ -58,7 +58,7 @@ class Shard {
       writer.bytesWithLength(record);
     }
     const end = this.machine.appliedLsn;
-    const files = new ArchiveFiles({ ...this.#place, cluster: this.#place.cluster });
+    const files = new ArchiveFiles({ ...this.#location, cluster: this.#location.cluster });
     await files.sink(1).write(this.#shard, { after: this.#archived, end }, [writer.copy()]);
     this.forget();
   }
@@ -71,10 +71,10 @@ class Shard {
 
   async backup(minute: number): Promise<void> {
     const { machine } = this;
-    const files = new BackupFiles(this.#place).create(startMs + minute * 60_000);
+    const files = new BackupFiles(this.#location).create(startMs + minute * 60_000);
     const description: BackupDescription = {
-      cluster: this.#place.cluster,
-      ancestors: this.#place.ancestors,
+      cluster: this.#location.cluster,
+      ancestors: this.#location.ancestors,
       cutMs: machine.logTimeMs,
       map: { epoch: 1, ranges: [[this.#shard, 0, slotCount - 1]] },
       shards: [{ shard: this.#shard, ...(await writeState(machine, files)) }],
@@ -83,39 +83,39 @@ class Shard {
   }
 }
 
-interface Place extends BackupPlace {
+interface Location extends BackupLocation {
   readonly name: string;
   readonly cluster: string;
   readonly ancestors?: readonly string[];
 }
 
-const clusterAt = (name: string, cluster: string = "7"): Place => ({
+const clusterAt = (name: string, cluster: string = "7"): Location => ({
   name,
-  ...placeOf(path.join(root, name)),
+  ...locationOf(path.join(root, name)),
   cluster,
 });
 
-function read(place: Place, sinceMinute = 0, untilMinute = 1_000, limit = 50): Promise<FoundHistory> {
+function read(location: Location, sinceMinute = 0, untilMinute = 1_000, limit = 50): Promise<FoundHistory> {
   const time = (minute: number): number => startMs + minute * 60_000;
-  return readHistory(place, { database: 0, key, sinceMs: time(sinceMinute), untilMs: time(untilMinute), limit });
+  return readHistory(location, { database: 0, key, sinceMs: time(sinceMinute), untilMs: time(untilMinute), limit });
 }
 
 const steps = ({ changes }: FoundHistory): string[] =>
   changes.map(({ cause, before, after }) => `${cause.type} ${String(before)} -> ${String(after)}`);
 
 test("without a backup, a history begins with the first record of the cluster", async () => {
-  const place = clusterAt("beginning");
-  const shard = new Shard(place);
+  const location = clusterAt("beginning");
+  const shard = new Shard(location);
   shard.write(1, add(5));
   await shard.archive();
   shard.write(2, add(1));
   shard.write(3, { type: "delete", database: 0, keys: [key] });
   await shard.archive();
-  const all = await read(place);
+  const all = await read(location);
   expect(steps(all)).toEqual(["add null -> 5", "add 5 -> 6", "delete 6 -> null"]);
-  const last = await read(place, 0, 1_000, 1);
+  const last = await read(location, 0, 1_000, 1);
   expect([steps(last), last.omitted]).toEqual([["delete 6 -> null"], 2]);
-  const middle = await read(place, 2, 2);
+  const middle = await read(location, 2, 2);
   expect([steps(middle), middle.before, middle.value]).toEqual([["add 5 -> 6"], 5, 6]);
   expect(historyTable(historyDocument({ text: "stock:7", database: 0 }, middle)).split("\n")).toEqual([
     "stock:7 is 6 (archived until 2026-12-24T18:02:00.000Z).",
@@ -128,8 +128,8 @@ test("without a backup, a history begins with the first record of the cluster", 
 });
 
 test("a history tells sessions apart, and names the session of a transaction", async () => {
-  const place = clusterAt("sessions");
-  const shard = new Shard(place);
+  const location = clusterAt("sessions");
+  const shard = new Shard(location);
   const batchOf = (end: string) => ({
     session: Buffer.from(`${"0".repeat(12)}-${end.padStart(32, "0")}`),
     expiresAtMs: startMs + 600_000,
@@ -146,13 +146,13 @@ test("a history tells sessions apart, and names the session of a transaction", a
     ),
   );
   await shard.archive();
-  const table = historyTable(historyDocument({ text: "stock:7", database: 0 }, await read(place)));
+  const table = historyTable(historyDocument({ text: "stock:7", database: 0 }, await read(location)));
   expect(table.match(/(session|request) .*/g)).toEqual(["session aaaaaaaa batch 2", "session bbbbbbbb batch 2"]);
 });
 
 test("for a chart, a history has the last change of each step, and each gap", async () => {
-  const place = clusterAt("steps");
-  const shard = new Shard(place);
+  const location = clusterAt("steps");
+  const shard = new Shard(location);
   for (const minute of [1, 2, 9, 11, 12]) shard.write(minute, add(1));
   await shard.archive();
   shard.write(13, add(1));
@@ -161,14 +161,14 @@ test("for a chart, a history has the last change of each step, and each gap", as
   for (const minute of [14, 15, 21]) shard.write(minute, add(1));
   await shard.archive();
   const query = { database: 0, key, sinceMs: 0, untilMs: Infinity, limit: 50 };
-  const found = await readHistory(place, { ...query, stepMs: 600_000 });
+  const found = await readHistory(location, { ...query, stepMs: 600_000 });
   expect(steps(found)).toEqual(["add null -> 3", "unknown 3 -> 6", "add 6 -> 8", "add 8 -> 9"]);
   expect(found.omitted).toBe(0);
 });
 
 test("a line names its user, and a step with changes of several users names none", async () => {
-  const place = clusterAt("users");
-  const shard = new Shard(place);
+  const location = clusterAt("users");
+  const shard = new Shard(location);
   for (const [minute, user] of [
     [1, "ann"],
     [2, "bob"],
@@ -179,15 +179,15 @@ test("a line names its user, and a step with changes of several users names none
     shard.write(minute, add(1));
   }
   await shard.archive();
-  const table = historyTable(historyDocument({ text: "stock:7", database: 0 }, await read(place)));
+  const table = historyTable(historyDocument({ text: "stock:7", database: 0 }, await read(location)));
   expect(table).toContain("2026-12-24T18:01:00.000Z      +1      1     0  add user ann");
   const query = { database: 0, key, sinceMs: 0, untilMs: Infinity, limit: 50, stepMs: 600_000 };
-  expect((await readHistory(place, query)).changes.map(({ cause }) => cause.user)).toEqual([null, "bob"]);
+  expect((await readHistory(location, query)).changes.map(({ cause }) => cause.user)).toEqual([null, "bob"]);
 });
 
 test("a history begins with the last backup before it, and goes on after a gap with the next one", async () => {
-  const place = clusterAt("gap");
-  const shard = new Shard(place);
+  const location = clusterAt("gap");
+  const shard = new Shard(location);
   shard.write(1, add(5));
   shard.forget();
   await shard.backup(1);
@@ -198,29 +198,29 @@ test("a history begins with the last backup before it, and goes on after a gap w
   shard.forget();
   shard.write(5, add(1));
   await shard.archive();
-  expect(steps(await read(place))).toEqual(["add 5 -> 6"]);
+  expect(steps(await read(location))).toEqual(["add 5 -> 6"]);
   await shard.backup(6);
   shard.write(7, add(1));
   await shard.archive();
-  const found = await read(place);
+  const found = await read(location);
   expect([steps(found), found.before]).toEqual([["add 5 -> 6", "unknown 6 -> 27", "add 27 -> 28"], 5]);
-  expect(steps(await read(place, 6.5))).toEqual(["add 27 -> 28"]);
+  expect(steps(await read(location, 6.5))).toEqual(["add 27 -> 28"]);
 });
 
 test("a backup that began before the time, but shows a later moment, is not where the history begins", async () => {
-  const place = clusterAt("late");
-  const shard = new Shard(place);
+  const location = clusterAt("late");
+  const shard = new Shard(location);
   shard.write(1, add(5));
   await shard.backup(1);
   shard.write(4, add(1));
   await shard.archive();
   await shard.backup(3);
-  expect(steps(await read(place, 3.5))).toEqual(["add 5 -> 6"]);
+  expect(steps(await read(location, 3.5))).toEqual(["add 5 -> 6"]);
 });
 
 test("the history of a field has what was done to it, and to its hash", async () => {
-  const place = clusterAt("hash");
-  const shard = new Shard(place);
+  const location = clusterAt("hash");
+  const shard = new Shard(location);
   const cart = Buffer.from("cart:7");
   const count = fieldName(0, cart, Buffer.from("count"));
   const other = fieldName(0, cart, Buffer.from("other"));
@@ -232,24 +232,24 @@ test("the history of a field has what was done to it, and to its hash", async ()
   shard.write(5, { type: "add", ...count, delta: 1 });
   await shard.archive();
   const times = { sinceMs: 0, untilMs: Infinity, limit: 50 };
-  const found = await readHistory(place, { ...count, ...times });
+  const found = await readHistory(location, { ...count, ...times });
   expect(steps(found)).toEqual(["add null -> 5", "add 5 -> 3", "delete 3 -> null", "add null -> 1"]);
   const [line] = historyTable(historyDocument({ text: "cart:7", field: "count", database: 0 }, found)).split("\n");
   expect(line).toMatch(/^cart:7 count is 1 /);
-  expect(await readHistory(place, { database: 0, key: cart, ...times })).toMatchObject({
+  expect(await readHistory(location, { database: 0, key: cart, ...times })).toMatchObject({
     isCollection: true,
     changes: [],
   });
 });
 
-test("a place without a backup and without the first record says what is missing", async () => {
-  const place = clusterAt("nothing");
-  await expect(read(place)).rejects.toThrow("nothing has no backup");
+test("a location without a backup and without the first record says what is missing", async () => {
+  const location = clusterAt("nothing");
+  await expect(read(location)).rejects.toThrow("nothing has no backup");
 });
 
 test("a history follows its key to the shard that gets it, and to a restored cluster", async () => {
-  const place = clusterAt("split");
-  const shard = new Shard(place);
+  const location = clusterAt("split");
+  const shard = new Shard(location);
   shard.write(1, add(5));
   await shard.backup(1);
   shard.write(2, add(1));
@@ -259,23 +259,23 @@ test("a history follows its key to the shard that gets it, and to a restored clu
   const { stateSplit } = shard.machine;
   while (stateSplit?.next(1_000) === true);
   await shard.archive();
-  const child = new Shard(place, 1, stateSplit?.child);
+  const child = new Shard(location, 1, stateSplit?.child);
   child.write(4, add(2));
   await child.archive();
-  expect(steps(await read(place))).toEqual(["add 5 -> 6", "add 6 -> 8"]);
+  expect(steps(await read(location))).toEqual(["add 5 -> 6", "add 6 -> 8"]);
 
-  const restored = new Shard({ ...place, cluster: "8", ancestors: ["7"] });
+  const restored = new Shard({ ...location, cluster: "8", ancestors: ["7"] });
   restored.write(5, add(7));
   await restored.backup(5);
   restored.write(6, add(1));
   await restored.archive();
   const whole = ["add 5 -> 6", "add 6 -> 8", "unknown 8 -> 7", "add 7 -> 8"];
-  expect(steps(await read({ ...place, cluster: "8" }))).toEqual(whole);
-  // Another application in the same place has a counter of the same name.
-  const other = new Shard({ ...place, cluster: "9" });
+  expect(steps(await read({ ...location, cluster: "8" }))).toEqual(whole);
+  // Another application in the same location has a counter of the same name.
+  const other = new Shard({ ...location, cluster: "9" });
   other.write(7, add(100));
   await other.backup(7);
-  expect(steps(await read({ ...place, cluster: "8" }))).toEqual(whole);
+  expect(steps(await read({ ...location, cluster: "8" }))).toEqual(whole);
   const query = { database: 0, key, sinceMs: 0, untilMs: Infinity, limit: 10 };
-  await expect(readHistory({ ...place, cluster: undefined }, query)).rejects.toThrow("several clusters");
+  await expect(readHistory({ ...location, cluster: undefined }, query)).rejects.toThrow("several clusters");
 });

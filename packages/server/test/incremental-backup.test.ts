@@ -19,7 +19,7 @@ import { type Checkpoint, filesOf, type StateFile } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { describe, expect, test } from "vitest";
-import { placeOf } from "../src/backup/place.ts";
+import { locationOf } from "../src/backup/location.ts";
 import { standbyDirectoryAt } from "../src/standby/standby-runtime.ts";
 import { storeCounters } from "@quipu/testkit/fixtures/stored-counters";
 
@@ -29,15 +29,15 @@ const keys = 100;
 const [oneKey, otherKey] = [Buffer.alloc(32, "a"), Buffer.alloc(32, "b")];
 const newDisk = (): SimulatedDisk => new SimulatedDisk({ random: new SeededRandom(1), complete: queueMicrotask });
 
-/** A shard that never merges its files, and a place for its backups. */
+/** A shard that never compacts its files, and a location for its backups. */
 class World {
-  readonly blobs: BlobStore = placeOf(newDirectory()).blobs;
+  readonly blobs: BlobStore = locationOf(newDirectory()).blobs;
   key: Uint8Array | undefined;
   readonly #store = storeOn(newDisk());
   readonly #machine = new CounterMachine();
 
   get files(): BackupFiles {
-    return new BackupFiles(placeOf(this.blobs, this.key));
+    return new BackupFiles(locationOf(this.blobs, this.key));
   }
 
   /** The first state has all counters. Each later one has changed one, and has one more idempotency key. */
@@ -108,7 +108,7 @@ test("retention and the removal of incomplete backups keep the parts that a back
   const world = new World();
   const [, , last] = [await world.backUp(), await world.backUp(), await world.backUp()];
   await world.files.create(0).write(stateName({ name: "0".repeat(64) }), chunksOf(Uint8Array.of(1)));
-  await removeOldest(placeOf(world.blobs), (await world.files.catalog()).clusters.get("7") ?? [], 2);
+  await removeOldest(locationOf(world.blobs), (await world.files.catalog()).clusters.get("7") ?? [], 2);
   expect(await world.files.removeIncomplete(Infinity)).toBe(1);
   expect(await world.files.ids()).toEqual([last]);
   await world.expectRestorable(last);
@@ -128,21 +128,24 @@ test("a backup fails if the one whose files it takes over is removed meanwhile",
 test.each([
   ["another key", oneKey],
   ["no key", undefined],
-])("backups with %s share nothing, lose nothing, and do not keep the place from being emptied", async (_name, key) => {
-  const world = new World();
-  world.key = key;
-  const [first, second] = [await world.backUp(), await world.backUp()];
-  world.key = otherKey;
-  const third = await world.backUp();
-  expect(await world.writtenBy(third)).toHaveLength(6);
-  await world.files.remove(first);
-  await world.files.removeIncomplete(Infinity);
-  await world.expectRestorable(third);
-  await world.files.remove(third);
-  expect(await world.writtenBy(third)).toEqual([]);
-  world.key = key;
-  await world.expectRestorable(second);
-});
+])(
+  "backups with %s share nothing, lose nothing, and do not keep the location from being emptied",
+  async (_name, key) => {
+    const world = new World();
+    world.key = key;
+    const [first, second] = [await world.backUp(), await world.backUp()];
+    world.key = otherKey;
+    const third = await world.backUp();
+    expect(await world.writtenBy(third)).toHaveLength(6);
+    await world.files.remove(first);
+    await world.files.removeIncomplete(Infinity);
+    await world.expectRestorable(third);
+    await world.files.remove(third);
+    expect(await world.writtenBy(third)).toEqual([]);
+    world.key = key;
+    await world.expectRestorable(second);
+  },
+);
 
 test("parts stay for a damaged manifest, of which the operator may have a good copy", async () => {
   const world = new World();

@@ -83,7 +83,7 @@ test("documents, alerts and dashboard name only metrics that exist", async () =>
     types.has(name) || types.get(name.replace(/_(bucket|sum|count)$/, "")) === "histogram";
   // Tables in PostgreSQL have such names, too.
   const isTable = (name: string): boolean => /^quipu_(outbox|changes)/.test(name);
-  const files = ["README.md", "docs", "deploy"].flatMap((place) => filesIn(path.join(repository, place)));
+  const files = ["README.md", "docs", "deploy"].flatMap((location) => filesIn(path.join(repository, location)));
   let found = 0;
   for (const file of files) {
     for (const [name] of readFileSync(file, "utf8").matchAll(/(?<![\w/.-])(quipu|nodejs|process)_[a-z_]+\b(?!\*)/g)) {
@@ -95,9 +95,9 @@ test("documents, alerts and dashboard name only metrics that exist", async () =>
   expect(found).toBeGreaterThan(100);
 });
 
-function filesIn(place: string): readonly string[] {
-  if (path.extname(place) !== "") return [place];
-  return readdirSync(place, { recursive: true, withFileTypes: true })
+function filesIn(location: string): readonly string[] {
+  if (path.extname(location) !== "") return [location];
+  return readdirSync(location, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map((entry) => path.join(entry.parentPath, entry.name));
 }

@@ -32,8 +32,8 @@ test("a node forwards until another one has been the master for a while, and the
   const port = portOf("c", () => servedBy, clock);
   const after = (ms: number): unknown => {
     clock.nowMs += ms;
-    const place = port.placeOf(5);
-    return typeof place === "object" ? place.name : place;
+    const owner = port.ownerOf(5);
+    return typeof owner === "object" ? owner.name : owner;
   };
   expect([after(0), after(4_900), after(200)]).toEqual(["here", "here", "a"]);
   servedBy = ["b"];
@@ -58,8 +58,8 @@ test("nodes that disagree about a move do not send a client back and forth", () 
   );
   for (; clock.nowMs < 60_000; clock.nowMs += 100) {
     let [redirections, at] = [0, "c"];
-    for (let place = ports.get(at)?.placeOf(5); typeof place === "object"; place = ports.get(at)?.placeOf(5)) {
-      at = place.name;
+    for (let node = ports.get(at)?.ownerOf(5); typeof node === "object"; node = ports.get(at)?.ownerOf(5)) {
+      at = node.name;
       redirections += 1;
       expect(redirections).toBeLessThan(3);
     }

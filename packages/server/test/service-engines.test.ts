@@ -36,10 +36,10 @@ test("a new segment without a request stays in the same service", async () => {
   });
   const engine = services.engines.etcd;
   try {
-    const place = { endpoints: ["127.0.0.1:1"], prefix: "/elsewhere", log: "a" };
+    const location = { endpoints: ["127.0.0.1:1"], prefix: "/elsewhere", log: "a" };
     await expect(engine.prepare()).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
     // No server answers there, so the error contains the address that was used.
-    await expect(engine.open(JSON.stringify(place))).rejects.toMatchObject({ code: "NOQUORUM" });
+    await expect(engine.open(JSON.stringify(location))).rejects.toMatchObject({ code: "NOQUORUM" });
     const text = expect.stringMatching(/127\.0\.0\.1:1/u) as unknown;
     await expect(engine.prepare()).rejects.toMatchObject({ code: "NOQUORUM", message: text });
   } finally {

@@ -103,7 +103,7 @@ test("other flags change nothing and cause a warning; --change-settings changes 
   expect(after(full, flags)).toEqual(full);
   expect(warned(full, flags)).toEqual(["archive", "max-clients"]);
   const changed = after(full, { ...flags, "change-settings": "archive,allow-flush" });
-  const archive = { ...full.values.archive, place: path.resolve("relative") };
+  const archive = { ...full.values.archive, location: path.resolve("relative") };
   expect(changed.values).toEqual({ ...full.values, archive, "allow-flush": undefined });
   expect(changed.version).toBe(full.version + 1);
 });

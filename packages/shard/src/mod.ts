@@ -93,7 +93,7 @@ export { installSnapshot, restoreLogStart } from "./snapshot/install.ts";
 export { type PublisherSettings, SnapshotPublisher } from "./snapshot/publisher.ts";
 export { RepositoryLink } from "./snapshot/repository-link.ts";
 export { SnapshotRepository } from "./snapshot/repository.ts";
-export { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } from "./snapshot/settings.ts";
+export { defaultSnapshotSettings, type ShardLink, type SnapshotSettings } from "./snapshot/settings.ts";
 export { type OfferedSnapshot, SnapshotSource } from "./snapshot/source.ts";
 export { type SnapshotBytes, snapshotOf, SnapshotReceiver } from "./snapshot/stream.ts";
 export { Coordinator, type CoordinatorOptions, type TransactionRunner } from "./transactions/coordinator.ts";

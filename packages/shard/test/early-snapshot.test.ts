@@ -2,7 +2,7 @@
 import { SeededRandom } from "@quipu/core";
 import { storeOn } from "@quipu/simulator";
 import { expect, test } from "vitest";
-import { Shard, type SnapshotLink } from "../src/mod.ts";
+import { Shard, type ShardLink } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
@@ -13,7 +13,7 @@ test("a state store that is recent enough is not replaced, even if a snapshot is
   const clock = new ManualClock();
   const common = new CommonLog();
   const none = (): [] => [];
-  const link: SnapshotLink = {
+  const link: ShardLink = {
     member: 1 as never,
     peers: none,
     near: none,

@@ -8,13 +8,13 @@ const idOf = (number: number) => ({ primarySlot: 0, node: 9, incarnation: 1, num
 
 /** `number` names the transaction, and is its age: a lower one is older. */
 export function prepareStep(number: number, deadlineMs: number, operations: readonly Operation[]): TransactionStep {
-  const places = operations.map((_, place) => place);
+  const indexes = operations.map((_, index) => index);
   return {
     type: "prepare",
     transaction: idOf(number),
     deadlineMs,
     startedAtMs: number,
-    work: { watches: [], conditions: [], atomicity: "all", operations, places },
+    work: { watches: [], conditions: [], atomicity: "all", operations, indexes },
     protocol: "two",
     participants: [0, 1],
     remembers: false,

@@ -23,7 +23,7 @@ function holdFrom(random: SeededRandom, number: number): readonly Operation[] {
   const amounts = counters.map((counter) => ({ key: counter, delta: -1 }));
   const hold = { type: "hold", database, key, lifetimeMs: 60_000, owner, upTo: false, amounts, spread: null } as const;
   const booked = amounts.map((amount) => ({ ...amount, exact: true }));
-  const settle = { type: "settle", database, key, amounts: booked, counters: [], places: [], parts: 0 } as const;
+  const settle = { type: "settle", database, key, amounts: booked, counters: [], indexes: [], parts: 0 } as const;
   return random.chance(3, 4) ? [hold, settle as unknown as Operation] : [hold];
 }
 

@@ -6,7 +6,7 @@ import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { CounterMachine } from "@quipu/state";
 import { loadMachine, type Manifest } from "@quipu/store";
 import { describe, expect, test } from "vitest";
-import { Shard, type ShardOptions, type SnapshotLink } from "../src/mod.ts";
+import { Shard, type ShardOptions, type ShardLink } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
@@ -22,13 +22,13 @@ class Links {
   readonly #handlers: Map<number, Map<PeerMessage["type"], Handler>> = new Map();
   passes: (from: number, to: number) => boolean = () => true;
 
-  of(member: number): SnapshotLink {
+  of(member: number): ShardLink {
     const handlers = new Map<PeerMessage["type"], Handler>();
     this.#handlers.set(member, handlers);
     return {
-      member: member as SnapshotLink["member"],
-      peers: () => [...this.#handlers.keys()].filter((other) => other !== member) as SnapshotLink["member"][],
-      near: () => [...this.#handlers.keys()].filter((other) => other !== member) as SnapshotLink["member"][],
+      member: member as ShardLink["member"],
+      peers: () => [...this.#handlers.keys()].filter((other) => other !== member) as ShardLink["member"][],
+      near: () => [...this.#handlers.keys()].filter((other) => other !== member) as ShardLink["member"][],
       send: (to, message) => {
         if (!this.passes(member, to)) return;
         queueMicrotask(() => this.#handlers.get(to)?.get(message.type)?.(member as never, message as never));

@@ -1,11 +1,11 @@
 /** A simulated directory or bucket, in which the real code stores backups, archives and the files of a standby. */
-import type { BackupPlace } from "@quipu/backup";
+import type { BackupLocation } from "@quipu/backup";
 import type { Clock, Random } from "@quipu/core";
 
 /** The contents of files, by name. Each write is atomic and durable. */
 export type Files = Map<string, Uint8Array>;
 
-export interface PlaceOptions {
+export interface LocationOptions {
   readonly clock: Clock;
   readonly random: Random;
   /** Runs one operation, perhaps late or not at all. By default it runs at once. */
@@ -14,7 +14,7 @@ export interface PlaceOptions {
 }
 
 /** Returns one process's access to `files`. */
-export function placeOn(files: Files, options: PlaceOptions): BackupPlace {
+export function locationOn(files: Files, options: LocationOptions): BackupLocation {
   const { clock, random, onPut, request = (action) => Promise.resolve(action()) } = options;
   return {
     ...{ clock, random, key: undefined, version: "simulated" },

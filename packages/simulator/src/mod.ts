@@ -46,4 +46,4 @@ export {
   type ModelServiceOptions,
   noFaults,
 } from "./external/model-service.ts";
-export { placeOn } from "./blobs.ts";
+export { locationOn } from "./blobs.ts";

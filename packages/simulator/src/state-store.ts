@@ -1,4 +1,4 @@
-/** The real state store on a simulated disk, with files so small that a short run merges many of them. */
+/** The real state store on a simulated disk, with files so small that a short run compacts many of them. */
 import type { Disk, Random } from "@quipu/core";
 import { StateStore, type StoreFailpoint, retainedFilesOf } from "@quipu/store";
 import type { CounterMachine } from "@quipu/state";
@@ -24,7 +24,7 @@ export class WatchedStore extends StateStore {
     const settings = {
       blockBytes: pick(64, 512, 4096),
       runBytes: pick(4096, 1 << 20, 1 << 20),
-      mergeWidth: pick(2, 3, 4),
+      compactionWidth: pick(2, 3, 4),
       smallFileBytes: pick(512, 1 << 20),
       ...(scrubsOften === true ? { scrubIntervalMs: pick(1_000, 4_000) } : {}),
     };
@@ -34,7 +34,7 @@ export class WatchedStore extends StateStore {
         const file = await runJob(disk, job, signal);
         if (job.type === "write" && job.onlyKeysOf !== undefined) count?.("damaged file repaired");
         else if (job.type === "write" && !(job.from instanceof Uint8Array)) {
-          count?.(job.retained === undefined ? "state files merged" : "retained files merged");
+          count?.(job.retained === undefined ? "state files compacted" : "retained files compacted");
         }
         return file;
       },
@@ -42,9 +42,9 @@ export class WatchedStore extends StateStore {
     this.#count = count;
   }
 
-  /** True while a manifest is being replaced, or files are being merged. */
+  /** True while a manifest is being replaced, or files are being compacted. */
   get isWriting(): boolean {
-    return this.#updates + this.merges > 0;
+    return this.#updates + this.compactions > 0;
   }
 
   override update(...change: Parameters<StateStore["update"]>): Promise<void> {

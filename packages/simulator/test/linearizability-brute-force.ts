@@ -127,8 +127,8 @@ export function drawTrue(random: Random, drawing: Drawing): readonly HistoryOper
 /** Draws a history. A third are linearizable; the rest are corrupted in up to five places, or almost everywhere. */
 export function draw(random: Random, drawing: Drawing): readonly HistoryOperation[] {
   let history = drawTrue(random, drawing);
-  const places = random.chance(1, 3) ? 0 : 1 + random.below(random.chance(1, 6) ? 3 * history.length : 5);
-  for (let left = places; left > 0; left--) history = spoil(random, history);
+  const indexes = random.chance(1, 3) ? 0 : 1 + random.below(random.chance(1, 6) ? 3 * history.length : 5);
+  for (let left = indexes; left > 0; left--) history = spoil(random, history);
   return history;
 }
 

@@ -42,10 +42,10 @@ const everything: Drawing = {
 
 /** Positions of changes must differ; brute force does not know that. */
 function hasTwoAtOnePlace(history: readonly HistoryOperation[]): boolean {
-  const places = history
+  const indexes = history
     .filter(({ kind, result, position }) => position !== undefined && kind !== "read" && result !== false)
     .map(({ position }) => position?.lsn);
-  return new Set(places).size < places.length;
+  return new Set(indexes).size < indexes.length;
 }
 
 test.each([

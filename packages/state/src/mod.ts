@@ -103,8 +103,8 @@ export {
   withoutCommands,
   withVoided,
 } from "@quipu/tables/common/record-header";
-export { ApplyFailure, commandPlaceText } from "./apply/apply-failure.ts";
-export { removalPlace } from "@quipu/tables/counters/removals";
+export { ApplyFailure, commandIdText } from "./apply/apply-failure.ts";
+export { removalBucket } from "@quipu/tables/counters/removals";
 export { hasSplit, mergeIn, readableCommandsOf, readBehindCut } from "./machine/cut.ts";
 export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
@@ -125,11 +125,11 @@ export {
 } from "@quipu/tables/rules/rule";
 export { idOfPart, sharesOfHold } from "@quipu/tables/holds/hold";
 export { holdFingerprint } from "./holds/open-hold.ts";
-export { type CommandPlace, commandPlaceCodec, type Resumed } from "@quipu/tables/common/resumed";
+export { type CommandId, commandIdCodec, type Resumed } from "@quipu/tables/common/resumed";
 export { slotSetCodec, type SplitCommand } from "@quipu/tables/common/split-command";
 export { scriptBytesMax, scriptName } from "@quipu/tables/scripts/script-store";
 export { scanCursor, scanCursorEnd, slotOfCursor } from "@quipu/tables/storage/slot-lists";
-export { decodeStepAnswer, type PlacedOutcome, type StepAnswer } from "@quipu/tables/transactions/answers";
+export { decodeStepAnswer, type IndexedOutcome, type StepAnswer } from "@quipu/tables/transactions/answers";
 export type {
   AttemptCommand,
   BranchWork,

@@ -3,7 +3,7 @@
  */
 import { lsn } from "@quipu/core";
 import type { Position } from "@quipu/tables/common/keys";
-import { removalPlace } from "@quipu/tables/counters/removals";
+import { removalBucket } from "@quipu/tables/counters/removals";
 import { describe, expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
 import type { TransactionCommand } from "../src/record/command.ts";
@@ -83,9 +83,9 @@ describe("the watch of an absent key is broken", () => {
 });
 
 test("a deletion disturbs watches of one key in 16,384", () => {
-  const place = removalPlace({ database: 0, key: bytes(watched) });
+  const bucket = removalBucket({ database: 0, key: bytes(watched) });
   let sharing = 0;
-  for (let i = 0; i < 163_840; i++) if (removalPlace({ database: 0, key: bytes(`{u}:${i}`) }) === place) sharing++;
+  for (let i = 0; i < 163_840; i++) if (removalBucket({ database: 0, key: bytes(`{u}:${i}`) }) === bucket) sharing++;
   expect(sharing).toBeGreaterThan(0);
   expect(sharing).toBeLessThan(25); // 10 are expected.
 });

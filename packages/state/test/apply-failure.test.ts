@@ -37,7 +37,7 @@ function failureOf(records: readonly Uint8Array[], machine = new CounterMachine(
 test("the failure names position and command, and the machine neither applies nor stores anything after it", () => {
   const machine = new CounterMachine({ beforeApply });
   const failure = failureOf([recordOf(1, add("a", 1), once(add("b", poison)))], machine);
-  expect(failure).toMatchObject({ position: 1, place: { lsn: 1, command: 1 }, key: bytesOf("b") });
+  expect(failure).toMatchObject({ position: 1, commandId: { lsn: 1, command: 1 }, key: bytesOf("b") });
   expect(failure.what).toBe("command 1/1 (once: add)");
   expect(() => machine.freezeChanges()).toThrow("inside a record");
   expect(() => machine.snapshot()).toThrow("inside a record");
@@ -49,8 +49,8 @@ test.each([
   ["an idempotency key", [once(add("b", poison))], ["e:INTERNAL"]],
 ])("a voided command with %s does nothing, also for a history, and its neighbours are applied", (_, bad, replies) => {
   const record = recordOf(1, add("a", 1), ...bad, add("b", 2));
-  const { place } = failureOf([record]);
-  const marked = withVoided(record, place === undefined ? [] : [place]);
+  const { commandId } = failureOf([record]);
+  const marked = withVoided(record, commandId === undefined ? [] : [commandId]);
   const outcomes = applyRecord(new CounterMachine({ beforeApply }), lsn(1), marked);
   expect(typeof outcomes === "string" ? outcomes : outcomes.map(replyText)).toEqual(["i:1", ...replies, "i:2"]);
   const changes: KeyChange[] = [];
@@ -68,10 +68,10 @@ test("a command that has waited for a transaction is voided in the record that l
     recordOf(2, add("a", poison), add("a", 1)),
     recordOf(3, finish(1, true)),
   ];
-  const place = { lsn: lsn(2), command: 0 };
-  expect(failureOf(records)).toMatchObject({ position: 3, place });
+  const commandId = { lsn: lsn(2), command: 0 };
+  expect(failureOf(records)).toMatchObject({ position: 3, commandId });
   const machine = new CounterMachine({ beforeApply });
-  records.forEach((record, at) => machine.apply(lsn(at + 1), at === 2 ? withVoided(record, [place]) : record));
+  records.forEach((record, at) => machine.apply(lsn(at + 1), at === 2 ? withVoided(record, [commandId]) : record));
   expect(valueOf(machine, "a")).toBe("i:6");
   expect(machine.keysWithIntents).toBe(0);
 });
@@ -88,10 +88,10 @@ test.each([65_536, 200_000])("a key of %i bytes throws nothing in a branch, or i
 
 test("a voided prepare reserves nothing", () => {
   const record = recordOf(1, prepare(1, [add("a", poison)]));
-  const { place, what } = failureOf([record]);
+  const { commandId, what } = failureOf([record]);
   expect(what).toBe('command 1/0 (step "prepare" of a transaction: add)');
   const machine = new CounterMachine({ beforeApply });
-  machine.apply(lsn(1), withVoided(record, place === undefined ? [] : [place]));
+  machine.apply(lsn(1), withVoided(record, commandId === undefined ? [] : [commandId]));
   expect([machine.keysWithIntents, machine.hasTransactions]).toEqual([0, false]);
 });
 
@@ -105,10 +105,10 @@ test("a voided finish gives up the change that cannot be stored, so that the sam
   };
   const [failed, machine] = [withBrokenPromise(), withBrokenPromise()];
   const record = recordOf(2, finish(1, true));
-  const place = { lsn: lsn(2), command: 0 };
+  const commandId = { lsn: lsn(2), command: 0 };
   expect(() => failed.apply(lsn(2), record)).toThrow("admitted past 64 bits");
-  expect(failed.failure).toMatchObject({ place, key: bytesOf("a") });
-  machine.apply(lsn(2), withVoided(record, [place]));
+  expect(failed.failure).toMatchObject({ commandId, key: bytesOf("a") });
+  machine.apply(lsn(2), withVoided(record, [commandId]));
   machine.apply(lsn(3), recordOf(3, finish(1, true), add("a", -1)));
   expect([valueOf(machine, "a"), machine.keysWithIntents]).toEqual([`i:${int64Max - 1n}`, 0]);
 });
@@ -119,5 +119,5 @@ test("a step that fails although it is voided is not offered for voiding again",
   vi.spyOn(machine["state"].branches, "release").mockImplementation(() => expect.fail("a bug"));
   const record = withVoided(recordOf(2, finish(1, true)), [{ lsn: lsn(2), command: 0 }]);
   expect(() => machine.apply(lsn(2), record)).toThrow("a bug");
-  expect(machine.failure?.place).toBeUndefined();
+  expect(machine.failure?.commandId).toBeUndefined();
 });

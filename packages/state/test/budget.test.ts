@@ -157,7 +157,7 @@ describe("steps follow the work", () => {
   test.each<Operation>([
     { type: "extend", ...on("h"), lifetimeMs: 9_999 },
     { type: "release", ...on("h"), parts: 0 },
-    { type: "settle", ...on("h"), amounts: null, counters: [], places: [], parts: 0 },
+    { type: "settle", ...on("h"), amounts: null, counters: [], indexes: [], parts: 0 },
   ])("$type pays for a large hold, and not for a small one", (operation) => {
     const outcomeWith = (keyBytes: number): OutcomeValue | undefined => {
       const amounts = [{ key: new Uint8Array(keyBytes), delta: -1 }];

@@ -1,6 +1,6 @@
 /** Regression tests for commands on holds that could crash every replica, again at each replay of the log. */
 import { describe, expect, test, vi } from "vitest";
-import { CounterStore } from "@quipu/tables/counters/counter-store";
+import { KeyStore } from "@quipu/tables/counters/key-store";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
@@ -47,7 +47,7 @@ describe("amounts held of one counter", () => {
 test("an outcome that cannot be encoded becomes an error while the record is applied, not an exception", () => {
   const bench = new Bench();
   bench.run(set("k", "1"));
-  const broken = vi.spyOn(CounterStore.prototype, "value").mockReturnValue(2n ** 64n);
+  const broken = vi.spyOn(KeyStore.prototype, "value").mockReturnValue(2n ** 64n);
   try {
     expect(bench.run(once({ type: "get", database: 0, key: bytes("k") }))).toBe("OVERFLOW");
   } finally {

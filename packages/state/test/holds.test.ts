@@ -241,5 +241,5 @@ test("a settling that meets a damaged file fails as a command, which an operator
   // An open hold is in memory, and hides nothing on disk.
   expect(bench.run(settle("cart"))?.[0]).toBe("SETTLED");
   expect(() => bench.run(settle("earlier"))).toThrow();
-  expect(bench.machine.failure?.place).toBeDefined();
+  expect(bench.machine.failure?.commandId).toBeDefined();
 });

@@ -171,7 +171,7 @@ test("says by how much, by how many requests, by which request, session and hold
   apply(11, add("{s}tock", 2), add("{s}tock", 3), add("{s}tock", -1));
   apply(12, order, order);
   apply(13, hold("{s}1"), hold("{s}2"));
-  const settled = { key: bytesOf("{s}1"), amounts: null, counters: [], places: [], parts: 0 } as const;
+  const settled = { key: bytesOf("{s}1"), amounts: null, counters: [], indexes: [], parts: 0 } as const;
   apply(14, { type: "settle", database: 0, ...settled });
   apply(100, add("other", 1));
   const session = { type: "session", session: bytesOf("app"), expiresAtMs: 9_000, number: 4, lowestOpen: 1 } as const;

@@ -15,7 +15,7 @@ import { add, finish, prepare, ShardBench, workOf } from "./transactions/shard-b
 const all: ReadOperation = { type: "locksList", database: 0, pattern: null, owner: null, count: 100 };
 
 /** Token and state of each holder and waiter. */
-const placesOf = (bench: ShardBench): readonly Plain[] =>
+const contendersOf = (bench: ShardBench): readonly Plain[] =>
   (bench.read(all) as readonly (readonly Plain[])[]).map(([, token, state]) => `${token as string} ${state as string}`);
 
 /** A waits for the lock that B holds. */
@@ -34,25 +34,25 @@ describe("a request that waits", () => {
     expect(bench.takeResumed()).toEqual([]);
     expect(bench.run(unlock("job", 1))).toBe("1");
     expect(bench.takeResumed()).toEqual([[asked, "1"]]);
-    expect(placesOf(bench)).toEqual(["2 held"]);
+    expect(contendersOf(bench)).toEqual(["2 held"]);
   });
 
   test("is answered when the lease of the holder ends, and after the lock-delay", () => {
     const bench = twoClients({ leaseMs: 100, delayMs: 50 });
     bench.tick(100);
-    expect([placesOf(bench), bench.takeResumed()]).toEqual([["1 lost", "2 waiting"], []]);
+    expect([contendersOf(bench), bench.takeResumed()]).toEqual([["1 lost", "2 waiting"], []]);
     bench.tick(49);
     expect(bench.takeResumed()).toEqual([]);
     bench.tick(1);
     expect(bench.takeResumed()).toHaveLength(1);
-    expect(placesOf(bench)).toEqual(["2 held"]);
+    expect(contendersOf(bench)).toEqual(["2 held"]);
   });
 
   test("does not wait for the lock-delay if the holder comes back to give the lock back", () => {
     const bench = twoClients({ leaseMs: 100, delayMs: 10_000 });
     bench.tick(100);
     expect(bench.run(unlock("job", 1))).toBe("0");
-    expect(placesOf(bench)).toEqual(["2 held"]);
+    expect(contendersOf(bench)).toEqual(["2 held"]);
   });
 
   test("is told to ask again, and leaves if nobody does", () => {
@@ -63,9 +63,9 @@ describe("a request that waits", () => {
     bench.tick(2_000);
     expect(bench.takeResumed()).toHaveLength(1);
     bench.tick(2_999);
-    expect(placesOf(bench)).toEqual(["1 held", "2 waiting"]);
+    expect(contendersOf(bench)).toEqual(["1 held", "2 waiting"]);
     bench.tick(1);
-    expect(placesOf(bench)).toEqual(["1 held"]);
+    expect(contendersOf(bench)).toEqual(["1 held"]);
     expect(bench.run(awaitLock("job", 2))).toBe(null);
   });
 
@@ -76,7 +76,7 @@ describe("a request that waits", () => {
     expect(bench.run(awaitLock("job", 2))).toBe("waits");
     bench.tick(500);
     expect(bench.takeResumed().map(([, outcome]) => outcome)).toEqual([null]);
-    expect(placesOf(bench)).toEqual(["1 held"]);
+    expect(contendersOf(bench)).toEqual(["1 held"]);
   });
 
   test("has one command that is answered: the last one", () => {
@@ -108,12 +108,12 @@ describe("a request that waits", () => {
     expect(bench.run(lock("job", { permits: 0 }))).toBe(null);
     bench.run(unlock("job", 1));
     bench.run(unlock("job", 2));
-    expect(placesOf(bench)).toEqual(["3 held", "4 waiting"]);
+    expect(contendersOf(bench)).toEqual(["3 held", "4 waiting"]);
   });
 });
 
 test("there is an end to the waiters of a lock, and to all of them", () => {
-  const bench = new ShardBench({ lockWaitersMax: 2, lockPlacesMax: 4 });
+  const bench = new ShardBench({ lockWaitersMax: 2, lockContendersMax: 4 });
   bench.run(lock("job"));
   for (const token of ["2", "3"]) expect(bench.run(lock("job", { waitMs: 9 }))).toEqual([token]);
   expect(bench.run(lock("job", { waitMs: 9 }))).toBe("OVERLOADED");
@@ -136,14 +136,14 @@ describe("a transaction over shards that relies on a lock", () => {
 
   test("is refused under a token that does not hold it", () => {
     const bench = twoClients();
-    expect(bench.step(fenced(2) as never)).toMatchObject({ type: "refused", code: "FENCED", place: -1 });
+    expect(bench.step(fenced(2) as never)).toMatchObject({ type: "refused", code: "FENCED", index: -1 });
   });
 
   test("keeps the lock with its holder until it is finished, also beyond the lease", () => {
     const bench = twoClients();
     expect(bench.step(fenced(1) as never)).toMatchObject({ type: "prepared" });
     bench.tick(200);
-    expect(placesOf(bench)).toEqual(["1 lost", "2 waiting"]);
+    expect(contendersOf(bench)).toEqual(["1 lost", "2 waiting"]);
     // Nothing new may rely on the lease.
     expect(bench.run(fencedBy("job", 1, [add("n", 1)]))).toBe("FENCED");
     expect(bench.run(unlock("job", 1))).toBe("waits");
@@ -151,7 +151,7 @@ describe("a transaction over shards that relies on a lock", () => {
     const copy = bench.restored();
     for (const each of [bench, copy]) {
       expect(each.step(finish(1, true))).toMatchObject({ type: "committed" });
-      expect(placesOf(each)).toEqual(["2 held"]);
+      expect(contendersOf(each)).toEqual(["2 held"]);
       expect(each.takeResumed().map(([, outcome]) => outcome)).toEqual(["1", "0"]);
     }
     expect(copy.machine.stateHash()).toBe(bench.machine.stateHash());
@@ -163,7 +163,7 @@ test("commands on locks cannot be undone, so no transaction that is all or nothi
   const inTransaction = { type: "transaction", watches: [], conditions: [], atomicity: "all" } as const;
   expect(bench.run({ ...inTransaction, operations: [lock("job"), add("n", 1)] })).toBe("INVALID_ARGUMENT");
   expect(bench.step(prepare(1, [lock("job")]))).toEqual({ type: "failed", code: "INVALID_ARGUMENT" });
-  expect(placesOf(bench)).toEqual([]);
+  expect(contendersOf(bench)).toEqual([]);
 });
 
 describe("a split", () => {
@@ -199,7 +199,7 @@ describe("a split", () => {
     const half = new ShardBench({}, child);
     half.lsn = 2 ** 36;
     half.timeMs = bench.timeMs;
-    expect([placesOf(bench), placesOf(half)]).toEqual([[], ["1 held", "2 waiting"]]);
+    expect([contendersOf(bench), contendersOf(half)]).toEqual([[], ["1 held", "2 waiting"]]);
     expect(half.run(awaitLock("job", 2))).toBe("waits");
     expect(half.run(unlock("job", 1))).toBe("1");
     expect(half.takeResumed()).toHaveLength(1);
@@ -210,12 +210,12 @@ describe("a split", () => {
     const bench = twoClients({ leaseMs: 60_000 });
     bench.tick(1_999);
     splitOff(bench, "other").tick(2_999);
-    expect(placesOf(bench)).toEqual(["1 held", "2 waiting"]);
+    expect(contendersOf(bench)).toEqual(["1 held", "2 waiting"]);
   });
 
   test("leaves the other locks as they are", () => {
     const bench = splitOff(twoClients(), "other");
-    expect(placesOf(bench)).toEqual(["1 held", "2 waiting"]);
+    expect(contendersOf(bench)).toEqual(["1 held", "2 waiting"]);
   });
 });
 
@@ -223,7 +223,7 @@ test("a restore forgets who held the locks, and its tokens are higher than any f
   const bench = twoClients();
   const taken = bench.restored();
   taken.machine.forgetLocks();
-  expect(placesOf(taken)).toEqual([]);
+  expect(contendersOf(taken)).toEqual([]);
   expect(taken.run(renewLock("job", 1, 100))).toBe("FENCED");
   for (const name of ["job", "never seen before the backup"]) {
     expect(Number(taken.run(lock(name)))).toBeGreaterThan(1_000_000_000);

@@ -53,9 +53,9 @@ describe("runs", () => {
   test("where folding does not pay it is given up for the batch, and no add overtakes another of its key", () => {
     const bench = new Bench();
     const keys = Array.from({ length: 300 }, (_, index) => bytes(`key-${index}`));
-    const places = [0, 1, 2].map(() => keys.map((key) => bench.builder.add(0, key, 0, key.length, 1)));
+    const indexes = [0, 1, 2].map(() => keys.map((key) => bench.builder.add(0, key, 0, key.length, 1)));
     // Each add a command of its own, in the order of the calls: the runs open when it was given up are ended.
-    expect(places.flat()).toEqual(Array.from({ length: 900 }, (_, index) => index));
+    expect(indexes.flat()).toEqual(Array.from({ length: 900 }, (_, index) => index));
     bench.applyAll();
     for (const key of keys) expect(bench.read({ type: "get", database: 0, key })).toBe("3");
     // The next batch begins anew.

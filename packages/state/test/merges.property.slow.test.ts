@@ -92,8 +92,15 @@ class Merging {
     const all = this.#entries?.isOutdated === false ? this.#entries : this.restart();
     const isComplete = all.fill(bytes) && this.source.machine.isFrozen;
     const entries = all.take(bytes);
-    const place = { attempt: this.#attempt, number: ++this.#number, isLast: isComplete && all.byteLength === 0 };
-    const reply = this.send({ type: "import", ...place, ...all.origin, timeMs: this.nowMs, mayRefuse: true, entries });
+    const commandId = { attempt: this.#attempt, number: ++this.#number, isLast: isComplete && all.byteLength === 0 };
+    const reply = this.send({
+      type: "import",
+      ...commandId,
+      ...all.origin,
+      timeMs: this.nowMs,
+      mayRefuse: true,
+      entries,
+    });
     if (reply.includes("CONFLICT")) this.restart();
     else expect(reply).toBe("ok");
   }

@@ -35,8 +35,8 @@ const merge: Move = (source, meanwhile) => {
   const entries = source.machine.beginExport(moving);
   const copy = (number: number, isLast: boolean): void => {
     while (!entries.fill(1_000));
-    const place = { attempt: 1, number, isLast, timeMs: source.machine.logTimeMs, mayRefuse: false };
-    send(target, { type: "import", ...place, ...entries.origin, entries: entries.take(Infinity) });
+    const index = { attempt: 1, number, isLast, timeMs: source.machine.logTimeMs, mayRefuse: false };
+    send(target, { type: "import", ...index, ...entries.origin, entries: entries.take(Infinity) });
   };
   send(target, { type: "begin", attempt: 1 });
   copy(1, false);

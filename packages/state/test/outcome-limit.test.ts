@@ -136,7 +136,7 @@ function prepare(bench: Bench, operations: readonly Operation[], once: PrepareCo
     participants: [0, 1],
     remembers: true,
     once,
-    work: { watches: [], conditions: [], atomicity: "all", operations, places: [...operations.keys()] },
+    work: { watches: [], conditions: [], atomicity: "all", operations, indexes: [...operations.keys()] },
   });
 }
 
@@ -145,7 +145,7 @@ test("a command does not wait for a transaction if that would store megabytes of
   const amounts = [{ key: new Uint8Array(65_000), delta: 1 }];
   bench.run({ type: "hold", database: 0, key, lifetimeMs: 60_000, owner: null, upTo: false, amounts, spread: null });
   prepare(bench, [get], null);
-  const settle: Operation = { type: "settle", database: 0, key, amounts: null, counters: [], places: [], parts: 0 };
+  const settle: Operation = { type: "settle", database: 0, key, amounts: null, counters: [], indexes: [], parts: 0 };
   expect(
     once(
       bench,

@@ -20,9 +20,9 @@ const other = bytes("second last");
 function midnight(): Bench {
   const ended = new Bench({ expiriesPerRecordMax: 1 });
   const names = [key, other, ...Array.from({ length: 40 }, (_, index) => bytes(`quota${index}`))];
-  for (const [place, name] of names.entries()) {
+  for (const [itemIndex, name] of names.entries()) {
     const fields = { database: 0, value: bytes("100"), condition: "always", returnPrevious: false } as const;
-    ended.builder.command({ type: "set", ...fields, key: name, expiry: { type: "at", ms: 2_000 - place } });
+    ended.builder.command({ type: "set", ...fields, key: name, expiry: { type: "at", ms: 2_000 - itemIndex } });
   }
   ended.applyAll();
   ended.timeMs = 2_000;

@@ -207,9 +207,9 @@ describe("the log's faults", () => {
           for (const { at: where, to, cut } of damages[at % damages.length] ?? []) {
             // The command count, and the commands. A record of another epoch is void.
             const drawn = 28 + (where % (record.length - 32));
-            const place = drawn < 32 ? drawn : drawn + 4;
-            if (!cut) record[place] = to;
-            else if (where % 7 === 0) record = record.slice(0, Math.max(place, recordHeaderBytes));
+            const index = drawn < 32 ? drawn : drawn + 4;
+            if (!cut) record[index] = to;
+            else if (where % 7 === 0) record = record.slice(0, Math.max(index, recordHeaderBytes));
           }
           const position = lsn(at + 1);
           const before = record.slice();

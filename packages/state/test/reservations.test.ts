@@ -4,16 +4,16 @@ import { ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import { ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { HashSum } from "@quipu/tables/common/hash";
-import { CounterStore } from "@quipu/tables/counters/counter-store";
+import { KeyStore } from "@quipu/tables/counters/key-store";
 import { expect, test } from "vitest";
 import { bytes } from "./bench.ts";
 import { add, bound, finish, prepare, ShardBench } from "./transactions/shard-bench.ts";
 
-function store(): CounterStore {
-  return new CounterStore(3, new ByteWriter(64), new HashSum());
+function store(): KeyStore {
+  return new KeyStore(3, new ByteWriter(64), new HashSum());
 }
 
-function create(counters: CounterStore, key: Uint8Array): number {
+function create(counters: KeyStore, key: Uint8Array): number {
   return counters.create(0, key, 0, key.length, counters.lookup(0, key, 0, key.length));
 }
 

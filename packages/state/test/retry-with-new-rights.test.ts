@@ -7,7 +7,7 @@ const job = { database: 0, key: bytes("job") };
 const amounts = [{ key: bytes("credit"), delta: -30 }];
 
 test.each([
-  { type: "settle", ...job, amounts: null, counters: [], places: [], parts: 0 },
+  { type: "settle", ...job, amounts: null, counters: [], indexes: [], parts: 0 },
   { type: "release", ...job, parts: 0 },
   { type: "extend", ...job, lifetimeMs: 90_000 },
 ] as const)("a retry of $type gets its first reply after the user has gained rights", (operation) => {

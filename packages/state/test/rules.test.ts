@@ -344,7 +344,7 @@ test("OVERDRAFT: what was used is booked past the bound, and only by settling a 
     ...hold,
     amounts: [{ key: bytes("credit"), delta }],
     counters: [],
-    places: [],
+    indexes: [],
     parts: 0,
   });
   for (const overdraft of [false, true]) {

@@ -64,7 +64,7 @@ function operationFrom(random: SeededRandom): Operation {
     () => script(callsFrom(random), key, other),
     () => script(`${callsFrom(random)} error('half way')`, key, other),
     () => ({ type: "hold", ...hold, amounts, lifetimeMs: 90_000, owner: null, upTo: false, spread: null }),
-    () => ({ type: "settle", ...hold, amounts: null, counters: keys.map(bytes), places: [], parts: 0 }),
+    () => ({ type: "settle", ...hold, amounts: null, counters: keys.map(bytes), indexes: [], parts: 0 }),
     () => ({ type: "release", ...hold, counters: keys.map(bytes), parts: 0 }),
   ])();
 }

@@ -390,7 +390,13 @@ describe("a user that has exhausted a resource", () => {
     const feed = new Feed();
     const transaction = { primarySlot: 1, node: 1, incarnation: 1, number: 1 };
     const head = { transaction, startedAtMs: epochMs, deadlineMs: epochMs + 5_000 };
-    const work = { watches: [], conditions: [], operations: [set("new", "1")], places: [0], atomicity: "all" } as const;
+    const work = {
+      watches: [],
+      conditions: [],
+      operations: [set("new", "1")],
+      indexes: [0],
+      atomicity: "all",
+    } as const;
     feed.apply(
       [{ type: "prepare", ...head, work, participants: [1, 2], once: null, protocol: "two", remembers: false }],
       epochMs,

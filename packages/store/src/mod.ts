@@ -4,7 +4,7 @@ export { loadCheckpoint, loadIntoMemory, loadMachine, readCheckpoint, readRetain
 export { verifyCheckpoint } from "./checkpoint/verify.ts";
 export { Workspace } from "./checkpoint/workspace.ts";
 export { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./checkpoint/write.ts";
-export { diskReserveBytes } from "./files/merge-room.ts";
+export { diskReserveBytes } from "./files/compaction-room.ts";
 export type { StoreFailpoint, StoreSettings } from "./files/settings.ts";
 export { type IncomingFile, type Pins, Serial, StateStore } from "./files/state-store.ts";
 export {

@@ -96,13 +96,13 @@ describe.each([
     }
   });
 
-  test("that is damaged is never merged into a good one", async () => {
+  test("that is damaged is never compacted into a good one", async () => {
     const disk = sound.clone();
     const shard = await StoredShard.load(disk);
-    await shard.merge();
+    await shard.compact();
     await shard.write(requests("c", 12));
     disk.flipBit(path, 100);
-    for (let round = 0; round < 3; round++) await shard.merge();
+    for (let round = 0; round < 3; round++) await shard.compact();
     expect(String(shard.failures.at(-1))).toContain(`${path} is damaged at offset 0:`);
     expect((await shard.manifest())[kind][0]).toEqual(file);
     await expectNoLeaks(disk);
@@ -137,12 +137,12 @@ describe("a block of retained entries", () => {
     const disk = sound.clone();
     disk.flipBit(path, 8 * (length + 20));
     const shard = await StoredShard.load(disk);
-    await shard.merge();
+    await shard.compact();
     expect(String(shard.failures[0])).toContain(`${path} is damaged at offset ${length}:`);
     await shard.write([], 3_600_000);
-    await shard.merge();
+    await shard.compact();
     shard.failures.length = 0;
-    await shard.merge();
+    await shard.compact();
     expect(shard.failures).toEqual([]);
     expect(disk.paths()).not.toContain(path);
   });

@@ -6,7 +6,7 @@ import { apply, newDisk, StoredShard } from "./stored-shard.ts";
 
 const hourMs = 3_600_000;
 const cart = { database: 0, key: bytesOf("cart") };
-const settle: Operation = { type: "settle", ...cart, amounts: null, counters: [], places: [], parts: 0 };
+const settle: Operation = { type: "settle", ...cart, amounts: null, counters: [], indexes: [], parts: 0 };
 
 /** Returns a shard that has started again after a hold on an absent key expired, and after `later`. */
 async function afterExpiry(key: string, later: readonly Operation[] = []): Promise<StoredShard> {
@@ -23,7 +23,7 @@ test.each([5, 5_000])("one with a key of %i bytes takes no memory, and is settle
   const shard = await afterExpiry("k".repeat(length));
   expect(await shard.write([settle])).toEqual([expect.stringMatching(/LATE.*2/)]);
   expect(await shard.write([settle])).toEqual([expect.stringContaining("HOLD_ENDED")]);
-  await shard.merge();
+  await shard.compact();
   expect(await shard.write([settle])).toEqual([expect.stringContaining("HOLD_ENDED")]);
   expect(await shard.write([settle], hourMs)).toEqual([expect.stringContaining("NO_HOLD")]);
 });

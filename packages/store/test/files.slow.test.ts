@@ -12,10 +12,10 @@ test("a file is deleted when its last entry has ended in the stored state, and n
   expect(await shard.write(requests("a", 5, 100), 99)).toEqual(replies);
   // A replay from the checkpoint may still need the entries.
   apply(shard.machine, [], 1);
-  await shard.merge();
+  await shard.compact();
   expect(entriesIn((await shard.manifest()).retained)).toBe(5);
   await shard.checkpoint();
-  await shard.merge();
+  await shard.compact();
   expect(await shard.manifest()).toMatchObject({ retained: [], dropped: 5 });
   await expectNoLeaks(disk);
 });
@@ -29,7 +29,7 @@ test.each([
   for (let round = 0; round < 150; round++) {
     const keyed = [...requests(`short ${round}`, 20, 20), ...requests(`long ${round}`, lasting)];
     await shard.write([...keyed, add(`{a}${round}`), remove(`{a}${round - 1}`)]);
-    await shard.merge();
+    await shard.compact();
     const { files, retained } = await shard.manifest();
     expect(files.length + retained.length).toBeLessThanOrEqual(20);
     if (round % 15 === 0) expect(entriesIn(files)).toBeLessThanOrEqual(4 * shard.machine.snapshot().length);
@@ -39,7 +39,7 @@ test.each([
   await expectNoLeaks(disk);
 });
 
-test("pinned files stay through merges and the removal of their shard, until the last pin is released", async () => {
+test("pinned files stay through compactions and the removal of their shard, until the last pin is released", async () => {
   const disk = newDisk();
   const shard = await StoredShard.load(disk);
   const { store } = shard;
@@ -48,7 +48,7 @@ test("pinned files stay through merges and the removal of their shard, until the
   const files = filesOf(await store.pinManifest(0, one));
   const other = store.pin(files);
   await shard.write(requests("b", 5));
-  await shard.merge();
+  await shard.compact();
   await store.remove(0);
   one.release();
   one.release();
@@ -74,7 +74,7 @@ test("a file that is received again while it is being deleted stays", async () =
   }
 });
 
-test("only files of retained entries stay open, and a merge that is stopped at any operation leaves nothing", async () => {
+test("only files of retained entries stay open, and a compaction that is stopped at any operation leaves nothing", async () => {
   const start = newDisk();
   const writer = await StoredShard.load(start);
   for (const name of ["a", "b"]) await writer.write(requests(name, 5));
@@ -90,7 +90,7 @@ test("only files of retained entries stay open, and a merge that is stopped at a
     const shard = await StoredShard.load(disk);
     const at = disk.operations + left;
     disk.fault = ({ number }) => void (number === at && shard.compactor.stop());
-    await shard.merge();
+    await shard.compact();
     isOver = disk.operations <= at;
     await expectNoLeaks(disk);
     expect([opened.size, shard.failures]).toEqual([(await shard.manifest()).retained.length, []]);
@@ -101,7 +101,7 @@ test("only files of retained entries stay open, and a merge that is stopped at a
 
 test("files that are longer than one read or write, with entries that are longer than a block, come back", async () => {
   const disk = newDisk();
-  const shard = await StoredShard.load(new StateStore(disk, { settings: { mergeWidth: 2 } }));
+  const shard = await StoredShard.load(new StateStore(disk, { settings: { compactionWidth: 2 } }));
   const keys = Array.from({ length: 12 }, (_, at) => bytesOf(`text ${at}`));
   const terms = {
     type: "set",
@@ -119,7 +119,7 @@ test("files that are longer than one read or write, with entries that are longer
     );
     replies.push(...(await shard.write([read])));
   }
-  await shard.merge();
+  await shard.compact();
   expect(filesOf(await shard.manifest()).map(({ bytes }) => bytes > 600_000)).toEqual([true, true]);
   const { machine } = await StoredShard.load(disk.crash("none"));
   expect(machine.stateHash()).toBe(shard.machine.stateHash());

@@ -1,4 +1,4 @@
-/** A power cut or a full disk at every disk operation of a checkpoint, and of each kind of merge. */
+/** A power cut or a full disk at every disk operation of a checkpoint, and of each kind of compaction. */
 import type { SimulatedDisk } from "@quipu/simulator";
 import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
@@ -18,7 +18,7 @@ import {
 interface Work {
   /** The records that have a checkpoint each before the work begins. */
   readonly stored: readonly (readonly Command[])[];
-  /** The record whose checkpoint is the work. Without one, the work is to merge. */
+  /** The record whose checkpoint is the work. Without one, the work is to compact. */
   readonly next?: readonly Command[];
   /** The numbers of files of both kinds afterwards, which show that the work is what its name says. */
   readonly files: readonly [state: number, retained: number];
@@ -34,14 +34,14 @@ const works = {
     next: [...requests("b", 6), ...counters(90), remove("counter 9")],
     files: [3, 2],
   },
-  "a merge of changes": { stored: [first, [remove("counter 9")], [remove("counter 8")]], files: [2, 1] },
-  "a merge with the base": { stored: [first, [...counters(30), remove("counter 9")]], files: [1, 1] },
-  "a merge of retained entries": { stored: [first, requests("b", 6)], files: [2, 1] },
+  "a compaction of changes": { stored: [first, [remove("counter 9")], [remove("counter 8")]], files: [2, 1] },
+  "a compaction with the base": { stored: [first, [...counters(30), remove("counter 9")]], files: [1, 1] },
+  "a compaction of retained entries": { stored: [first, requests("b", 6)], files: [2, 1] },
   "the deletion of ended entries": { stored: [[...requests("a", 6, 1), ...counters(55)], []], files: [2, 0] },
 } satisfies Record<string, Work>;
 
 function perform(shard: StoredShard, { next }: Work): Promise<unknown> {
-  return next === undefined ? shard.merge() : shard.write(next);
+  return next === undefined ? shard.compact() : shard.write(next);
 }
 
 /** Describes the stored state by its hash, and by its replies to retries. */
@@ -110,7 +110,7 @@ async function fillDiskEverywhere(work: Work, staysFull: boolean, failpoint?: St
       );
     }
     disk.fault = undefined;
-    await (work.next === undefined ? shard.merge() : shard.checkpoint());
+    await (work.next === undefined ? shard.compact() : shard.checkpoint());
     expect(await stateOn(disk.clone().crash("none"))).toBe(after);
     const { files, retained } = await shard.manifest();
     expect([files.length, retained.length]).toEqual(work.files);
@@ -132,7 +132,7 @@ describe.each(Object.entries<Work>(works))("%s", (_, work) => {
 test.each<[StoreFailpoint, keyof typeof works]>([
   ["state-file-not-synced", "the first checkpoint"],
   ["manifest-not-synced", "the first checkpoint"],
-  ["files-deleted-before-manifest", "a merge with the base"],
+  ["files-deleted-before-manifest", "a compaction with the base"],
 ])("%s is caught in %s", async (failpoint, name) => {
   await expect(cutPowerEverywhere(works[name], failpoint)).rejects.toMatchObject({ code: "STORE_CORRUPT" });
 });

@@ -1,4 +1,4 @@
-/** No command can tell a machine with a store from one without, whatever checkpoints, merges and crashes come between. */
+/** No command can tell a machine with a store from one without, whatever checkpoints, compactions and crashes come between. */
 import fc from "fast-check";
 import { lsn, SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
@@ -57,7 +57,7 @@ class World {
       else if (draw < 96) await this.#split(twins);
       else if (draw < 98) await this.#postpone(twins);
       else if (twins.writing === undefined) twins.stored.machine.markUnstored();
-      // Checkpoints and merges are at any point when the next record comes.
+      // Checkpoints and compactions are at any point when the next record comes.
       for (let turns = this.#random.below(this.#pick(10, 100, 500)); turns > 0; turns--) await Promise.resolve();
     }
     for (const twins of this.#shards) await this.#compareFiles(twins);
@@ -72,7 +72,7 @@ class World {
     const settings = {
       blockBytes: this.#pick(1, 200, 4_096),
       runBytes: this.#pick(1, 1_000_000),
-      mergeWidth: this.#pick(2, 3, 4),
+      compactionWidth: this.#pick(2, 3, 4),
       smallFileBytes: this.#pick(512, 1_000_000),
     };
     return new StateStore(this.#disk, { settings, failpoint: this.#failpoint });
@@ -97,7 +97,7 @@ class World {
     const amounts = [{ key: bytesOf("{slot}stock"), delta: 1 }];
     return this.#pick<Operation>(
       { type: "hold", ...at, lifetimeMs: 100, owner: null, upTo: false, amounts, spread: null },
-      { type: "settle", ...at, amounts: null, counters: [], places: [], parts: 0 },
+      { type: "settle", ...at, amounts: null, counters: [], indexes: [], parts: 0 },
       { type: "release", ...at, parts: 0 },
     );
   }
@@ -191,7 +191,7 @@ class World {
   /** The state hash does not show a lost retained entry, so all entries are compared. */
   async #compareFiles(twins: Twins): Promise<void> {
     await this.#checkpoint(twins);
-    await twins.stored.merge();
+    await twins.stored.compact();
     const copy = new CounterMachine();
     await loadIntoMemory(filesOn(this.#disk), await twins.stored.manifest(), copy);
     expect(entriesOf(copy)).toEqual(entriesOf(twins.plain));
@@ -206,12 +206,13 @@ test("a machine with a store has the replies and entries of one without", async 
   );
 });
 
-test.each<StoreFailpoint>(["merge-drops-deletions", "merge-keeps-older-entries", "merge-loses-retained-entries"])(
-  "%s is caught",
-  async (failpoint) => {
-    const runMany = async (): Promise<void> => {
-      for (let seed = 1; seed <= 30; seed++) await new World(seed, failpoint).run();
-    };
-    await expect(runMany()).rejects.toThrow(/expected|do not hold what was written|the state store/);
-  },
-);
+test.each<StoreFailpoint>([
+  "compaction-drops-deletions",
+  "compaction-keeps-older-entries",
+  "compaction-loses-retained-entries",
+])("%s is caught", async (failpoint) => {
+  const runMany = async (): Promise<void> => {
+    for (let seed = 1; seed <= 30; seed++) await new World(seed, failpoint).run();
+  };
+  await expect(runMany()).rejects.toThrow(/expected|do not hold what was written|the state store/);
+});

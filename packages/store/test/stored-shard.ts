@@ -17,11 +17,11 @@ import {
 } from "../src/mod.ts";
 import { pathOf } from "../src/format/state-file.ts";
 
-/** So small that a few entries give several blocks, and two checkpoints a merge. */
+/** So small that a few entries give several blocks, and two checkpoints a compaction. */
 export const smallFiles: Partial<StoreSettings> = {
   blockBytes: 128,
   runBytes: 1_024,
-  mergeWidth: 2,
+  compactionWidth: 2,
   smallFileBytes: 4_096,
 };
 
@@ -116,8 +116,8 @@ export class StoredShard {
     return replies;
   }
 
-  /** Runs all merges and checks that are due a minute later. */
-  async merge(): Promise<void> {
+  /** Runs all compactions and checks that are due a minute later. */
+  async compact(): Promise<void> {
     this.#nowMs += 60_000;
     this.compactor.poll();
     await disksIdle();

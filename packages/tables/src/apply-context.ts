@@ -2,7 +2,7 @@
 import { ContentHash } from "./common/hash.ts";
 import { outcomeBytes, type OutcomeValue } from "./common/outcome.ts";
 import { resourceBits, type StateResource } from "./common/owners.ts";
-import type { PlacedPublication } from "./common/publication.ts";
+import type { IndexedPublication } from "./common/publication.ts";
 
 /** The idempotency key that is being applied: its place in the record, and its terms (once-terms.ts). */
 class OnceHead {
@@ -25,7 +25,7 @@ export class ApplyContext {
   // Of the record
 
   /** The messages that the record has published so far. */
-  readonly publications: PlacedPublication[] = [];
+  readonly publications: IndexedPublication[] = [];
   /**
    * The untrusted clock of the record's writer, or of the node that reads, if it is well ahead of log time; otherwise 0.
    * Commands whose result depends on which of the two is right are refused (time-in-doubt.ts).

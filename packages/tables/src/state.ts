@@ -16,7 +16,7 @@ import type { Resumed } from "./common/resumed.ts";
 import type { ShortageEnds } from "./common/shortage.ts";
 import type { SplitCommand } from "./common/split-command.ts";
 import type { EntryCursor } from "./common/store-entry.ts";
-import { CounterStore } from "./counters/counter-store.ts";
+import { KeyStore } from "./counters/key-store.ts";
 import type { PastBooking } from "./holds/hold.ts";
 import { HoldStore } from "./holds/hold-store.ts";
 import { FencingTokens } from "./locks/fencing-tokens.ts";
@@ -58,7 +58,7 @@ export class State implements EndContext, Meta {
   readonly failpoint: CounterFailpoint | undefined;
   /** Hash of all entries. Log time is added when the state hash is computed. */
   readonly sum: HashSum = new HashSum();
-  readonly counters: CounterStore;
+  readonly counters: KeyStore;
   readonly retained: RetainedTable;
   readonly idempotency: IdempotencyStore;
   readonly sessions: SessionStore;
@@ -138,7 +138,7 @@ export class State implements EndContext, Meta {
     };
     this.intents = new IntentTable(seed);
     this.pendingReplies = new PendingReplies(seed);
-    this.counters = store(new CounterStore(seed, writer, this.sum, failpoint));
+    this.counters = store(new KeyStore(seed, writer, this.sum, failpoint));
     this.counters.fields.leftoverCame = () => this.noteOverdue();
     this.counters.grants.onDue = () => this.noteOverdue();
     store(this.counters.removals);

@@ -11,7 +11,7 @@
  */
 import { invariant } from "@quipu/core";
 import type { Position } from "./common/keys.ts";
-import type { CounterImage, CounterStore } from "./counters/counter-store.ts";
+import type { CounterImage, KeyStore } from "./counters/key-store.ts";
 import type { HoldStore } from "./holds/hold-store.ts";
 import type { ChangeTracker, Recorder } from "./storage/change-tracker.ts";
 
@@ -94,7 +94,7 @@ class TableJournal<Image> implements Recorder {
 }
 
 export class UndoJournal {
-  readonly #counterStore: CounterStore;
+  readonly #keyStore: KeyStore;
   readonly #holdStore: HoldStore;
   /** The journals of the tables. A null image means that the entry did not exist. */
   readonly #counters: TableJournal<CounterImage | null>;
@@ -104,13 +104,13 @@ export class UndoJournal {
   /** The number of publications when each open journal began, the innermost last. */
   readonly #publishedCounts: number[] = [];
 
-  constructor(counters: CounterStore, holds: HoldStore, publications: unknown[]) {
+  constructor(counters: KeyStore, holds: HoldStore, publications: unknown[]) {
     this.#publications = publications;
-    this.#counterStore = counters;
+    this.#keyStore = counters;
     this.#holdStore = holds;
     this.#counters = new TableJournal(counters.tracker, (id) => counters.image(id));
     this.#holds = new TableJournal(holds.tracker, (id) => holds.image(id));
-    this.#removals = new TableJournal(counters.removals.tracker, (place) => counters.removals.get(place));
+    this.#removals = new TableJournal(counters.removals.tracker, (bucket) => counters.removals.get(bucket));
   }
 
   /** The counters, hashes and fields that have changed under the innermost journal, by id. */
@@ -142,7 +142,7 @@ export class UndoJournal {
 
   /** Takes back every change since the matching `begin`. The state hash is then the same as it was. */
   rollBack(): void {
-    const [counters, holds] = [this.#counterStore, this.#holdStore];
+    const [counters, holds] = [this.#keyStore, this.#holdStore];
     this.#counters.beginRestore();
     this.#holds.beginRestore();
     this.#removals.beginRestore();
@@ -156,7 +156,7 @@ export class UndoJournal {
     for (const [id, { before }] of this.#holds.saved) {
       if (before !== null) holds.putImage(holds.database(id), holds.name(id), before);
     }
-    for (const [place, { before }] of this.#removals.saved) counters.removals.set(place, before.lsn, before.index);
+    for (const [bucket, { before }] of this.#removals.saved) counters.removals.set(bucket, before.lsn, before.index);
     this.#publications.length = this.#publishedCounts.at(-1) as number;
     this.#close();
   }

@@ -7,7 +7,7 @@ import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { RecordBuilder } from "@quipu/state";
-import { placeOf } from "quipudb/backup/place";
+import { locationOf } from "quipudb/backup/location";
 
 export interface GeneratedArchive {
   readonly additions: number;
@@ -41,7 +41,7 @@ export async function generateArchive(directory: string, archive: GeneratedArchi
     remove: (name) => store.remove(name),
     list: (prefix) => store.list(prefix),
   };
-  const files = new ArchiveFiles({ ...placeOf(blobs), cluster: "a1" });
+  const files = new ArchiveFiles({ ...locationOf(blobs), cluster: "a1" });
   const sink = files.sink(1);
   const { additions, hotKey, rareKey, rareChanges } = archive;
   const names = Buffer.from(Array.from({ length: otherKeys }, (_, key) => nameOf(key)).join(""));

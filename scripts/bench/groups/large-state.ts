@@ -162,8 +162,8 @@ async function untilSaved(redis: Server): Promise<void> {
     await pause(100);
 }
 
-function backUp(quipu: Server, place: string): ReturnType<typeof runCommand> {
-  return runCommand(["backup", "create", "--to", place, "--endpoint", `http://127.0.0.1:${quipu.ports.http}`]);
+function backUp(quipu: Server, location: string): ReturnType<typeof runCommand> {
+  return runCommand(["backup", "create", "--to", location, "--endpoint", `http://127.0.0.1:${quipu.ports.http}`]);
 }
 
 export async function benchmarkLargeState({ pairs, scale }: BenchOptions): Promise<void> {
@@ -177,7 +177,7 @@ export async function benchmarkLargeState({ pairs, scale }: BenchOptions): Promi
     const memory = [await bytesForEach(quipu, count, create), await bytesForEach(redis, count, create)] as const;
     compare("memory for each, bytes", [[memory[0].resting, memory[1].resting]], "≤ 1");
     compare("with the buffers of a load at full speed", [[memory[0].busy, memory[1].busy]], "–");
-    await underLoad(quipu, redis, { count, pairs, place: servers.at("backup") });
+    await underLoad(quipu, redis, { count, pairs, location: servers.at("backup") });
     const restart = (server: Server): Promise<number> => server.kill().then(() => server.start(count));
     const starts = await times(pairs, async (): Promise<Pair> => [await restart(quipu), await restart(redis)]);
     compare("start after kill -9, s", starts, "≤ 0.7");
@@ -202,7 +202,7 @@ export async function benchmarkLargeState({ pairs, scale }: BenchOptions): Promi
 async function underLoad(
   quipu: Server,
   redis: Server,
-  { count, pairs, place }: { count: number; pairs: number; place: string },
+  { count, pairs, location }: { count: number; pairs: number; location: string },
 ): Promise<void> {
   const add = (): string => `INCR ${keyOf(Math.floor(Math.random() * count))}\r\n`;
   const both = async (
@@ -231,22 +231,22 @@ async function underLoad(
   row("p99 of 10,000 adds a second, ms", steady, "p99Ms", "≤ 2");
   row("the slowest of them, ms", steady, "maxMs", "–");
   const saves = await times(pairs, () => {
-    rmSync(place, { recursive: true, force: true });
+    rmSync(location, { recursive: true, force: true });
     return both(
-      () => backUp(quipu, place),
+      () => backUp(quipu, location),
       () => redis.ask("BGSAVE").then(() => untilSaved(redis)),
     );
   });
   row("a backup under that load, beside BGSAVE, s", saves, "seconds", "≤ 2");
   row("p99 meanwhile, ms", saves, "p99Ms", "≤ 2");
-  const wholeBytes = bytesIn(place);
-  await backUp(quipu, place);
-  const beforeBytes = bytesIn(place);
+  const wholeBytes = bytesIn(location);
+  await backUp(quipu, location);
+  const beforeBytes = bytesIn(location);
   await fill(quipu.ports.resp, Math.round(count / 100), add);
-  await backUp(quipu, place);
+  await backUp(quipu, location);
   compare(
     "a backup after 1 % has changed, beside our first, MB",
-    [[(bytesIn(place) - beforeBytes) / 1e6, wholeBytes / 1e6]],
+    [[(bytesIn(location) - beforeBytes) / 1e6, wholeBytes / 1e6]],
     "≤ 0.1",
   );
 }

@@ -30,8 +30,8 @@ export function benchmarkCores({ pairs, scale }: BenchOptions): void {
   print("|---|---|--:|--:|--:|");
   // A warm-up with all loads, because code that is compiled for one of them is slow for the next.
   const rounds = Array.from({ length: pairs + 1 }, () => loads.map((load) => measureCore(load, scale))).slice(1);
-  for (const [place, { core, clients, entriesPerProposal, recordBytes, encoded }] of loads.entries()) {
-    const rates = rounds.map((round) => round[place] as CoreRates);
+  for (const [index, { core, clients, entriesPerProposal, recordBytes, encoded }] of loads.entries()) {
+    const rates = rounds.map((round) => round[index] as CoreRates);
     const entries = thousands(spread(rates.map((rate) => rate.entriesPerSecond)));
     const messages = thousands(spread(rates.map((rate) => rate.messagesPerSecond)));
     const name = `${clients} × ${entriesPerProposal}${encoded ? ", through frames" : ""}`;

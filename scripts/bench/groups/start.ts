@@ -72,10 +72,10 @@ async function start(data: string, use?: (port: number) => Promise<void>): Promi
   }
 }
 
-function sizeOf(place: string): number {
-  const stats = statSync(place);
+function sizeOf(file: string): number {
+  const stats = statSync(file);
   if (!stats.isDirectory()) return stats.size;
-  return readdirSync(place).reduce((sum, name) => sum + sizeOf(path.join(place, name)), 0);
+  return readdirSync(file).reduce((sum, name) => sum + sizeOf(path.join(file, name)), 0);
 }
 
 const kilobytes = (bytes: number): string => `${(bytes / 1000).toFixed(0)} kB`;

@@ -501,7 +501,7 @@ function setBack(shard: number, position: number): QuipuError {
     "INVALID_CONFIGURATION",
     `the data of this cluster was rolled back to an older copy: the archive has changes of shard ${shard}, up to position ${position}, that the cluster lacks. ` +
       "Nothing is archived, because a restore would mix the two. To get these changes back, use quipu restore. " +
-      "To go on without them, restart a node with another place in --archive, and --change-settings archive",
+      "To go on without them, restart a node with another location in --archive, and --change-settings archive",
   );
 }
 

@@ -1,4 +1,4 @@
-/** The ports and helpers that the whole package shares: the place of backups, the log, dates and timeouts. */
+/** The ports and helpers that the whole package shares: the location of backups, the log, dates and timeouts. */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 
@@ -9,7 +9,7 @@ export type BackupKey = Uint8Array;
 export type OnRead = (name: string, offset: number) => void;
 
 /** A directory or bucket with backups and archives, and everything that is needed to read and write its files. */
-export interface BackupPlace {
+export interface BackupLocation {
   readonly blobs: BlobStore;
   /** Undefined if the files are not encrypted. */
   readonly key: BackupKey | undefined;

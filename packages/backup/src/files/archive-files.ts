@@ -12,7 +12,7 @@ import { firstEpoch } from "@quipu/routing";
 import { readRecordId } from "@quipu/state";
 import { z } from "zod";
 import type { ArchivedPiece, ArchiveReach, MergedShard, RecordTag, SharedArchive } from "../archive/archiver.ts";
-import { type BackupPlace, timeText } from "../common/context.ts";
+import { type BackupLocation, timeText } from "../common/context.ts";
 import {
   type BackupDescription,
   type Chunks,
@@ -61,7 +61,7 @@ const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
   }),
 );
 
-export interface ArchiveFilesOptions extends BackupPlace {
+export interface ArchiveFilesOptions extends BackupLocation {
   /** The id of the cluster. */
   readonly cluster: string;
 }

@@ -14,7 +14,7 @@ import { isStoredMap } from "@quipu/cluster";
 import { dateMsMax, type ErrorCode, QuipuError } from "@quipu/core";
 import { checkpointSchema, filesOf } from "@quipu/store";
 import { z } from "zod";
-import { type BackupPlace, parseTime, randomBytes, timeText } from "../common/context.ts";
+import { type BackupLocation, parseTime, randomBytes, timeText } from "../common/context.ts";
 import {
   type BackupDescription,
   type BackupSink,
@@ -126,15 +126,15 @@ export function isUnreadable(error: unknown): error is QuipuError {
 }
 
 export class BackupFiles {
-  readonly #place: BackupPlace;
+  readonly #location: BackupLocation;
 
-  constructor(place: BackupPlace) {
-    this.#place = place;
+  constructor(location: BackupLocation) {
+    this.#location = location;
   }
 
   /** Lists the ids of complete backups, sorted by name. {@link catalog} returns their true order. */
   async ids(): Promise<readonly string[]> {
-    const names = await this.#place.blobs.list(manifests);
+    const names = await this.#location.blobs.list(manifests);
     return names.map((name) => name.slice(manifests.length)).filter((id) => idPattern.test(id));
   }
 
@@ -168,13 +168,13 @@ export class BackupFiles {
    * forgotten the flag.
    */
   async requireKeyIfUsed(): Promise<void> {
-    if (this.#place.key !== undefined) return;
+    if (this.#location.key !== undefined) return;
     for (const id of await this.ids()) {
-      if (!isEncrypted((await this.#place.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
-      const how = "add --key-file, or choose another place for backups without encryption";
+      if (!isEncrypted((await this.#location.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
+      const how = "add --key-file, or choose another location for backups without encryption";
       throw new QuipuError(
         "INVALID_CONFIGURATION",
-        `backup ${id} in this place is encrypted, so no plain one is added: ${how}`,
+        `backup ${id} in this location is encrypted, so no plain one is added: ${how}`,
       );
     }
   }
@@ -185,10 +185,10 @@ export class BackupFiles {
    */
   async manifest(id: string): Promise<BackupManifest> {
     const name = manifests + id;
-    const bytes = idPattern.test(id) ? await this.#place.blobs.get(name) : undefined;
+    const bytes = idPattern.test(id) ? await this.#location.blobs.get(name) : undefined;
     if (bytes === undefined) throw new QuipuError("NOT_FOUND", `there is no backup ${id}; quipu backup list shows all`);
     const chunks: Uint8Array[] = [];
-    for (const chunk of chunksOfPart(name, bytes, this.#place.key)) chunks.push(chunk);
+    for (const chunk of chunksOfPart(name, bytes, this.#location.key)) chunks.push(chunk);
     const manifest = manifestSchema.safeParse(jsonOf(chunks));
     if (!manifest.success) throw damaged(name, "it does not describe a backup");
     // Without a key, anyone with write access to the store can forge a manifest.
@@ -201,13 +201,13 @@ export class BackupFiles {
   }
 
   /** Begins a new backup, which is dated `nowMs`. */
-  create(nowMs: number = this.#place.clock.wallMs()): BackupWriter {
-    return new BackupWriter(this.#place, timeText(nowMs));
+  create(nowMs: number = this.#location.clock.wallMs()): BackupWriter {
+    return new BackupWriter(this.#location, timeText(nowMs));
   }
 
   async open(id: string): Promise<StoredBackup & Pick<BackupManifest, "createdAt">> {
     const { createdAt, description, parts } = await this.manifest(id);
-    return { createdAt, description, files: parts, read: (name) => readParts(this.#place, partsNamed(parts, name)) };
+    return { createdAt, description, files: parts, read: (name) => readParts(this.#location, partsNamed(parts, name)) };
   }
 
   /**
@@ -216,7 +216,7 @@ export class BackupFiles {
    */
   async removeIncomplete(beforeMs: number): Promise<number> {
     const complete = new Set(await this.ids());
-    const left = (await this.#place.blobs.list("parts/")).filter((name) => {
+    const left = (await this.#location.blobs.list("parts/")).filter((name) => {
       const id = name.split("/")[1] ?? "";
       return idPattern.test(id) && !complete.has(id) && timeOf(id) < beforeMs;
     });
@@ -234,7 +234,7 @@ export class BackupFiles {
       // An unreadable manifest may list state files, but only those with its own key.
       const isInDoubt = unreadable.size > 0 && statePartPattern.test(name);
       if (isInDoubt && (mayHaveOurKey || !(await this.#opens(name)))) continue;
-      await this.#place.blobs.remove(name);
+      await this.#location.blobs.remove(name);
       removed++;
     }
     return removed;
@@ -243,17 +243,17 @@ export class BackupFiles {
   /** False if all these backups have another key. That looks like a damaged manifest, but their parts do not open either. */
   async #mayHaveOurKey(unreadable: Catalog["unreadable"]): Promise<boolean> {
     for (const [id, { code }] of unreadable) {
-      const [part] = await this.#place.blobs.list(`parts/${id}/`);
+      const [part] = await this.#location.blobs.list(`parts/${id}/`);
       if (code === "VERSION_TOO_OLD" || part === undefined || (await this.#opens(part))) return true;
     }
     return false;
   }
 
-  /** True if the beginning of a part can be read with the key of this place. */
+  /** True if the beginning of a part can be read with the key of this location. */
   async #opens(name: string): Promise<boolean> {
-    const bytes = await this.#place.blobs.get(name);
+    const bytes = await this.#location.blobs.get(name);
     try {
-      return bytes !== undefined && chunksOfPart(name, bytes, this.#place.key).next().done !== true;
+      return bytes !== undefined && chunksOfPart(name, bytes, this.#location.key).next().done !== true;
     } catch (error) {
       if (!isUnreadable(error)) throw error;
       return false;
@@ -266,7 +266,7 @@ export class BackupFiles {
     const found: string[] = [];
     for (const part of parts) {
       try {
-        await drain(readParts(this.#place, [part]));
+        await drain(readParts(this.#location, [part]));
       } catch (error) {
         if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
         found.push(error.message);
@@ -277,7 +277,7 @@ export class BackupFiles {
 
   /** Removes a backup. The manifest is removed first, so that nobody starts reading a half-deleted backup. */
   async remove(id: string): Promise<void> {
-    const { blobs } = this.#place;
+    const { blobs } = this.#location;
     const manifest = await this.manifest(id).catch((error: unknown) => {
       if (!isUnreadable(error)) throw error;
     });
@@ -291,7 +291,11 @@ function partsNamed(parts: readonly Part[], name: string): readonly Part[] {
   return parts.filter((part) => part.name.startsWith(`/${name}/`, part.name.indexOf("/", "parts/".length)));
 }
 
-async function* readParts({ blobs, key, onRead }: BackupPlace, parts: readonly Part[], isOnlyChecked = false): Chunks {
+async function* readParts(
+  { blobs, key, onRead }: BackupLocation,
+  parts: readonly Part[],
+  isOnlyChecked = false,
+): Chunks {
   for (const { name, bytes } of parts) {
     const part = await blobs.get(name);
     if (part === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
@@ -308,7 +312,7 @@ export async function drain(chunks: Chunks): Promise<void> {
 /** Writes the parts of a new backup, and then its manifest. */
 export class BackupWriter implements BackupSink {
   readonly id: string;
-  readonly #place: BackupPlace;
+  readonly #location: BackupLocation;
   /** The time at which the backup began. */
   readonly createdAt: string;
   readonly #parts: Part[] = [];
@@ -318,10 +322,10 @@ export class BackupWriter implements BackupSink {
   #isPublished = false;
   #catalog: Promise<Catalog> | undefined;
 
-  constructor(place: BackupPlace, createdAt: string) {
-    this.#place = place;
+  constructor(location: BackupLocation, createdAt: string) {
+    this.#location = location;
     this.createdAt = createdAt;
-    this.id = `${createdAt.replaceAll(/[-:]|\.\d+/g, "")}-${randomBytes(place.random, 3).toString("hex")}`;
+    this.id = `${createdAt.replaceAll(/[-:]|\.\d+/g, "")}-${randomBytes(location.random, 3).toString("hex")}`;
   }
 
   /** The bytes that were written, without those of files that earlier backups have. */
@@ -331,7 +335,7 @@ export class BackupWriter implements BackupSink {
 
   /** Offers only files of the newest backup, which retention never removes. It reads them, or damage would be passed on. */
   async reusable(cluster: string, shard: number): Promise<readonly string[]> {
-    const newest = (await (this.#catalog ??= new BackupFiles(this.#place).catalog())).clusters.get(cluster)?.at(-1);
+    const newest = (await (this.#catalog ??= new BackupFiles(this.#location).catalog())).clusters.get(cluster)?.at(-1);
     const state = newest?.description.shards.find((each) => each.shard === shard);
     if (newest === undefined || state === undefined) return [];
     const names: string[] = [];
@@ -341,7 +345,7 @@ export class BackupWriter implements BackupSink {
       const parts = partsNamed(newest.parts, stateName(file));
       if (parts.length === 0) continue;
       try {
-        await drain(readParts(this.#place, parts, true));
+        await drain(readParts(this.#location, parts, true));
         this.#earlier.set(stateName(file), parts);
         names.push(file.name);
       } catch (error) {
@@ -353,8 +357,8 @@ export class BackupWriter implements BackupSink {
 
   /** Removes what was written. Call it if the backup has failed. */
   async discard(): Promise<void> {
-    const { blobs } = this.#place;
-    if (this.#isPublished) return await new BackupFiles(this.#place).remove(this.id);
+    const { blobs } = this.#location;
+    if (this.#isPublished) return await new BackupFiles(this.#location).remove(this.id);
     for (const name of await blobs.list(`parts/${this.id}/`)) await blobs.remove(name);
   }
 
@@ -365,7 +369,7 @@ export class BackupWriter implements BackupSink {
     let part: PartWriter | undefined;
     let parts = 0;
     for await (const chunk of chunks) {
-      part ??= new PartWriter(`${prefix}/${String(parts++).padStart(6, "0")}`, this.#place);
+      part ??= new PartWriter(`${prefix}/${String(parts++).padStart(6, "0")}`, this.#location);
       await part.add(chunk);
       if (part.byteLength < partBytesMax) continue;
       await this.#store(part);
@@ -376,7 +380,7 @@ export class BackupWriter implements BackupSink {
 
   async #store(part: PartWriter): Promise<void> {
     const bytes = part.finish();
-    await this.#place.blobs.put(part.name, bytes);
+    await this.#location.blobs.put(part.name, bytes);
     this.#parts.push({ name: part.name, bytes: bytes.length });
   }
 
@@ -384,18 +388,18 @@ export class BackupWriter implements BackupSink {
     const names = new Set(description.shards.flatMap((shard) => filesOf(shard).map(stateName)));
     const parts = [...this.#parts, ...[...names].flatMap((name) => this.#earlier.get(name) ?? [])];
     await this.#requireStored(parts);
-    const manifest: BackupManifest = { version: this.#place.version, createdAt: this.createdAt, description, parts };
+    const manifest: BackupManifest = { version: this.#location.version, createdAt: this.createdAt, description, parts };
     this.#isPublished = true;
-    await putPart(this.#place, manifests + this.id, [Buffer.from(JSON.stringify(manifest))]);
+    await putPart(this.#location, manifests + this.id, [Buffer.from(JSON.stringify(manifest))]);
     if (parts.length === this.#parts.length) return;
     // A removal deletes its manifest before it reads the others. So either it sees this one, or it is noticed here.
     const previous = (await this.#catalog)?.clusters.get(description.cluster)?.at(-1)?.id;
-    if ((await this.#place.blobs.get(manifests + String(previous))) === undefined) throw earlierRemoved();
+    if ((await this.#location.blobs.get(manifests + String(previous))) === undefined) throw earlierRemoved();
   }
 
   async #requireStored(parts: readonly Part[]): Promise<void> {
     const stored = new Set(
-      await this.#place.blobs.list(parts.length > this.#parts.length ? "parts/" : `parts/${this.id}/`),
+      await this.#location.blobs.list(parts.length > this.#parts.length ? "parts/" : `parts/${this.id}/`),
     );
     const lost = parts.find(({ name }) => !stored.has(name));
     if (lost === undefined) return;

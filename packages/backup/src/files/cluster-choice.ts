@@ -5,7 +5,7 @@
  * (docs/design/backup.md#choosing-a-backup).
  */
 import { QuipuError } from "@quipu/core";
-import { type BackupPlace, timeText } from "../common/context.ts";
+import { type BackupLocation, timeText } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
 import { clockDifferenceMsMax, inLogTime } from "./retention.ts";
@@ -23,12 +23,12 @@ export interface ClusterSelector {
  * rejects with NOT_FOUND if there is no backup.
  */
 export async function backupsOfCluster(
-  place: BackupPlace,
+  location: BackupLocation,
   catalog: Catalog,
   { from, cluster }: ClusterSelector,
 ): Promise<readonly ListedBackup[]> {
   const named = cluster === undefined ? undefined : catalog.clusters.get(cluster);
-  if (named !== undefined) return ofOneHistory(named, from, place.clock.wallMs());
+  if (named !== undefined) return ofOneHistory(named, from, location.clock.wallMs());
   const [first] = catalog.clusters.values();
   if (first === undefined) {
     throw (
@@ -36,11 +36,11 @@ export async function backupsOfCluster(
     );
   }
   // Count archives too, since a cluster's backups may be lost or have another key.
-  const clusters = new Set([...catalog.clusters.keys(), ...(await archivedShards(place.blobs)).keys()]);
-  if (cluster === undefined && clusters.size === 1) return ofOneHistory(first, from, place.clock.wallMs());
+  const clusters = new Set([...catalog.clusters.keys(), ...(await archivedShards(location.blobs)).keys()]);
+  if (cluster === undefined && clusters.size === 1) return ofOneHistory(first, from, location.clock.wallMs());
   const lines: string[] = [];
   for (const each of clusters)
-    lines.push(`--cluster ${each}: ${await describeCluster(place, catalog.clusters.get(each) ?? [])}`);
+    lines.push(`--cluster ${each}: ${await describeCluster(location, catalog.clusters.get(each) ?? [])}`);
   const hint = "The latest cluster may be an empty server that was started after the disk was lost";
   const what =
     cluster === undefined
@@ -67,14 +67,14 @@ function ofOneHistory(backups: readonly ListedBackup[], from: string, nowMs: num
   );
 }
 
-async function describeCluster(place: BackupPlace, backups: readonly ListedBackup[]): Promise<string> {
+async function describeCluster(location: BackupLocation, backups: readonly ListedBackup[]): Promise<string> {
   const [oldest, newest] = [backups[0], backups.at(-1)];
   if (oldest === undefined || newest === undefined)
     return "an archive, but no backup that can be read; check --key-file";
   const { cluster, ancestors = [], shards } = newest.description;
-  const backup = await new BackupFiles(place).open(newest.id);
-  const { later } = await new ArchiveFiles({ ...place, cluster }).since(backup, Infinity);
-  const nowMs = place.clock.wallMs();
+  const backup = await new BackupFiles(location).open(newest.id);
+  const { later } = await new ArchiveFiles({ ...location, cluster }).since(backup, Infinity);
+  const nowMs = location.clock.wallMs();
   const until = later === undefined ? momentOf(newest, nowMs) : timeText(later.description.cutMs);
   const keys = shards.reduce((sum, shard) => sum + (shard.keys ?? 0), 0);
   const origin = ancestors.length === 0 ? "not restored from another cluster" : `restored from ${ancestors.at(-1)}`;

@@ -3,7 +3,7 @@
  * one backup more, never one less (docs/design/backup.md#choosing-a-backup). The backups of other clusters are never
  * touched.
  */
-import { type BackupPlace, parseTime } from "../common/context.ts";
+import { type BackupLocation, parseTime } from "../common/context.ts";
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type ListedBackup } from "./backup-files.ts";
 
@@ -64,9 +64,13 @@ function isDatedBefore({ createdAt }: ListedBackup, ms: number): boolean {
 }
 
 /** Removes the first `count` backups of a cluster, and the archived changes that only they need. */
-export async function removeOldest(place: BackupPlace, backups: readonly ListedBackup[], count: number): Promise<void> {
+export async function removeOldest(
+  location: BackupLocation,
+  backups: readonly ListedBackup[],
+  count: number,
+): Promise<void> {
   const kept = backups[count];
   if (count === 0 || kept === undefined) return;
-  for (const { id } of backups.slice(0, count)) await new BackupFiles(place).remove(id);
-  await new ArchiveFiles({ ...place, cluster: kept.description.cluster }).trim(kept.description);
+  for (const { id } of backups.slice(0, count)) await new BackupFiles(location).remove(id);
+  await new ArchiveFiles({ ...location, cluster: kept.description.cluster }).trim(kept.description);
 }

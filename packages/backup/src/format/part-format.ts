@@ -7,7 +7,7 @@
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, timingSafeEqual } from "node:crypto";
 import { brotliDecompress, brotliDecompressSync, type BrotliOptions } from "node:zlib";
 import { QuipuError } from "@quipu/core";
-import { type BackupKey, type BackupPlace, type OnRead, randomBytes } from "../common/context.ts";
+import { type BackupKey, type BackupLocation, type OnRead, randomBytes } from "../common/context.ts";
 
 const magic = Buffer.from("quipubak");
 const formatVersion = 1;
@@ -86,14 +86,14 @@ interface Compressed {
 export class PartWriter {
   readonly name: string;
   readonly #seal: Seal;
-  readonly #compress: BackupPlace["compress"];
+  readonly #compress: BackupLocation["compress"];
   readonly #pieces: Uint8Array[] = [];
   #byteLength = 0;
   #chunks = 0;
   /** The newest chunk. It is held back until it is known whether it is the last one. */
   #pending: Compressed | undefined;
 
-  constructor(name: string, { key, random, compress }: Pick<BackupPlace, "key" | "random" | "compress">) {
+  constructor(name: string, { key, random, compress }: Pick<BackupLocation, "key" | "random" | "compress">) {
     this.name = name;
     this.#compress = compress;
     const salt = randomBytes(random, saltBytes);
@@ -131,10 +131,10 @@ export class PartWriter {
 }
 
 /** Stores these chunks as one part. */
-export async function putPart(place: BackupPlace, name: string, chunks: readonly Uint8Array[]): Promise<void> {
-  const part = new PartWriter(name, place);
+export async function putPart(location: BackupLocation, name: string, chunks: readonly Uint8Array[]): Promise<void> {
+  const part = new PartWriter(name, location);
   for (const chunk of chunks) await part.add(chunk);
-  await place.blobs.put(name, part.finish());
+  await location.blobs.put(name, part.finish());
 }
 
 export interface PartReading {

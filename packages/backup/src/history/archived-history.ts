@@ -4,14 +4,14 @@ import { type Int64, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMerge } from "@quipu/routing";
 import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/state";
 import { filesFrom, readCheckpoint } from "@quipu/store";
-import type { BackupPlace } from "../common/context.ts";
+import type { BackupLocation } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup } from "../files/backup-files.ts";
 import { backupsOfCluster } from "../files/cluster-choice.ts";
 import { type BackupShard, type Chunks, logIn, stateName, type StoredBackup } from "../format/backup.ts";
 import { type ApplyRecord, Replay } from "../replay/replay.ts";
 
-export interface HistoryPlace extends BackupPlace {
+export interface HistoryLocation extends BackupLocation {
   /** The directory or bucket, as the operator wrote it. */
   readonly name: string;
   /** The id of the cluster. If undefined, it is the cluster that descends from all others by restores. */
@@ -19,23 +19,23 @@ export interface HistoryPlace extends BackupPlace {
 }
 
 /** Reads a history. Rejects with NOT_FOUND if there is neither a backup nor the beginning of a log to start from. */
-export async function readHistory(place: HistoryPlace, query: HistoryQuery): Promise<FoundHistory> {
-  const backups = new BackupFiles(place);
+export async function readHistory(location: HistoryLocation, query: HistoryQuery): Promise<FoundHistory> {
+  const backups = new BackupFiles(location);
   const catalog = await backups.catalog();
-  const archived = await archivedShards(place.blobs);
-  const clusters = await lineOf(place, catalog, [...archived.keys()]);
+  const archived = await archivedShards(location.blobs);
+  const clusters = await lineOf(location, catalog, [...archived.keys()]);
   const listed = clusters.flatMap((cluster) => catalog.clusters.get(cluster) ?? []);
   if (listed.length === 0) for (const error of catalog.unreadable.values()) throw error;
   const source: HistorySource = {
     backups: listed.map(({ id, description }) => ({ atMs: description.cutMs, open: () => backups.open(id) })),
-    beginning: await beginningOf(place, clusters, archived),
-    logAfter: (cluster, shard, position) => new ArchiveFiles({ ...place, cluster }).logAfter(shard, position),
+    beginning: await beginningOf(location, clusters, archived),
+    logAfter: (cluster, shard, position) => new ArchiveFiles({ ...location, cluster }).logAfter(shard, position),
   };
   const found = await findHistory(source, query);
   if (found !== undefined) return found;
   throw new QuipuError(
     "NOT_FOUND",
-    `${place.name} has no backup, so the values before its changes are not known: make one with quipu backup create --to ${place.name}`,
+    `${location.name} has no backup, so the values before its changes are not known: make one with quipu backup create --to ${location.name}`,
   );
 }
 
@@ -43,16 +43,20 @@ export async function readHistory(place: HistoryPlace, query: HistoryQuery): Pro
  * Returns the ids of the chosen cluster's ancestors, oldest first, followed by its own. Rejects with
  * INVALID_CONFIGURATION if the cluster is ambiguous.
  */
-async function lineOf(place: HistoryPlace, catalog: Catalog, archived: readonly string[]): Promise<readonly string[]> {
+async function lineOf(
+  location: HistoryLocation,
+  catalog: Catalog,
+  archived: readonly string[],
+): Promise<readonly string[]> {
   const line = (cluster: string): readonly string[] => [
     ...(catalog.clusters.get(cluster)?.[0]?.description.ancestors ?? []),
     cluster,
   ];
-  if (place.cluster !== undefined) return line(place.cluster);
+  if (location.cluster !== undefined) return line(location.cluster);
   const all = [...new Set([...catalog.clusters.keys(), ...archived])];
   const whole = all.map(line).find((clusters) => all.every((cluster) => clusters.includes(cluster)));
   if (whole !== undefined || all.length === 0) return whole ?? [];
-  const [only] = await backupsOfCluster(place, catalog, { from: place.name });
+  const [only] = await backupsOfCluster(location, catalog, { from: location.name });
   return line((only as ListedBackup).description.cluster);
 }
 
@@ -60,13 +64,13 @@ async function lineOf(place: HistoryPlace, catalog: Catalog, archived: readonly 
  * Returns the start of the log, if the cluster has no ancestors and one shard, and was archived from its first record.
  */
 async function beginningOf(
-  place: HistoryPlace,
+  location: HistoryLocation,
   [cluster = "", ...later]: readonly string[],
   archived: ReadonlyMap<string, ReadonlySet<number>>,
 ): Promise<HistorySource["beginning"]> {
   const shards = archived.get(cluster);
   if (later.length > 0 || shards?.size !== 1 || !shards.has(0)) return undefined;
-  return (await new ArchiveFiles({ ...place, cluster }).hasBeginning(0)) ? { cluster, shard: 0 } : undefined;
+  return (await new ArchiveFiles({ ...location, cluster }).hasBeginning(0)) ? { cluster, shard: 0 } : undefined;
 }
 
 // Finds the changes of one key in backups and archived logs (docs/design/backup.md#history).
@@ -237,8 +241,8 @@ class KeySearch {
       this.#before = value;
       this.#after = { after: value, held };
     } else if (String(before.value) !== String(value)) {
-      const place = { position: machine.appliedLsn, atMs: machine.logTimeMs, node: 0 };
-      this.#take({ ...place, cause, requests: 0, before: before.value, after: value, held });
+      const location = { position: machine.appliedLsn, atMs: machine.logTimeMs, node: 0 };
+      this.#take({ ...location, cause, requests: 0, before: before.value, after: value, held });
     }
   }
 

@@ -6,7 +6,7 @@
  */
 import { QuipuError, withTimeout } from "@quipu/core";
 import type { ControllerHealth, ControllerMonitor } from "@quipu/shard";
-import { type BackupLog, type BackupPlace, errorText } from "../common/context.ts";
+import { type BackupLog, type BackupLocation, errorText } from "../common/context.ts";
 import { ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, type BackupWriter } from "../files/backup-files.ts";
 import type { BackupSink, BackupSource, Chunks } from "../format/backup.ts";
@@ -36,7 +36,7 @@ const closeMsMax = 2_000;
 type Found = "sound" | "gap" | "none" | "hidden";
 
 export interface BaseBackupOptions {
-  readonly place: BackupPlace;
+  readonly location: BackupLocation;
   /** The id of the cluster. */
   readonly cluster: string;
   readonly source: BackupSource;
@@ -72,13 +72,13 @@ export class BaseBackup {
 
   constructor(options: BaseBackupOptions) {
     this.#options = options;
-    this.#files = new BackupFiles(options.place);
+    this.#files = new BackupFiles(options.location);
     this.#health = options.monitor?.healthOf("base backup");
     this.#neededSinceMs = this.#nowMs;
   }
 
   get #nowMs(): number {
-    return this.#options.place.clock.monotonicMs();
+    return this.#options.location.clock.monotonicMs();
   }
 
   /** The time for which changes have not been restorable, or 0 if they are. */
@@ -102,8 +102,8 @@ export class BaseBackup {
 
   /** True if changes can be restored, but this node has to replace a base backup of another version. */
   get #isOutdated(): boolean {
-    const { place, isMaker } = this.#options;
-    return this.#neededSinceMs === undefined && this.#base?.version !== place.version && isMaker();
+    const { location, isMaker } = this.#options;
+    return this.#neededSinceMs === undefined && this.#base?.version !== location.version && isMaker();
   }
 
   /** Verifies that the base backup and the archive after it still exist. */
@@ -123,7 +123,7 @@ export class BaseBackup {
     }
     log.error(
       { backup: base.id },
-      "files have disappeared from the place of the archive: a new backup is needed, and is made now",
+      "files have disappeared from the location of the archive: a new backup is needed, and is made now",
     );
     this.#neededSinceMs ??= base.wholeMs;
   }
@@ -135,7 +135,7 @@ export class BaseBackup {
   /** Aborts a backup in progress. It is made again after the next start. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    if (this.#checking !== undefined) await withTimeout(this.#options.place.clock, closeMsMax, this.#checking);
+    if (this.#checking !== undefined) await withTimeout(this.#options.location.clock, closeMsMax, this.#checking);
   }
 
   async #findOrMake(): Promise<void> {
@@ -189,11 +189,11 @@ export class BaseBackup {
 
   /** Checks the newest backup of this cluster, and the archive after it. */
   async #find(): Promise<Found> {
-    const { place, cluster } = this.#options;
+    const { location, cluster } = this.#options;
     const { clusters, unreadable } = await this.#files.catalog();
     const newest = clusters.get(cluster)?.at(-1);
     if (newest !== undefined) {
-      const { problems } = await new ArchiveFiles({ ...place, cluster }).since(
+      const { problems } = await new ArchiveFiles({ ...location, cluster }).since(
         await this.#files.open(newest.id),
         Infinity,
       );
@@ -211,26 +211,26 @@ export class BaseBackup {
    * server has no key: their owner would not want an unencrypted one.
    */
   #warnOfKey(unreadable: ReadonlyMap<string, QuipuError>): boolean {
-    const { place, log } = this.#options;
-    const hasKey = place.key !== undefined;
+    const { location, log } = this.#options;
+    const hasKey = location.key !== undefined;
     const found = [...unreadable].findLast(
       ([, { code }]) => code === (hasKey ? "BACKUP_CORRUPT" : "INVALID_CONFIGURATION"),
     );
     if (found === undefined) return false;
     const text = hasKey
-      ? "a backup in the place of the archive has another key, or is damaged: if --archive-key-file has changed, keep the old key, because restores to earlier moments need it"
-      : "the backups in the place of the archive are encrypted, but the archive is not: set --archive-key-file";
+      ? "a backup in the location of the archive has another key, or is damaged: if --archive-key-file has changed, keep the old key, because restores to earlier moments need it"
+      : "the backups in the location of the archive are encrypted, but the archive is not: set --archive-key-file";
     if (!this.#isWarned) log.warn({ backup: found[0], error: found[1].message }, text);
     this.#isWarned = true;
     return !hasKey;
   }
 
   async #make(): Promise<void> {
-    const { place, source, log } = this.#options;
+    const { location, source, log } = this.#options;
     const writer = this.#files.create();
     try {
       await createBackup(source, this.#untilClosed(writer));
-      this.#found(writer.id, place.version);
+      this.#found(writer.id, location.version);
       log.info({ backup: writer.id, bytes: writer.byteLength }, "made a backup, with which the archive begins");
     } catch (error) {
       await writer.discard().catch(() => undefined);

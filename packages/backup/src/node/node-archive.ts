@@ -3,7 +3,7 @@
  * restore point.
  */
 import type { LogArchiver, LogArchiverOptions } from "../archive/archiver.ts";
-import { type BackupLog, type BackupPlace, errorText } from "../common/context.ts";
+import { type BackupLog, type BackupLocation, errorText } from "../common/context.ts";
 import { ArchiveFiles } from "../files/archive-files.ts";
 import type { BackupSource } from "../format/backup.ts";
 import type { NodeBackupSource } from "../source/node-source.ts";
@@ -11,7 +11,7 @@ import { BaseBackup, type BaseBackupOptions } from "./base-backup.ts";
 import { RestorePointWatch } from "./restore-point.ts";
 
 export interface NodeArchiveOptions extends Pick<LogArchiverOptions, "monitor" | "times" | "failpoint"> {
-  readonly place: BackupPlace;
+  readonly location: BackupLocation;
   /** The directory or bucket, as the operator wrote it. */
   readonly name: string;
   /** The number of this node. */
@@ -40,11 +40,11 @@ export class NodeArchive {
   #problem: string | undefined;
 
   constructor(options: NodeArchiveOptions) {
-    const { place, name, node, source, others, isLeading, endMs, log, monitor, times, retryMs, failpoint } = options;
+    const { location, name, node, source, others, isLeading, endMs, log, monitor, times, retryMs, failpoint } = options;
     const cluster = source.clusterId;
-    const sink = new ArchiveFiles({ ...place, cluster }).sink(node);
+    const sink = new ArchiveFiles({ ...location, cluster }).sink(node);
     const whole = ownShardsFirst(source, others);
-    const base = new BaseBackup({ place, cluster, log, monitor, retryMs, source: whole, isMaker: isLeading });
+    const base = new BaseBackup({ location, cluster, log, monitor, retryMs, source: whole, isMaker: isLeading });
     this.#base = base;
     this.#archiver = source.archive({
       ...{ monitor, times, failpoint },
@@ -71,7 +71,7 @@ export class NodeArchive {
       },
       onLateBeginning: () => base.needNew(),
     });
-    this.point = new RestorePointWatch(place, { id: cluster, shards: () => source.shards }, monitor);
+    this.point = new RestorePointWatch(location, { id: cluster, shards: () => source.shards }, monitor);
   }
 
   /** The time span of the changes that would be lost if the cluster were lost now. */

@@ -4,7 +4,7 @@
  */
 import { QuipuError } from "@quipu/core";
 import { Controller, type ControllerMonitor } from "@quipu/shard";
-import { type BackupPlace, parseTime } from "../common/context.ts";
+import { type BackupLocation, parseTime } from "../common/context.ts";
 import { ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles } from "../files/backup-files.ts";
 import type { StoredBackup } from "../format/backup.ts";
@@ -47,7 +47,7 @@ export class RestorePointWatch {
   stalledMs = 0;
   /** Resolves to the error of the first read, or to undefined if it succeeded. */
   readonly first: Promise<unknown>;
-  readonly #place: BackupPlace;
+  readonly #location: BackupLocation;
   readonly #cluster: WatchedCluster;
   #advancedAtMs: number;
   #readAtMs: number | undefined;
@@ -57,9 +57,9 @@ export class RestorePointWatch {
   /** The pause after the last read. */
   #pauseMs = pauseMsMin;
 
-  constructor(place: BackupPlace, cluster: WatchedCluster, monitor?: ControllerMonitor) {
-    const { clock } = place;
-    this.#place = place;
+  constructor(location: BackupLocation, cluster: WatchedCluster, monitor?: ControllerMonitor) {
+    const { clock } = location;
+    this.#location = location;
     this.#cluster = cluster;
     this.#advancedAtMs = clock.monotonicMs();
     const reconcile = async (): Promise<void> => {
@@ -75,7 +75,7 @@ export class RestorePointWatch {
 
   /** The age of the times in {@link point}. Undefined if no read has succeeded yet. */
   get ageMs(): number | undefined {
-    return this.#readAtMs === undefined ? undefined : this.#place.clock.monotonicMs() - this.#readAtMs;
+    return this.#readAtMs === undefined ? undefined : this.#location.clock.monotonicMs() - this.#readAtMs;
   }
 
   close(): void {
@@ -86,7 +86,7 @@ export class RestorePointWatch {
 
   /** Reads the archive, and chooses the next pause. Resolves to the error if the read failed. */
   async #update(): Promise<unknown> {
-    const beganMs = this.#place.clock.monotonicMs();
+    const beganMs = this.#location.clock.monotonicMs();
     const before = this.point;
     let failure: unknown;
     try {
@@ -103,7 +103,7 @@ export class RestorePointWatch {
     this.stalledMs = beganMs - this.#advancedAtMs;
     // A single read does not prove that the archive is advancing.
     const isWell = hasAdvanced && before !== undefined;
-    const wantedMs = Math.max(pauseMsMin, (this.#place.clock.monotonicMs() - beganMs) * pauseFactor);
+    const wantedMs = Math.max(pauseMsMin, (this.#location.clock.monotonicMs() - beganMs) * pauseFactor);
     // The pause at most doubles, because one read can be slow by chance: the process was busy, or the disk stalled.
     this.#pauseMs = Math.min(wantedMs, 2 * this.#pauseMs, isWell ? pauseMsMax : troubledPauseMsMax);
     return failure;
@@ -116,7 +116,7 @@ export class RestorePointWatch {
         "this node finds no backup of the cluster there; all nodes have to see the same files, with the same key";
       return { restorableMs: undefined, lastBackupMs: undefined, problem };
     }
-    const archive = new ArchiveFiles({ ...this.#place, cluster: this.#cluster.id });
+    const archive = new ArchiveFiles({ ...this.#location, cluster: this.#cluster.id });
     const { later, problems, shards } = await archive.since(backup, Infinity);
     const lastBackupMs = parseTime(backup.createdAt);
     // A restore discovers a shard without an archive when it replays the split, and stops before that split.
@@ -129,7 +129,7 @@ export class RestorePointWatch {
   }
 
   async #newestBackup(): Promise<OwnBackup | undefined> {
-    const files = new BackupFiles(this.#place);
+    const files = new BackupFiles(this.#location);
     const newest = (await files.catalog()).clusters.get(this.#cluster.id)?.at(-1);
     return newest && (await files.open(newest.id));
   }

@@ -3,7 +3,7 @@
  * without them. It never drops changes silently: in that case the operator has to name a moment or a backup.
  */
 import { QuipuError } from "@quipu/core";
-import { type BackupPlace, timeText } from "../common/context.ts";
+import { type BackupLocation, timeText } from "../common/context.ts";
 import { ArchiveFiles, plainFileNotes } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "../files/backup-files.ts";
 import { backupsOfCluster, type ClusterSelector } from "../files/cluster-choice.ts";
@@ -37,7 +37,7 @@ type OpenedBackup = StoredBackup & { readonly createdAt: string };
 type Choice = Omit<Chosen, "later" | "successors"> & { readonly hasArchive: boolean };
 
 export class RestoreChoice {
-  readonly #place: BackupPlace;
+  readonly #location: BackupLocation;
   readonly #files: BackupFiles;
   readonly #selector: RestoreSelector;
   /** Backups whose parts turned out to be damaged, by their ids. */
@@ -46,9 +46,9 @@ export class RestoreChoice {
   readonly #unread = new Map<string, QuipuError>();
   readonly #archives = new Map<string, ArchiveFiles>();
 
-  constructor(place: BackupPlace, selector: RestoreSelector) {
-    this.#place = place;
-    this.#files = new BackupFiles(place);
+  constructor(location: BackupLocation, selector: RestoreSelector) {
+    this.#location = location;
+    this.#files = new BackupFiles(location);
     this.#selector = selector;
   }
 
@@ -95,8 +95,8 @@ export class RestoreChoice {
     }
     // The operator has forgotten the key. The backups that are readable without it may belong to another cluster.
     const encrypted = [...catalog.unreadable.values()].find(({ code }) => code === "INVALID_CONFIGURATION");
-    if (this.#place.key === undefined && encrypted !== undefined && (cluster ?? at) === undefined) throw encrypted;
-    return await backupsOfCluster(this.#place, catalog, this.#selector);
+    if (this.#location.key === undefined && encrypted !== undefined && (cluster ?? at) === undefined) throw encrypted;
+    return await backupsOfCluster(this.#location, catalog, this.#selector);
   }
 
   /** The number of damaged files that a restore can do without. */
@@ -204,7 +204,7 @@ export class RestoreChoice {
         hasArchive: problems.length === 0,
       };
     }
-    const latest = latestMs === undefined ? momentOf(backup, this.#place.clock.wallMs()) : timeText(latestMs);
+    const latest = latestMs === undefined ? momentOf(backup, this.#location.clock.wallMs()) : timeText(latestMs);
     const damages = [...mayBeLater.map(([each, { message }]) => `backup ${each}: ${message}`), ...problems];
     const why = damages.length === 0 ? "" : `\n  ${damages.join("\n  ")}`;
     if (at !== undefined) {
@@ -221,11 +221,11 @@ export class RestoreChoice {
   }
 
   #alone(id: string, backup: OpenedBackup, notes: readonly string[]): Choice {
-    return { id, moment: momentOf(backup, this.#place.clock.wallMs()), backup, notes, hasArchive: false };
+    return { id, moment: momentOf(backup, this.#location.clock.wallMs()), backup, notes, hasArchive: false };
   }
 
   #archiveOf({ description: { cluster } }: StoredBackup): ArchiveFiles {
-    const archive = this.#archives.get(cluster) ?? new ArchiveFiles({ ...this.#place, cluster });
+    const archive = this.#archives.get(cluster) ?? new ArchiveFiles({ ...this.#location, cluster });
     this.#archives.set(cluster, archive);
     return archive;
   }

@@ -4,7 +4,7 @@
  */
 import { QuipuError } from "@quipu/core";
 import { Controller } from "@quipu/shard";
-import type { BackupPlace } from "../common/context.ts";
+import type { BackupLocation } from "../common/context.ts";
 import {
   type BackupSource,
   ChunkBuilder,
@@ -34,16 +34,16 @@ interface SpooledLog {
 }
 
 export class LogSpool {
-  readonly #place: BackupPlace;
+  readonly #location: BackupLocation;
   readonly #sourceOf: (cluster: string) => FollowedCluster;
   readonly #logs = new Map<number, SpooledLog>();
   /** The removal of the files that an earlier spool has left. */
   #clearing: Promise<void> | undefined;
   #isClosed = false;
 
-  /** A place has one open spool at a time. `sourceOf` returns a source that reads only from the given cluster. */
-  constructor(place: BackupPlace, sourceOf: (cluster: string) => FollowedCluster) {
-    this.#place = place;
+  /** A location has one open spool at a time. `sourceOf` returns a source that reads only from the given cluster. */
+  constructor(location: BackupLocation, sourceOf: (cluster: string) => FollowedCluster) {
+    this.#location = location;
     this.#sourceOf = sourceOf;
   }
 
@@ -57,7 +57,7 @@ export class LogSpool {
         if (polling.isClosed) return;
         const end = lastPositionOf(chunk);
         const name = `${prefix}${cluster}-${shard}-${log.end}-${end}`;
-        await putPart(this.#place, name, [chunk]);
+        await putPart(this.#location, name, [chunk]);
         log.pieces.push({ name, after: log.end, end });
         log.end = end;
       }
@@ -67,7 +67,10 @@ export class LogSpool {
         if (!isMergedAway(error)) throw error;
         void polling.close();
       });
-    const polling = new Controller({ clock: this.#place.clock }, { name: "log spool", intervalMs: pollMs, reconcile });
+    const polling = new Controller(
+      { clock: this.#location.clock },
+      { name: "log spool", intervalMs: pollMs, reconcile },
+    );
     const log: SpooledLog = { pieces: [], end: after, polling };
     this.#logs.set(shard, log);
   }
@@ -108,7 +111,7 @@ export class LogSpool {
   async *#read(shard: number, after: number, readRest: (after: number) => Chunks): Chunks {
     const log = this.#logs.get(shard);
     const pieces = log?.pieces ?? [];
-    while ((pieces[0]?.end ?? Infinity) <= after) await this.#place.blobs.remove((pieces.shift() as Piece).name);
+    while ((pieces[0]?.end ?? Infinity) <= after) await this.#location.blobs.remove((pieces.shift() as Piece).name);
     let position = after;
     // This loop also sees the pieces that arrive while it runs.
     for (const piece of pieces) {
@@ -123,7 +126,7 @@ export class LogSpool {
 
   /** Resolves to undefined if the piece has no such records or cannot be read. The primary cluster may still have them. */
   async #recordsAbove(after: number, { name }: Piece): Promise<Uint8Array | undefined> {
-    const { blobs, key } = this.#place;
+    const { blobs, key } = this.#location;
     const above = new ChunkBuilder();
     try {
       for (const chunk of chunksOfPart(name, (await blobs.get(name)) ?? new Uint8Array(0), key)) {
@@ -137,6 +140,6 @@ export class LogSpool {
   }
 
   async #clear(): Promise<void> {
-    for (const name of await this.#place.blobs.list(prefix)) await this.#place.blobs.remove(name);
+    for (const name of await this.#location.blobs.list(prefix)) await this.#location.blobs.remove(name);
   }
 }

@@ -14,7 +14,7 @@ import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { filesOf, type StateStore } from "@quipu/store";
 import type { ArchiveSink } from "../archive/archiver.ts";
-import { type BackupPlace, randomBytes } from "../common/context.ts";
+import { type BackupLocation, randomBytes } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, drain } from "../files/backup-files.ts";
 import {
@@ -42,7 +42,7 @@ export interface StandbyDirectory {
   /** The files of the data directory itself. */
   readonly blobs: BlobStore;
   /** The files in {@link standbyDirectory}. */
-  readonly place: BackupPlace;
+  readonly location: BackupLocation;
   /** Returns the store for the retained entries of the running standby. It is empty at each start. */
   scratchStore(): StateStore;
   /** True if there is a file or directory at this path inside the data directory. */
@@ -65,13 +65,13 @@ interface PromotionRecord {
 
 export class StandbyFiles {
   readonly #directory: StandbyDirectory;
-  readonly #place: BackupPlace;
+  readonly #location: BackupLocation;
   readonly #files: BackupFiles;
 
   constructor(directory: StandbyDirectory) {
     this.#directory = directory;
-    this.#place = directory.place;
-    this.#files = new BackupFiles(this.#place);
+    this.#location = directory.location;
+    this.#files = new BackupFiles(this.#location);
   }
 
   /** The kind of node that the data directory belongs to. `own` means a cluster that has never been a standby. */
@@ -130,7 +130,7 @@ export class StandbyFiles {
     const stored = await this.stored();
     if (stored === undefined) return;
     const known = stored.description.shards.map(({ shard }) => shard);
-    const archived = [...(await archivedShards(this.#place.blobs)).values()].flatMap((shards) => [...shards]);
+    const archived = [...(await archivedShards(this.#location.blobs)).values()].flatMap((shards) => [...shards]);
     const logs = [...new Set([...known, ...archived])].flatMap((shard) =>
       Array.from({ length: logPieces }, (_, piece) => logName(shard, piece)),
     );
@@ -145,10 +145,10 @@ export class StandbyFiles {
 
   /** Returns the id that distinguishes this standby from others of the same cluster. It is created on first use. */
   async id(): Promise<string> {
-    const stored = await this.#place.blobs.get(idFile);
+    const stored = await this.#location.blobs.get(idFile);
     if (stored !== undefined) return Buffer.from(stored).toString();
-    const id = randomBytes(this.#place.random, 8).toString("hex");
-    await this.#place.blobs.put(idFile, Buffer.from(id));
+    const id = randomBytes(this.#location.random, 8).toString("hex");
+    await this.#location.blobs.put(idFile, Buffer.from(id));
     return id;
   }
 
@@ -173,7 +173,7 @@ export class StandbyFiles {
   }
 
   #archive(cluster: string): ArchiveFiles {
-    return new ArchiveFiles({ ...this.#place, cluster });
+    return new ArchiveFiles({ ...this.#location, cluster });
   }
 
   /** True once {@link markPromotion} has been called, even after a crash. */
@@ -183,7 +183,7 @@ export class StandbyFiles {
 
   /** `isComplete` is true if the primary cluster has stopped, and the copy has all its changes. */
   async markPromotion(isComplete: boolean): Promise<void> {
-    await this.#place.blobs.put(markFile, Uint8Array.of(Number(isComplete)));
+    await this.#location.blobs.put(markFile, Uint8Array.of(Number(isComplete)));
   }
 
   /**
@@ -193,7 +193,7 @@ export class StandbyFiles {
   async becomePrimary(skip: number): Promise<RestoreReport> {
     const backup = await this.stored();
     if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.#directory.path} has no state`);
-    const isComplete = (await this.#place.blobs.get(markFile))?.[0] === 1;
+    const isComplete = (await this.#location.blobs.get(markFile))?.[0] === 1;
     const report = await this.#directory.restore(backup, skip, isComplete);
     await this.#writePromotion({ untold: backup.description.cluster, id: await this.id() });
     await this.#directory.removeCopy();

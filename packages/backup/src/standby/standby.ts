@@ -74,7 +74,7 @@ export async function notifyReplaced({
   log,
   monitor,
 }: NoticeOptions): Promise<Controller | undefined> {
-  const [files, { clock }] = [new StandbyFiles(directory), directory.place];
+  const [files, { clock }] = [new StandbyFiles(directory), directory.location];
   const { untold: cluster, id: by } = await files.promotion();
   // External-log nodes form no cluster that could be notified.
   if (cluster === null || cluster.startsWith(serviceIdPrefix)) return undefined;
@@ -119,7 +119,7 @@ export class Standby {
   constructor(options: StandbyOptions) {
     this.#options = options;
     this.#files = new StandbyFiles(options.directory);
-    this.#primary = new PrimaryCluster(options.link, options.directory.place.clock);
+    this.#primary = new PrimaryCluster(options.link, options.directory.location.clock);
   }
 
   /** The follower that answers reads. Undefined until the state is loaded, and once the promoted node serves. */
@@ -169,7 +169,7 @@ export class Standby {
 
   async #follow(): Promise<void> {
     const { directory, link, log, monitor, serve, notReady } = this.#options;
-    const { clock, random } = directory.place;
+    const { clock, random } = directory.location;
     const stored = (await this.#files.stored()) ?? (await this.#copy(link));
     if (stored === undefined) return;
     const { cluster } = stored.description;
@@ -209,7 +209,7 @@ export class Standby {
   #newSpool(): LogSpool {
     const { directory, link } = this.#options;
     this.#spool?.close();
-    this.#spool = new LogSpool(directory.place, (cluster) => link.ofCluster(cluster));
+    this.#spool = new LogSpool(directory.location, (cluster) => link.ofCluster(cluster));
     if (this.#isClosed) this.#spool.close();
     return this.#spool;
   }
@@ -241,7 +241,7 @@ export class Standby {
         if (this.#follower === undefined && !temporaryCodes.has(error.code)) throw error;
         this.#reportUnreachable(error);
         this.#options.onWaiting(`the state of ${this.#primary.name}: ${error.message}`);
-        await sleep(this.#options.directory.place.clock, retryMs);
+        await sleep(this.#options.directory.location.clock, retryMs);
       }
     }
     return undefined;
@@ -300,7 +300,7 @@ export class Standby {
   }
 
   async #promote(follower: StandbyFollower, force: boolean): Promise<string> {
-    const upToDateMs = this.#options.directory.place.clock.wallMs() - follower.lagMs;
+    const upToDateMs = this.#options.directory.location.clock.wallMs() - follower.lagMs;
     await this.#verifyFiles();
     const isAnswering = await this.#primary.serves(follower);
     await this.#requireFollowing(follower);

@@ -31,14 +31,14 @@ Examples:
 }
 
 /** Adds the options that locate and decrypt backups: `--from` and `--key-file`. */
-export function placeOptions(command: Command): Command {
+export function locationOptions(command: Command): Command {
   return command
-    .requiredOption("--from <PLACE>", "directory or s3://BUCKET/PREFIX with the backups")
+    .requiredOption("--from <LOCATION>", "directory or s3://BUCKET/PREFIX with the backups")
     .option("--key-file <FILE>", "file with the key of encrypted backups");
 }
 
 export function clusterOption(): Option {
-  return new Option("--cluster <ID>", "which cluster, if the place has several; quipu backup list shows them");
+  return new Option("--cluster <ID>", "which cluster, if the location has several; quipu backup list shows them");
 }
 
 function createCommand(): Command {
@@ -81,13 +81,15 @@ function parseDuration(text: string): number {
 
 function makingOptions(command: Command): Command {
   return command
-    .requiredOption("--to <PLACE>", "directory or s3://BUCKET/PREFIX; created if needed")
+    .requiredOption("--to <LOCATION>", "directory or s3://BUCKET/PREFIX; created if needed")
     .option("--key-file <FILE>", "encrypt the backup with the key in this file; without the file, it is lost")
     .addOption(endpointOption("HTTP address of any node"));
 }
 
 function listCommand(): Command {
-  return placeOptions(new Command("list").description("list the complete backups by cluster, the newest of each last"))
+  return locationOptions(
+    new Command("list").description("list the complete backups by cluster, the newest of each last"),
+  )
     .addOption(outputOption())
     .action(async (options) => {
       const { runList } = await import("./run-backup.ts");
@@ -96,7 +98,7 @@ function listCommand(): Command {
 }
 
 function verifyCommand(): Command {
-  return placeOptions(
+  return locationOptions(
     new Command("verify").description("read every byte of a backup, and check it; needs little memory and no disk"),
   )
     .argument("[ID]", "id of the backup; default: the newest, with the archive after it")
@@ -113,7 +115,9 @@ function verifyCommand(): Command {
 }
 
 function removeCommand(): Command {
-  return placeOptions(new Command("remove").description("remove backups, or all that the place has of one cluster"))
+  return locationOptions(
+    new Command("remove").description("remove backups, or all that the location has of one cluster"),
+  )
     .argument("[ID...]", "ids of backups, also of those that cannot be read")
     .option("--cluster <ID>", "remove all backups and the archive of this cluster")
     .option("--yes", "really remove; without it, the command only says what would go")

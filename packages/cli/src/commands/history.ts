@@ -17,7 +17,7 @@ export function historyCommand(): Command {
     .option("--until <TIME>", "up to this time, instead of now", parseSince)
     .option("--limit <N>", "show only the last changes", wholeNumber(1, changesMax), changesDefault)
     .option("--database <N>", "one of the 16 databases", wholeNumber(0, 15), 0)
-    .option("--from <PLACE>", "read this archive, a directory or s3://BUCKET/PREFIX, instead of asking a server")
+    .option("--from <LOCATION>", "read this archive, a directory or s3://BUCKET/PREFIX, instead of asking a server")
     .option("--key-file <FILE>", "file with the key of an encrypted archive; only with --from")
     .option("--cluster <ID>", "which cluster, if the archive has several; only with --from")
     .addOption(
@@ -36,8 +36,8 @@ export function historyCommand(): Command {
     .addHelpText(
       "after",
       `
-The history comes from the archive (quipu start --archive PLACE), which gets each change some seconds later, and from the backups in the
-same place. It begins with the oldest of them. With --from, the command does the work itself, and the servers are not asked.
+The history comes from the archive (quipu start --archive LOCATION), which gets each change some seconds later, and from the backups in the
+same location. It begins with the oldest of them. With --from, the command does the work itself, and the servers are not asked.
 
 Examples:
   quipu history stock:7

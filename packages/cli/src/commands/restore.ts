@@ -1,6 +1,6 @@
 /** `quipu restore`: flags and help. */
 import { Command, InvalidArgumentError } from "commander";
-import { clusterOption, placeOptions } from "./backup.ts";
+import { clusterOption, locationOptions } from "./backup.ts";
 import { parseMoment } from "./moment.ts";
 import { outputOption } from "./output.ts";
 
@@ -11,7 +11,7 @@ import { outputOption } from "./output.ts";
 const skipDefault = 1_000;
 
 export function restoreCommand(): Command {
-  return placeOptions(new Command("restore").description("make a new data directory of a backup"))
+  return locationOptions(new Command("restore").description("make a new data directory of a backup"))
     .requiredOption("--data <DIR>", "the new data directory; it must be empty")
     .addOption(clusterOption())
     .option("--at <TIME>", "go back to this moment, which the archive has to contain: '2026-12-24 18:00'", parseTime)
@@ -19,14 +19,14 @@ export function restoreCommand(): Command {
     .option("--backup <ID>", "go back to this backup, without the archive; with --at, begin with it")
     .option("--shards <N>", "number of shards; default: as many as the old cluster had, and never less", parseCount)
     .option("--skip <N>", "how far counters that may only grow jump ahead", parseCount, skipDefault)
-    .option("--ignore-cluster <ID...>", "other clusters in the place whose numbers have nothing to do with this one")
+    .option("--ignore-cluster <ID...>", "other clusters in the location whose numbers have nothing to do with this one")
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
 Without --at and --backup, it goes to the latest moment that the newest backup and the archive (quipu start --archive) have. If
 later changes cannot be used because files are missing or damaged, it says so and restores nothing until you name a moment or a backup.
-If the place has several clusters, it lists them and restores nothing until you name one with --cluster.
+If the location has several clusters, it lists them and restores nothing until you name one with --cluster.
 
 The directory is that of a new server or of the first node of a new cluster, whatever the old cluster was. Other nodes join it with empty data
 directories. First make sure that no node of the old cluster runs any more.

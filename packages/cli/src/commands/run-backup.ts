@@ -4,7 +4,7 @@ import {
   archivedShards,
   ArchiveFiles,
   BackupFiles,
-  type BackupPlace,
+  type BackupLocation,
   backupsOfCluster,
   type BackupSource,
   type BackupWriter,
@@ -23,20 +23,20 @@ import {
 import { generationMax, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { compressInline, openPlace } from "quipudb/backup/place";
+import { compressInline, openLocation } from "quipudb/backup/location";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { CreateProgress, ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted, withTemporaryWorkspace } from "./interrupt.ts";
 import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
 
-export interface PlaceOptions {
+export interface LocationOptions {
   readonly from: string;
   readonly keyFile?: string;
   readonly output: OutputForm;
 }
 
-interface CreateOptions extends Omit<PlaceOptions, "from"> {
+interface CreateOptions extends Omit<LocationOptions, "from"> {
   readonly to: string;
   readonly endpoint: string;
 }
@@ -52,7 +52,7 @@ const splitCheckMs = 200;
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
   lowerPriority();
   const progress = new CreateProgress();
-  const files = new BackupFiles({ ...(await openPlace(to, keyFile)), compress: compressInline });
+  const files = new BackupFiles({ ...(await openLocation(to, keyFile)), compress: compressInline });
   await files.requireKeyIfUsed();
   const source = progress.counting(new RemoteSource([endpoint], process.env));
   const startMs = performance.now();
@@ -103,8 +103,8 @@ async function untilNoSplit(source: BackupSource): Promise<void> {
   while (((await source.cluster()).map.splits ?? []).length > 0 && performance.now() < endMs);
 }
 
-export async function runList({ from, keyFile, output }: PlaceOptions): Promise<void> {
-  const files = new BackupFiles(await openPlace(from, keyFile));
+export async function runList({ from, keyFile, output }: LocationOptions): Promise<void> {
+  const files = new BackupFiles(await openLocation(from, keyFile));
   const { clusters, unreadable } = await files.catalog();
   const backups = [...[...clusters.values()].flat().map(summaryOf), ...[...unreadable].map(summaryOfUnreadable)];
   printResult(output, { backups }, () => {
@@ -152,7 +152,7 @@ function summaryOfUnreadable([id, { message }]: readonly [string, QuipuError]): 
   return { id, createdAt, cluster: null, restoredFrom: null, shards: null, bytes: null, problem: message };
 }
 
-interface RemoveOptions extends Omit<PlaceOptions, "output">, ClusterSelector {
+interface RemoveOptions extends Omit<LocationOptions, "output">, ClusterSelector {
   readonly yes?: boolean;
 }
 
@@ -163,8 +163,8 @@ export async function runRemove(
   if ((cluster === undefined) === (given.length === 0)) {
     throw new QuipuError("INVALID_CONFIGURATION", "name either backups or --cluster; quipu backup list shows them");
   }
-  const place = await openPlace(from, keyFile);
-  const files = new BackupFiles(place);
+  const location = await openLocation(from, keyFile);
+  const files = new BackupFiles(location);
   const present = await files.ids();
   const missing = given.find((id) => !present.includes(id));
   if (missing !== undefined) throw new QuipuError("NOT_FOUND", `${from} has no backup ${missing}. Nothing was removed`);
@@ -173,18 +173,18 @@ export async function runRemove(
   if (cluster !== undefined && ids.length === 0) {
     // Unreadable backups may belong to this cluster and need its archive.
     for (const error of unreadable.values()) throw error;
-    const isArchived = (await archivedShards(place.blobs)).has(cluster);
+    const isArchived = (await archivedShards(location.blobs)).has(cluster);
     if (!isArchived) throw new QuipuError("NOT_FOUND", `${from} has no cluster ${cluster}. Nothing was removed`);
   }
   const what = countOf(ids.length, "backup") + (cluster === undefined ? "" : ` and the archive of cluster ${cluster}`);
   if (yes !== true)
     throw new QuipuError("INVALID_CONFIGURATION", `this would remove ${what} for good; add --yes to do it`);
   for (const id of ids) await files.remove(id);
-  if (cluster !== undefined) await new ArchiveFiles({ ...place, cluster }).remove();
+  if (cluster !== undefined) await new ArchiveFiles({ ...location, cluster }).remove();
   process.stdout.write(`Removed ${what}.\n`);
 }
 
-interface VerifyOptions extends PlaceOptions, ClusterSelector {
+interface VerifyOptions extends LocationOptions, ClusterSelector {
   readonly trialRestore?: boolean;
 }
 
@@ -194,16 +194,16 @@ type Check = (backup: StoredBackup) => Promise<number>;
 export async function runVerify(given: string | undefined, options: VerifyOptions): Promise<void> {
   const { from, keyFile, output, trialRestore = false } = options;
   const progress = new ReadProgress();
-  const place = { ...(await openPlace(from, keyFile)), onRead: progress.onRead };
-  const files = new BackupFiles(place);
-  const id = given ?? (await newestOf(place, options));
+  const location = { ...(await openLocation(from, keyFile)), onRead: progress.onRead };
+  const files = new BackupFiles(location);
+  const id = given ?? (await newestOf(location, options));
   const check: Check = (backup) => {
     progress.begin([backup]);
     return trialRestore ? restoreOnTrial(backup) : verifyBackup(backup);
   };
   const result =
     given === undefined
-      ? await verifiedWithArchive(files, place, id, check)
+      ? await verifiedWithArchive(files, location, id, check)
       : await verified(files, id, await files.open(id), check);
   progress.finish();
   const { keys, shards, moment, notes = [] } = result;
@@ -227,12 +227,12 @@ interface Verified {
  */
 async function verifiedWithArchive(
   files: BackupFiles,
-  place: BackupPlace,
+  location: BackupLocation,
   id: string,
   check: Check,
 ): Promise<Verified> {
   const backup = await files.open(id);
-  const archive = new ArchiveFiles({ ...place, cluster: backup.description.cluster });
+  const archive = new ArchiveFiles({ ...location, cluster: backup.description.cluster });
   for (;;) {
     const { damageCount } = archive;
     const { later, problems } = await archive.since(backup, Infinity);
@@ -287,9 +287,9 @@ async function verified(files: BackupFiles, id: string, backup: StoredBackup, ch
 }
 
 /** Returns the id of the newest backup. Rejects if an unreadable backup may be the newest. */
-async function newestOf(place: BackupPlace, selector: ClusterSelector): Promise<string> {
-  const catalog = await new BackupFiles(place).catalog();
-  const newest = (await backupsOfCluster(place, catalog, selector)).at(-1) as ListedBackup;
+async function newestOf(location: BackupLocation, selector: ClusterSelector): Promise<string> {
+  const catalog = await new BackupFiles(location).catalog();
+  const newest = (await backupsOfCluster(location, catalog, selector)).at(-1) as ListedBackup;
   for (const [id, error] of catalog.unreadable) {
     if (timeOf(id) + 1_000 > Math.min(timeOf(newest.id), newest.description.cutMs)) throw error;
   }

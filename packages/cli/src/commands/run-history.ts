@@ -3,7 +3,7 @@ import { readHistory } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { describeError, exitFailure } from "@quipu/platform/process/exit";
 import { openStream } from "quipudb/admin/endpoint";
-import { openPlace } from "quipudb/backup/place";
+import { openLocation } from "quipudb/backup/location";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
 import { archivedName, wrongName } from "quipudb/history/history-reader";
 import { lowerPriority } from "./low-priority.ts";
@@ -41,12 +41,12 @@ async function read(text: string, from: string, options: HistoryOptions): Promis
   lowerPriority();
   if (options.memory !== undefined) limitMemory(options.memory);
   const { since: sinceMs, until: untilMs = Infinity, limit, database, keyFile, step: stepMs } = options;
-  const place = { name: from, ...(await openPlace(from, keyFile)), cluster: options.cluster };
+  const location = { name: from, ...(await openLocation(from, keyFile)), cluster: options.cluster };
   const bytesOf = (each: string): Buffer => Buffer.from(each, options.base64 === true ? "base64" : "utf8");
   const key = bytesOf(text);
   const field = options.field === undefined ? undefined : bytesOf(options.field);
   const query = { ...archivedName({ database, key, field }), sinceMs, untilMs, limit, stepMs };
-  const found = await readHistory(place, query);
+  const found = await readHistory(location, query);
   if (found.isCollection && found.changes.length === 0) throw wrongName({ database, key });
   return historyDocument({ text: key.toString(), field: field?.toString(), database }, found);
 }

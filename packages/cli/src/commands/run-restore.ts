@@ -10,17 +10,17 @@ import {
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { openPlace } from "quipudb/backup/place";
+import { openLocation } from "quipudb/backup/location";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
 import { withTemporaryWorkspace } from "./interrupt.ts";
 import { emptiedOnFailure, requireEmpty } from "./new-directory.ts";
 import { printResult } from "./output.ts";
-import type { PlaceOptions } from "./run-backup.ts";
+import type { LocationOptions } from "./run-backup.ts";
 import path from "node:path";
 
-interface RestoreOptions extends PlaceOptions, RestoreSelector {
+interface RestoreOptions extends LocationOptions, RestoreSelector {
   readonly data: string;
   readonly skip: number;
   readonly shards?: number;
@@ -38,8 +38,8 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
   const { from, keyFile, data, output } = options;
   requireEmpty(data);
   const progress = new ReadProgress();
-  const place = { ...(await openPlace(from, keyFile)), onRead: progress.onRead };
-  const choice = new RestoreChoice(place, options);
+  const location = { ...(await openLocation(from, keyFile)), onRead: progress.onRead };
+  const choice = new RestoreChoice(location, options);
   const { report, id, cluster, moment, notes } = await choice.use(async (chosen) => {
     const restored = await emptiedOnFailure(data, () => restoreChosen(options, chosen, progress));
     return { ...restored, id: chosen.id, cluster: chosen.backup.description.cluster, moment: chosen.moment };

@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import {
   BackupFiles,
-  type BackupPlace,
+  type BackupLocation,
   dueInMs,
   expendableOf,
   expiredOf,
@@ -15,7 +15,7 @@ import { ClusterPin, QuipuError } from "@quipu/core";
 import { describeError } from "@quipu/platform/process/exit";
 import { countOf } from "@quipu/platform/terminal/table";
 import { fetchStatus } from "quipudb/admin/endpoint";
-import { openPlace } from "quipudb/backup/place";
+import { openLocation } from "quipudb/backup/location";
 import { requireCluster } from "@quipu/connectors/gateway/discovery";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { runCreate } from "./run-backup.ts";
@@ -38,7 +38,7 @@ export async function runSchedule({ to, keyFile, endpoint, every, keep }: Schedu
   // A restored cluster needs backups most of all, and making them loses nothing.
   const pin = new ClusterPin(undefined, true);
   const schedule = new Schedule({
-    place: await openPlace(to, keyFile),
+    location: await openLocation(to, keyFile),
     retention: { everyMs: every, keepMs: keep },
     cluster: async () => {
       requireCluster(pin, endpoint, await fetchStatus(endpoint, process.env));
@@ -53,7 +53,7 @@ export async function runSchedule({ to, keyFile, endpoint, every, keep }: Schedu
 }
 
 export interface ScheduleOptions {
-  readonly place: BackupPlace;
+  readonly location: BackupLocation;
   readonly retention: Retention;
   /** Asks the server for the id of its cluster. */
   readonly cluster: () => Promise<string>;
@@ -71,7 +71,7 @@ export class Schedule {
 
   constructor(options: ScheduleOptions) {
     this.#options = options;
-    this.#files = new BackupFiles(options.place);
+    this.#files = new BackupFiles(options.location);
   }
 
   /**
@@ -104,7 +104,7 @@ export class Schedule {
    * Creates a backup. If the store is full, removes expendable backups one by one, oldest first, until there is room.
    */
   async #create(cluster: string): Promise<void> {
-    const { place, retention, create, nowMs, say } = this.#options;
+    const { location, retention, create, nowMs, say } = this.#options;
     for (;;) {
       try {
         return await create();
@@ -114,18 +114,18 @@ export class Schedule {
         if ((await this.#removeIncomplete(backups)) > 0) continue;
         const [oldest] = expendableOf(backups, retention.keepMs, nowMs());
         if (oldest === undefined) throw error;
-        await removeOldest(place, backups, 1);
-        say(`The place is full. Removed ${oldest.id}, which is older than --keep.`);
+        await removeOldest(location, backups, 1);
+        say(`The location is full. Removed ${oldest.id}, which is older than --keep.`);
       }
     }
   }
 
   async #tidy(cluster: string): Promise<void> {
-    const { place, retention, nowMs, say } = this.#options;
+    const { location, retention, nowMs, say } = this.#options;
     const { clusters, unreadable } = await this.#files.catalog();
     const backups = inLogTime(clusters.get(cluster) ?? []);
     const expired = expiredOf(backups, retention, nowMs()).length;
-    await removeOldest(place, backups, expired);
+    await removeOldest(location, backups, expired);
     if (expired > 0) say(`Removed ${countOf(expired, "backup")} older than --keep.`);
     await this.#removeIncomplete(backups);
     const others = [...clusters.values()].flat().length - backups.length + unreadable.size;

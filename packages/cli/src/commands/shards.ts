@@ -73,10 +73,10 @@ Stop the client that has sent the command first: if it sends it again, the shard
     );
   return withRequest<[number, string], { acceptLoss?: true; othersAreLost?: true }>(
     command,
-    ([shard, place], { acceptLoss = false, othersAreLost }) => ({
+    ([shard, commandId], { acceptLoss = false, othersAreLost }) => ({
       type: "voidCommand",
       shard,
-      command: place,
+      command: commandId,
       acceptLoss,
       othersAreLost,
     }),

@@ -180,8 +180,8 @@ const clusterColumns: readonly ClusterColumn[] = [
     isDetail: true,
   },
   { title: "peers", text: (node) => node.address ?? "-", isDetail: true },
-  { title: "RESP", text: (node) => place(node.resp) },
-  { title: "HTTP", text: (node) => place(node.http) },
+  { title: "RESP", text: (node) => addressText(node.resp) },
+  { title: "HTTP", text: (node) => addressText(node.http) },
   { title: "version", text: (node) => node.version ?? "-", isDetail: true },
 ];
 
@@ -226,7 +226,7 @@ function clusterTable(cluster: ClusterStatus, columns: readonly ClusterColumn[])
   );
 }
 
-function place(address: { readonly host: string; readonly port: number } | null): string {
+function addressText(address: { readonly host: string; readonly port: number } | null): string {
   return address === null ? "-" : `${address.host}:${address.port}`;
 }
 

@@ -164,7 +164,7 @@ async function decide(
     throw refuse(`no replica can apply ${what}. ${risk}. Nothing was changed; to void it, repeat with --accept-loss`);
   }
   const [record = 0, index = 0] = command.split("/").map(Number);
-  await storeVoided(metadata, { shard, position, place: { lsn: lsn(record), command: index } });
+  await storeVoided(metadata, { shard, position, commandId: { lsn: lsn(record), command: index } });
   return { text: `${what} is voided. The replicas go on without it; quipu status shows when they serve again` };
 }
 

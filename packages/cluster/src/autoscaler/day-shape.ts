@@ -79,10 +79,10 @@ export function expectedUntil({ averages, level }: DayShape, fromMs: number, unt
 
 /** Returns the usual demand at a time, interpolated between the midpoints of two half hours. */
 function usualAt(averages: DayShape["averages"], atMs: number): number | undefined {
-  const place = (atMs % dayMs) / slotMs - 0.5 + slotsPerDay;
-  const before = averages[Math.floor(place) % slotsPerDay] ?? null;
-  const after = averages[(Math.floor(place) + 1) % slotsPerDay] ?? null;
+  const index = (atMs % dayMs) / slotMs - 0.5 + slotsPerDay;
+  const before = averages[Math.floor(index) % slotsPerDay] ?? null;
+  const after = averages[(Math.floor(index) + 1) % slotsPerDay] ?? null;
   if (before === null || after === null) return undefined;
-  const share = place % 1;
+  const share = index % 1;
   return (1 - share) * before + share * after;
 }

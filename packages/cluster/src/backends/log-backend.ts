@@ -9,7 +9,7 @@
 import type { MemberId } from "@quipu/consensus";
 import type { QuipuError } from "@quipu/core";
 import type { LogletName } from "@quipu/log";
-import type { SnapshotLink, SnapshotRepository, WriterIdentity } from "@quipu/shard";
+import type { ShardLink, SnapshotRepository, WriterIdentity } from "@quipu/shard";
 import type { ShardLogs } from "../logs/cluster-chain.ts";
 import type { StopReports } from "./stop-reports.ts";
 
@@ -28,26 +28,26 @@ export interface LogBackend {
   /** The reports of stopped replicas. Only on external-log nodes, which cannot ask each other. */
   readonly stopReports?: StopReports;
   /** Returns the link over which the shard sends and fetches snapshots. */
-  linkOf(shard: number): SnapshotLink;
+  linkOf(shard: number): ShardLink;
   /**
    * Returns the writer identity for the next replica. Its incarnation is higher than all earlier ones and than `above`,
    * and is durable when the promise resolves.
    */
   nextIdentity(above?: number): Promise<WriterIdentity>;
-  /** The places for snapshots in an external service. Undefined if no service can store snapshots for this node. */
-  readonly snapshots: SnapshotPlaces | undefined;
+  /** The locations for snapshots in an external service. Undefined if no service can store snapshots for this node. */
+  readonly snapshots: SnapshotLocations | undefined;
   /** Makes the node's own log refuse writes with `reason`, until this is called with undefined. */
   suspend(reason: QuipuError | undefined): void;
   close(): Promise<void>;
 }
 
 /** Says which segments of a log need snapshots of the state in an external service, and where these are stored. */
-export interface SnapshotPlaces {
+export interface SnapshotLocations {
   /**
-   * Names the place for a segment's snapshots. The log is trimmed only up to a snapshot in that place. Undefined if the
+   * Names the location for a segment's snapshots. The log is trimmed only up to a snapshot in that location. Undefined if the
    * nodes have enough copies of the state.
    */
-  placeOf(shard: number, segment: LogletName): string | undefined;
+  locationOf(shard: number, segment: LogletName): string | undefined;
   /**
    * Returns the repository for a segment's snapshots: one object for all segments in the same service. Undefined if no
    * service stores the segment.

@@ -23,7 +23,7 @@ import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterRolledBack } 
 import { isClusterEngine, metadataGroup } from "../metadata/group-numbers.ts";
 import { IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
-import type { LogBackend, SnapshotPlaces } from "./log-backend.ts";
+import type { LogBackend, SnapshotLocations } from "./log-backend.ts";
 
 /** The way in which a node without an identity enters a cluster: it bootstraps one (`create`), or joins one. */
 export type ClusterBootstrap =
@@ -37,7 +37,7 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   readonly node: number;
   /** Used only if the disk has no identity. An initial member that lost its disk has to join. */
   readonly bootstrap: ClusterBootstrap;
-  /** See {@link snapshotPlaces}. */
+  /** See {@link snapshotLocations}. */
   readonly serviceOf?: ServiceOf;
   /** Tests only. */
   readonly failpoints?: NonNullable<ClusterChainOptions["failpoints"]> & {
@@ -101,7 +101,7 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
       opened: opening.opened,
       linkOf: (shard) => opening.linkOf(shard),
       nextIdentity: (above) => nextIdentity(identity, options.failpoints?.cluster, above),
-      snapshots: snapshotPlaces(options, opening),
+      snapshots: snapshotLocations(options, opening),
       leaveMember,
       close,
     };
@@ -293,16 +293,16 @@ const replicasEnough = 3;
  *
  * Returns undefined if the node can use no external service.
  */
-function snapshotPlaces(
+function snapshotLocations(
   options: { readonly cluster: number; readonly serviceOf?: ServiceOf; readonly clock: Clock; readonly random: Random },
   { topology }: OpeningChain,
-): SnapshotPlaces | undefined {
+): SnapshotLocations | undefined {
   const { cluster, serviceOf, clock, random } = options;
   if (serviceOf === undefined) return undefined;
   const repositories = new WeakMap<SnapshotService, Map<number, SnapshotRepository>>();
   const replicas = (shard: number): number => topology.placementOf(shard).nodes.length;
   return {
-    placeOf: (shard, { engine, parameters }) =>
+    locationOf: (shard, { engine, parameters }) =>
       isClusterEngine(engine) || replicas(shard) >= replicasEnough ? undefined : `${engine} ${parameters}`,
     repositoryOf: async (shard, segment) => {
       const service = await serviceOf(segment);

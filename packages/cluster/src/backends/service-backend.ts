@@ -120,7 +120,7 @@ export async function openServiceBackend(
     nextIdentity,
     // Snapshots always go to the backend's service, even for segments in another service, because a new node looks for
     // them there.
-    snapshots: { placeOf: () => "backend", repositoryOf: () => Promise.resolve(repository) },
+    snapshots: { locationOf: () => "backend", repositoryOf: () => Promise.resolve(repository) },
     suspend: () => undefined,
     close: () => {
       void checks.close();

@@ -5,7 +5,7 @@
  */
 import type { MetadataStore, Register, Subscription } from "@quipu/log";
 import { Controller, type ControllerContext, isBeyondRetry, voidedKey } from "@quipu/shard";
-import { type ApplyFailure, commandPlaceText } from "@quipu/state";
+import { type ApplyFailure, commandIdText } from "@quipu/state";
 import type { NodeNumbers } from "./node-numbers.ts";
 
 export interface StopReportsOptions extends ControllerContext {
@@ -76,6 +76,6 @@ export class StopReports {
   }
 }
 
-function reportOf({ position, place }: ApplyFailure): string {
-  return `stopped at ${position} in ${place === undefined ? "no command" : commandPlaceText(place)}`;
+function reportOf({ position, commandId }: ApplyFailure): string {
+  return `stopped at ${position} in ${commandId === undefined ? "no command" : commandIdText(commandId)}`;
 }

@@ -71,7 +71,7 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
 }
 
 function initialMemberOf({ cluster, names }: Proposal, name: string): ClusterIdentity {
-  const initialMembers = names.map((_, place) => place + 1);
+  const initialMembers = names.map((_, index) => index + 1);
   const fresh = { generation: 0, incarnation: 0, state: "new", startsAfter: 0 } as const;
   return { cluster, node: names.indexOf(name) + 1, ...fresh, initialMembers };
 }

@@ -161,8 +161,8 @@ export class BootstrapProtocol {
   #stateFor(name: string): BootstrapState {
     const result = this.#result;
     if (result?.type === "initialMember") {
-      const place = result.proposal.names.indexOf(name);
-      return { state: "member", cluster: result.proposal.cluster, number: place < 0 ? null : place + 1 };
+      const index = result.proposal.names.indexOf(name);
+      return { state: "member", cluster: result.proposal.cluster, number: index < 0 ? null : index + 1 };
     }
     const { kind } = this.#options;
     const accepted = this.#accepted;

@@ -101,8 +101,8 @@ export class MergeAttempt {
   }
 
   #refuseIfTooLarge(): void {
-    const { openHolds, lockPlaces } = this.#machine.statistics;
-    if (openHolds + lockPlaces <= holdsAndLocksMax || this.#isCertain) return;
+    const { openHolds, lockContenders } = this.#machine.statistics;
+    if (openHolds + lockContenders <= holdsAndLocksMax || this.#isCertain) return;
     const what = `shard ${this.#options.merge.source} has more than ${holdsAndLocksMax} open holds and locks`;
     throw new MergeRefused(`${what}; try again when it has fewer`);
   }

@@ -14,7 +14,7 @@ import { lsn, QuipuError, type Random } from "@quipu/core";
 import type { AnnouncedMerge, ShardMap } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
-import type { SnapshotPlaces } from "../backends/log-backend.ts";
+import type { SnapshotLocations } from "../backends/log-backend.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { shardOfGroup } from "../metadata/group-numbers.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
@@ -38,7 +38,7 @@ export interface MergeControllerOptions extends ClusterControllerContext {
   /** Drops what this node has noted about the shards that the map has forgotten. */
   readonly forget: (map: ShardMap) => Promise<void>;
   /** Undefined if the node can use no external service. */
-  readonly snapshots: SnapshotPlaces | undefined;
+  readonly snapshots: SnapshotLocations | undefined;
 }
 
 const checkIntervalMs = 100;

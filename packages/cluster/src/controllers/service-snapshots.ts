@@ -1,6 +1,6 @@
 /**
  * Publishes snapshots of a shard's state to the external service that currently stores its log, if the nodes have too
- * few copies of the state ({@link SnapshotPlaces}). The log is trimmed only up to the newest snapshot, so the service
+ * few copies of the state ({@link SnapshotLocations}). The log is trimmed only up to the newest snapshot, so the service
  * has everything that was acknowledged.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
@@ -13,11 +13,11 @@ import {
   SnapshotPublisher,
   type SnapshotRepository,
 } from "@quipu/shard";
-import type { SnapshotPlaces } from "../backends/log-backend.ts";
+import type { SnapshotLocations } from "../backends/log-backend.ts";
 import type { LogView } from "../logs/log-view.ts";
 
 export interface ServiceSnapshotsOptions extends ControllerContext {
-  readonly places: SnapshotPlaces;
+  readonly locations: SnapshotLocations;
   readonly number: number;
   /** Returns this node's replica of the shard, or undefined if it has none at present. */
   readonly shard: () => Shard | undefined;
@@ -31,7 +31,7 @@ export interface ServiceSnapshotsOptions extends ControllerContext {
 }
 
 interface Publishing {
-  readonly place: string;
+  readonly location: string;
   readonly repository: SnapshotRepository;
   readonly publisher: SnapshotPublisher;
 }
@@ -57,9 +57,9 @@ export class ServiceSnapshots {
 
   /** The highest position up to which the log may be trimmed, regardless of the nodes' checkpoints. */
   get trimLimit(): number {
-    const place = this.#placeOf(this.#lastSegment);
-    if (place === undefined) return Number.POSITIVE_INFINITY;
-    return place === this.#publishing?.place ? this.#publishing.publisher.publishedUpTo : 0;
+    const location = this.#locationOf(this.#lastSegment);
+    if (location === undefined) return Number.POSITIVE_INFINITY;
+    return location === this.#publishing?.location ? this.#publishing.publisher.publishedUpTo : 0;
   }
 
   async close(): Promise<void> {
@@ -71,8 +71,8 @@ export class ServiceSnapshots {
     return this.#options.view.log.chain().segments.at(-1);
   }
 
-  #placeOf(segment: LogletName | undefined): string | undefined {
-    return segment === undefined ? undefined : this.#options.places.placeOf(this.#options.number, segment);
+  #locationOf(segment: LogletName | undefined): string | undefined {
+    return segment === undefined ? undefined : this.#options.locations.locationOf(this.#options.number, segment);
   }
 
   async #reconcile(): Promise<void> {
@@ -81,16 +81,16 @@ export class ServiceSnapshots {
   }
 
   async #follow(): Promise<void> {
-    const { places, number, shard } = this.#options;
+    const { locations, number, shard } = this.#options;
     const segment = shard() === undefined ? undefined : this.#lastSegment;
-    const place = this.#placeOf(segment);
+    const location = this.#locationOf(segment);
     const present = this.#publishing;
-    if (place === present?.place) return;
-    const isNeeded = segment !== undefined && place !== undefined;
-    const repository = isNeeded ? await places.repositoryOf(number, segment) : undefined;
+    if (location === present?.location) return;
+    const isNeeded = segment !== undefined && location !== undefined;
+    const repository = isNeeded ? await locations.repositoryOf(number, segment) : undefined;
     if (this.#loop.isClosed) return;
     if (isNeeded && present !== undefined && repository === present.repository) {
-      this.#publishing = { ...present, place };
+      this.#publishing = { ...present, location };
       return;
     }
     this.#publishing = undefined;
@@ -99,15 +99,15 @@ export class ServiceSnapshots {
       await present.publisher.close();
     }
     if (!isNeeded || repository === undefined || this.#loop.isClosed) return;
-    this.#publishing = { place, repository, publisher: this.#publisherTo(repository) };
+    this.#publishing = { location, repository, publisher: this.#publisherTo(repository) };
   }
 
   /** Removes the snapshots from services that keep no segment of the log any more. */
   async #clearLeft(): Promise<void> {
     if (this.#left.size === 0 || this.#loop.isClosed) return;
-    const { places, number, view } = this.#options;
+    const { locations, number, view } = this.#options;
     const { segments } = view.log.chain();
-    const inUse = new Set(await Promise.all(segments.map((segment) => places.repositoryOf(number, segment))));
+    const inUse = new Set(await Promise.all(segments.map((segment) => locations.repositoryOf(number, segment))));
     for (const repository of this.#left) {
       if (inUse.has(repository)) continue;
       await repository.clear();

@@ -43,13 +43,7 @@ import {
   type WriteAheadLog,
 } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
-import {
-  type ClusterFailpoint,
-  type ControllerMonitor,
-  isTemporary,
-  ShardLinks,
-  type SnapshotLink,
-} from "@quipu/shard";
+import { type ClusterFailpoint, type ControllerMonitor, isTemporary, ShardLinks, type ShardLink } from "@quipu/shard";
 import { ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
 import { GroupFloors, metadataGroup, shardOfGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
@@ -119,7 +113,7 @@ export interface ShardLogs {
 export interface OpeningChain {
   readonly engines: GroupEngines;
   readonly metadata: ClusterMetadata;
-  readonly linkOf: (shard: number) => SnapshotLink;
+  readonly linkOf: (shard: number) => ShardLink;
   readonly singleNode: SingleNodeTracker;
   readonly topology: Topology;
   /** Returns this node's chain of a shard whose log is open. */
@@ -445,8 +439,8 @@ class ClusterChain {
     return chain;
   }
 
-  /** Returns the shard's snapshot link, restricted to the nodes that have a replica of it. */
-  linkOf(shard: number): SnapshotLink {
+  /** Returns the shard's link, restricted to the nodes that have a replica of it. */
+  linkOf(shard: number): ShardLink {
     const link = this.#links.of(shard);
     const { topology } = this.#attached;
     const peers = (): readonly MemberId[] =>

@@ -19,7 +19,7 @@ import {
   type VirtualLog,
   type VirtualLogFailpoint,
 } from "@quipu/log";
-import type { ClusterFailpoint, SnapshotLink } from "@quipu/shard";
+import type { ClusterFailpoint, ShardLink } from "@quipu/shard";
 import {
   firstSegmentOf,
   type GroupFloors,
@@ -43,7 +43,7 @@ import { StoredPositions, type StoredReplica } from "./stored-positions.ts";
 export interface ShardChainOptions {
   readonly shard: number;
   readonly metadata: TransactionalStore;
-  readonly link: SnapshotLink;
+  readonly link: ShardLink;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   /** The groups of all shards on this node. */
   readonly groups: GroupEngines;

@@ -8,11 +8,11 @@
  */
 import { type Configuration, type MemberId, membersMax, membersOf, quorumIndex } from "@quipu/consensus";
 import { type Clock, lsn, type Lsn } from "@quipu/core";
-import type { Shard, SnapshotLink } from "@quipu/shard";
+import type { Shard, ShardLink } from "@quipu/shard";
 
 export interface StoredPositionsOptions {
   readonly shard: number;
-  readonly link: SnapshotLink;
+  readonly link: ShardLink;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly configuration: () => Configuration;
   /** True if trimming or a move currently depends on these reports. */

@@ -11,7 +11,7 @@ import type { MemberId } from "@quipu/consensus";
 import { type Clock, lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import type { LogDelivery, Loglet, MetadataStore, Register, Subscription } from "@quipu/log";
 import type { SnapshotChunk, SnapshotRequest } from "@quipu/protocol";
-import type { ControllerMonitor, SnapshotLink } from "@quipu/shard";
+import type { ControllerMonitor, ShardLink } from "@quipu/shard";
 import {
   applyCommand,
   decodeCommand,
@@ -32,7 +32,7 @@ export interface ClusterMetadataOptions {
   readonly file: MetadataStore;
   /** The key under which the file holds the registers. Each member id of this node has its own key. */
   readonly key: string;
-  readonly link: Pick<SnapshotLink, "send" | "handle">;
+  readonly link: Pick<ShardLink, "send" | "handle">;
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
   /** Gets the failures of writes to a full disk. */

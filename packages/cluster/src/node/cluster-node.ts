@@ -323,11 +323,11 @@ export class ClusterNode {
     });
   }
 
-  #snapshotsOf({ snapshots: places }: LogBackend, shards: NodeShards, number: number, view: LogView): void {
+  #snapshotsOf({ snapshots: locations }: LogBackend, shards: NodeShards, number: number, view: LogView): void {
     const { onPublishFailure: onFailure = (): void => undefined, settings } = this.#options;
-    if (places === undefined) return;
+    if (locations === undefined) return;
     const shard = (): Shard | undefined => shards.find(number);
-    const options = { ...this.#context, places, onFailure, number, view, shard, settings: settings?.publisher };
+    const options = { ...this.#context, locations, onFailure, number, view, shard, settings: settings?.publisher };
     this.#snapshots.set(number, new ServiceSnapshots(options));
   }
 

@@ -4,7 +4,7 @@
  */
 import { clusterNodesMax, labelsMax, type PeerAddress } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
-import { commandPlaceText } from "@quipu/state";
+import { commandIdText } from "@quipu/state";
 import { z } from "zod";
 import type { ClusterNode } from "../node/cluster-node.ts";
 
@@ -183,8 +183,8 @@ export function cutRemarks(remarks: readonly string[]): readonly string[] {
 export function stoppedReplicas(node: ClusterNode | undefined): readonly StoppedReplica[] {
   return [...(node?.openShards?.entries() ?? [])].flatMap(([shard, { failure }]) => {
     if (failure === undefined) return [];
-    const { position, place, what, damage } = failure;
-    const command = place === undefined ? null : commandPlaceText(place);
+    const { position, commandId, what, damage } = failure;
+    const command = commandId === undefined ? null : commandIdText(commandId);
     return [{ shard, position: String(position), command, what, damage }];
   });
 }

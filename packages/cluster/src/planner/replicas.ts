@@ -25,7 +25,7 @@ const unevenMin = 0.1;
 const gainMin = 0.05;
 const farLess = 0.6;
 
-/** A new replica needs this multiple of its files on the disk. The rest is for its log and its merges. */
+/** A new replica needs this multiple of its files on the disk. The rest is for its log and its compactions. */
 const diskFactor = 1.5;
 
 const remarkMs = 30_000;

@@ -23,7 +23,7 @@ import {
   type ShardOptions,
   type ShardSet,
   SlotSampler,
-  type SnapshotLink,
+  type ShardLink,
   stopping,
   type ReturnedRequest,
   type WatchedShards,
@@ -47,7 +47,7 @@ export interface NodeShardsOptions {
   /** The logs of the shards that have a replica here, by shard. */
   readonly logs: ReadonlyMap<number, VirtualLog>;
   readonly store: StateStore;
-  readonly linkOf: (shard: number) => SnapshotLink;
+  readonly linkOf: (shard: number) => ShardLink;
   /** The options that all shards share. */
   readonly common: Omit<ShardOptions, "shard" | "log" | "store" | "link" | "groupCommit" | "trimLimit">;
   /** Returns the first position of the present segment of a log; 0 while the shard is the target of a merge. */

@@ -32,7 +32,7 @@ export class Progress {
   checkSent: LogIndex = 0 as LogIndex;
   /** The value of `match` when heartbeat `checkNumber` was sent. */
   checkMatch: LogIndex = 0 as LogIndex;
-  /** The member's place among the voters as a bit, or 0 if it has no vote. */
+  /** The member's index among the voters as a bit, or 0 if it has no vote. */
   readonly bit: number;
   readonly #inFlight: InFlight = new InFlight();
 

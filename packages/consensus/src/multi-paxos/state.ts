@@ -149,7 +149,7 @@ export class PaxosState {
     this.#quorums = quorumsOf(this.#voters, this.settings);
   }
 
-  /** Returns the member's place among the voters as a bit, or 0 if it has no vote. */
+  /** Returns the member's index among the voters as a bit, or 0 if it has no vote. */
   bitOf(member: MemberId): number {
     const ordinal = this.#voters.indexOf(member);
     return ordinal < 0 ? 0 : 1 << ordinal;

@@ -137,7 +137,7 @@ function numberOf(entry: Entry | undefined): number | undefined {
 }
 
 function numbersOf<Message>({ core, delivered }: SeatOf<Message>): number[] {
-  const indexes = Array.from({ length: delivered }, (_, place) => logIndex(place + 1));
+  const indexes = Array.from({ length: delivered }, (_, itemIndex) => logIndex(itemIndex + 1));
   return indexes.flatMap((index) => numberOf(core?.entry(index)) ?? []);
 }
 
@@ -154,7 +154,7 @@ function outcomeOf<Message>(seed: number, create: Create<Message>, write?: Clust
     watch: () => {},
     ...(write === undefined ? {} : { write }),
   });
-  const members = Array.from({ length: seed % 3 === 0 ? 5 : 3 }, (_, place) => memberId(place + 1));
+  const members = Array.from({ length: seed % 3 === 0 ? 5 : 3 }, (_, index) => memberId(index + 1));
   for (const member of members) cluster.add(member, bootstrapState(members));
   return new Workload(cluster, random).run();
 }

@@ -58,7 +58,7 @@ export function newCluster(given: {
     watch: given.watch ?? (() => {}),
     write: writtenSlots,
   });
-  const members = Array.from({ length: given.size }, (_, place) => memberId(place + 1));
+  const members = Array.from({ length: given.size }, (_, index) => memberId(index + 1));
   for (const member of members) cluster.add(member, bootstrapState(members));
   return cluster;
 }

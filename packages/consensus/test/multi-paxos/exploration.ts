@@ -108,7 +108,7 @@ class Exploration {
       watch: (event) => this.#watch(event),
       write: writtenSlots,
     });
-    const initialMembers = Array.from({ length: size }, (_, place) => memberId(place + 1));
+    const initialMembers = Array.from({ length: size }, (_, index) => memberId(index + 1));
     for (const initialMember of initialMembers) this.#cluster.add(initialMember, bootstrapState(initialMembers));
   }
 

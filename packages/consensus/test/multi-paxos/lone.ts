@@ -85,8 +85,8 @@ export class Lone {
   /** The current content of the slots, as text; `-` is an empty slot. */
   get slots(): string[] {
     const { start, last } = this.view;
-    return Array.from({ length: last - start.index }, (_, place) => {
-      const entry = this.core.entry(logIndex(start.index + 1 + place));
+    return Array.from({ length: last - start.index }, (_, index) => {
+      const entry = this.core.entry(logIndex(start.index + 1 + index));
       return entry === undefined ? "-" : textOf(entry);
     });
   }
@@ -270,7 +270,7 @@ export function accept(
     type: "accept",
     ballot: ballot(at),
     freeFrom: logIndex(given.freeFrom ?? 1),
-    entries: texts.map((text, place) => slot(first + place, at, text)),
+    entries: texts.map((text, index) => slot(first + index, at, text)),
     chosen: logIndex(given.chosen ?? 0),
     barrier: given.barrier ?? 0,
   };

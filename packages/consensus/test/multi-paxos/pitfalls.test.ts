@@ -60,7 +60,7 @@ describe("phase 1", () => {
   });
 
   test("answers arrive in chunks within the size limit; lost ones are requested again", () => {
-    const entries = Array.from({ length: 10 }, (_, place) => slot(place + 1, [1, 1], `e${place}`));
+    const entries = Array.from({ length: 10 }, (_, itemIndex) => slot(itemIndex + 1, [1, 1], `e${itemIndex}`));
     const acceptor = new Lone({ member: 2, entries, settings: { messageEntriesMax: 4 } });
     const one = new Lone({ promised: [4, 2] });
     let asked = sentOf(one.campaign(), "prepare", 2);
@@ -72,7 +72,7 @@ describe("phase 1", () => {
       // The request is lost, and repeated after a timeout.
       if (one.view.role === "candidate") asked = sentOf(one.tick(2), "prepare", 2);
     }
-    expect(one.slots).toEqual(entries.map((_, place) => `e${place}`));
+    expect(one.slots).toEqual(entries.map((_, itemIndex) => `e${itemIndex}`));
   });
 
   test("a recovered seal is kept, and nothing is proposed after it", () => {
@@ -321,7 +321,7 @@ describe("reads", () => {
 describe("quorums", () => {
   const of = (voters: number, phase1Quorum: number, phase2Quorum: number): unknown =>
     quorumsOf(
-      Array.from({ length: voters }, (_, place) => memberId(place + 1)),
+      Array.from({ length: voters }, (_, index) => memberId(index + 1)),
       {
         ...defaultMultiPaxosSettings,
         phase1Quorum,
@@ -459,8 +459,8 @@ describe("elections", () => {
   });
 
   test("of two candidates in a round, the one with the higher priority has the higher ballot", () => {
-    const ballots = [0, 3].map((priority, place) => {
-      const one = new Lone({ member: 2 - place, settings: { priority } });
+    const ballots = [0, 3].map((priority, index) => {
+      const one = new Lone({ member: 2 - index, settings: { priority } });
       one.campaign();
       return one.view.term;
     });

@@ -26,7 +26,7 @@ const someEntries: fc.Arbitrary<Entry[]> = fc.oneof(
   fc
     .tuple(fc.integer({ min: 1, max: 5 }), someBallot, fc.array(someContent, { maxLength: 3 }))
     .map(([first, at, contents]) =>
-      contents.map((content, place) => ({ index: logIndex(first + place), term: at, ...content })),
+      contents.map((content, index) => ({ index: logIndex(first + index), term: at, ...content })),
     ),
 );
 const accepted = fc.record({ ballot: someBallot, freeFrom: someIndex });

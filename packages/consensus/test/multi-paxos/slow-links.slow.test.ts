@@ -9,7 +9,7 @@ import { deliveredTexts, elect, type Flight, leaderOf, newCluster, type PaxosClu
 import { PaxosInvariants } from "./invariants.ts";
 
 const settings = { electionTicks: 5, heartbeatTicks: 1, messageEntriesMax: 1 };
-const inDoubt = Array.from({ length: 12 }, (_, place) => `r${place}`);
+const inDoubt = Array.from({ length: 12 }, (_, index) => `r${index}`);
 
 /** Advances the time. Each message takes from `least` to `most` ticks, and may overtake others. */
 class SlowTime {

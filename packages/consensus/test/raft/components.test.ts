@@ -29,7 +29,7 @@ function configured(index: number, term: number, ...voters: number[]): Entry {
 /** A log that begins after `start` with entries of these terms. */
 function logOf(terms: readonly number[], start = 0, startTerm = 0): RaftLog {
   const hardState = { term: inTerm(99), vote: undefined };
-  const entries = terms.map((term, place) => record(start + 1 + place, term));
+  const entries = terms.map((term, index) => record(start + 1 + index, term));
   const begins = { index: at(start), term: inTerm(startTerm), configuration: bootstrap };
   return new RaftLog({ hardState, start: begins, entries }, undefined);
 }

@@ -144,7 +144,7 @@ class Exploration {
       },
       watch: (event) => this.#watch(event),
     });
-    const initialMembers = Array.from({ length: 1 + random.below(poolSize) }, (_, place) => memberId(place + 1));
+    const initialMembers = Array.from({ length: 1 + random.below(poolSize) }, (_, index) => memberId(index + 1));
     for (const initialMember of initialMembers) this.#cluster.add(initialMember, bootstrapState(initialMembers));
     for (let member = initialMembers.length + 1; member <= poolSize; member++) {
       this.#cluster.add(memberId(member), newcomerState());

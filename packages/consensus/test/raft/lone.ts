@@ -67,7 +67,7 @@ export class Lone {
 
   get entries(): Entry[] {
     const { start, last } = this.view;
-    const indexes = Array.from({ length: last - start.index }, (_, place) => logIndex(start.index + 1 + place));
+    const indexes = Array.from({ length: last - start.index }, (_, itemIndex) => logIndex(start.index + 1 + itemIndex));
     return indexes.map((index) => this.#cluster.core(this.member).entry(index) as Entry);
   }
 
@@ -211,7 +211,7 @@ function diskOf(options: LoneOptions): Disk {
 
 /** Records of these terms, following `after`; the same index and term always hold the same record. */
 export function logOf(terms: readonly number[], after = 0): Entry[] {
-  return terms.map((termNumber, place) => record(after + 1 + place, termNumber));
+  return terms.map((termNumber, index) => record(after + 1 + index, termNumber));
 }
 
 export function record(index: number, termNumber: number, text = `r${index}.${termNumber}`): Entry {

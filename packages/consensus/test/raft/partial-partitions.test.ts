@@ -31,7 +31,7 @@ class Net {
           this.leaderships++;
       },
     });
-    this.members = Array.from({ length: size }, (_, place) => memberId(place + 1));
+    this.members = Array.from({ length: size }, (_, index) => memberId(index + 1));
     for (const member of this.members) this.cluster.add(member, bootstrapState(this.members));
   }
 

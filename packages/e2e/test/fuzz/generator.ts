@@ -9,7 +9,7 @@ import {
   entryOf,
   headOf,
   isFlagged,
-  keyPlaces,
+  keyWordIndexes,
   keysOf,
   linesOf,
   plain,
@@ -231,8 +231,8 @@ class Generator {
     const one = first ?? keys[0] ?? "";
     const others = one.startsWith("{t}") ? [one, ...tagged.filter((key) => key !== one)] : [one];
     return commands.map(({ words }) => {
-      const places = keyPlaces(words);
-      return plain(...words.map((word, at) => (places.includes(at) ? (others[keys.indexOf(word)] ?? one) : word)));
+      const indexes = keyWordIndexes(words);
+      return plain(...words.map((word, at) => (indexes.includes(at) ? (others[keys.indexOf(word)] ?? one) : word)));
     });
   }
 

@@ -99,12 +99,12 @@ export function isAboutNode(request: Request): boolean {
   return request.type === "plain" && entryOf(request.words)?.action.type === "local";
 }
 
-export function keyPlaces(words: Words): readonly number[] {
+export function keyWordIndexes(words: Words): readonly number[] {
   const entry = entryOf(words);
   return entry === undefined ? [] : keyIndexes(entry, words.map(bytesOf)).filter((at) => at < words.length);
 }
 
-export const keysOf = (words: Words): Words => keyPlaces(words).map((at) => words[at] as string);
+export const keysOf = (words: Words): Words => keyWordIndexes(words).map((at) => words[at] as string);
 
 /** The generator cannot know a fencing token. So a request names the lock, and gets its last token when it is sent. */
 export const tokenOf = (lock: string): string => `${tokenMark}${lock}`;
@@ -123,9 +123,9 @@ export function compile({ call, parts, ending }: Script): { source: string; keys
   const keys: string[] = [];
   const values: string[] = [];
   const calls = parts.map(({ words }) => {
-    const places = keyPlaces(words);
+    const indexes = keyWordIndexes(words);
     const texts = words.map((word, at) => {
-      if (places.includes(at)) return `KEYS[${keys.includes(word) ? keys.indexOf(word) + 1 : keys.push(word)}]`;
+      if (indexes.includes(at)) return `KEYS[${keys.includes(word) ? keys.indexOf(word) + 1 : keys.push(word)}]`;
       return word.length <= literalBytesMax && /^[ -&(-[\]-~]*$/.test(word)
         ? `'${word}'`
         : `ARGV[${values.push(word)}]`;

@@ -100,7 +100,7 @@ const roomLimits = {
   keysMax: [2, 4, 8],
   storedBytesMax: [8, 60, 200],
   holdsMax: [1, 3],
-  lockPlacesMax: [1, 2],
+  lockContendersMax: [1, 2],
   sessionRepliesMax: [2],
   waitingCommandsMax: [1],
 } as const;

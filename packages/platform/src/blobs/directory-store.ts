@@ -118,5 +118,5 @@ async function syncDirectory(directory: string): Promise<void> {
 function problem(verb: string, file: string, cause: unknown): QuipuError {
   const isFull = ["ENOSPC", "EDQUOT"].includes((cause as NodeJS.ErrnoException | null)?.code ?? "");
   const text = `cannot ${verb} ${file}: ${fileProblem(cause)}`;
-  return new QuipuError(isFull ? "DISK_FULL" : "BACKUP_PLACE_UNUSABLE", text, { cause });
+  return new QuipuError(isFull ? "DISK_FULL" : "BACKUP_LOCATION_UNUSABLE", text, { cause });
 }

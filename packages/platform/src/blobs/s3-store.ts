@@ -19,7 +19,7 @@ import type { BlobStore } from "@quipu/log";
 /** The SDK requires a region, but most stores other than Amazon's ignore it. */
 const defaultRegion = "us-east-1";
 
-export interface S3Place {
+export interface S3Location {
   readonly bucket: string;
   /** The prefix of all object names. It is empty or ends with a slash. */
   readonly prefix: string;
@@ -38,10 +38,10 @@ const silenceMsDefault = 30_000;
 
 export class S3Store implements BlobStore {
   readonly #client: S3Client;
-  readonly #place: S3Place;
+  readonly #location: S3Location;
 
-  constructor(place: S3Place, environment: Readonly<Record<string, string | undefined>>) {
-    this.#place = place;
+  constructor(location: S3Location, environment: Readonly<Record<string, string | undefined>>) {
+    this.#location = location;
     const hasOwnAddress = (environment["AWS_ENDPOINT_URL_S3"] ?? environment["AWS_ENDPOINT_URL"]) !== undefined;
     const region = environment["AWS_REGION"] ?? environment["AWS_DEFAULT_REGION"];
     this.#client = withoutWarning(
@@ -53,7 +53,7 @@ export class S3Store implements BlobStore {
           // By default, the SDK waits forever.
           requestHandler: {
             connectionTimeout: connectionMsMax,
-            socketTimeout: place.silenceMsMax ?? silenceMsDefault,
+            socketTimeout: location.silenceMsMax ?? silenceMsDefault,
           },
           requestChecksumCalculation: "WHEN_REQUIRED",
           responseChecksumValidation: "WHEN_REQUIRED",
@@ -92,7 +92,7 @@ export class S3Store implements BlobStore {
 
   /** Reads the body of an answer. Rejects if the connection breaks or stays idle for too long. */
   async #download(body: Readable): Promise<Uint8Array> {
-    const { silenceMsMax = silenceMsDefault } = this.#place;
+    const { silenceMsMax = silenceMsDefault } = this.#location;
     const timer = setTimeout(() => body.destroy(new Error(`nothing came for ${silenceMsMax} ms`)), silenceMsMax);
     try {
       const pieces: Uint8Array[] = [];
@@ -111,7 +111,7 @@ export class S3Store implements BlobStore {
   }
 
   async list(prefix: string): Promise<readonly string[]> {
-    const { bucket, prefix: own } = this.#place;
+    const { bucket, prefix: own } = this.#location;
     const names: string[] = [];
     let token: string | undefined;
     do {
@@ -131,14 +131,14 @@ export class S3Store implements BlobStore {
   }
 
   #object(name: string): { readonly Bucket: string; readonly Key: string } {
-    return { Bucket: this.#place.bucket, Key: this.#place.prefix + name };
+    return { Bucket: this.#location.bucket, Key: this.#location.prefix + name };
   }
 
   async #asked<Result>(what: string, action: () => Promise<Result>): Promise<Result> {
     try {
       return await action();
     } catch (cause) {
-      throw problem(what, this.#place.bucket, cause as Partial<S3ServiceException>);
+      throw problem(what, this.#location.bucket, cause as Partial<S3ServiceException>);
     }
   }
 }
@@ -179,5 +179,5 @@ function problem(what: string, bucket: string, error: Partial<S3ServiceException
   // Stores have no common error name for being full.
   const isFull = error.$metadata?.httpStatusCode === 507 || /Quota.*Exceeded|StorageFull/.test(name);
   if (isFull) return new QuipuError("DISK_FULL", text, { cause: error });
-  return new QuipuError(isSetting ? "BACKUP_PLACE_UNUSABLE" : "CONNECTION_LOST", text, { cause: error });
+  return new QuipuError(isSetting ? "BACKUP_LOCATION_UNUSABLE" : "CONNECTION_LOST", text, { cause: error });
 }

@@ -1,5 +1,5 @@
 /**
- * The state store on a real disk. A worker thread sorts, merges and verifies its files, so clients do not wait for
+ * The state store on a real disk. A worker thread sorts, compacts and verifies its files, so clients do not wait for
  * that. The thread starts with the first large job and ends when it is idle, so a small server does not pay for it.
  */
 import { existsSync, mkdtempSync, renameSync, rmSync } from "node:fs";

@@ -6,7 +6,7 @@ export const exitUsage = 2;
 
 /** The errors that exit with code 2, because the operator has to change a flag, a setting or a permission. */
 const usageCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
-  ...(["INVALID_CONFIGURATION", "PUBLIC_BIND_REFUSED", "BACKUP_PLACE_UNUSABLE"] as const),
+  ...(["INVALID_CONFIGURATION", "PUBLIC_BIND_REFUSED", "BACKUP_LOCATION_UNUSABLE"] as const),
 ]);
 
 /**

@@ -66,7 +66,7 @@ function hasArchiveProblem({ archive }: NodeStatus): boolean {
 function archiveText({ archive }: NodeStatus): string {
   if (archive === undefined) return "This node archives nothing.";
   const { restorableUntilMs, lagMs, readAgoMs, problem } = archive;
-  if (readAgoMs === null) return `This node cannot read the archive: ${problem ?? "its place does not answer"}.`;
+  if (readAgoMs === null) return `This node cannot read the archive: ${problem ?? "its location does not answer"}.`;
   const what =
     restorableUntilMs === null
       ? "Nothing can be restored from the archive"

@@ -101,7 +101,7 @@ class ClusterRuntime implements NodeRuntime {
     const { configuration, ports, log, onFatal, settings, monitor, gate } = options;
     const { cluster } = configuration;
     this.#externalLog = externalLogBackendOf(configuration);
-    this.#start = new RuntimeStart(this.#externalLog?.place ?? (cluster === undefined ? "its log" : "the start"));
+    this.#start = new RuntimeStart(this.#externalLog?.location ?? (cluster === undefined ? "its log" : "the start"));
     this.#control = new ControlPlane({
       ...{ cluster, log, onFatal, settings, monitor, gate, version },
       clock: ports.clock,
@@ -434,7 +434,7 @@ class ClusterRuntime implements NodeRuntime {
       },
       isStoreMissing: () => watch.lost !== undefined,
       onWaiting: ({ message }) =>
-        this.#wait(this.#externalLog === undefined ? message : `${this.#externalLog.place}: ${message}`),
+        this.#wait(this.#externalLog === undefined ? message : `${this.#externalLog.location}: ${message}`),
       onFatal: (error) => this.#fatal(error),
       onDamage: (damage) => this.#tellDamage(damage),
       ...nodeWarnings(this.#options),

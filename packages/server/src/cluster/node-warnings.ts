@@ -29,7 +29,7 @@ export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions): W
         return files?.failed(error.message, 0, true);
       }
       checkpoints?.failed(error.message, configuration.checkpointSeconds * 1000);
-      log.warn({ error: error.message }, "no room for a checkpoint or a merge; it is tried again");
+      log.warn({ error: error.message }, "no room for a checkpoint or a compaction; it is tried again");
     },
     onTornTail: (torn) => warnOfTornTail(log, torn),
     onApplyFailure: (shard, { position, what, key, cause, damage }) =>

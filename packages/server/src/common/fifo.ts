@@ -11,7 +11,7 @@ const keptMax = 32;
 export class Fifo<T> {
   #items: (T | undefined)[] = [];
   #head = 0;
-  /** The place of the next item. The array keeps its length, because V8 would free and allocate it for each request. */
+  /** The index of the next item. The array keeps its length, because V8 would free and allocate it for each request. */
   #end = 0;
 
   get length(): number {

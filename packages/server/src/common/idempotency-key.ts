@@ -44,13 +44,13 @@ export function onceOf(key: string): Omit<OnceCommand, "command"> {
 }
 
 const textLength = 36;
-const versionPlace = 14;
+const versionIndex = 14;
 const dash = 45;
 const digitSeven = 55;
 
 /** Returns the time in ms, or null if the bytes in [start, end) are not the text of a UUIDv7. */
 export function timeOfUuid7(bytes: Uint8Array, start: number, end: number): number | null {
-  if (end - start !== textLength || bytes[start + versionPlace] !== digitSeven) return null;
+  if (end - start !== textLength || bytes[start + versionIndex] !== digitSeven) return null;
   let timeMs = 0;
   for (let at = 0; at < textLength; at++) {
     const byte = bytes[start + at] as number;

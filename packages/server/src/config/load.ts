@@ -50,7 +50,7 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
     httpPort: values.httpPort ?? portBeside(respPort, portSteps.http) ?? 0,
     clusterPort: values.clusterPort ?? portBeside(respPort, portSteps.cluster) ?? 0,
     tls,
-    archive: archive === undefined ? undefined : { place: archive, keyFile: archiveKeyFile },
+    archive: archive === undefined ? undefined : { location: archive, keyFile: archiveKeyFile },
     webhookSecrets: webhookSecrets(values, given),
     adminSecrets: adminSecrets(values, given),
     cluster: clusterSettings(values, given, tls),

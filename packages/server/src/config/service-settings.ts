@@ -35,7 +35,7 @@ export function endpointsOf(
 }
 
 /** Normalizes an endpoint: `http://Etcd1:2379/` and `etcd1:2379` are equal. */
-function placeText(endpoint: string): string {
+function locationText(endpoint: string): string {
   return endpoint
     .toLowerCase()
     .replace(/^[a-z]+:\/\//, "")
@@ -44,7 +44,7 @@ function placeText(endpoint: string): string {
 
 /** Returns the `asked` endpoints as they are written in `own`. Undefined if any of them is not in `own`. */
 export function amongOwn(own: readonly string[], asked: readonly string[]): readonly string[] | undefined {
-  const places = new Map(own.map((endpoint) => [placeText(endpoint), endpoint]));
-  const found = asked.map((endpoint) => places.get(placeText(endpoint)));
+  const locations = new Map(own.map((endpoint) => [locationText(endpoint), endpoint]));
+  const found = asked.map((endpoint) => locations.get(locationText(endpoint)));
   return found.includes(undefined) ? undefined : (found as readonly string[]);
 }

@@ -164,7 +164,7 @@ class SettingTable {
   };
   readonly "archive": Setting<string | undefined> = {
     type: text,
-    argument: "PLACE",
+    argument: "LOCATION",
     help: "directory or s3://BUCKET/PREFIX to which every change goes some seconds later, so that a restore can go back to any moment; the same as for quipu backup",
     details:
       "In a cluster, all nodes have to share a directory, under the same path. See [the archive](../operate/backup.md#lose-seconds-not-a-day).",
@@ -422,7 +422,7 @@ type CamelCase<Name> = Name extends `${infer First}-${infer Rest}` ? `${First}${
 export type SettingValues = { readonly [Name in SettingName as CamelCase<Name>]: SettingValue<Name> };
 
 export interface ArchiveSettings {
-  readonly place: string;
+  readonly location: string;
   readonly keyFile: string | undefined;
 }
 

@@ -27,7 +27,7 @@ export class ExternalLogBackend {
   }
 
   /** The engine and its endpoints, for messages. */
-  get place(): string {
+  get location(): string {
     return `${this.#engine} at ${this.#service.endpoints?.join(",") ?? "?"}`;
   }
 

@@ -69,14 +69,14 @@ export function servicePrefix({ prefix = prefixDefault }: ServiceSettings): stri
   return trimmed(prefix);
 }
 
-const placeSchema: z.ZodType<Place> = z.object({
+const locationSchema: z.ZodType<Location> = z.object({
   endpoints: z.array(z.string()).min(1),
   prefix: z.string(),
   log: z.string().optional(),
 });
 
 /** The location of a segment, as stored in the chain. */
-interface Place {
+interface Location {
   readonly endpoints: readonly string[];
   readonly prefix: string;
   readonly log?: string | undefined;
@@ -92,7 +92,7 @@ export class ServiceEngines {
   /** The open connections, by engine, endpoints and prefix. */
   readonly #open: Map<string, Promise<OpenService>> = new Map();
   /** The location of the newest segment in the chain, by engine. */
-  readonly #newest: Map<ServiceEngineName, Place> = new Map();
+  readonly #newest: Map<ServiceEngineName, Location> = new Map();
 
   /** True if PostgreSQL has no synchronous standby. */
   #isOnOneDisk = false;
@@ -117,7 +117,7 @@ export class ServiceEngines {
 
   /** Connects to the service in this node's own settings. */
   async service(name: ServiceEngineName): Promise<ExternalService> {
-    return (await this.#at(name, this.#placeOf(name, {}))).service;
+    return (await this.#at(name, this.#locationOf(name, {}))).service;
   }
 
   /**
@@ -126,7 +126,7 @@ export class ServiceEngines {
    */
   async serviceOf({ engine, parameters }: LogletName): Promise<ExternalService | undefined> {
     if (!isServiceEngine(engine)) return undefined;
-    return (await this.#at(engine, decodePlace(engine, parameters))).service;
+    return (await this.#at(engine, decodeLocation(engine, parameters))).service;
   }
 
   async close(): Promise<void> {
@@ -141,14 +141,14 @@ export class ServiceEngines {
       prepare: async (request) => {
         // Without a request, the log stays in the same service and continues in a new segment.
         const newest = request === undefined ? this.#newest.get(name) : undefined;
-        const place =
-          newest ?? this.#placeOf(name, request === undefined ? {} : (JSON.parse(request) as EngineRequest));
-        const { engine } = await this.#at(name, place);
+        const location =
+          newest ?? this.#locationOf(name, request === undefined ? {} : (JSON.parse(request) as EngineRequest));
+        const { engine } = await this.#at(name, location);
         const { log } = JSON.parse(await engine.prepare()) as { readonly log: string };
-        return JSON.stringify({ ...place, log });
+        return JSON.stringify({ ...location, log });
       },
       open: (parameters) => {
-        this.#newest.set(name, decodePlace(name, parameters));
+        this.#newest.set(name, decodeLocation(name, parameters));
         return this.#where(name, parameters, (engine, log) => engine.open(log));
       },
       discard: (parameters) => this.#where(name, parameters, (engine, log) => engine.discard(log)),
@@ -164,12 +164,12 @@ export class ServiceEngines {
     parameters: string,
     action: (engine: LogletEngine<Loglet>, log: string) => Promise<Result>,
   ): Promise<Result> {
-    const place = decodePlace(name, parameters);
-    const log = JSON.stringify({ log: place.log });
+    const location = decodeLocation(name, parameters);
+    const log = JSON.stringify({ log: location.log });
     try {
-      return await action((await this.#at(name, place)).engine, log);
+      return await action((await this.#at(name, location)).engine, log);
     } catch (error) {
-      const own = this.#own(name, place);
+      const own = this.#own(name, location);
       if (own === undefined || !(error instanceof QuipuError)) throw error;
       // That failed too: report the first error.
       return await action((await this.#at(name, own)).engine, log).catch(() => Promise.reject(error));
@@ -178,15 +178,15 @@ export class ServiceEngines {
 
   /**
    * Returns the location with the same prefix at this node's own endpoints. Undefined if there is none that differs
-   * from `place`.
+   * from `location`.
    */
-  #own(name: ServiceEngineName, place: Place): Place | undefined {
+  #own(name: ServiceEngineName, location: Location): Location | undefined {
     if (this.#ownEndpoints(name) === undefined) return undefined;
-    const own = this.#placeOf(name, {});
-    return own.prefix === place.prefix && own.endpoints.join() !== place.endpoints.join() ? own : undefined;
+    const own = this.#locationOf(name, {});
+    return own.prefix === location.prefix && own.endpoints.join() !== location.endpoints.join() ? own : undefined;
   }
 
-  #placeOf(name: ServiceEngineName, { endpoints, prefix }: EngineRequest): Place {
+  #locationOf(name: ServiceEngineName, { endpoints, prefix }: EngineRequest): Location {
     const own = this.#ownEndpoints(name);
     const where = own === undefined || endpoints === undefined ? own : amongOwn(own, endpoints);
     if (where === undefined) {
@@ -223,7 +223,7 @@ export class ServiceEngines {
     return { ...settings, user: undefined, password: undefined };
   }
 
-  #at(name: ServiceEngineName, { endpoints, prefix }: Place): Promise<OpenService> {
+  #at(name: ServiceEngineName, { endpoints, prefix }: Location): Promise<OpenService> {
     const key = JSON.stringify([name, endpoints, prefix]);
     const known = this.#open.get(key);
     if (known !== undefined) return known;
@@ -249,7 +249,7 @@ export class ServiceEngines {
   }
 }
 
-interface ConnectOptions extends ServiceEnginesOptions, Pick<Place, "endpoints" | "prefix"> {
+interface ConnectOptions extends ServiceEnginesOptions, Pick<Location, "endpoints" | "prefix"> {
   /** Called with whether PostgreSQL has a synchronous standby. */
   readonly onReplication: (isReplicated: boolean) => void;
 }
@@ -308,9 +308,9 @@ async function postgresql(options: ConnectOptions): Promise<ExternalService> {
   });
 }
 
-function decodePlace(name: string, parameters: string): Place {
+function decodeLocation(name: string, parameters: string): Location {
   try {
-    return placeSchema.parse(JSON.parse(parameters));
+    return locationSchema.parse(JSON.parse(parameters));
   } catch (cause) {
     throw new QuipuError("LOG_CORRUPT", `the chain contains no valid location of ${name}: ${parameters}`, { cause });
   }

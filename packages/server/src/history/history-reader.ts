@@ -108,13 +108,13 @@ export class HistoryReader {
   }
 
   #words(
-    { place, keyFile }: ArchiveSettings,
+    { location, keyFile }: ArchiveSettings,
     { database, key, field, sinceMs, untilMs, limit, stepMs }: HistoryQuestion,
   ): readonly string[] {
     const cluster = this.cluster();
     const time = (ms: number): string => new Date(ms).toISOString();
     return [
-      ...["history", "--output", "json", "--from", place, "--memory", String(memoryMebibytes), "--base64"],
+      ...["history", "--output", "json", "--from", location, "--memory", String(memoryMebibytes), "--base64"],
       ...(keyFile === undefined ? [] : ["--key-file", keyFile]),
       ...(cluster === undefined ? [] : ["--cluster", cluster]),
       ...["--database", String(database), "--limit", String(limit), "--since", time(sinceMs)],

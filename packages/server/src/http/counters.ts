@@ -370,7 +370,7 @@ export const counterRoutes: readonly Route[] = [
     querystring: fieldQuery,
     reply: deleteReply,
     plan: planDelete,
-    answer: ({ place, outcome }) => ({ ...place, deleted: isDone(outcome) }),
+    answer: ({ subject, outcome }) => ({ ...subject, deleted: isDone(outcome) }),
   }),
   changeRoute({
     url: "/v1/counters/:key(.+)::addWithin",
@@ -403,7 +403,7 @@ export const counterRoutes: readonly Route[] = [
         ...("expiresAtMs" in body ? ["PEXPIREAT", key, body.expiresAtMs] : ["PEXPIRE", key, body.expiresInMs]),
         ...(body.onlyIf === undefined ? [] : [expiryConditions[body.onlyIf]]),
       ]),
-    answer: ({ place, outcome }) => ({ ...place, changed: isDone(outcome) }),
+    answer: ({ subject, outcome }) => ({ ...subject, changed: isDone(outcome) }),
   }),
   changeRoute({
     url: "/v1/counters/:key(.+)::persist",
@@ -411,7 +411,7 @@ export const counterRoutes: readonly Route[] = [
     summary: "Remove the expiry of a counter",
     reply: whetherChangedReply,
     plan: ({ database, key }) => planCommand(database, ["PERSIST", key]),
-    answer: ({ place, outcome }) => ({ ...place, changed: isDone(outcome) }),
+    answer: ({ subject, outcome }) => ({ ...subject, changed: isDone(outcome) }),
   }),
   // No preconditions: the two keys may be on different shards.
   commandRoute({
@@ -425,7 +425,7 @@ export const counterRoutes: readonly Route[] = [
       body.onlyIfAbsent ? "RENAMENX" : "RENAME",
       ...[params.key, body.to].map((text) => counterName(query.database, text).key),
     ],
-    answer: (answer, { body }) => ({ ...placeOf(body.to, answer), changed: isDone(answer.outcome) }),
+    answer: (answer, { body }) => ({ ...subjectOf(body.to, answer), changed: isDone(answer.outcome) }),
   }),
   changeRoute({
     url: "/v1/counters/:key(.+)::throttle",
@@ -486,18 +486,18 @@ export const counterRoutes: readonly Route[] = [
 // Changes
 
 /** The members of a reply that say which counter and which record it is about. */
-interface Place {
+interface Subject {
   readonly key: string;
   readonly shard: number;
   readonly position: string;
 }
 
-function placeOf(key: string, { shard, position }: Answer): Place {
+function subjectOf(key: string, { shard, position }: Answer): Subject {
   return { key, shard, position: String(position) };
 }
 
 interface CounterChange extends Changed {
-  readonly place: Place;
+  readonly subject: Subject;
   readonly reply: FastifyReply;
 }
 
@@ -526,7 +526,7 @@ export function changeRoute<Body, Reply>({ plan, answer, ...schema }: ChangeRout
       if (isReplay) void reply.header("idempotency-replayed", "true");
       else if (description.type === "array")
         void reply.header("etag", `"${textOf(fieldsOf("describe", description).version)}"`);
-      return answer({ ...changed, place: placeOf(name.text, changed.answer), reply }, body);
+      return answer({ ...changed, subject: subjectOf(name.text, changed.answer), reply }, body);
     },
   });
 }
@@ -541,13 +541,13 @@ function isDone(outcome: OutcomeValue): boolean {
  * counter may have changed since; then the version that belongs to this value is not known any more.
  */
 function counterAfter(
-  { place, description, reply }: CounterChange,
+  { subject, description, reply }: CounterChange,
   value: string | null,
 ): z.infer<typeof changedReply> {
   const unknown = { value: value ?? "", version: null };
   if (describedInteger(description) === undefined)
-    return { ...place, ...unknown, min: null, max: null, expiresAtMs: null };
-  const counter = counterOf(place, description);
+    return { ...subject, ...unknown, min: null, max: null, expiresAtMs: null };
+  const counter = counterOf(subject, description);
   if (counter.value !== value) return { ...counter, ...unknown };
   void reply.header("etag", `"${counter.version}"`);
   return counter;
@@ -558,7 +558,7 @@ function counterAfter(
  * so that a service can pass them on to its own clients.
  */
 function answerThrottle(
-  { place, outcome, reply }: CounterChange,
+  { subject, outcome, reply }: CounterChange,
   { count, periodSeconds }: z.infer<typeof throttleBody>,
 ): z.infer<typeof throttledReply> {
   const result = fieldsOf("throttle", outcome);
@@ -571,7 +571,7 @@ function answerThrottle(
   void reply.header("RateLimit", `"default";r=${fieldInteger(remaining)};t=${fieldInteger(resetAfterSeconds)}`);
   if (retryAfterSeconds !== null) void reply.header("Retry-After", retryAfterSeconds);
   const limited = integerText(result.isLimited) === "1";
-  return { ...place, limited, limit, remaining, retryAfterSeconds, resetAfterSeconds };
+  return { ...subject, limited, limit, remaining, retryAfterSeconds, resetAfterSeconds };
 }
 
 function roundedUp(amount: bigint, unit: bigint): bigint {
@@ -588,7 +588,7 @@ function fieldInteger(number: bigint | string): string {
 
 // Reads
 
-export interface CounterReply extends Place {
+export interface CounterReply extends Subject {
   readonly value: string;
   readonly version: string;
   readonly min: string | null;
@@ -602,16 +602,16 @@ export async function readCounter(
   { database, key, text }: CounterName,
 ): Promise<CounterReply> {
   const answer = await readNow(handler, { type: "describe", database, key });
-  return counterOf(placeOf(text, answer), answer.outcome);
+  return counterOf(subjectOf(text, answer), answer.outcome);
 }
 
 /** Converts an outcome of `describe`, or of `info`, which begins with the same fields. */
-function counterOf(place: Place, description: OutcomeValue): CounterReply {
-  if (description.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${place.key}`);
+function counterOf(subject: Subject, description: OutcomeValue): CounterReply {
+  if (description.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${subject.key}`);
   const { value, version, min, max, expiresAtMs } = fieldsOf("describe", description);
   return {
-    ...place,
-    value: valueText(place.key, value) ?? "",
+    ...subject,
+    value: valueText(subject.key, value) ?? "",
     version: textOf(version) ?? "",
     min: integerText(min),
     max: integerText(max),
@@ -637,7 +637,7 @@ async function readAmounts(
   { database, key, text }: CounterName,
 ): Promise<z.infer<typeof amountsReply>> {
   const answer = await readNow(handler, { type: "info", database, key });
-  const counter = counterOf(placeOf(text, answer), answer.outcome);
+  const counter = counterOf(subjectOf(text, answer), answer.outcome);
   const { held, available, adding, room, holds, grants } = fieldsOf("info", answer.outcome);
   const { outcome } = await readNow(handler, { type: "ruleOf", database, key });
   return {
@@ -722,5 +722,5 @@ async function readListed(
   const answer = await readNow(handler, { type: "describe", database, key });
   const { outcome } = answer;
   const isCounter = outcome.type === "error" ? outcome.code !== "WRONG_TYPE" : describedInteger(outcome) !== undefined;
-  return isCounter ? counterOf(placeOf(text, answer), outcome) : undefined;
+  return isCounter ? counterOf(subjectOf(text, answer), outcome) : undefined;
 }

@@ -102,10 +102,10 @@ export const keyRuleRoutes: readonly Route[] = [
           body[name] === undefined ? [] : [...keywords[name].split(" "), body[name] ?? "NONE"],
         ),
       ]),
-    answer({ place, outcome }) {
+    answer({ subject, outcome }) {
       const { min, max, value, windowEndsAtMs } = fieldsOf("keyRule", outcome);
       const bounds = { min: integerText(min), max: integerText(max) };
-      return { ...place, ...bounds, value: integerText(value) ?? "", windowEndsAtMs: integerText(windowEndsAtMs) };
+      return { ...subject, ...bounds, value: integerText(value) ?? "", windowEndsAtMs: integerText(windowEndsAtMs) };
     },
   }),
   route({
@@ -134,6 +134,6 @@ export const keyRuleRoutes: readonly Route[] = [
       position: positionText,
     }),
     plan: ({ database, key }) => planCommand(database, ["Q.RULE", "DEL", key, "EXACT"]),
-    answer: ({ place, outcome }) => ({ ...place, deleted: integerText(outcome) === "1" }),
+    answer: ({ subject, outcome }) => ({ ...subject, deleted: integerText(outcome) === "1" }),
   }),
 ];

@@ -181,8 +181,8 @@ function lockWords(body: z.infer<typeof lockBody>): readonly string[] {
   ];
 }
 
-function listed(place: OutcomeValue): ListedLock {
-  const { name, token, state, permits, owner, sinceMs, endsAtMs } = fieldsOf("listedLock", place);
+function listed(contender: OutcomeValue): ListedLock {
+  const { name, token, state, permits, owner, sinceMs, endsAtMs } = fieldsOf("listedLock", contender);
   return {
     name: textOf(name) ?? "",
     token: integerText(token) ?? "",

@@ -244,7 +244,7 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
       .object({
         lagMs: count.describe("The changes of so much time cannot be restored"),
         restorableUntilMs: count.nullable().describe("The last moment that can be restored, as read from the archive"),
-        lastBackupMs: count.nullable().describe("When the newest backup of the cluster in the same place began"),
+        lastBackupMs: count.nullable().describe("When the newest backup of the cluster in the same location began"),
         readAgoMs: count.nullable().describe("How long ago both were read; null: they were not yet"),
         problem: z.string().nullable().describe("What is missing in the archive, or why it could not be read"),
       })

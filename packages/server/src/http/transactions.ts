@@ -166,10 +166,10 @@ function planOf(body: OperationBody, size: RequestSize): Plan {
  */
 function claimOf(command: TransactionCommand, key: string, { owner }: User): OnceCommand {
   const { low, high } = fingerprintOf(command);
-  const place = createHash("sha256").update("/v1/transactions claim\n").update(key).digest().subarray(0, 16);
+  const digest = createHash("sha256").update("/v1/transactions claim\n").update(key).digest().subarray(0, 16);
   // The command reads a key that does not exist. Its hash tag selects the slot, and its name contains the fingerprint.
-  const name = new TextEncoder().encode(`{${place.toString("hex")}}${low}-${high}`);
-  const id = ownedId(owner, new Uint8Array(place));
+  const name = new TextEncoder().encode(`{${digest.toString("hex")}}${low}-${high}`);
+  const id = ownedId(owner, new Uint8Array(digest));
   return { ...onceOf(key), id, command: { type: "exists", database: 0, keys: [name] } };
 }
 

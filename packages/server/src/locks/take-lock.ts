@@ -73,7 +73,7 @@ function tokenOf(outcome: OutcomeValue): number | undefined {
   return token?.type === "integer" ? Number(token.value) : undefined;
 }
 
-interface LockPlace {
+interface LockContender {
   readonly database: number;
   readonly key: Uint8Array;
   readonly token: number;
@@ -83,29 +83,29 @@ interface LockPlace {
  * Waits for a request that is already in the wait queue. Resolves to true when it has the lock, and to false if it has
  * neither the lock nor a place in the queue. A client that disconnects keeps its place for a few seconds.
  */
-export async function awaitPlace(client: LockClient, place: LockPlace): Promise<boolean> {
+export async function awaitTurn(client: LockClient, contender: LockContender): Promise<boolean> {
   let hasLeft = false;
   const stop = client.onLeave(() => {
     hasLeft = true;
   });
   try {
-    return await untilHeld(client, place, () => hasLeft);
+    return await untilHeld(client, contender, () => hasLeft);
   } finally {
     stop();
   }
 }
 
-async function untilHeld(client: LockClient, place: LockPlace, hasLeft: () => boolean): Promise<boolean> {
+async function untilHeld(client: LockClient, contender: LockContender, hasLeft: () => boolean): Promise<boolean> {
   const { handler, clock } = client;
   let answeredMs = clock.monotonicMs();
   while (!hasLeft()) {
     try {
-      const { outcome } = await submit(handler, { type: "awaitLock", ...place });
+      const { outcome } = await submit(handler, { type: "awaitLock", ...contender });
       answeredMs = clock.monotonicMs();
-      if (!client.mayLock(place.key)) {
+      if (!client.mayLock(contender.key)) {
         // The handler still has the user's old rights, so it can unlock. If that fails, the place in the queue or the
         // lease expires by itself.
-        await submit(handler, { type: "unlock", ...place }).catch(() => undefined);
+        await submit(handler, { type: "unlock", ...contender }).catch(() => undefined);
         throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this lock while it waited");
       }
       if (outcome.type === "error") throw errorOf(outcome);
@@ -116,7 +116,7 @@ async function untilHeld(client: LockClient, place: LockPlace, hasLeft: () => bo
       if (error.code === "NOT_PERMITTED") throw error;
       // After this time, the place in the queue has expired.
       const isLate = clock.monotonicMs() > answeredMs + defaultLimits.lockAbsenceMs;
-      if (isLate || error.code === "SHUTTING_DOWN") throw doubtful(place.token, error);
+      if (isLate || error.code === "SHUTTING_DOWN") throw doubtful(contender.token, error);
       await sleep(clock, outagePauseMs);
     }
   }

@@ -290,7 +290,7 @@ const archive: Families = of((f) => f.archive, {
     (a) => seconds(a.status?.restorableUntilMs),
   ],
   quipu_backup_last_timestamp_seconds: [
-    "When the newest backup of this cluster in the place of the archive began.",
+    "When the newest backup of this cluster in the location of the archive began.",
     (a) => seconds(a.status?.lastBackupMs),
   ],
   quipu_archive_gaps_total: [

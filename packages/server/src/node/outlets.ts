@@ -2,7 +2,7 @@
  * Runs the archive and the webhook of a node according to the cluster's settings, and restarts them when those change.
  */
 import {
-  type BackupPlace,
+  type BackupLocation,
   type BackupSource,
   errorText,
   NodeArchive,
@@ -14,7 +14,7 @@ import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { HeldPort } from "@quipu/platform/connections/held-port";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, submit } from "@quipu/shard";
-import { isAddress, openPlace } from "../backup/place.ts";
+import { isAddress, openLocation } from "../backup/location.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
 import { externalLogBackendOf } from "../engines/external-log-backend.ts";
@@ -32,7 +32,7 @@ export interface OutletsOptions {
   readonly configuration: Configuration;
   readonly settings: SettingsController;
   /** The archive from the node's own `--archive`, which was opened before the state was loaded. */
-  readonly opened: BackupPlace | undefined;
+  readonly opened: BackupLocation | undefined;
   readonly metrics: Metrics;
   /** The node's HTTP port. */
   readonly held: Pick<HeldPort, "port">;
@@ -77,9 +77,9 @@ export class Outlets {
     const { configuration, clock } = this.#options;
     await this.#update();
     const archive = this.#archive;
-    if (archive === undefined || configuration.archive !== undefined || !isAddress(archive.settings.place)) return;
+    if (archive === undefined || configuration.archive !== undefined || !isAddress(archive.settings.location)) return;
     if ((await withTimeout(clock, credentialsMsMax, archive.running.lacksCredentials())) !== true) return;
-    const what = `the cluster archives to ${archive.settings.place}, and this node has no credentials for it`;
+    const what = `the cluster archives to ${archive.settings.location}, and this node has no credentials for it`;
     throw new QuipuError(
       "INVALID_CONFIGURATION",
       `${what}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE`,
@@ -132,7 +132,7 @@ export class Outlets {
     const { runtime, configuration, settings, opened, metrics, promotion, clock, log, monitor } = this.#options;
     const value = this.#mayRun("archive") ? settings.values.archive : undefined;
     const keyFile = value?.key === undefined ? undefined : archiveKeyFileOf(configuration);
-    const wanted = value && { place: value.place, keyFile };
+    const wanted = value && { location: value.location, keyFile };
     if (areEqual(wanted, this.#archive?.settings)) return;
     const before = this.#archive;
     this.#archive = undefined;
@@ -141,9 +141,9 @@ export class Outlets {
     await before?.running.close();
     if (wanted === undefined) return;
     const isOwn = areEqual(value, settings.own.values.archive);
-    const place = (isOwn ? opened : undefined) ?? (await openPlace(wanted.place, wanted.keyFile));
+    const location = (isOwn ? opened : undefined) ?? (await openLocation(wanted.location, wanted.keyFile));
     const running = new ServerArchive(runtime, {
-      ...{ place: { ...place, clock }, name: wanted.place, log, monitor },
+      ...{ location: { ...location, clock }, name: wanted.location, log, monitor },
       others: this.#wholeCluster(),
       endMs: () => promotion.lastChangeMs,
     });
@@ -212,7 +212,7 @@ export class ServerArchive {
     };
     reconcile();
     if (this.#archive !== undefined) return;
-    const context = { clock: options.place.clock, monitor: options.monitor };
+    const context = { clock: options.location.clock, monitor: options.monitor };
     this.#waiting = new Controller(context, { name: "archive", intervalMs: checkIntervalMs, reconcile });
   }
 

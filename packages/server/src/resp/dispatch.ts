@@ -286,10 +286,10 @@ function redirectWhereNotServed(
     const key = commandArguments[index];
     if (key === undefined) continue;
     const slot = keySlot(key);
-    const place = cluster.placeOf(slot);
-    if (place === "here") continue;
+    const owner = cluster.ownerOf(slot);
+    if (owner === "here") continue;
     // The text of Redis. Clients try again a little later.
-    if (place === undefined) throw new Refusal("CLUSTERDOWN Hash slot not served");
-    throw new Refusal(`MOVED ${slot} ${hostFor(place, connection.client)}:${place.port}`);
+    if (owner === undefined) throw new Refusal("CLUSTERDOWN Hash slot not served");
+    throw new Refusal(`MOVED ${slot} ${hostFor(owner, connection.client)}:${owner.port}`);
   }
 }

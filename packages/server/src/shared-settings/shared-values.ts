@@ -5,7 +5,7 @@
 import { createHash } from "node:crypto";
 import path from "node:path";
 import { z } from "zod";
-import { isAddress, readKey } from "../backup/place.ts";
+import { isAddress, readKey } from "../backup/location.ts";
 import {
   type Configuration,
   fieldOf,
@@ -30,7 +30,7 @@ export interface SharedValues extends SharedRows {
   readonly login?: readonly string[] | undefined;
   readonly tls?: TlsLevel | undefined;
   /** The location of the archive. `key` is the hash of its encryption key. */
-  readonly archive?: { readonly place: string; readonly key?: string | undefined } | undefined;
+  readonly archive?: { readonly location: string; readonly key?: string | undefined } | undefined;
   /** The URL of the webhook. `secrets` are the hashes of the secrets that sign its messages. */
   readonly webhook?: { readonly url: string; readonly secrets: readonly string[] } | undefined;
 }
@@ -40,7 +40,7 @@ const texts = z.array(z.string());
 const sharedValuesSchema: z.ZodType<SharedValues> = z.object({
   login: texts.optional(),
   tls: z.enum(tlsLevels).optional(),
-  archive: z.object({ place: z.string(), key: z.string().optional() }).optional(),
+  archive: z.object({ location: z.string(), key: z.string().optional() }).optional(),
   webhook: z.object({ url: z.string(), secrets: texts }).optional(),
   ...Object.fromEntries(
     sharedRowNames.map((name) => [name, z.transform((value) => settings[name].type(value, name)).optional()]),
@@ -82,7 +82,7 @@ export function ownSettingsOf(configuration: Configuration): OwnSettings {
     tls: tlsLevelOf(configuration),
     // Make the path absolute, because other nodes have another working directory.
     archive: archive && {
-      place: isAddress(archive.place) ? archive.place : path.resolve(archive.place),
+      location: isAddress(archive.location) ? archive.location : path.resolve(archive.location),
       key: archiveKey,
     },
     webhook: webhook === undefined ? undefined : { url: webhook, secrets: webhookSecrets },
@@ -122,7 +122,7 @@ export function textOfValue(values: SharedValues, name: SharedName): string | un
   const value = values[name];
   if (value === undefined) return undefined;
   if (name === "login") return "required";
-  if (name === "archive") return `${archive?.place}${archive?.key === undefined ? "" : " (encrypted)"}`;
+  if (name === "archive") return `${archive?.location}${archive?.key === undefined ? "" : " (encrypted)"}`;
   if (name === "webhook") return new URL(webhook?.url ?? "").origin;
   return typeof value === "object" ? (value as readonly string[]).join(",") : String(value);
 }

@@ -21,7 +21,7 @@ import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { Closers } from "@quipu/platform/process/closers";
 import type { RequestHandler } from "@quipu/shard";
 import { storeDirectory } from "@quipu/store";
-import { placeOf } from "../backup/place.ts";
+import { locationOf } from "../backup/location.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
@@ -46,7 +46,7 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
     taken = undefined;
   };
   const real = standbyDirectoryAt(configuration.dataDirectory, release);
-  const directory = { ...real, place: { ...real.place, clock: ports.clock } };
+  const directory = { ...real, location: { ...real.location, clock: ports.clock } };
   const files = new StandbyFiles(directory);
   taken = await takeDataDirectory(directory.path, files.isBecomingPrimary);
   closers.add("the data directory", release);
@@ -94,7 +94,7 @@ export function standbyDirectoryAt(dataDirectory: string, release?: () => Promis
     },
     path: data,
     blobs: new DirectoryStore(data),
-    place: placeOf(copy),
+    location: locationOf(copy),
     exists: (name) => existsSync(path.join(data, name)),
     restore: async (backup, skip, isComplete) => {
       await release?.();

@@ -39,7 +39,7 @@ export interface MeasuredUser {
 }
 
 type ByPrefix = "keys" | "bytes" | "holds" | "locks";
-type ShardLimits = Pick<MachineLimits, "keysMax" | "storedBytesMax" | "holdsMax" | "lockPlacesMax">;
+type ShardLimits = Pick<MachineLimits, "keysMax" | "storedBytesMax" | "holdsMax" | "lockContendersMax">;
 
 export interface PoolLimits extends ShardLimits {
   /** Returns the bytes that this node has left. If absent, only the limits of shards count. */
@@ -69,7 +69,7 @@ const pools: Readonly<Record<ByPrefix, { total: keyof MachineStatistics; max: ke
   keys: { total: "takenKeys", max: "keysMax" },
   bytes: { total: "takenBytes", max: "storedBytesMax" },
   holds: { total: "openHolds", max: "holdsMax" },
-  locks: { total: "lockPlaces", max: "lockPlacesMax" },
+  locks: { total: "lockContenders", max: "lockContendersMax" },
 };
 
 const isByPrefix = (resource: StateResource): resource is ByPrefix => resource in pools;

@@ -5,7 +5,7 @@
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type CounterMachine, firstFeatureLevel } from "@quipu/state";
 import type { WriterIdentity } from "../replica/replica-options.ts";
-import type { SnapshotLink } from "../snapshot/settings.ts";
+import type { ShardLink } from "../snapshot/settings.ts";
 import { type ComparisonOptions, type Difference, type DivergenceReport, StateComparison } from "./comparison.ts";
 
 export type { DivergenceReport } from "./comparison.ts";
@@ -23,7 +23,7 @@ export interface AgreementStatus {
 }
 
 export interface AgreementOptions extends Pick<ComparisonOptions, "shard" | "clock" | "configuration" | "onReport"> {
-  readonly link: Pick<SnapshotLink, "member" | "near" | "send" | "handle">;
+  readonly link: Pick<ShardLink, "member" | "near" | "send" | "handle">;
   /**
    * Called when a majority has another state. `mayFetch` is false if the state was already fetched from another
    * replica, and differs again.

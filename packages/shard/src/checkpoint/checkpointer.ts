@@ -1,5 +1,5 @@
 /**
- * Decides when a shard writes a checkpoint, trims the log up to it, and keeps the files of the store merged.
+ * Decides when a shard writes a checkpoint, trims the log up to it, and keeps the files of the store compacted.
  *
  * A full disk does not end the process here: the checkpoint is given up, its entries stay dirty, the log is not
  * trimmed, and the next checkpoint comes an interval later. Any other failure of the store or the log is fatal.
@@ -34,7 +34,7 @@ export interface CheckpointerOptions {
    * automatically then.
    */
   readonly isStoreMissing?: (() => boolean) | undefined;
-  /** Called when a checkpoint or a merge is given up for a reason that may pass, such as a full disk. */
+  /** Called when a checkpoint or a compaction is given up for a reason that may pass, such as a full disk. */
   readonly onGivenUp?: ((error: QuipuError) => void) | undefined;
   /** Called from time to time while a file of retained entries is damaged. Only another replica has them. */
   readonly onDamage?: (() => void) | undefined;

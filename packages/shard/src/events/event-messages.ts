@@ -2,7 +2,7 @@
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, ByteWriter, type Codec, codec, DecodeError } from "@quipu/core";
 import { type ChangedBy, lsnCodec, slotSetCodec } from "@quipu/state";
-import type { SnapshotLink } from "../snapshot/settings.ts";
+import type { ShardLink } from "../snapshot/settings.ts";
 import type { ChannelRange, Departure, EventPage, EventQuery, Leg, ReportedEvent } from "./event.ts";
 import { lostRangesMax } from "./event-reader.ts";
 import { SlotPositions, type SlotRun } from "./slot-positions.ts";
@@ -158,14 +158,14 @@ const messageCodec = codec.union<EventMessage>("type", {
 
 /** Sends and receives the messages. They may be lost, repeated or late. */
 export class EventLink {
-  readonly #link: SnapshotLink;
+  readonly #link: ShardLink;
   /** Gets the messages for the side of the replicas. */
   onRequest: (from: MemberId, message: Exclude<EventMessage, PollReply>) => void = () => undefined;
   /** Gets the messages for the side of the readers. */
   onReply: (from: MemberId, reply: PollReply) => void = () => undefined;
 
   /** `link` is that of the first shard, which reaches every node. */
-  constructor(link: SnapshotLink) {
+  constructor(link: ShardLink) {
     this.#link = link;
     link.handle("events", (from, { body }) => {
       const message = decode(body);

@@ -9,14 +9,14 @@ import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { RpcServer, type VirtualLog } from "@quipu/log";
 import { forwardedBytesMax, type RpcResponse } from "@quipu/protocol";
-import { commandPlaceText, type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
+import { commandIdText, type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
 import type { ForwardingFailpoint } from "../common/failpoint.ts";
 import { ReplyRoom } from "../replica/forwarded-results.ts";
 import { defaultForwardingLimits, type ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { RememberedListener, RememberedRecords } from "../replica/remembered-records.ts";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
 import { searchShard, type ShardSearch } from "../requests/shard-search.ts";
-import type { SnapshotLink } from "../snapshot/settings.ts";
+import type { ShardLink } from "../snapshot/settings.ts";
 import {
   decodeRequest,
   encodeAnswer,
@@ -28,7 +28,7 @@ import {
 /** The parts of a shard that its forwarding service needs. */
 export interface ForwardingServiceOptions {
   readonly shard: number;
-  readonly link: SnapshotLink;
+  readonly link: ShardLink;
   readonly log: Pick<VirtualLog, "append" | "isLeaderless">;
   readonly clock: Clock;
   readonly random: Random;
@@ -127,7 +127,7 @@ export class ForwardingService implements RememberedListener {
         if (asked.epoch > this.#handler.machine.epoch) return this.#refuse(asker, notServing(), true);
         return this.#read(asker, asked);
       case "waiting":
-        return this.#await(asker, asked.places.map(commandPlaceText), remembered);
+        return this.#await(asker, asked.commandIds.map(commandIdText), remembered);
       case "search":
         return void this.#search(asker, asked.search);
       case "figures": {
@@ -190,19 +190,19 @@ export class ForwardingService implements RememberedListener {
 
   // Commands that wait behind a transaction
 
-  #await(asker: Asker, places: readonly string[], remembered: RememberedRecords): void {
-    const found = places.map((place) => remembered.ofWaiting(place));
+  #await(asker: Asker, commandIds: readonly string[], remembered: RememberedRecords): void {
+    const found = commandIds.map((commandId) => remembered.ofWaiting(commandId));
     const ended = found.flatMap((results, index) => (results === "waits" ? [] : [{ index, results }]));
     if (ended.length > 0) return this.#answer(asker, { type: "waited", ended });
-    for (const [index, place] of places.entries()) {
-      const askers = (this.#awaited.get(place) ?? []).filter(({ forwarder }) => forwarder !== asker.forwarder);
-      this.#awaited.set(place, [...askers, { ...asker, index }]);
+    for (const [index, commandId] of commandIds.entries()) {
+      const askers = (this.#awaited.get(commandId) ?? []).filter(({ forwarder }) => forwarder !== asker.forwarder);
+      this.#awaited.set(commandId, [...askers, { ...asker, index }]);
     }
   }
 
-  resumed(place: string, results: Uint8Array): void {
-    const askers = this.#awaited.get(place) ?? [];
-    this.#awaited.delete(place);
+  resumed(commandId: string, results: Uint8Array): void {
+    const askers = this.#awaited.get(commandId) ?? [];
+    this.#awaited.delete(commandId);
     // The forwarding node asks again for its other commands.
     for (const { index, ...asker } of askers) this.#answer(asker, { type: "waited", ended: [{ index, results }] });
   }

@@ -24,7 +24,7 @@ import {
 } from "@quipu/core";
 import type { Appended } from "@quipu/log";
 import {
-  type CommandPlace,
+  type CommandId,
   commandWaits,
   commandWasRun,
   defaultLimits,
@@ -55,7 +55,7 @@ import type { Caller, HandlerRequest, ShardHandler, ShardSummary } from "../requ
 import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { RecordTimes, WriteTimes } from "../requests/write-times.ts";
-import type { SnapshotLink } from "../snapshot/settings.ts";
+import type { ShardLink } from "../snapshot/settings.ts";
 import { RemoteReads } from "./remote-reads.ts";
 import { RemoteState, RemoteSummary } from "./remote-summary.ts";
 import type { ForwardedAnswer } from "./requests.ts";
@@ -63,7 +63,7 @@ import { ServiceLink } from "./service-link.ts";
 
 export interface RemoteShardOptions {
   readonly shard: number;
-  readonly link: SnapshotLink;
+  readonly link: ShardLink;
   readonly clock: Clock;
   readonly random: Random;
   /**
@@ -188,7 +188,7 @@ export class RemoteShard implements ShardHandler {
       clock,
       deadlineMs,
       onEnded: (ended) => {
-        for (const { place, results } of ended) this.#commands.resume(place, results);
+        for (const { commandId, results } of ended) this.#commands.resume(commandId, results);
         this.#applier.endRecord();
         this.#batcher.checkDrained();
         this.#checkChangeOver();
@@ -385,7 +385,7 @@ export class RemoteShard implements ShardHandler {
     if (answer.type === "applied") {
       try {
         const batch = this.#batcher.proposer.unresolved.find((other) => other.number === number);
-        if (batch === undefined || hasPlaces(batch, this.#commands.check(answer.results).count)) return answer.results;
+        if (batch === undefined || hasIndexes(batch, this.#commands.check(answer.results).count)) return answer.results;
       } catch (error) {
         if (!(error instanceof DecodeError)) throw error;
       }
@@ -438,9 +438,9 @@ function appended(number: number): Appended {
  * True if `count` results match the commands of the batch. A record that was too large for the log has no commands
  * there.
  */
-function hasPlaces(batch: Batch, count: number): boolean {
+function hasIndexes(batch: Batch, count: number): boolean {
   let last = -1;
-  for (let item = 0; item < batch.itemCount; item++) last = Math.max(last, batch.place(item));
+  for (let item = 0; item < batch.itemCount; item++) last = Math.max(last, batch.index(item));
   return count === last + 1 || (count === 0 && batch.tooLarge !== undefined) || batch.isGivenUp;
 }
 
@@ -459,8 +459,8 @@ class RemoteCommands implements AppliedCommands {
   #position: Lsn = lsn(0);
   #command = 0;
   /** Commands of the present record whose outcomes come later. */
-  #waiting: CommandPlace[] = [];
-  readonly #resumed: { readonly place: CommandPlace; readonly results: Uint8Array | undefined }[] = [];
+  #waiting: CommandId[] = [];
+  readonly #resumed: { readonly commandId: CommandId; readonly results: Uint8Array | undefined }[] = [];
 
   /**
    * Validates encoded results. Returns their number and the position of their record. Throws DecodeError if they are
@@ -505,7 +505,7 @@ class RemoteCommands implements AppliedCommands {
   }
 
   /** Returns the commands that have begun to wait since the last call. */
-  takeWaiting(): readonly CommandPlace[] {
+  takeWaiting(): readonly CommandId[] {
     const waiting = this.#waiting;
     if (waiting.length > 0) this.#waiting = [];
     return waiting;
@@ -515,23 +515,23 @@ class RemoteCommands implements AppliedCommands {
    * Queues the result of a command that has waited, for the Applier's `endRecord` to deliver. `results` is undefined if
    * no replica remembers it.
    */
-  resume(place: CommandPlace, results: Uint8Array | undefined): void {
-    this.#resumed.push({ place, results });
+  resume(commandId: CommandId, results: Uint8Array | undefined): void {
+    this.#resumed.push({ commandId, results });
   }
 
   resumeNext(): Resumed | undefined {
     const next = this.#resumed.shift();
     if (next === undefined) return undefined;
-    const { place, results } = next;
-    if (results === undefined) return { ...place, type: "outcome", outcome: { type: "error", code: "INDOUBT" } };
+    const { commandId, results } = next;
+    if (results === undefined) return { ...commandId, type: "outcome", outcome: { type: "error", code: "INDOUBT" } };
     const bytes = returnedCommand(results);
-    if (bytes !== undefined) return { ...place, type: "returned", bytes };
+    if (bytes !== undefined) return { ...commandId, type: "returned", bytes };
     this.#reader.reset(results);
     const result = this.#result.read(this.#reader);
-    invariant(result !== commandWaits, `command ${place.lsn}/${place.command} waits again`);
+    invariant(result !== commandWaits, `command ${commandId.lsn}/${commandId.command} waits again`);
     return result === commandWasRun
-      ? { ...place, type: "run", run: this.#result.run }
-      : { ...place, type: "outcome", outcome: this.#result.outcome };
+      ? { ...commandId, type: "run", run: this.#result.run }
+      : { ...commandId, type: "outcome", outcome: this.#result.outcome };
   }
 
   endRecord(): void {
@@ -550,7 +550,7 @@ class RemoteCommands implements AppliedCommands {
 }
 
 interface WaitingCommand {
-  readonly place: CommandPlace;
+  readonly commandId: CommandId;
   /** The deadline after which the caller no longer waits for the outcome. */
   readonly untilMs: number;
   readonly forgottenBy: Set<MemberId>;
@@ -558,7 +558,7 @@ interface WaitingCommand {
 
 const repeatMs = 20;
 /** The maximum number of commands in one request. */
-const placesMax = 4096;
+const commandIdsMax = 4096;
 
 interface WaitingCommandsOptions {
   readonly link: ServiceLink;
@@ -566,7 +566,7 @@ interface WaitingCommandsOptions {
   readonly deadlineMs: number;
   /** Called with commands that have ended. `results` is undefined if no replica remembers the outcome. */
   readonly onEnded: (
-    ended: readonly { readonly place: CommandPlace; readonly results: Uint8Array | undefined }[],
+    ended: readonly { readonly commandId: CommandId; readonly results: Uint8Array | undefined }[],
   ) => void;
 }
 
@@ -583,10 +583,10 @@ class WaitingCommands {
     this.#options = options;
   }
 
-  add(places: readonly CommandPlace[]): void {
+  add(commandIds: readonly CommandId[]): void {
     const untilMs = this.#options.clock.monotonicMs() + this.#options.deadlineMs;
-    const commands = places.map((place) => ({ place, untilMs, forgottenBy: new Set<MemberId>() }));
-    for (let at = 0; at < commands.length; at += placesMax) void this.#ask(commands.slice(at, at + placesMax));
+    const commands = commandIds.map((commandId) => ({ commandId, untilMs, forgottenBy: new Set<MemberId>() }));
+    for (let at = 0; at < commands.length; at += commandIdsMax) void this.#ask(commands.slice(at, at + commandIdsMax));
   }
 
   close(): void {
@@ -598,7 +598,10 @@ class WaitingCommands {
     const { link, clock } = this.#options;
     for (let left = commands; left.length > 0;) {
       try {
-        const { answer, service } = await link.ask({ type: "waiting", places: left.map(({ place }) => place) });
+        const { answer, service } = await link.ask({
+          type: "waiting",
+          commandIds: left.map(({ commandId }) => commandId),
+        });
         if (answer.type === "waited") left = this.#end(left, answer.ended, service);
       } catch {
         // No command has ended within the timeout of the request, or the service has failed.
@@ -630,7 +633,7 @@ class WaitingCommands {
       }
       ended.set(command, results);
     }
-    onEnded([...ended].map(([{ place }, results]) => ({ place, results })));
+    onEnded([...ended].map(([{ commandId }, results]) => ({ commandId, results })));
     return commands.filter((command) => !ended.has(command));
   }
 }

@@ -58,7 +58,7 @@ export const emptyTotals: ShardTotals = {
     openHolds: 0,
     takenKeys: 0,
     takenBytes: 0,
-    lockPlaces: 0,
+    lockContenders: 0,
     locks: 0,
     writers: 0,
     storedBytes: 0,

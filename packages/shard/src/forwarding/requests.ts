@@ -6,8 +6,8 @@ import type { MemberId } from "@quipu/consensus";
 import { type ByteReader, ByteWriter, type Codec, codec, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type { IndependentCalls } from "@quipu/log";
 import {
-  type CommandPlace,
-  commandPlaceCodec,
+  type CommandId,
+  commandIdCodec,
   type DatabaseStatistics,
   isRead,
   lsnCodec,
@@ -48,7 +48,7 @@ export type ForwardedRequest =
    * Asks for the outcomes of commands that still waited when their records were applied. The reply comes when the first
    * outcome is known.
    */
-  | { readonly type: "waiting"; readonly places: readonly CommandPlace[] }
+  | { readonly type: "waiting"; readonly commandIds: readonly CommandId[] }
   /** Asks for the statistics of the shard. */
   | { readonly type: "figures" }
   | { readonly type: "search"; readonly search: ShardSearch };
@@ -119,7 +119,7 @@ const requestCodec = codec.union<ForwardedRequest>("type", {
   probe: [1, {}],
   record: [2, { record: codec.bytes }],
   reads: [3, { after, epoch: varint, waits: flag, operations: codec.list(read, itemsMax) }],
-  waiting: [4, { places: codec.list(commandPlaceCodec, itemsMax) }],
+  waiting: [4, { commandIds: codec.list(commandIdCodec, itemsMax) }],
   figures: [5, {}],
   search: [6, { search: searchCodec }],
 });
@@ -180,7 +180,7 @@ const figures = codec.struct<ShardTotals>({
     idempotencyEntries: varint,
     openHolds: varint,
     locks: varint,
-    lockPlaces: varint,
+    lockContenders: varint,
     writers: varint,
     storedBytes: varint,
     takenKeys: varint,

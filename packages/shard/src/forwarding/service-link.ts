@@ -10,7 +10,7 @@ import { ByteReader, type Clock, DecodeError, QuipuError, type Random } from "@q
 import { RpcClient } from "@quipu/log";
 import { forwardedBytesMax, type ReplyPart, type ShardReply } from "@quipu/protocol";
 import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
-import type { SnapshotLink } from "../snapshot/settings.ts";
+import type { ShardLink } from "../snapshot/settings.ts";
 import {
   decodeAnswer,
   encodeRequest,
@@ -22,7 +22,7 @@ import {
 
 export interface ServiceLinkOptions {
   readonly shard: number;
-  readonly link: SnapshotLink;
+  readonly link: ShardLink;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly random: Random;
   /** Nodes with a replica of the shard. */

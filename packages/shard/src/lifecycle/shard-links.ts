@@ -1,16 +1,16 @@
 /** Shares one peer hub among the shards of a node: each shard receives only the messages with its own number. */
 import type { MemberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
-import type { SnapshotLink, SnapshotMessageType } from "../snapshot/settings.ts";
+import type { ShardLink, ShardMessageType } from "../snapshot/settings.ts";
 
 type Handler = (from: MemberId, message: PeerMessage) => void;
 
 export class ShardLinks {
-  readonly #hub: SnapshotLink;
+  readonly #hub: ShardLink;
   readonly #handlers: Map<string, Handler> = new Map();
-  readonly #types: Set<SnapshotMessageType> = new Set();
+  readonly #types: Set<ShardMessageType> = new Set();
 
-  constructor(hub: SnapshotLink) {
+  constructor(hub: ShardLink) {
     this.#hub = hub;
   }
 
@@ -20,7 +20,7 @@ export class ShardLinks {
   }
 
   /** The link of the shard with this number. It can also send to its own node. */
-  of(shard: number): SnapshotLink {
+  of(shard: number): ShardLink {
     const hub = this.#hub;
     return {
       member: hub.member,

@@ -22,7 +22,7 @@ import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import type { VoidedCommands } from "../replica/voided-commands.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
-import type { SnapshotLink, SnapshotSettings } from "../snapshot/settings.ts";
+import type { ShardLink, SnapshotSettings } from "../snapshot/settings.ts";
 
 /** What a shard tells its node, at the moment when it happens (docs/design/shard-routes.md). */
 export type ReplicaEvent =
@@ -50,7 +50,7 @@ export interface ShardOptions {
   readonly store: StateStore;
   readonly clock: Clock;
   readonly random: Random;
-  readonly link: SnapshotLink;
+  readonly link: ShardLink;
   /**
    * Returns the writer identity of the next replica. Its incarnation is higher than all earlier ones and than `above`,
    * and is durable before the promise resolves.

@@ -616,8 +616,8 @@ export class Shard {
     };
     const loadIfVoided = (): void => {
       if (phase.type !== "failed") return;
-      const { position, place } = phase.failure;
-      if (place === undefined || voided?.has({ shard, position, place }) !== true) return;
+      const { position, commandId } = phase.failure;
+      if (commandId === undefined || voided?.has({ shard, position, commandId }) !== true) return;
       load();
       this.#fetcher.cancel(notYet());
     };

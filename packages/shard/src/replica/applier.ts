@@ -7,7 +7,7 @@ import { ApplyFailure, commandHasOutcome, commandWaits, commandWasRun, type RunO
 import { replicaStopped } from "../common/log-errors.ts";
 import { type Caller, type ReadRequest, refusal, type RunResult, runResult, valueAt } from "../requests/caller.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
-import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
+import { type Batch, failureItem, readItem, localReplyItem } from "./batch.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";
 import type { HeldReads } from "./held-reads.ts";
 import { OwedReplies, type Reply, replyOfRead, replyOfRun, sendReply } from "./owed-replies.ts";
@@ -152,30 +152,30 @@ export class Applier {
     while (item < batch.itemCount) {
       const caller = batch.caller(item);
       const tag = batch.tag(item);
-      const place = batch.place(item++);
+      const commandId = batch.index(item++);
       if (last !== caller) {
         if (last !== undefined) this.#endSeries(last, item);
         last = caller;
       }
-      if (place >= 0) {
-        if (place < applied) {
-          this.#answerFolded(caller, tag, place);
+      if (commandId >= 0) {
+        if (commandId < applied) {
+          this.#answerFolded(caller, tag, commandId);
           continue;
         }
         applied += 1;
         progress.item = item;
         const result = machine.applyNext();
         if (result === commandWasRun) {
-          if (machine.run.count > 1) this.#runs[place] = runResult(machine.run, 1);
+          if (machine.run.count > 1) this.#runs[commandId] = runResult(machine.run, 1);
           answerFirst(caller, tag, machine.run);
         } else if (result === commandHasOutcome) caller.deliver(tag, machine.outcome);
         else {
-          this.#wait(batch, position, place, caller, tag);
+          this.#wait(batch, position, commandId, caller, tag);
           break;
         }
-      } else if (place === placeLocalReply) {
+      } else if (commandId === localReplyItem) {
         caller.localReply(tag);
-      } else if (place === placeRead) {
+      } else if (commandId === readItem) {
         this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
         if (!this.owed.isEmpty) break;
       } else {
@@ -197,31 +197,31 @@ export class Applier {
       if (last !== undefined && last !== caller) this.#endSeries(last, item);
       last = caller;
       this.owed.releaseReads(caller);
-      const place = batch.place(item);
-      if (place >= progress.applied) {
+      const commandId = batch.index(item);
+      if (commandId >= progress.applied) {
         progress.applied += 1;
         const result = machine.applyNext();
-        if (result === commandWaits) this.#runs[place] = undefined;
+        if (result === commandWaits) this.#runs[commandId] = undefined;
         else if (result === commandHasOutcome) {
-          this.#reply(caller, tag, { type: "outcome", outcome: machine.outcome }, !batch.isStep(place));
+          this.#reply(caller, tag, { type: "outcome", outcome: machine.outcome }, !batch.isStep(commandId));
           continue;
-        } else this.#runs[place] = runResult(machine.run, 0);
+        } else this.#runs[commandId] = runResult(machine.run, 0);
       }
-      if (place >= 0) {
-        const run = this.#runs[place];
-        if (run === undefined) this.#wait(batch, position, place, caller, tag);
+      if (commandId >= 0) {
+        const run = this.#runs[commandId];
+        if (run === undefined) this.#wait(batch, position, commandId, caller, tag);
         else this.#reply(caller, tag, replyOfRun(run, run.next++), true);
-      } else if (place === placeLocalReply) this.#reply(caller, tag, { type: "localReply" }, true);
-      else if (place === placeRead) {
+      } else if (commandId === localReplyItem) this.#reply(caller, tag, { type: "localReply" }, true);
+      else if (commandId === readItem) {
         this.read(caller, tag, batch.reads[progress.readsAnswered++] as ReadRequest);
       } else this.fail(caller, tag, batch.failures[progress.failuresAnswered++] as QuipuError);
     }
     if (last !== undefined) this.#endSeries(last, progress.item);
   }
 
-  #wait(batch: Batch, lsn: Lsn, place: number, caller: Caller, tag: number): void {
-    this.#runs[place] = undefined;
-    this.owed.wait({ lsn, command: place }, caller, tag, !batch.isStep(place));
+  #wait(batch: Batch, lsn: Lsn, index: number, caller: Caller, tag: number): void {
+    this.#runs[index] = undefined;
+    this.owed.wait({ lsn, command: index }, caller, tag, !batch.isStep(index));
   }
 
   /**
@@ -248,9 +248,9 @@ export class Applier {
   answerWithoutRecord(batch: Batch): void {
     let readsAnswered = 0;
     let failuresAnswered = 0;
-    forEachItem(batch, 0, (caller, tag, place) => {
-      if (place === placeLocalReply) this.#reply(caller, tag, { type: "localReply" }, true);
-      else if (place === placeRead) this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
+    forEachItem(batch, 0, (caller, tag, index) => {
+      if (index === localReplyItem) this.#reply(caller, tag, { type: "localReply" }, true);
+      else if (index === readItem) this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
       else this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
     });
   }
@@ -262,24 +262,24 @@ export class Applier {
    */
   failAll(batch: Batch, error: QuipuError, ofReads: QuipuError, from: number = 0): void {
     let failuresAnswered = 0;
-    for (let item = 0; item < from; item++) if (batch.place(item) === placeFailure) failuresAnswered++;
-    forEachItem(batch, from, (caller, tag, place) => {
-      if (place === placeLocalReply) this.#reply(caller, tag, { type: "localReply" }, true);
-      else if (place === placeRead) this.fail(caller, tag, ofReads);
-      else if (place === placeFailure) this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
+    for (let item = 0; item < from; item++) if (batch.index(item) === failureItem) failuresAnswered++;
+    forEachItem(batch, from, (caller, tag, index) => {
+      if (index === localReplyItem) this.#reply(caller, tag, { type: "localReply" }, true);
+      else if (index === readItem) this.fail(caller, tag, ofReads);
+      else if (index === failureItem) this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
       else {
         this.#reply(
           caller,
           tag,
-          { type: "failure", error: batch.isRead(place) ? ofReads : error },
-          !batch.isStep(place),
+          { type: "failure", error: batch.isRead(index) ? ofReads : error },
+          !batch.isStep(index),
         );
       }
     });
   }
 
-  #answerFolded(caller: Caller, tag: number, place: number): void {
-    const run = this.#runs[place] as RunResult;
+  #answerFolded(caller: Caller, tag: number, index: number): void {
+    const run = this.#runs[index] as RunResult;
     const ordinal = run.next++;
     if (ordinal >= run.admitted) {
       caller.deliver(tag, run.rejection);
@@ -290,11 +290,11 @@ export class Applier {
 }
 
 /** Calls `answer` for every item from `from` on, in order, and flushes after each series of items of one caller. */
-function forEachItem(batch: Batch, from: number, answer: (caller: Caller, tag: number, place: number) => void): void {
+function forEachItem(batch: Batch, from: number, answer: (caller: Caller, tag: number, index: number) => void): void {
   const { itemCount } = batch;
   for (let item = from; item < itemCount; item++) {
     const caller = batch.caller(item);
-    answer(caller, batch.tag(item), batch.place(item));
+    answer(caller, batch.tag(item), batch.index(item));
     if (item + 1 === itemCount || batch.caller(item + 1) !== caller) caller.flush();
   }
 }

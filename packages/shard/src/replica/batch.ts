@@ -9,10 +9,10 @@ import { type Command, costOf, isStep, type ReadOperation, RecordBuilder } from 
 import { tooLarge } from "../common/log-errors.ts";
 import type { Caller, OnceAddRequest, ReadRequest } from "../requests/caller.ts";
 
-/** The place of an item that is a local reply. Negative places mark items that are not commands of the record. */
-export const placeLocalReply = -1;
-export const placeRead = -2;
-export const placeFailure = -3;
+/** The index of an item that is a local reply. Negative indexes mark items that are not commands of the record. */
+export const localReplyItem = -1;
+export const readItem = -2;
+export const failureItem = -3;
 
 /**
  * Tells if other nodes write to the log too. `isShared` changes once from false to true, when the first other node
@@ -31,16 +31,16 @@ export class Batch {
   // need not grow again.
   #callers: (Caller | undefined)[] = new Array<Caller | undefined>(firstItems).fill(undefined);
   #tags: Int32Array = new Int32Array(firstItems);
-  #places: Int32Array = new Int32Array(firstItems);
+  #indexes: Int32Array = new Int32Array(firstItems);
   #itemCount = 0;
   /** The operations of SDK batches, less one for each batch. */
   #batchedCount = 0;
-  /** The requests of the items at `placeRead`, in item order. `failures` does the same for `placeFailure`. */
+  /** The requests of the items at `readItem`, in item order. `failures` does the same for `failureItem`. */
   readonly reads: ReadRequest[] = [];
   readonly failures: QuipuError[] = [];
-  /** The places of transaction steps, whose replies need not be in order. */
+  /** The indexes of transaction steps, whose replies need not be in order. */
   readonly #steps = new Set<number>();
-  /** Places of reads that are logged, because this node has no replica: they change nothing. */
+  /** Indexes of reads that are logged, because this node has no replica: they change nothing. */
   readonly #loggedReads = new Set<number>();
   /** The finished record; set when the batch is closed, empty for a batch that logs nothing. */
   record: Uint8Array = new Uint8Array(0);
@@ -103,8 +103,8 @@ export class Batch {
   }
 
   /** Index of the item's command in the record (>= 0; folded adds share one), or one of the constants above. */
-  place(item: number): number {
-    return this.#places[item] as number;
+  index(item: number): number {
+    return this.#indexes[item] as number;
   }
 
   /**
@@ -115,21 +115,21 @@ export class Batch {
     return this.builder.commandCount > 0 || (this.#sharing.isShared && this.reads.length > 0);
   }
 
-  push(caller: Caller, tag: number, place: number): void {
+  push(caller: Caller, tag: number, index: number): void {
     const item = this.#itemCount++;
     if (item === this.#tags.length) this.#grow();
     this.#callers[item] = caller;
     this.#tags[item] = tag;
-    this.#places[item] = place;
+    this.#indexes[item] = index;
   }
 
   #grow(): void {
     const tags = new Int32Array(this.#tags.length * 2);
-    const places = new Int32Array(tags.length);
+    const indexes = new Int32Array(tags.length);
     tags.set(this.#tags);
-    places.set(this.#places);
+    indexes.set(this.#indexes);
     this.#tags = tags;
-    this.#places = places;
+    this.#indexes = indexes;
   }
 
   /** Adds an addition with an idempotency key. */
@@ -138,7 +138,7 @@ export class Batch {
     const { database, bytes, start, end, delta } = add;
     const { builder } = this;
     const { bytes: name, start: from, end: to } = id;
-    const place = builder.onceAdd(
+    const index = builder.onceAdd(
       name,
       from,
       to,
@@ -151,7 +151,7 @@ export class Batch {
       delta,
       caller.user,
     );
-    this.push(caller, tag, place);
+    this.push(caller, tag, index);
   }
 
   /**
@@ -164,44 +164,44 @@ export class Batch {
 
   /** Like {@link Batch.pushCommand}, but returns false instead of refusing the command. */
   pushIfShort(caller: Caller, tag: number, command: Command, bytesMax: number): boolean {
-    const place = this.builder.command(command, bytesMax, caller.user);
-    if (place < 0) return false;
+    const index = this.builder.command(command, bytesMax, caller.user);
+    if (index < 0) return false;
     this.cost += costOf(command);
     if (command.type === "session") this.#batchedCount += command.operations.length - 1;
-    if (isStep(command)) this.#steps.add(place);
-    this.push(caller, tag, place);
+    if (isStep(command)) this.#steps.add(index);
+    this.push(caller, tag, index);
     return true;
   }
 
-  isStep(place: number): boolean {
-    return this.#steps.has(place);
+  isStep(index: number): boolean {
+    return this.#steps.has(index);
   }
 
   /** Adds a read as a command of the record, so that the node that applies the record evaluates it. */
   pushLoggedRead(caller: Caller, tag: number, operation: ReadOperation, bytesMax: number): void {
-    const place = this.builder.commandCount;
+    const index = this.builder.commandCount;
     this.pushCommand(caller, tag, operation, bytesMax);
-    // If it was refused, the next command gets this place, and that may be a write.
-    if (this.builder.commandCount > place) this.#loggedReads.add(place);
+    // If it was refused, the next command gets this index, and that may be a write.
+    if (this.builder.commandCount > index) this.#loggedReads.add(index);
   }
 
-  isRead(place: number): boolean {
-    return this.#loggedReads.has(place);
+  isRead(index: number): boolean {
+    return this.#loggedReads.has(index);
   }
 
   pushRead(caller: Caller, tag: number, { type, operation, ifReserved }: ReadRequest): void {
-    // A later add must not be folded into a run before this place: the read would see it.
+    // A later add must not be folded into a run before this index: the read would see it.
     this.builder.endRuns();
     this.cost += costOf(operation);
     this.#readBytes += keyBytesOf(operation);
     this.reads.push({ type, operation, ifReserved });
-    this.push(caller, tag, placeRead);
+    this.push(caller, tag, readItem);
   }
 
   /** Adds a refusal, which is delivered in order after the caller's unfinished commands. */
   pushFailure(caller: Caller, tag: number, error: QuipuError): void {
     this.failures.push(error);
-    this.push(caller, tag, placeFailure);
+    this.push(caller, tag, failureItem);
   }
 
   /** Drops the items, because all callers were answered before the record was applied. */

@@ -18,7 +18,7 @@ import type {
 } from "../requests/caller.ts";
 import type { Admitted, WriteGate } from "../requests/write-gate.ts";
 import type { Applier } from "./applier.ts";
-import { type Batch, placeLocalReply } from "./batch.ts";
+import { type Batch, localReplyItem } from "./batch.ts";
 import type { BatchQueue } from "./batch-queue.ts";
 import type { GroupCommit } from "./group-commit.ts";
 import { Proposer, type ProposerLog } from "./proposer.ts";
@@ -102,7 +102,7 @@ export class Batcher implements Admitted {
 
   /** Accepts a request. It is answered in order, after the caller's unfinished commands. */
   submit(caller: Caller, tag: number, request: OrderedRequest | LocalReplyRequest): void {
-    if (request.type === "localReply") this.#batches.open.push(caller, tag, placeLocalReply);
+    if (request.type === "localReply") this.#batches.open.push(caller, tag, localReplyItem);
     else if (this.#gate?.refusal !== undefined && this.#isOutside(caller, tag, request)) return;
     else if (this.overloaded) this.#batches.open.pushFailure(caller, tag, this.#stoppedBecause ?? overloaded());
     else this.#take(caller, tag, request);

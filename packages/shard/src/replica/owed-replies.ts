@@ -11,8 +11,8 @@
 import { type Int64, InternalError, invariant, QuipuError } from "@quipu/core";
 import {
   commandOf,
-  type CommandPlace,
-  commandPlaceText,
+  type CommandId,
+  commandIdText,
   keyText,
   type OutcomeValue,
   type ReadOperation,
@@ -93,10 +93,10 @@ export class OwedReplies {
     return this.#queues.has(caller);
   }
 
-  /** Records that a caller waits for the command at `place`. */
-  wait(place: CommandPlace, caller: Caller, tag: number, isInOrder: boolean): void {
+  /** Records that a caller waits for the command at `commandId`. */
+  wait(commandId: CommandId, caller: Caller, tag: number, isInOrder: boolean): void {
     const owed = this.#owe(caller, tag, { isWrite: true, isInOrder });
-    append(this.#commands, commandPlaceText(place), owed);
+    append(this.#commands, commandIdText(commandId), owed);
   }
 
   /** Queues a known reply behind the replies that the caller waits for. */
@@ -114,12 +114,12 @@ export class OwedReplies {
     const isBehind = this.#size > 0 && this.owes(caller);
     if (!isReserved && !isBehind) return false;
     const owed = this.#owe(caller, tag, { isWrite: false, isInOrder: true });
-    const places = isBehind && type === "readInOrder" ? this.#machine.waitingBefore(operation) : [];
+    const commandIds = isBehind && type === "readInOrder" ? this.#machine.waitingBefore(operation) : [];
     const { database, keys } = keysOfRead(operation);
     const texts = keys.map((key) => keyText(database, key));
-    const read = { owed, request, ahead: places.length + 1, keys: texts, followers: [] };
+    const read = { owed, request, ahead: commandIds.length + 1, keys: texts, followers: [] };
     this.#followEarlierReads(read);
-    for (const place of places) append(this.#reads, commandPlaceText(place), read);
+    for (const commandId of commandIds) append(this.#reads, commandIdText(commandId), read);
     const end = (error?: QuipuError): void => {
       this.#held.delete(read);
       if (error !== undefined) owed.reply ??= { type: "failure", error };
@@ -217,7 +217,7 @@ export class OwedReplies {
 
   /** Called right after a waiting command was executed, and before any command behind it. */
   resumed(resumed: Resumed): void {
-    const text = commandPlaceText(resumed);
+    const text = commandIdText(resumed);
     if (resumed.type === "returned") return this.#commandReturned(text, resumed.bytes);
     const callers = this.#commands.get(text) ?? [];
     this.#commands.delete(text);

@@ -6,7 +6,7 @@
 import { ByteWriter, type Lsn } from "@quipu/core";
 import {
   commandHasOutcome,
-  commandPlaceText,
+  commandIdText,
   commandWasRun,
   type CounterMachine,
   type RecordId,
@@ -20,7 +20,7 @@ export interface RememberedListener {
   applied(id: RecordId, results: Uint8Array): void;
   /** Called for a record that is in the log but was not applied, because an earlier one is missing. */
   voided(id: RecordId): void;
-  resumed(place: string, results: Uint8Array): void;
+  resumed(commandId: string, results: Uint8Array): void;
 }
 
 interface Remembered {
@@ -69,7 +69,7 @@ export class RememberedRecords {
       else if (result === commandHasOutcome) writeResult(writer, machine.outcome, this.#room);
       else {
         writeWaits(writer);
-        this.#waiting.add(commandPlaceText({ lsn: position, command }));
+        this.#waiting.add(commandIdText({ lsn: position, command }));
       }
     }
     const results = writer.copy();
@@ -118,14 +118,14 @@ export class RememberedRecords {
 
   /** Called when a waiting command of any writer has its outcome. */
   resumed(resumed: Resumed): void {
-    const place = commandPlaceText(resumed);
-    if (!this.#waiting.delete(place)) return;
+    const commandId = commandIdText(resumed);
+    if (!this.#waiting.delete(commandId)) return;
     const writer = this.#writer;
     writer.reset();
     writeResumed(writer, resumed, this.#room);
     const results = writer.copy();
-    this.#remember(place, results);
-    this.listener?.resumed(place, results);
+    this.#remember(commandId, results);
+    this.listener?.resumed(commandId, results);
   }
 
   /** Returns the outcomes of a record, or undefined if it was not applied or is forgotten. */
@@ -134,7 +134,7 @@ export class RememberedRecords {
   }
 
   /** Returns the outcome of a command that had to wait: "waits" if it still does, or undefined if it is forgotten. */
-  ofWaiting(place: string): Uint8Array | "waits" | undefined {
-    return this.#waiting.has(place) ? "waits" : this.#remembered.get(place)?.results;
+  ofWaiting(commandId: string): Uint8Array | "waits" | undefined {
+    return this.#waiting.has(commandId) ? "waits" : this.#remembered.get(commandId)?.results;
   }
 }

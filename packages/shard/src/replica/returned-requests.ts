@@ -5,7 +5,7 @@
 import type { Clock, Lsn, QuipuError } from "@quipu/core";
 import { commandsOf, type CounterMachine, isRead, isSlotChange, isStep, type SplitCommand } from "@quipu/state";
 import { type Caller, type HandlerRequest, ReturnedError } from "../requests/caller.ts";
-import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
+import { type Batch, failureItem, readItem, localReplyItem } from "./batch.ts";
 
 export interface ReturnedRequest {
   readonly caller: Caller;
@@ -31,13 +31,13 @@ export function requestsOf(batch: Batch, record: Uint8Array): readonly ReturnedR
   const requests: ReturnedRequest[] = [];
   let [reads, failures] = [0, 0];
   for (let item = 0; item < batch.itemCount; item++) {
-    const [caller, tag, place] = [batch.caller(item), batch.tag(item), batch.place(item)];
-    const command = commands[place];
-    if (place === placeLocalReply) requests.push({ caller, tag, request: { type: "localReply" } });
-    else if (place === placeRead) {
+    const [caller, tag, index] = [batch.caller(item), batch.tag(item), batch.index(item)];
+    const command = commands[index];
+    if (index === localReplyItem) requests.push({ caller, tag, request: { type: "localReply" } });
+    else if (index === readItem) {
       const request = batch.reads[reads++];
       if (request !== undefined) requests.push({ caller, tag, request });
-    } else if (place === placeFailure) {
+    } else if (index === failureItem) {
       const error = batch.failures[failures++];
       if (error !== undefined) requests.push({ caller, tag, request: { type: "refused", error } });
     } else if (command !== undefined) {

@@ -7,7 +7,7 @@
  * Backups, archives and standby clusters get the marked records, and need no register.
  */
 import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
-import { type CommandPlace, withVoided } from "@quipu/state";
+import { type CommandId, withVoided } from "@quipu/state";
 import type { MetadataStore, Subscription } from "@quipu/log";
 
 export const voidedKey = "voided";
@@ -21,7 +21,7 @@ export interface VoidedCommand {
   readonly shard: number;
   /** The position of the record at which the replicas stopped. */
   readonly position: number;
-  readonly place: CommandPlace;
+  readonly commandId: CommandId;
 }
 
 type Registers = Pick<MetadataStore, "known" | "watch">;
@@ -37,15 +37,15 @@ export class VoidedCommands {
   }
 
   /** True if the command is voided, as far as this node knows. */
-  has({ shard, position, place }: VoidedCommand): boolean {
-    return this.#at(shard, position).some((each) => each.lsn === place.lsn && each.command === place.command);
+  has({ shard, position, commandId }: VoidedCommand): boolean {
+    return this.#at(shard, position).some((each) => each.lsn === commandId.lsn && each.command === commandId.command);
   }
 
   /** Returns the record as machines must apply it. It is the same object, unless the record has voided commands. */
   mark(shard: number, position: number, record: Uint8Array): Uint8Array {
     if (this.#known.length === 0) return record;
-    const places = this.#at(shard, position);
-    return places.length === 0 ? record : withVoided(record, places);
+    const commandIds = this.#at(shard, position);
+    return commandIds.length === 0 ? record : withVoided(record, commandIds);
   }
 
   /** Calls `onChange` when a command may have been voided. */
@@ -53,8 +53,8 @@ export class VoidedCommands {
     return this.#registers?.watch?.(onChange);
   }
 
-  #at(shard: number, position: number): readonly CommandPlace[] {
-    return this.#known.flatMap((each) => (each.shard === shard && each.position === position ? [each.place] : []));
+  #at(shard: number, position: number): readonly CommandId[] {
+    return this.#known.flatMap((each) => (each.shard === shard && each.position === position ? [each.commandId] : []));
   }
 
   get #known(): readonly VoidedCommand[] {
@@ -83,8 +83,8 @@ export async function storeVoided(metadata: MetadataStore, command: VoidedComman
 
 function encode(commands: readonly VoidedCommand[]): Uint8Array {
   const writer = new ByteWriter();
-  for (const { shard, position, place } of commands) {
-    for (const number of [shard, position, place.lsn, place.command]) writer.varint(number);
+  for (const { shard, position, commandId } of commands) {
+    for (const number of [shard, position, commandId.lsn, commandId.command]) writer.varint(number);
   }
   return writer.copy();
 }
@@ -95,7 +95,7 @@ function decode(value: Uint8Array): readonly VoidedCommand[] {
   const commands: VoidedCommand[] = [];
   while (reader.remaining > 0) {
     const [shard, position] = [reader.varint(), reader.varint()];
-    commands.push({ shard, position, place: { lsn: lsn(reader.varint()), command: reader.varint() } });
+    commands.push({ shard, position, commandId: { lsn: lsn(reader.varint()), command: reader.varint() } });
   }
   return commands;
 }

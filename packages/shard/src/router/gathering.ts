@@ -175,7 +175,7 @@ export interface Share<Request> {
   readonly shard: number;
   readonly request: Request;
   /** For each item of the share, its index in the whole request. */
-  readonly places: readonly number[];
+  readonly indexes: readonly number[];
 }
 
 /** Groups items by shard. `request` builds a shard's request from its items. */
@@ -184,15 +184,15 @@ function shareOut<Item, Request>(
   shardOf: (item: Item) => number,
   request: (items: readonly Item[]) => Request,
 ): readonly Share<Request>[] {
-  const shares = new Map<number, { readonly items: Item[]; readonly places: number[] }>();
-  for (const [place, item] of items.entries()) {
+  const shares = new Map<number, { readonly items: Item[]; readonly indexes: number[] }>();
+  for (const [index, item] of items.entries()) {
     const shard = shardOf(item);
-    const share = shares.get(shard) ?? { items: [], places: [] };
+    const share = shares.get(shard) ?? { items: [], indexes: [] };
     shares.set(shard, share);
     share.items.push(item);
-    share.places.push(place);
+    share.indexes.push(index);
   }
-  return [...shares].map(([shard, share]) => ({ shard, request: request(share.items), places: share.places }));
+  return [...shares].map(([shard, share]) => ({ shard, request: request(share.items), indexes: share.indexes }));
 }
 
 /** Splits a session batch by shard. Returns undefined if an operation names keys on several shards. */
@@ -234,13 +234,13 @@ export function joinSession(shares: readonly Share<unknown>[], outcomes: readonl
   const items: OutcomeValue[] = [];
   const positions: string[] = [];
   let isReplayed = false;
-  for (const [index, { shard, places }] of shares.entries()) {
+  for (const [index, { shard, indexes }] of shares.entries()) {
     const [position, replayed, own] = itemsOf(outcomes[index]);
     const text = position?.type === "bytes" ? new TextDecoder().decode(position.value) : undefined;
     // After a split, a share was divided again, and has the positions of its own shards.
     if (text !== undefined) positions.push(text.includes(":") ? text : `${shard}:${text}`);
     isReplayed ||= replayed?.type === "integer" && replayed.value === 1;
-    for (const [at, item] of itemsOf(own).entries()) items[places[at] as number] = item;
+    for (const [at, item] of itemsOf(own).entries()) items[indexes[at] as number] = item;
   }
   return {
     type: "array",
@@ -258,10 +258,10 @@ export function joinSession(shares: readonly Share<unknown>[], outcomes: readonl
 export function joinReads(shares: readonly Share<ManyKeys>[], outcomes: readonly OutcomeValue[]): OutcomeValue {
   const items: OutcomeValue[] = [];
   let count = 0;
-  for (const [index, { places }] of shares.entries()) {
+  for (const [index, { indexes }] of shares.entries()) {
     const outcome = outcomes[index];
     if (outcome?.type === "integer") count += Number(outcome.value);
-    for (const [at, item] of itemsOf(outcome).entries()) items[places[at] as number] = item;
+    for (const [at, item] of itemsOf(outcome).entries()) items[indexes[at] as number] = item;
   }
   return shares[0]?.request.type === "exists" ? { type: "integer", value: count } : { type: "array", items };
 }

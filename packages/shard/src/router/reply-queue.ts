@@ -2,7 +2,7 @@
  * The requests of one caller that are in progress on several shards. Shards answer in any order; the caller gets the
  * replies in the order of its requests. Every addition takes this path, so it allocates nothing.
  *
- *   place   0 1 2 3 4 5
+ *   index   0 1 2 3 4 5
  *   shard   a b a c b a       answers so far: 1 2 4  →  when 0 comes, the caller gets 0 1 2
  */
 import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
@@ -30,9 +30,9 @@ const localReply = Symbol("localReply");
 type Answer = Int64 | OutcomeValue | QuipuError | typeof localReply;
 
 /** The initial capacity of a reply queue. Always a power of two. An HTTP request needs one place. */
-const firstPlaces = 4;
-/** Places start again after this one, because a tag has 32 bits. A multiple of every possible size of a reply queue. */
-const placeMask = 2 ** 30 - 1;
+const firstIndexes = 4;
+/** Indexes start again after this one, because a tag has 32 bits. A multiple of every possible size of a reply queue. */
+const indexMask = 2 ** 30 - 1;
 
 const ignore = (): void => undefined;
 
@@ -40,13 +40,13 @@ export class ReplyQueue implements Caller {
   /** The caller. After {@link ReplyQueue.abort}, a stub that ignores all replies. */
   #caller: Caller;
   readonly #owner: ReplyQueueOwner;
-  // Rings, indexed by `place & #mask`.
-  #tags: number[] = new Array<number>(firstPlaces).fill(0);
-  #slots: number[] = new Array<number>(firstPlaces).fill(slotNone);
+  // Rings, indexed by `index & #mask`.
+  #tags: number[] = new Array<number>(firstIndexes).fill(0);
+  #slots: number[] = new Array<number>(firstIndexes).fill(slotNone);
   /** Answers that came before it was their turn. */
-  #answers: (Answer | undefined)[] = new Array<Answer | undefined>(firstPlaces).fill(undefined);
-  #mask = firstPlaces - 1;
-  /** The oldest place without a reply; equal to `#next` if there is none. */
+  #answers: (Answer | undefined)[] = new Array<Answer | undefined>(firstIndexes).fill(undefined);
+  #mask = firstIndexes - 1;
+  /** The oldest index without a reply; equal to `#next` if there is none. */
   #head = 0;
   #next = 0;
   #owesFlush = false;
@@ -55,12 +55,12 @@ export class ReplyQueue implements Caller {
   /** Created at the first `readInOrder`. */
   #openReads: OpenReads | undefined;
   /** The commands that wait behind one that is sent alone, in order. */
-  #waiting: { readonly place: number; readonly send: () => void }[] = [];
-  /** The commands that are sent alone, by place. The value is undefined once the command has been sent. */
+  #waiting: { readonly index: number; readonly send: () => void }[] = [];
+  /** The commands that are sent alone, by index. The value is undefined once the command has been sent. */
   readonly #alone = new Map<number, (() => void) | undefined>();
   /** The map by which the last read was sent. Every change of a route creates a new map. */
   #readMap: ShardMap;
-  /** The requests before this place may have been sent by an earlier map. */
+  /** The requests before this index may have been sent by an earlier map. */
   #reroutedFrom = 0;
 
   constructor(caller: Caller, owner: ReplyQueueOwner) {
@@ -81,8 +81,8 @@ export class ReplyQueue implements Caller {
     return this.#owner;
   }
 
-  /** The place that the next request gets. */
-  get nextPlace(): number {
+  /** The index that the next request gets. */
+  get nextIndex(): number {
     return this.#next;
   }
 
@@ -95,8 +95,8 @@ export class ReplyQueue implements Caller {
     queueMicrotask(() => {
       const caller = this.#caller;
       const tags: number[] = [];
-      for (let place = this.#head; place !== this.#next; place = (place + 1) & placeMask) {
-        tags.push(this.#tags[place & this.#mask] as number);
+      for (let index = this.#head; index !== this.#next; index = (index + 1) & indexMask) {
+        tags.push(this.#tags[index & this.#mask] as number);
       }
       if (caller.routing === this) caller.routing = undefined;
       const { user } = caller;
@@ -112,17 +112,17 @@ export class ReplyQueue implements Caller {
   }
 
   /**
-   * Returns a place for the next request, which is also its tag at the shard. `slot` is the slot of its keys, or one of
+   * Returns an index for the next request, which is also its tag at the shard. `slot` is the slot of its keys, or one of
    * the marks that replace a slot.
    */
   take(tag: number, slot: number): number {
-    const place = this.#next;
-    if (((place - this.#head) & placeMask) > this.#mask) this.#grow();
-    const at = place & this.#mask;
+    const index = this.#next;
+    if (((index - this.#head) & indexMask) > this.#mask) this.#grow();
+    const at = index & this.#mask;
     this.#tags[at] = tag;
     this.#slots[at] = slot;
-    this.#next = (place + 1) & placeMask;
-    return place;
+    this.#next = (index + 1) & indexMask;
+    return index;
   }
 
   /** True if a request on `slot` may go to its shard at once. If not, call {@link ReplyQueue.park}. */
@@ -132,26 +132,26 @@ export class ReplyQueue implements Caller {
   }
 
   /**
-   * True if the read at `place` could overtake an earlier one that took another route. A split or a move waits for the
+   * True if the read at `index` could overtake an earlier one that took another route. A split or a move waits for the
    * writes in flight, but not for the reads.
    */
-  mayOvertake(place: number): boolean {
+  mayOvertake(index: number): boolean {
     const { map } = this.#owner;
     if (map !== this.#readMap) {
       this.#readMap = map;
-      this.#reroutedFrom = ((place + 1) & placeMask) === this.#next ? place : this.#next;
+      this.#reroutedFrom = ((index + 1) & indexMask) === this.#next ? index : this.#next;
     }
-    return place !== this.#head && this.#isBefore(this.#reroutedFrom - 1, this.#next);
+    return index !== this.#head && this.#isBefore(this.#reroutedFrom - 1, this.#next);
   }
 
-  /** Sends the request at `place` to the only shard that it needs. */
-  send(handler: ShardHandler, place: number, request: HandlerRequest<Lsn>): void {
-    const slot = this.#slots[place & this.#mask] as number;
+  /** Sends the request at `index` to the only shard that it needs. */
+  send(handler: ShardHandler, index: number, request: HandlerRequest<Lsn>): void {
+    const slot = this.#slots[index & this.#mask] as number;
     if (request.type === "readInOrder") {
       if (request.ifReserved === undefined)
-        (this.#openReads ??= new OpenReads()).add(place, this.user, handler, slot, request.operation);
+        (this.#openReads ??= new OpenReads()).add(index, this.user, handler, slot, request.operation);
     } else if (request.type !== "read" && request.type !== "readAfter") this.beforeWrite(slot);
-    handler.submit(this, place, request);
+    handler.submit(this, index, request);
   }
 
   /** Keeps a write on `slot` from overtaking earlier reads. {@link ReplyQueue.send} does this itself. */
@@ -197,32 +197,32 @@ export class ReplyQueue implements Caller {
   // Commands that a split has returned
 
   /** Called for each returned request. A read needs no barrier until it is sent again. */
-  noteReturned(place: number): void {
-    this.#openReads?.end(place);
+  noteReturned(index: number): void {
+    this.#openReads?.end(index);
   }
 
   /**
-   * Sends the command at `place`, or a part of it, when no earlier one is sent alone. For returned commands,
+   * Sends the command at `index`, or a part of it, when no earlier one is sent alone. For returned commands,
    * and for those that had to wait for their turn.
    */
-  sendInTurn(place: number, send: () => void): void {
+  sendInTurn(index: number, send: () => void): void {
     const next = this.#waiting[0];
-    if (!this.#isBehindAlone(place) && (next === undefined || this.#isBefore(place, next.place))) return send();
+    if (!this.#isBehindAlone(index) && (next === undefined || this.#isBefore(index, next.index))) return send();
     const last = this.#waiting.at(-1);
-    if (last === undefined || !this.#isBefore(place, last.place)) return void this.#waiting.push({ place, send });
+    if (last === undefined || !this.#isBefore(index, last.index)) return void this.#waiting.push({ index, send });
     // A part may be returned after later commands.
-    const later = this.#waiting.findIndex((other) => this.#isBefore(place, other.place));
-    this.#waiting.splice(later, 0, { place, send });
+    const later = this.#waiting.findIndex((other) => this.#isBefore(index, other.index));
+    this.#waiting.splice(later, 0, { index, send });
   }
 
   /**
-   * Sends the command at `place` when all earlier ones have their answers. Later ones wait until it has its own,
+   * Sends the command at `index` when all earlier ones have their answers. Later ones wait until it has its own,
    * because they may be on the same keys. For a command that does not name all its keys, or that a split has turned
    * into a cross-shard command.
    */
-  sendAlone(place: number, send: () => void): void {
+  sendAlone(index: number, send: () => void): void {
     this.#openCrossShard();
-    this.#alone.set(place, send);
+    this.#alone.set(index, send);
     this.#beginAlone();
   }
 
@@ -235,40 +235,40 @@ export class ReplyQueue implements Caller {
 
   #sendWaiting(): void {
     for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
-      if (this.#isBehindAlone(next.place)) return;
+      if (this.#isBehindAlone(next.index)) return;
       this.#waiting.shift();
       next.send();
     }
   }
 
-  #isBehindAlone(place: number): boolean {
-    for (const alone of this.#alone.keys()) if (this.#isBefore(alone, place)) return true;
+  #isBehindAlone(index: number): boolean {
+    for (const alone of this.#alone.keys()) if (this.#isBefore(alone, index)) return true;
     return false;
   }
 
   #isBefore(left: number, right: number): boolean {
-    return ((left - this.#head) & placeMask) < ((right - this.#head) & placeMask);
+    return ((left - this.#head) & indexMask) < ((right - this.#head) & indexMask);
   }
 
-  deliverInteger(place: number, value: Int64): void {
-    if (place !== this.#head || this.#crossShard !== undefined) return this.#answer(place, value);
+  deliverInteger(index: number, value: Int64): void {
+    if (index !== this.#head || this.#crossShard !== undefined) return this.#answer(index, value);
     const tag = this.#passHead();
     this.#caller.deliverInteger(tag, value);
     // Without cross-shard commands, no request waits to be sent.
     this.#handOn();
   }
 
-  deliver(place: number, outcome: OutcomeValue): void {
-    this.#answer(place, this.#openReads?.end(place) ?? outcome);
+  deliver(index: number, outcome: OutcomeValue): void {
+    this.#answer(index, this.#openReads?.end(index) ?? outcome);
   }
 
-  fail(place: number, error: QuipuError): void {
-    this.#openReads?.end(place);
-    this.#answer(place, error);
+  fail(index: number, error: QuipuError): void {
+    this.#openReads?.end(index);
+    this.#answer(index, error);
   }
 
-  localReply(place: number): void {
-    this.#answer(place, localReply);
+  localReply(index: number): void {
+    this.#answer(index, localReply);
   }
 
   flush(): void {
@@ -284,25 +284,25 @@ export class ReplyQueue implements Caller {
   }
 
   /** An answer lets waiting requests go to their shards. An exception there must not reach the replica that answers. */
-  #answer(place: number, answer: Answer): void {
+  #answer(index: number, answer: Answer): void {
     try {
-      this.#takeAnswer(place, answer);
+      this.#takeAnswer(index, answer);
     } catch (error) {
       this.abort(error);
     }
   }
 
-  #takeAnswer(place: number, answer: Answer): void {
-    const at = place & this.#mask;
+  #takeAnswer(index: number, answer: Answer): void {
+    const at = index & this.#mask;
     this.#answers[at] = answer;
     // Do this before the reply is delivered: the caller may then submit a command that creates a new CrossShardOrder,
     // which counts the requests in progress.
     if (this.#crossShard !== undefined) this.#leave(this.#slots[at] as number);
-    if (this.#alone.size > 0 && this.#alone.delete(place)) {
+    if (this.#alone.size > 0 && this.#alone.delete(index)) {
       this.#sendWaiting();
       this.#closeCrossShard();
     }
-    if (place === this.#head) this.#handOn();
+    if (index === this.#head) this.#handOn();
   }
 
   /** Delivers replies up to the first request without an answer. The caller may submit more requests meanwhile. */
@@ -323,7 +323,7 @@ export class ReplyQueue implements Caller {
   /** Returns the caller's tag of the request whose reply comes next. */
   #passHead(): number {
     const at = this.#head & this.#mask;
-    this.#head = (this.#head + 1) & placeMask;
+    this.#head = (this.#head + 1) & indexMask;
     this.#owesFlush = true;
     this.#owner.deliveringSlot = this.#slots[at] as number;
     return this.#tags[at] as number;
@@ -334,8 +334,8 @@ export class ReplyQueue implements Caller {
     const rotate = <T>(ring: readonly T[], empty: T): T[] => {
       const grown = new Array<T>(size * 2).fill(empty);
       for (let step = 0; step < size; step++) {
-        const place = this.#head + step;
-        grown[place & (size * 2 - 1)] = ring[place & (size - 1)] as T;
+        const index = this.#head + step;
+        grown[index & (size * 2 - 1)] = ring[index & (size - 1)] as T;
       }
       return grown;
     };
@@ -350,8 +350,8 @@ export class ReplyQueue implements Caller {
   #openCrossShard(): CrossShardOrder {
     if (this.#crossShard !== undefined) return this.#crossShard;
     const crossShard = new CrossShardOrder();
-    for (let place = this.#head; place !== this.#next; place = (place + 1) & placeMask) {
-      const at = place & this.#mask;
+    for (let index = this.#head; index !== this.#next; index = (index + 1) & indexMask) {
+      const at = index & this.#mask;
       if (this.#answers[at] === undefined) crossShard.foundInProgress(this.#slots[at] as number);
     }
     this.#crossShard = crossShard;
@@ -414,26 +414,26 @@ class OpenRead implements Caller {
  * The `readInOrder` requests of one caller that their shards have not answered.
  */
 class OpenReads {
-  readonly #byPlace = new Map<number, OpenRead>();
+  readonly #byIndex = new Map<number, OpenRead>();
   /** The reads without a barrier, by slot, oldest first. */
   readonly #bySlot = new Map<number, Set<OpenRead>>();
   /** The same reads, of all slots together. */
   readonly #withoutBarrier = new Set<OpenRead>();
 
   /** Tracks a read. `slot` is the slot of all its keys, or `slotMany`. */
-  add(place: number, user: string | undefined, handler: ShardHandler, slot: number, operation: ReadOperation): void {
-    this.end(place);
+  add(index: number, user: string | undefined, handler: ShardHandler, slot: number, operation: ReadOperation): void {
+    this.end(index);
     const read = new OpenRead(user, handler, slot, operation);
-    this.#byPlace.set(place, read);
+    this.#byIndex.set(index, read);
     this.#withoutBarrier.add(read);
     this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? new Set()).add(read));
   }
 
-  /** Called when the request at `place` has its answer. Returns an error that replaces the answer, or undefined. */
-  end(place: number): QuipuError | undefined {
-    const read = this.#byPlace.get(place);
+  /** Called when the request at `index` has its answer. Returns an error that replaces the answer, or undefined. */
+  end(index: number): QuipuError | undefined {
+    const read = this.#byIndex.get(index);
     if (read === undefined) return undefined;
-    this.#byPlace.delete(place);
+    this.#byIndex.delete(index);
     this.#withoutBarrier.delete(read);
     const others = this.#bySlot.get(read.slot);
     if (others?.delete(read) === true && others.size === 0) this.#bySlot.delete(read.slot);

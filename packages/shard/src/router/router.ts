@@ -137,11 +137,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   submit(caller: Caller, tag: number, request: HandlerRequest): void {
     const replyQueue = this.#replyQueueOf(caller);
-    const place = replyQueue.nextPlace;
+    const index = replyQueue.nextIndex;
     try {
       this.#route(caller, tag, request);
     } catch (error) {
-      if (replyQueue.nextPlace !== place) return replyQueue.abort(error);
+      if (replyQueue.nextIndex !== index) return replyQueue.abort(error);
       // Nothing was sent, so the caller's other requests go on.
       replyQueue.fail(replyQueue.take(tag, slotNone), new InternalError(error, "definite"));
       replyQueue.flush();
@@ -170,9 +170,9 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const { database, bytes, start, end } = request.type === "add" ? request : request.add;
     const replyQueue = this.#replyQueueOf(caller);
     const slot = keySlot(bytes, start, end);
-    const place = replyQueue.take(tag, slot);
-    if (replyQueue.admits(slot)) replyQueue.send(this.#handlerOf(database, slot), place, request);
-    else this.#park(replyQueue, place, slot, commandOf(request));
+    const index = replyQueue.take(tag, slot);
+    if (replyQueue.admits(slot)) replyQueue.send(this.#handlerOf(database, slot), index, request);
+    else this.#park(replyQueue, index, slot, commandOf(request));
   }
 
   #write(caller: Caller, tag: number, command: Command): void {
@@ -258,7 +258,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
    */
   #askForHolds(
     replyQueue: ReplyQueue,
-    place: number,
+    index: number,
     command: TransactionalCommand,
     reach: Reach,
     names: readonly KeyName[],
@@ -271,15 +271,15 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       );
       if (holds.length === names.length) {
         const slots = slotsWithHolds(reach.slots, holds);
-        const begin = (): void => this.#run(replyQueue, place, take(), () => replyQueue.crossed(slots));
-        return cross(slots, () => replyQueue.sendInTurn(place, begin));
+        const begin = (): void => this.#run(replyQueue, index, take(), () => replyQueue.crossed(slots));
+        return cross(slots, () => replyQueue.sendInTurn(index, begin));
       }
       const copy = take();
       // If a shard does not answer, fail now, so that the caller's commands on its holds do not time out one after
       // another.
       const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
-      if (failure === undefined || failure instanceof ReturnedError) this.#alone(replyQueue, place, copy);
-      else replyQueue.fail(place, failure);
+      if (failure === undefined || failure instanceof ReturnedError) this.#alone(replyQueue, index, copy);
+      else replyQueue.fail(index, failure);
       cross([], () => replyQueue.crossed([]));
     };
     const requests = names.map(({ database, key }) => ({
@@ -306,11 +306,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const only = onlyShard(reach);
     if (only === undefined) return this.#cross(replyQueue, replyQueue.take(tag, slotNone), operation, reach.slots);
     const slot = slotOf(reach);
-    const place = replyQueue.take(tag, slot);
-    if (replyQueue.admits(slot)) return replyQueue.send(this.#presentHandler(only), place, request);
+    const index = replyQueue.take(tag, slot);
+    if (replyQueue.admits(slot)) return replyQueue.send(this.#presentHandler(only), index, request);
     this.#parked.park(replyQueue, slot, operation, (copy) =>
-      replyQueue.sendInTurn(place, () =>
-        resend(this.#routes, replyQueue, place, { type: "readInOrder", operation: copy, ifReserved }),
+      replyQueue.sendInTurn(index, () =>
+        resend(this.#routes, replyQueue, index, { type: "readInOrder", operation: copy, ifReserved }),
       ),
     );
   }
@@ -338,16 +338,16 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const { slots, shards } = reachOf(this.#presentMap(), operation);
     if (!isDivisible || shards.length <= 1) return this.#readAmongReads(caller, tag, operation, submit);
     const replyQueue = this.#replyQueueOf(caller);
-    const place = replyQueue.take(tag, slotNone);
+    const index = replyQueue.take(tag, slotNone);
     const begin = (): void => {
       const shares = readShares(this.#presentMap(), operation);
       const join = (answers: readonly ShardAnswer[]): OutcomeValue | QuipuError => {
         replyQueue.crossed(slots);
         return joinAnswers(answers, false, (outcomes) => joinReads(shares, outcomes));
       };
-      this.#gather(replyQueue, place, shares, (shard, from, request) => submit(shard, from, 0, request), join, begin);
+      this.#gather(replyQueue, index, shares, (shard, from, request) => submit(shard, from, 0, request), join, begin);
     };
-    replyQueue.cross(slots, () => replyQueue.sendInTurn(place, begin));
+    replyQueue.cross(slots, () => replyQueue.sendInTurn(index, begin));
   }
 
   #knowsAll(positions: ShardPositions): boolean {
@@ -439,8 +439,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     sendAgain(this.#routes, returned, slots);
   }
 
-  /** Returns the function that resends parts of the command at `place`, if their shards are split meanwhile. */
-  #askAgain(replyQueue: ReplyQueue, place: number): AskAgain {
+  /** Returns the function that resends parts of the command at `index`, if their shards are split meanwhile. */
+  #askAgain(replyQueue: ReplyQueue, index: number): AskAgain {
     const options = {
       map: () => this.#presentMap(),
       submit: (shard: number, from: Caller, request: HandlerRequest<Lsn>) =>
@@ -448,7 +448,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       transactions: this.#transactions,
       user: replyQueue.user,
     };
-    return askingAgain(options, (ask) => replyQueue.sendInTurn(place, ask));
+    return askingAgain(options, (ask) => replyQueue.sendInTurn(index, ask));
   }
 
   readonly #routes: Routes = {
@@ -456,14 +456,14 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     replyQueueOf: (caller) => this.#replyQueueOf(caller),
     owner: this,
     submit: (caller, tag, request) => this.submit(caller, tag, request),
-    toShard: (shard, replyQueue, place, request) => replyQueue.send(this.#presentHandler(shard), place, request),
-    toEveryShard: (replyQueue, place, operation) => this.#spread(replyQueue, place, operation, this.#inOrder),
-    asShares: (replyQueue, place, command) => {
+    toShard: (shard, replyQueue, index, request) => replyQueue.send(this.#presentHandler(shard), index, request),
+    toEveryShard: (replyQueue, index, operation) => this.#spread(replyQueue, index, operation, this.#inOrder),
+    asShares: (replyQueue, index, command) => {
       const shares = sessionShares(this.#presentMap(), command);
-      if (shares === undefined) this.#refuse(replyQueue, place, severalKeysInBatch);
-      else this.#writeShares(replyQueue, place, shares);
+      if (shares === undefined) this.#refuse(replyQueue, index, severalKeysInBatch);
+      else this.#writeShares(replyQueue, index, shares);
     },
-    asTransaction: (replyQueue, place, command) => this.#runAlone(replyQueue, place, command),
+    asTransaction: (replyQueue, index, command) => this.#runAlone(replyQueue, index, command),
   };
 
   // Shards and their handlers
@@ -491,15 +491,15 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     return this.#handlers[shard] as ShardHandler;
   }
 
-  #writeTo(shard: number, replyQueue: ReplyQueue, place: number, slot: number, command: Command): void {
-    if (replyQueue.admits(slot)) replyQueue.send(this.#presentHandler(shard), place, { type: "write", command });
-    else this.#park(replyQueue, place, slot, command);
+  #writeTo(shard: number, replyQueue: ReplyQueue, index: number, slot: number, command: Command): void {
+    if (replyQueue.admits(slot)) replyQueue.send(this.#presentHandler(shard), index, { type: "write", command });
+    else this.#park(replyQueue, index, slot, command);
   }
 
   /** Parks a command. It is routed again when it begins, because its shard may be split until then. */
-  #park(replyQueue: ReplyQueue, place: number, slot: number, command: Command): void {
+  #park(replyQueue: ReplyQueue, index: number, slot: number, command: Command): void {
     this.#parked.park(replyQueue, slot, command, (copy) =>
-      replyQueue.sendInTurn(place, () => resend(this.#routes, replyQueue, place, { type: "write", command: copy })),
+      replyQueue.sendInTurn(index, () => resend(this.#routes, replyQueue, index, { type: "write", command: copy })),
     );
   }
 
@@ -522,48 +522,48 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const only = onlyShard(reach);
     if (only === undefined) return this.#cross(replyQueue, replyQueue.take(tag, slotNone), operation, reach.slots);
     const slot = slotOf(reach);
-    const place = replyQueue.take(tag, slot);
+    const index = replyQueue.take(tag, slot);
     if (!replyQueue.admits(slot)) {
       replyQueue.park(slot, () =>
-        replyQueue.sendInTurn(place, () => this.#readLater(replyQueue, place, operation, submit)),
+        replyQueue.sendInTurn(index, () => this.#readLater(replyQueue, index, operation, submit)),
       );
-    } else if (replyQueue.mayOvertake(place)) this.#readLater(replyQueue, place, operation, submit);
-    else submit(only, replyQueue, place, operation);
+    } else if (replyQueue.mayOvertake(index)) this.#readLater(replyQueue, index, operation, submit);
+    else submit(only, replyQueue, index, operation);
   }
 
   /** Sends a read that could not go to its shard at once. The shard may be split or moved by now. */
-  #readLater(replyQueue: ReplyQueue, place: number, operation: ReadOperation, submit: SubmitRead): void {
+  #readLater(replyQueue: ReplyQueue, index: number, operation: ReadOperation, submit: SubmitRead): void {
     const only = onlyShard(reachOf(this.#presentMap(), operation));
-    if (only === undefined) replyQueue.sendAlone(place, () => this.#runAlone(replyQueue, place, operation));
-    else if (!replyQueue.mayOvertake(place)) submit(only, replyQueue, place, operation);
-    else replyQueue.sendAlone(place, () => this.#readLater(replyQueue, place, operation, submit));
+    if (only === undefined) replyQueue.sendAlone(index, () => this.#runAlone(replyQueue, index, operation));
+    else if (!replyQueue.mayOvertake(index)) submit(only, replyQueue, index, operation);
+    else replyQueue.sendAlone(index, () => this.#readLater(replyQueue, index, operation, submit));
   }
 
   // Commands over several shards
 
-  #cross(replyQueue: ReplyQueue, place: number, command: TransactionalCommand, slots: readonly number[]): void {
+  #cross(replyQueue: ReplyQueue, index: number, command: TransactionalCommand, slots: readonly number[]): void {
     let take = (): TransactionalCommand => command;
     let hasBegun = false;
     const begin = (): void => {
       hasBegun = true;
-      this.#run(replyQueue, place, take(), () => replyQueue.crossed(slots));
+      this.#run(replyQueue, index, take(), () => replyQueue.crossed(slots));
     };
-    replyQueue.cross(slots, () => replyQueue.sendInTurn(place, begin), commutes(command));
+    replyQueue.cross(slots, () => replyQueue.sendInTurn(index, begin), commutes(command));
     // The command may have views of a buffer that the caller uses again after this call.
     if (!hasBegun) take = this.#parked.keep(command);
   }
 
   /** Runs a command that may touch any key, with no other command of its caller in progress. */
-  #alone(replyQueue: ReplyQueue, place: number, command: TransactionalCommand): void {
+  #alone(replyQueue: ReplyQueue, index: number, command: TransactionalCommand): void {
     const take = this.#parked.keep(command);
-    replyQueue.sendAlone(place, () => this.#runAlone(replyQueue, place, take()));
+    replyQueue.sendAlone(index, () => this.#runAlone(replyQueue, index, take()));
   }
 
-  #runAlone(replyQueue: ReplyQueue, place: number, command: TransactionalCommand): void {
+  #runAlone(replyQueue: ReplyQueue, index: number, command: TransactionalCommand): void {
     const hasWhole = command.type === "transaction" && command.operations.some(isWhole);
     const divided = hasWhole ? divideMulti(new Copier().copy(command)) : undefined;
     // The coordinator refuses what cannot be divided.
-    if (divided === undefined) return this.#run(replyQueue, place, command, () => undefined);
+    if (divided === undefined) return this.#run(replyQueue, index, command, () => undefined);
     const routes: MultiWays = {
       toEveryShard: (operations, answered) => {
         const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(replyQueue, operation));
@@ -572,7 +572,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
             routes.toEveryShard(operations, answered);
           else answered(joinAnswers(answers, !operations.every(isRead), combine));
         });
-        new Gathering(requests, finish, () => undefined, this.#askAgain(replyQueue, place)).ask(
+        new Gathering(requests, finish, () => undefined, this.#askAgain(replyQueue, index)).ask(
           replyQueue.user,
           this.#submitShare,
         );
@@ -580,34 +580,34 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, answered, replyQueue.user),
     };
     const answer = (outcome: OutcomeValue | QuipuError): void => {
-      if (outcome instanceof QuipuError) replyQueue.fail(place, outcome);
-      else replyQueue.deliver(place, outcome);
+      if (outcome instanceof QuipuError) replyQueue.fail(index, outcome);
+      else replyQueue.deliver(index, outcome);
       replyQueue.flush();
     };
-    this.#afterFreezes(replyQueue, place, () => runDivided(divided, routes, answer));
+    this.#afterFreezes(replyQueue, index, () => runDivided(divided, routes, answer));
   }
 
   /**
    * Begins a command on all shards once no source of a merge is frozen. A flush of the target makes the merge begin again,
    * so a client that repeats its flush would otherwise keep the source frozen for ever.
    */
-  #afterFreezes(replyQueue: ReplyQueue, place: number, begin: () => void): void {
+  #afterFreezes(replyQueue: ReplyQueue, index: number, begin: () => void): void {
     const { merges, shards } = this.#presentMap();
     const request = { type: "databaseSize", database: 0 } as const;
     const requests = merges.flatMap(({ source }) => (shards.includes(source) ? [{ shard: source, request }] : []));
     if (requests.length === 0) return begin();
     const finish = guarded(replyQueue, (answers) => {
       const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
-      if (failure === undefined || failure instanceof ReturnedError) replyQueue.sendInTurn(place, begin);
-      else replyQueue.fail(place, failure);
+      if (failure === undefined || failure instanceof ReturnedError) replyQueue.sendInTurn(index, begin);
+      else replyQueue.fail(index, failure);
     });
     new Gathering(requests, finish, () => replyQueue.flush()).ask(replyQueue.user, (shard, from, read) =>
       this.#read(shard, from, 0, read),
     );
   }
 
-  #refuse(replyQueue: ReplyQueue, place: number, why: string): void {
-    replyQueue.fail(place, new QuipuError("INVALID_ARGUMENT", why));
+  #refuse(replyQueue: ReplyQueue, index: number, why: string): void {
+    replyQueue.fail(index, new QuipuError("INVALID_ARGUMENT", why));
     replyQueue.flush();
   }
 
@@ -617,35 +617,35 @@ export class Router implements RequestHandler, ReplyQueueOwner {
    * all later commands.
    */
   #crossWithin(replyQueue: ReplyQueue, tag: number, command: Command, slots: readonly number[]): void {
-    const place = replyQueue.take(tag, slotNone);
+    const index = replyQueue.take(tag, slotNone);
     let take = (): Command => command;
     let hasBegun = false;
     const answered = (outcome: OutcomeValue | QuipuError): void => {
       replyQueue.crossed(slots);
-      if (outcome instanceof QuipuError) replyQueue.fail(place, outcome);
-      else replyQueue.deliver(place, outcome);
+      if (outcome instanceof QuipuError) replyQueue.fail(index, outcome);
+      else replyQueue.deliver(index, outcome);
       replyQueue.flush();
     };
     const begin = (): void => {
       hasBegun = true;
       // The shard may be split by now.
-      this.#askAgain(replyQueue, place)({ type: "write", command: take() }, noSlots, answered);
+      this.#askAgain(replyQueue, index)({ type: "write", command: take() }, noSlots, answered);
     };
-    replyQueue.cross(slots, () => replyQueue.sendInTurn(place, begin), commutes(command));
+    replyQueue.cross(slots, () => replyQueue.sendInTurn(index, begin), commutes(command));
     if (!hasBegun) take = this.#parked.keep(command);
   }
 
-  #run(replyQueue: ReplyQueue, place: number, command: TransactionalCommand, onDone: () => void): void {
+  #run(replyQueue: ReplyQueue, index: number, command: TransactionalCommand, onDone: () => void): void {
     this.#transactions.run(
       command,
       (outcome) => {
         onDone();
-        replyQueue.deliver(place, outcome);
+        replyQueue.deliver(index, outcome);
         replyQueue.flush();
       },
       (error) => {
         onDone();
-        replyQueue.fail(place, error);
+        replyQueue.fail(index, error);
         replyQueue.flush();
       },
       replyQueue.user,
@@ -667,20 +667,20 @@ export class Router implements RequestHandler, ReplyQueueOwner {
         this.#afterFreezes(replyQueue, alone, () => this.#spread(replyQueue, alone, copy, this.#inOrder));
       });
     }
-    const place = replyQueue.take(tag, slotMany);
-    if (replyQueue.admits(slotMany)) this.#spread(replyQueue, place, operation, this.#inOrder);
+    const index = replyQueue.take(tag, slotMany);
+    if (replyQueue.admits(slotMany)) this.#spread(replyQueue, index, operation, this.#inOrder);
     else {
       this.#parked.park(replyQueue, slotMany, operation, (copy) =>
-        replyQueue.sendInTurn(place, () => this.#spread(replyQueue, place, copy, this.#inOrder)),
+        replyQueue.sendInTurn(index, () => this.#spread(replyQueue, index, copy, this.#inOrder)),
       );
     }
   }
 
-  #spread(replyQueue: ReplyQueue, place: number, operation: DatabaseOperation, submit: Submit): void {
+  #spread(replyQueue: ReplyQueue, index: number, operation: DatabaseOperation, submit: Submit): void {
     const { requests, combine } = this.#spreadOf(replyQueue, operation);
     const join = (answers: readonly ShardAnswer[]): OutcomeValue | QuipuError =>
       joinAnswers(answers, !isRead(operation), combine);
-    this.#gather(replyQueue, place, requests, submit, join, () => this.#spread(replyQueue, place, operation, submit));
+    this.#gather(replyQueue, index, requests, submit, join, () => this.#spread(replyQueue, index, operation, submit));
   }
 
   #spreadOf({ client }: Caller, operation: DatabaseOperation): Spread {
@@ -701,11 +701,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   #writeSession(replyQueue: ReplyQueue, tag: number, command: SessionCommand): void {
     const shares = sessionShares(this.#presentMap(), command);
     if (shares === undefined) return this.#refuse(replyQueue, replyQueue.take(tag, slotNone), severalKeysInBatch);
-    const place = replyQueue.take(tag, slotMany);
-    if (replyQueue.admits(slotMany)) this.#writeShares(replyQueue, place, shares);
+    const index = replyQueue.take(tag, slotMany);
+    if (replyQueue.admits(slotMany)) this.#writeShares(replyQueue, index, shares);
     else {
       this.#parked.park(replyQueue, slotMany, command, (copy) =>
-        replyQueue.sendInTurn(place, () => this.#routes.asShares(replyQueue, place, copy)),
+        replyQueue.sendInTurn(index, () => this.#routes.asShares(replyQueue, index, copy)),
       );
     }
   }
@@ -713,15 +713,15 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   readonly #submitShare = (shard: number, from: Caller, command: Command): void =>
     this.#presentHandler(shard).submit(from, 0, { type: "write", command });
 
-  #writeShares(replyQueue: ReplyQueue, place: number, shares: readonly Share<SessionCommand>[]): void {
+  #writeShares(replyQueue: ReplyQueue, index: number, shares: readonly Share<SessionCommand>[]): void {
     replyQueue.beforeWrite(slotMany);
-    this.#gather(replyQueue, place, shares, this.#submitShare, (answers) => joinShares(shares, answers));
+    this.#gather(replyQueue, index, shares, this.#submitShare, (answers) => joinShares(shares, answers));
   }
 
   /** Sends each request to its shard, and makes one reply of the answers. */
   #gather<Request>(
     replyQueue: ReplyQueue,
-    place: number,
+    index: number,
     requests: readonly { readonly shard: number; readonly request: Request }[],
     submit: (shard: number, from: Caller, request: Request) => void,
     join: (answers: readonly ShardAnswer[]) => OutcomeValue | QuipuError,
@@ -731,10 +731,10 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       // One of the shards was split.
       if (again !== undefined && answers.some(({ outcome }) => outcome instanceof ReturnedError)) return again();
       const joined = join(answers);
-      if (joined instanceof QuipuError) replyQueue.fail(place, joined);
-      else replyQueue.deliver(place, joined);
+      if (joined instanceof QuipuError) replyQueue.fail(index, joined);
+      else replyQueue.deliver(index, joined);
     });
-    new Gathering(requests, finish, () => replyQueue.flush(), this.#askAgain(replyQueue, place)).ask(
+    new Gathering(requests, finish, () => replyQueue.flush(), this.#askAgain(replyQueue, index)).ask(
       replyQueue.user,
       submit,
     );

@@ -31,17 +31,17 @@ import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { spreadTogether } from "./whole-in-multi.ts";
 import { type Spread, spread } from "./whole-operations.ts";
 
-/** The paths on which the router can send a command. Each answers at `place`. */
+/** The paths on which the router can send a command. Each answers at `index`. */
 export interface Routes {
   readonly map: () => ShardMap;
   /** Returns the reply queue of a caller. Needed for callers that used the handler of the only shard directly. */
   readonly replyQueueOf: (caller: Caller) => ReplyQueue;
   readonly owner: ReplyQueueOwner;
   readonly submit: (caller: Caller, tag: number, request: HandlerRequest<Lsn>) => void;
-  readonly toShard: (shard: number, replyQueue: ReplyQueue, place: number, request: HandlerRequest<Lsn>) => void;
-  readonly toEveryShard: (replyQueue: ReplyQueue, place: number, operation: DatabaseOperation) => void;
-  readonly asShares: (replyQueue: ReplyQueue, place: number, command: SessionCommand) => void;
-  readonly asTransaction: (replyQueue: ReplyQueue, place: number, command: TransactionalCommand) => void;
+  readonly toShard: (shard: number, replyQueue: ReplyQueue, index: number, request: HandlerRequest<Lsn>) => void;
+  readonly toEveryShard: (replyQueue: ReplyQueue, index: number, operation: DatabaseOperation) => void;
+  readonly asShares: (replyQueue: ReplyQueue, index: number, command: SessionCommand) => void;
+  readonly asTransaction: (replyQueue: ReplyQueue, index: number, command: TransactionalCommand) => void;
 }
 
 /** Resends the requests. `slots` are those that the shard had before the split. */
@@ -70,18 +70,18 @@ export function sendAgain(routes: Routes, returned: readonly ReturnedRequest[], 
   }
 }
 
-/** Routes one request again. `place` is the place that it has had in its reply queue since it arrived. */
-export function resend(routes: Routes, replyQueue: ReplyQueue, place: number, request: HandlerRequest<Lsn>): void {
-  if (request.type === "localReply") return replyQueue.localReply(place);
+/** Routes one request again. `index` is the one that it had in its reply queue since it arrived. */
+export function resend(routes: Routes, replyQueue: ReplyQueue, index: number, request: HandlerRequest<Lsn>): void {
+  if (request.type === "localReply") return replyQueue.localReply(index);
   const command = commandOf(request);
-  if (isWhole(command)) return replyQueue.sendAlone(place, () => routes.toEveryShard(replyQueue, place, command));
+  if (isWhole(command)) return replyQueue.sendAlone(index, () => routes.toEveryShard(replyQueue, index, command));
   // A hold may now have parts on the other shard. A session batch only takes holds whose counters are all in one slot.
   const isOnHold = command.type !== "session" && operationsOf(command).some(isHoldCommand);
   const only = isOnHold ? undefined : onlyShard(reachOf(routes.map(), command));
-  if (only !== undefined) return routes.toShard(only, replyQueue, place, request);
-  replyQueue.sendAlone(place, () => {
-    if (command.type === "session") routes.asShares(replyQueue, place, command);
-    else routes.asTransaction(replyQueue, place, command);
+  if (only !== undefined) return routes.toShard(only, replyQueue, index, request);
+  replyQueue.sendAlone(index, () => {
+    if (command.type === "session") routes.asShares(replyQueue, index, command);
+    else routes.asTransaction(replyQueue, index, command);
   });
 }
 

@@ -12,7 +12,7 @@ import { scriptsMax, type Settle } from "../transactions/shared-transactions.ts"
 import type { ReplyQueue } from "./reply-queue.ts";
 
 interface Member {
-  readonly place: number;
+  readonly index: number;
   /** Its slots that no earlier member has. */
   readonly slots: readonly number[];
   readonly take: () => Operation;
@@ -42,20 +42,20 @@ export class SharedPipeline {
 
   /** True if the caller's next request, which is of this kind, may join. */
   takes(kind: PipelineKind): boolean {
-    const isLast = this.#members.at(-1)?.place === this.#replyQueue.nextPlace - 1;
+    const isLast = this.#members.at(-1)?.index === this.#replyQueue.nextIndex - 1;
     return kind === this.#kind && isLast && this.#waiting > 0 && this.#members.length < scriptsMax;
   }
 
-  /** Adds the command at `place`. `take` returns it, and is called once. */
-  add(place: number, named: readonly number[], take: () => Operation): void {
+  /** Adds the command at `index`. `take` returns it, and is called once. */
+  add(index: number, named: readonly number[], take: () => Operation): void {
     const slots = named.filter((slot) => !this.#slots.has(slot));
     for (const slot of slots) this.#slots.add(slot);
-    this.#members.push({ place, slots, take });
+    this.#members.push({ index, slots, take });
     this.#waiting += 1;
     const ready = (): void => {
       if (--this.#waiting === 0) this.#begin();
     };
-    this.#replyQueue.cross(slots, () => this.#replyQueue.sendInTurn(place, ready));
+    this.#replyQueue.cross(slots, () => this.#replyQueue.sendInTurn(index, ready));
   }
 
   #begin(): void {
@@ -86,11 +86,11 @@ export class SharedPipeline {
 
   #answer(at: number, result: OutcomeValue | QuipuError): void {
     const replyQueue = this.#replyQueue;
-    const { place } = this.#members[at] as Member;
+    const { index } = this.#members[at] as Member;
     // Later members rely on the slots of earlier ones.
     if (at === this.#members.length - 1) for (const { slots } of this.#members.splice(0)) replyQueue.crossed(slots);
-    if (result instanceof QuipuError) replyQueue.fail(place, result);
-    else replyQueue.deliver(place, result);
+    if (result instanceof QuipuError) replyQueue.fail(index, result);
+    else replyQueue.deliver(index, result);
     replyQueue.flush();
   }
 }

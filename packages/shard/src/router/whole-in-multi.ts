@@ -85,12 +85,12 @@ export function spreadTogether(
   const byShard = new Map<number, Operation[]>();
   const plans = operations.map((operation) => {
     const { requests, combine } = spreadOf(operation);
-    const places = requests.map(({ shard, request }) => {
+    const indexes = requests.map(({ shard, request }) => {
       const own = byShard.get(shard) ?? [];
       byShard.set(shard, own);
       return { shard, at: own.push(request) - 1 };
     });
-    return { places, combine, changes: !isRead(operation) };
+    return { indexes, combine, changes: !isRead(operation) };
   });
   const shards = [...byShard.keys()];
   return {
@@ -100,8 +100,8 @@ export function spreadTogether(
     })),
     combine(outcomes) {
       const itemsByShard = new Map(shards.map((shard, index) => [shard, itemsOf(outcomes[index])]));
-      const items = plans.map(({ places, combine, changes }): OutcomeValue => {
-        const answers = places.map(({ shard, at }) => ({
+      const items = plans.map(({ indexes, combine, changes }): OutcomeValue => {
+        const answers = indexes.map(({ shard, at }) => ({
           shard,
           outcome: itemsByShard.get(shard)?.[at] as OutcomeValue,
         }));

@@ -9,7 +9,7 @@ import type { MemberId } from "@quipu/consensus";
 import { type Clock, invariant, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { randomIdEnd, type SnapshotChunk, type SnapshotRefused } from "@quipu/protocol";
 import { isDamage } from "../common/log-errors.ts";
-import type { SnapshotLink, SnapshotSettings } from "./settings.ts";
+import type { ShardLink, SnapshotSettings } from "./settings.ts";
 import { isSameSnapshot, type SnapshotIdentity, type SnapshotSink } from "./stream.ts";
 
 export interface FetchedSnapshot {
@@ -20,7 +20,7 @@ export interface FetchedSnapshot {
 
 export interface SnapshotFetcherOptions {
   readonly shard: number;
-  readonly link: Pick<SnapshotLink, "member" | "peers" | "send">;
+  readonly link: Pick<ShardLink, "member" | "peers" | "send">;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly random: Random;
   readonly settings: SnapshotSettings;

@@ -4,18 +4,18 @@ import { lsn, QuipuError } from "@quipu/core";
 import type { PeerMessage, SnapshotChunk, SnapshotRequest } from "@quipu/protocol";
 import { isDamage } from "../common/log-errors.ts";
 import type { SnapshotRepository } from "./repository.ts";
-import type { SnapshotLink, SnapshotMessageType } from "./settings.ts";
+import type { ShardLink, ShardMessageType } from "./settings.ts";
 
 /** The highest id, which no node ever gets. */
 export const repositoryMember: MemberId = memberId(0xffff_ffff);
 
 type Handler = (from: MemberId, message: PeerMessage) => void;
 
-export class RepositoryLink implements SnapshotLink {
+export class RepositoryLink implements ShardLink {
   readonly member: MemberId;
   readonly #repository: SnapshotRepository;
   readonly #onFatal: (error: unknown) => void;
-  readonly #handlers: Map<SnapshotMessageType, Handler> = new Map();
+  readonly #handlers: Map<ShardMessageType, Handler> = new Map();
 
   constructor(member: MemberId, repository: SnapshotRepository, onFatal: (error: unknown) => void) {
     this.member = member;
@@ -45,14 +45,14 @@ export class RepositoryLink implements SnapshotLink {
     );
   }
 
-  handle<Type extends SnapshotMessageType>(
+  handle<Type extends ShardMessageType>(
     type: Type,
     handler: (from: MemberId, message: Extract<PeerMessage, { readonly type: Type }>) => void,
   ): void {
     this.#handlers.set(type, handler as Handler);
   }
 
-  async #answer(request: SnapshotRequest): Promise<Extract<PeerMessage, { type: SnapshotMessageType }> | undefined> {
+  async #answer(request: SnapshotRequest): Promise<Extract<PeerMessage, { type: ShardMessageType }> | undefined> {
     const { shard, transfer, totalBytes, checksum } = request;
     try {
       const found =

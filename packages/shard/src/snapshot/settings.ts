@@ -45,7 +45,7 @@ export const defaultSnapshotSettings: SnapshotSettings = {
   heldLogBytesMax: 128 * mebibyte,
 };
 
-export type SnapshotMessageType =
+export type ShardMessageType =
   | "snapshotRequest"
   | "snapshotChunk"
   | "snapshotRefused"
@@ -55,8 +55,8 @@ export type SnapshotMessageType =
   | "shardRequest"
   | "shardReply";
 
-/** The part of a node's peer connections that snapshots use. */
-export interface SnapshotLink {
+/** A shard's part of the node's peer connections. It carries snapshots, hashes, forwarded requests and events. */
+export interface ShardLink {
   readonly member: MemberId;
   /** Other members that are currently reachable. */
   peers(): readonly MemberId[];
@@ -64,7 +64,7 @@ export interface SnapshotLink {
   near(): readonly MemberId[];
   /** Sends a message; it may be lost. */
   send(to: MemberId, message: PeerMessage): void;
-  handle<Type extends SnapshotMessageType>(
+  handle<Type extends ShardMessageType>(
     type: Type,
     handler: (from: MemberId, message: Extract<PeerMessage, { readonly type: Type }>) => void,
   ): void;

@@ -6,7 +6,7 @@ import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { SnapshotChunk, SnapshotRefused, SnapshotRequest } from "@quipu/protocol";
 import { isSameSnapshot, type SnapshotBytes } from "./stream.ts";
-import type { SnapshotLink, SnapshotSettings } from "./settings.ts";
+import type { ShardLink, SnapshotSettings } from "./settings.ts";
 
 /** A snapshot with the log start that belongs to it. */
 export interface OfferedSnapshot {
@@ -18,7 +18,7 @@ export interface OfferedSnapshot {
 
 export interface SnapshotSourceOptions {
   readonly shard: number;
-  readonly link: Pick<SnapshotLink, "send">;
+  readonly link: Pick<ShardLink, "send">;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly settings: SnapshotSettings;
   /** Creates a snapshot at this position or later; undefined if that is not possible at the moment. Never rejects. */

@@ -43,7 +43,7 @@ export interface Revision {
 }
 
 /**
- * Compares the votes with the assumptions. `outcomes` are those of the votes, by place, and undefined for successful
+ * Compares the votes with the assumptions. `outcomes` are those of the votes, by index, and undefined for successful
  * additions. `isAtLimit` is true if the user has exhausted a resource.
  */
 export function revise(flat: FlatTransaction, outcomes: Votes, isAtLimit: boolean, scripts?: ScriptPass): Revision {
@@ -51,7 +51,7 @@ export function revise(flat: FlatTransaction, outcomes: Votes, isAtLimit: boolea
   let hasNewRun = false;
   const assumptions = flat.commands.map(({ operation, assumption }, index) => {
     const plan = flat.replies[index] as CommandPlan;
-    const own = outcomes.slice(plan.place, plan.place + plan.count);
+    const own = outcomes.slice(plan.index, plan.index + plan.count);
     const voted = { assumption, plan, own, isAll: flat.atomicity === "all" };
     const isScript = scripts !== undefined && isSharedScript(operation);
     if (!isScript) scripts?.skip(operation);
@@ -98,18 +98,18 @@ function reviseShares(operation: Operation, { assumption, plan, own, isAll }: Vo
   const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];
   const revised = { probed: isAsAssumed ? assumption.probed : probed, withheld };
   const error = unprobed ?? (isAll || isShardFull || isOverBudget ? refusal : undefined);
-  if (error?.type === "error") return [revised, { ...error, type: "refused", place: plan.place }];
+  if (error?.type === "error") return [revised, { ...error, type: "refused", index: plan.index }];
   return [revised, isAsAssumed && withheld.join() === assumption.withheld.join() ? undefined : wrongAssumption];
 }
 
 function reviseScript(call: ScriptOperation, { assumption, plan, own, isAll }: Voted, scripts: ScriptPass): Revised {
   // A shard has no room or no steps left, while others may have accepted their changes.
   const refusal = refusalOf(plan, own);
-  if (refusal !== undefined) return [nothingAssumed, { ...refusal, type: "refused", place: plan.place }];
+  if (refusal !== undefined) return [nothingAssumed, { ...refusal, type: "refused", index: plan.index }];
   const run = scripts.run(call, assumption.run, own);
   if (run === undefined) return [nothingAssumed, { type: "again", because: "conflict" }];
   if (run.reply.type === "error" && (isAll || isTimeInDoubt(run.reply)))
-    return [nothingAssumed, { ...run.reply, type: "refused", place: plan.place }];
+    return [nothingAssumed, { ...run.reply, type: "refused", index: plan.index }];
   return run === assumption.run ? [assumption, undefined] : [{ run, ...nothingAssumed }, wrongAssumption];
 }
 

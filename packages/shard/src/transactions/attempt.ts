@@ -10,7 +10,7 @@ import {
   type FinishCommand,
   outcomeBytes,
   type OutcomeValue,
-  type PlacedOutcome,
+  type IndexedOutcome,
   type PrepareCommand,
   type StepAnswer,
   type TransactionId,
@@ -37,7 +37,7 @@ export type AttemptFailure =
 
 export type AttemptResult =
   | AttemptFailure
-  /** The outcomes of all operations, by place. */
+  /** The outcomes of all operations, by index. */
   | { readonly type: "done"; readonly outcomes: readonly OutcomeValue[] }
   /** The transaction is committed, or may be, but its reply is not known. */
   | { readonly type: "doubt"; readonly error: QuipuError };
@@ -67,7 +67,7 @@ export interface AttemptOptions {
   /** The user who sent the command. The steps that contain its work carry the name to the logs. */
   readonly user: string | undefined;
   /**
-   * Called when all participants have voted yes, with the outcomes by place. Outcomes of additions are still undefined.
+   * Called when all participants have voted yes, with the outcomes by index. Outcomes of additions are still undefined.
    * Resolves to a reason to stop, to other work, or to undefined if the transaction may commit.
    */
   readonly review: ((outcomes: Votes) => Promise<AttemptFailure | Amendment | undefined>) | undefined;
@@ -190,7 +190,7 @@ export class Attempt {
     const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user, this.map));
     if (result.type === "prepared") {
       for (const { outcome } of result.outcomes) this.#voteBytes += outcomeBytes(outcome);
-      if (this.#voteBytes > voteBytesMax) return { type: "refused", place: -1, code: "VALUE_TOO_LARGE" };
+      if (this.#voteBytes > voteBytesMax) return { type: "refused", index: -1, code: "VALUE_TOO_LARGE" };
       this.take(result.outcomes);
       return undefined;
     }
@@ -198,8 +198,8 @@ export class Attempt {
     if (amendsAtMs === undefined && (result.type !== "lost" || result.error.outcome === "definite"))
       this.#holders = this.#holders.filter((holder) => holder !== branch);
     // The shard counts only its own conditions.
-    const place = result.type === "refused" ? branch.conditionPlaces[-1 - result.place] : undefined;
-    return failureOf(result.type === "refused" && place !== undefined ? { ...result, place } : result);
+    const index = result.type === "refused" ? branch.conditionIndexes[-1 - result.index] : undefined;
+    return failureOf(result.type === "refused" && index !== undefined ? { ...result, index } : result);
   }
 
   /** The time at which scripts and amendments run. It is fixed at the first call, which must follow the first votes. */
@@ -207,8 +207,8 @@ export class Attempt {
     return (this.#amendsAtMs ??= this.options.steps.logTimeMs(this.participants));
   }
 
-  take(outcomes: readonly PlacedOutcome[]): void {
-    for (const { place, outcome } of outcomes) this.#outcomes[place] = outcome;
+  take(outcomes: readonly IndexedOutcome[]): void {
+    for (const { index, outcome } of outcomes) this.#outcomes[index] = outcome;
   }
 
   /**
@@ -298,7 +298,7 @@ function endsAtOnce(vote: AttemptFailure | undefined): boolean {
 function toReport(left: AttemptFailure, right: AttemptFailure): AttemptFailure {
   const difference = weightOf(left) - weightOf(right);
   if (difference !== 0) return difference > 0 ? left : right;
-  return left.type === "refused" && right.type === "refused" && right.place < left.place ? right : left;
+  return left.type === "refused" && right.type === "refused" && right.index < left.index ? right : left;
 }
 
 function weightOf({ type }: AttemptFailure): number {
@@ -317,7 +317,7 @@ export function failureOf(result: StepResult): AttemptFailure {
       return { type: "again", because: "conflict" };
     case "failed":
       if (result.code === "CONFLICT") return { type: "again", because: "conflict" };
-      return { type: "refused", place: 0, code: result.code };
+      return { type: "refused", index: 0, code: result.code };
     case "lost":
       if (isReturned(result)) return { type: "again", because: "loss" };
       // The attempt never sends a lost prepare again; a new attempt has a new transaction id.

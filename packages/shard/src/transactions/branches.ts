@@ -11,8 +11,8 @@ export interface Branch {
   /** The slots of all its keys, with `slot` first. After a split, they may be on several shards. */
   readonly slots: readonly number[];
   readonly work: BranchWork;
-  /** For each of its conditions, a place before those of all operations: negative, and in the order of the command. */
-  readonly conditionPlaces: readonly number[];
+  /** For each of its conditions, an index before those of all operations: negative, and in the order of the command. */
+  readonly conditionIndexes: readonly number[];
   /** True if the branch changes nothing, whatever is decided. */
   readonly isReadOnly: boolean;
 }
@@ -21,12 +21,12 @@ interface OpenBranch {
   slot: number;
   readonly slots: Set<number>;
   isReadOnly: boolean;
-  readonly conditionPlaces: number[];
+  readonly conditionIndexes: number[];
   readonly work: Pick<BranchWork, "atomicity"> & {
     readonly watches: Watch[];
     readonly conditions: Condition[];
     readonly operations: Operation[];
-    readonly places: number[];
+    readonly indexes: number[];
   };
 }
 
@@ -44,12 +44,12 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
       known.slots.add(slot);
       return known;
     }
-    const work = { watches: [], conditions: [], atomicity: flat.atomicity, operations: [], places: [] };
-    const branch = { slot, slots: new Set([slot]), isReadOnly: true, conditionPlaces: [], work };
+    const work = { watches: [], conditions: [], atomicity: flat.atomicity, operations: [], indexes: [] };
+    const branch = { slot, slots: new Set([slot]), isReadOnly: true, conditionIndexes: [], work };
     byShard.set(shard, branch);
     return branch;
   };
-  flat.operations.forEach((operation, place) => {
+  flat.operations.forEach((operation, wholeIndex) => {
     // A script without keys runs on the primary shard.
     const named = slotsOf(operation);
     const slot = named[0] ?? flat.primarySlot;
@@ -61,14 +61,14 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
       for (const other of others) branch.slots.add(other);
     if (slot < branch.slot) branch.slot = slot;
     branch.work.operations.push(operation);
-    branch.work.places.push(place);
+    branch.work.indexes.push(wholeIndex);
     if (!isRead(operation)) branch.isReadOnly = false;
   });
   for (const watch of flat.watches) branchAt(keySlot(watch.key)).work.watches.push(watch);
   for (const [index, condition] of flat.conditions.entries()) {
     const branch = branchAt(keySlot(condition.key));
     branch.work.conditions.push(condition);
-    branch.conditionPlaces.push(index - flat.conditions.length);
+    branch.conditionIndexes.push(index - flat.conditions.length);
   }
   // Other keys of a hold may have lower slots.
   const primary = flat.operations.length === 0 ? undefined : byShard.get(map.shardOf(flat.primarySlot));
@@ -79,11 +79,11 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
       Number(right.work.operations.length > 0) - Number(left.work.operations.length > 0) ||
       left.slot - right.slot,
   );
-  return branches.map(({ slot, slots, isReadOnly, conditionPlaces, work }) => ({
+  return branches.map(({ slot, slots, isReadOnly, conditionIndexes, work }) => ({
     slot,
     slots: slots.size === 1 ? [slot] : [slot, ...[...slots].filter((other) => other !== slot)],
     isReadOnly,
-    conditionPlaces,
+    conditionIndexes,
     work,
   }));
 }

@@ -192,12 +192,12 @@ export class Coordinator implements TransactionRunner {
       answer,
       fail,
     });
-    const place = ++this.#lastRequest;
-    this.#requests.set(place, request);
+    const index = ++this.#lastRequest;
+    this.#requests.set(index, request);
     this.#bytes += request.bytes;
     this.#watch();
     void request.run().finally(() => {
-      this.#requests.delete(place);
+      this.#requests.delete(index);
       this.#bytes -= request.bytes;
     });
   }

@@ -34,7 +34,7 @@ export interface Assumption {
 export const nothingAssumed: Assumption = { probed: [], withheld: [] };
 
 export interface FlatTransaction {
-  /** The index of an operation is its place, by which outcomes are put in order again. */
+  /** Outcomes are put in order again by the indexes of these operations. */
   readonly operations: readonly Operation[];
   readonly watches: readonly Watch[];
   readonly conditions: readonly Condition[];
@@ -121,13 +121,13 @@ export function flatten(
       );
     }
     isRefused = !isArray && shares.isRefused === true;
-    const place = operations.length;
+    const wholeIndex = operations.length;
     for (const probe of probes) operations.push(probe);
     for (const [at, each] of shares.operations.entries()) {
       operations.push(assumption.withheld[at] === true ? withhold(each) : each);
     }
     // The spread comes last: V8 takes microseconds to add properties to a copy.
-    replies.push({ place, probes: probes.length, count: operations.length - place, ...shares.reply });
+    replies.push({ index: wholeIndex, probes: probes.length, count: operations.length - wholeIndex, ...shares.reply });
     return { operation, assumption };
   });
   return {

@@ -32,11 +32,11 @@ export interface KnownHold {
   readonly isOpen: boolean;
   readonly endsAtMs: number;
   readonly counters: readonly Uint8Array[];
-  readonly places: readonly number[];
+  readonly indexes: readonly number[];
   readonly parts: readonly {
     readonly key: Uint8Array;
     readonly counters: readonly Uint8Array[];
-    readonly places: readonly number[];
+    readonly indexes: readonly number[];
   }[];
 }
 
@@ -54,7 +54,7 @@ export function shareHold(operation: Variant<"hold">): Shares {
   const request = holdFingerprint(operation);
   const parts = others.map((part) => ({
     key: part.key,
-    places: part.places,
+    indexes: part.indexes,
     counters: part.amounts.map(({ key }) => key),
   }));
   const spread = { type: "part", primary: id, request } as const;
@@ -66,7 +66,7 @@ export function shareHold(operation: Variant<"hold">): Shares {
         spread: {
           type: "primary",
           request,
-          places: primary.places,
+          indexes: primary.indexes,
           parts,
         },
       },
@@ -83,7 +83,7 @@ export function shareHold(operation: Variant<"hold">): Shares {
         spread,
       })),
     ],
-    reply: { type: "hold", places: [primary.places, ...parts.map(({ places }) => places)] },
+    reply: { type: "hold", indexes: [primary.indexes, ...parts.map(({ indexes }) => indexes)] },
   };
 }
 
@@ -124,10 +124,10 @@ export function shareSettle(operation: Variant<"settle">, known: KnownHold | nul
     const reads = (amounts ?? []).map((amount) => ({ type: "typeOf", database, key: amount.key }) as const);
     return { operations: [{ ...operation, amounts: [], parts: slotCount }, ...reads], reply: { type: "settle" } };
   }
-  const { counters, places, parts } = known;
-  // Only a hold with parts stores the places of its amounts. Without parts, they are in order.
-  const own = { key, counters, places: parts.length === 0 ? counters.map((_, place) => place) : places };
-  const placed = amounts?.map((amount, place) => ({ amount, place, name: nameOf(amount.key) }));
+  const { counters, indexes, parts } = known;
+  // Only a hold with parts stores the indexes of its amounts. Without parts, they are in order.
+  const own = { key, counters, indexes: parts.length === 0 ? counters.map((_, index) => index) : indexes };
+  const placed = amounts?.map((amount, index) => ({ amount, index, name: nameOf(amount.key) }));
   const held = new Set<string>();
   const settles = [own, ...parts].map((share): Operation => {
     const names = placed === undefined ? [] : share.counters.map(nameOf);
@@ -137,7 +137,7 @@ export function shareSettle(operation: Variant<"settle">, known: KnownHold | nul
       ...operation,
       key: share.key,
       amounts: booked?.map(({ amount }) => amount) ?? null,
-      places: booked?.map(({ place }) => place) ?? share.places,
+      indexes: booked?.map(({ index }) => index) ?? share.indexes,
       counters: share.counters,
       parts: share === own ? parts.length : 0,
       hasExpired: expiryOf(known),
@@ -157,15 +157,15 @@ function nameOf(key: Uint8Array): string {
 /** Decodes the outcome of `holdHead`. Returns null if the hold is forgotten, or never existed. */
 export function knownHoldOf(outcome: OutcomeValue | undefined): KnownHold | null {
   if (outcome?.type !== "array") return null;
-  const [isOpen, endsAtMs, counters, places, parts] = outcome.items;
+  const [isOpen, endsAtMs, counters, indexes, parts] = outcome.items;
   return {
     isOpen: numberOf(isOpen) === 1,
     endsAtMs: numberOf(endsAtMs),
     counters: itemsOf(counters).map(bytesOf),
-    places: itemsOf(places).map(numberOf),
+    indexes: itemsOf(indexes).map(numberOf),
     parts: itemsOf(parts).map((part) => {
       const [key, own, at] = itemsOf(part);
-      return { key: bytesOf(key), counters: itemsOf(own).map(bytesOf), places: itemsOf(at).map(numberOf) };
+      return { key: bytesOf(key), counters: itemsOf(own).map(bytesOf), indexes: itemsOf(at).map(numberOf) };
     }),
   };
 }

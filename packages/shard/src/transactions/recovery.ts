@@ -4,7 +4,7 @@
  * transaction.
  */
 import type { Clock, Random } from "@quipu/core";
-import type { CommitProtocol, OutcomeValue, PlacedOutcome, TransactionId, TransactionInProgress } from "@quipu/state";
+import type { CommitProtocol, OutcomeValue, IndexedOutcome, TransactionId, TransactionInProgress } from "@quipu/state";
 import { Controller, type ControllerMonitor } from "../common/controller.ts";
 import { isTooLong, type Steps } from "./steps.ts";
 import { terminate, type Verdict } from "./termination.ts";
@@ -212,7 +212,7 @@ export interface AbandonedOptions {
 
 interface Decision extends Verdict {
   /** Outcomes of the primary shard's branch, if that shard has decided. */
-  readonly outcomes: readonly PlacedOutcome[];
+  readonly outcomes: readonly IndexedOutcome[];
 }
 
 /** Completes an abandoned transaction. Resolves to false if a shard that is needed did not answer in time. */
@@ -231,7 +231,7 @@ export async function completeAbandoned(abandoned: Abandoned, options: Abandoned
   const outcomes = [...decision.outcomes];
   for (const result of results) if (result.type === "committed") outcomes.push(...result.outcomes);
   const isWhole = results.every(({ type }) => type === "committed");
-  return await tidy(abandoned, isWhole ? byPlace(outcomes) : null, options);
+  return await tidy(abandoned, isWhole ? byIndex(outcomes) : null, options);
 }
 
 /**
@@ -253,10 +253,10 @@ async function askMajority(abandoned: Abandoned, options: AbandonedOptions): Pro
   return verdict && { ...verdict, outcomes: [] };
 }
 
-/** Returns the outcomes by place. Null if some are missing, which happens only if no shard has to remember them. */
-function byPlace(placed: readonly PlacedOutcome[]): readonly OutcomeValue[] | null {
+/** Returns the outcomes by index. Null if some are missing, which happens only if no shard has to remember them. */
+function byIndex(placed: readonly IndexedOutcome[]): readonly OutcomeValue[] | null {
   const items: OutcomeValue[] = [];
-  for (const { place, outcome } of placed) items[place] = outcome;
+  for (const { index, outcome } of placed) items[index] = outcome;
   return Object.keys(items).length === items.length ? items : null;
 }
 

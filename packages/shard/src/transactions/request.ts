@@ -318,25 +318,25 @@ export class Request {
     }
   }
 
-  #refusalOf({ place, code, detail }: Extract<AttemptFailure, { readonly type: "refused" }>): OutcomeValue {
+  #refusalOf({ index, code, detail }: Extract<AttemptFailure, { readonly type: "refused" }>): OutcomeValue {
     const { unmet, plan, atomicity } = this.#flat;
     const failure: OutcomeValue = detail === undefined ? { type: "error", code } : { type: "error", code, detail };
-    if (place < 0) return code === "PRECONDITION_FAILED" ? (unmet ?? failure) : failure;
-    return plan.isArray && atomicity === "all" ? refusedAt(failure, this.#commandAt(place)) : failure;
+    if (index < 0) return code === "PRECONDITION_FAILED" ? (unmet ?? failure) : failure;
+    return plan.isArray && atomicity === "all" ? refusedAt(failure, this.#commandAt(index)) : failure;
   }
 
-  /** Returns the index of the client's command to which the operation at this place belongs. */
-  #commandAt(place: number): number {
-    return this.#flat.replies.findIndex((plan) => place < plan.place + plan.count);
+  /** Returns the index of the client's command to which the operation at this index belongs. */
+  #commandAt(index: number): number {
+    return this.#flat.replies.findIndex((plan) => index < plan.index + plan.count);
   }
 
   /**
    * True if the refusal may hide another one. A shard stops at its first error, but a single machine might have found
    * another error of the same command first.
    */
-  #mayHideOther({ place, code }: Extract<AttemptFailure, { readonly type: "refused" }>): boolean {
-    const plan = this.#flat.replies[this.#commandAt(place)];
-    if (plan === undefined || place < 0 || code === "WRONG_TYPE") return false;
+  #mayHideOther({ index, code }: Extract<AttemptFailure, { readonly type: "refused" }>): boolean {
+    const plan = this.#flat.replies[this.#commandAt(index)];
+    if (plan === undefined || index < 0 || code === "WRONG_TYPE") return false;
     if (code === "OVERLOADED") return this.#isAtLimit && isWholeOrNothing(plan);
     return isCheckedByKind(plan) && isWholeOrNothing(plan) && this.#command.type !== "release";
   }

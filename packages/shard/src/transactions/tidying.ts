@@ -11,7 +11,7 @@ import { isTooLong, type Steps } from "./steps.ts";
 
 export interface Finished {
   readonly transaction: TransactionId;
-  /** The outcomes by place, if an idempotency key needs them. */
+  /** The outcomes by index, if an idempotency key needs them. */
   readonly outcomes: readonly OutcomeValue[] | null;
   /** Slots whose shards remember outcomes until the primary shard has the reply. */
   readonly remembering: readonly number[];

@@ -8,7 +8,7 @@ import { decodePeerFrame, encodePeerFrame, type PeerMessage } from "@quipu/proto
 import { CounterMachine } from "@quipu/state";
 import { RemoteShard } from "../../src/forwarding/remote-shard.ts";
 import { ForwardingService } from "../../src/forwarding/forwarding-service.ts";
-import { Replica, type SnapshotLink } from "../../src/mod.ts";
+import { Replica, type ShardLink } from "../../src/mod.ts";
 import type { ForwardingLimits } from "../../src/replica/forwarding-limits.ts";
 import type { ShardHandler } from "../../src/requests/caller.ts";
 import { ManualClock } from "../../src/testing/manual-clock.ts";
@@ -139,7 +139,7 @@ export class ForwardingWorld {
     });
   }
 
-  link(member: MemberId): SnapshotLink {
+  link(member: MemberId): ShardLink {
     const peers = (): readonly MemberId[] =>
       this.hosts.map((host) => host.member).filter((host) => host !== member && !this.#down.has(host));
     return {

@@ -25,7 +25,7 @@ test("each shard gets its own keys; the primary has the lowest slot of an operat
   const branches = branchesOf(flat, map);
   const slots = keys.map((key) => keySlot(key));
   expect(branches[0]?.slot).toBe(Math.min(...slots));
-  expect(branches.flatMap(({ work }) => work.places).toSorted((left, right) => left - right)).toEqual([
+  expect(branches.flatMap(({ work }) => work.indexes).toSorted((left, right) => left - right)).toEqual([
     0, 1, 2, 3, 4, 5,
   ]);
   for (const { slot, work } of branches) {

@@ -97,7 +97,7 @@ function onHashFrom(random: Random): Operation {
 export function onHoldFrom(random: Random, id: string): Operation {
   const name = { database, key: bytes(id) };
   const amounts = [{ key: keyFrom(random), delta: 1 + random.below(30) }];
-  const settle = { type: "settle", ...name, counters: [], places: [], parts: 0 } as const;
+  const settle = { type: "settle", ...name, counters: [], indexes: [], parts: 0 } as const;
   switch (random.below(6)) {
     case 0:
       return { ...settle, amounts: null };

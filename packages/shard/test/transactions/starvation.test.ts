@@ -22,7 +22,7 @@ function prepare(shards: TestShards, shard: number, primary: number, number: num
       transaction,
       startedAtMs: nowMs,
       deadlineMs: nowMs + 1_000,
-      work: { watches: [], conditions: [], operations: [operation], places: [0], atomicity: "all" },
+      work: { watches: [], conditions: [], operations: [operation], indexes: [0], atomicity: "all" },
       protocol: "two",
       participants: [slotOf(primary), slotOf(shard)],
       remembers: false,

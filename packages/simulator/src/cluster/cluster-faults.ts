@@ -34,9 +34,9 @@ export class ClusterFaults extends Faults {
     if (random.below(perTenThousand) >= misdirectedWrites) return undefined;
     // Only over existing data: a single disk cannot notice a lost write to an empty place.
     if (path.includes("unfinished") || position < 2 * landingBytes || !mayDamage()) return undefined;
-    const place = Math.floor(position / landingBytes) - 1;
+    const index = Math.floor(position / landingBytes) - 1;
     met("misdirected write");
     damaged();
-    return { type: "misdirectedWrite", position: landingBytes * (1 + random.below(place)) };
+    return { type: "misdirectedWrite", position: landingBytes * (1 + random.below(index)) };
   }
 }

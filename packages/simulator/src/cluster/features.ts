@@ -103,8 +103,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "node left the cluster": ({ grows }) => grows,
   // At lower rates, most runs end before a switch is requested.
   "log switched": ({ switches }) => switches >= 500,
-  "state files merged": ({ checkpointIntervalMs }) => checkpointIntervalMs <= 1_000,
-  "retained files merged": (swarm) => runs("repeats")(swarm) && swarm.checkpointIntervalMs <= 1_000,
+  "state files compacted": ({ checkpointIntervalMs }) => checkpointIntervalMs <= 1_000,
+  "retained files compacted": (swarm) => runs("repeats")(swarm) && swarm.checkpointIntervalMs <= 1_000,
   "retry found on disk": runs("repeats"),
   "damaged file repaired": hasBadBlocks,
   "backup restored": ({ backsUp }) => backsUp,

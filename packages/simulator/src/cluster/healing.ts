@@ -10,7 +10,7 @@ import type { Effects } from "../effects.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
-import type { SimulatedArchive } from "./archive-place.ts";
+import type { SimulatedArchive } from "./archive-location.ts";
 import type { ConsensusChecker } from "./checker.ts";
 import type { ClusterCoverage } from "./cluster-state.ts";
 import type { ChainCheckers } from "./chain-checkers.ts";

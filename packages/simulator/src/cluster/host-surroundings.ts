@@ -3,7 +3,7 @@ import type { Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
-import type { SimulatedArchive } from "./archive-place.ts";
+import type { SimulatedArchive } from "./archive-location.ts";
 import type { ConsensusChecker, ObservedGroup } from "./checker.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import type { ChainCheckers } from "./chain-checkers.ts";

@@ -6,7 +6,7 @@ import type { Epilogue } from "../epilogue.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { Trace } from "../trace.ts";
-import type { SimulatedArchive } from "./archive-place.ts";
+import type { SimulatedArchive } from "./archive-location.ts";
 import type { ClusterHost } from "./host.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
 import type { ClusterSwarm } from "./swarm.ts";

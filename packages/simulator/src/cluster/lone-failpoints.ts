@@ -14,9 +14,13 @@ export const loneFailpoints: readonly (readonly [failpoint: ClusterFailpointSet,
   [{ store: "manifest-not-synced" }, "trimmed-too-far", checkpoints],
   [{ store: "manifest-before-file-names" }, "promise-not-durable", checkpoints],
   [{ store: "files-deleted-before-manifest" }, "promise-not-durable", checkpoints],
-  [{ store: "merge-drops-deletions" }, "start-refused", { ...checkpoints, checkpointIntervalMs: 50, thinkUs: 50_000 }],
-  [{ store: "merge-keeps-older-entries" }, "start-refused", checkpoints],
-  [{ store: "merge-loses-retained-entries" }, "reply-differs", checkpoints],
+  [
+    { store: "compaction-drops-deletions" },
+    "start-refused",
+    { ...checkpoints, checkpointIntervalMs: 50, thinkUs: 50_000 },
+  ],
+  [{ store: "compaction-keeps-older-entries" }, "start-refused", checkpoints],
+  [{ store: "compaction-loses-retained-entries" }, "reply-differs", checkpoints],
   [{ store: "full-disk-counts-as-written" }, "start-refused", { ...checkpoints, diskFull: 1_000 }],
   // In a cluster, other nodes would contradict the clock.
   [

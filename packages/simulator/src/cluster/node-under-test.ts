@@ -8,7 +8,7 @@ import type { SlotRange, SlotSet } from "@quipu/routing";
 import type { Coordinator, KeyEvents, ReplicaHandler, RequestHandler, RulesPort } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
-import type { ArchiveAccess } from "./archive-place.ts";
+import type { ArchiveAccess } from "./archive-location.ts";
 import type { ObservedGroup } from "./checker.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
 import type { ServiceHandle } from "./service.ts";

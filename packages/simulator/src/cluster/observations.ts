@@ -15,7 +15,7 @@ import type { Verdict } from "../linearizability/verdict.ts";
 import { checkWitness } from "../linearizability/witness.ts";
 import type { ClientObserver, ObservedRequest } from "../model/client.ts";
 import type { History } from "../model/history.ts";
-import type { Place } from "../model/naive-model.ts";
+import type { Point } from "../model/naive-model.ts";
 import type { Repeatable } from "../model/requests.ts";
 import { textOf } from "../text.ts";
 
@@ -53,11 +53,11 @@ export class Observations implements ClientObserver {
     this.#seed = seed;
   }
 
-  answered(request: ObservedRequest, reply: string, place: Place | undefined): void {
+  answered(request: ObservedRequest, reply: string, point: Point | undefined): void {
     const { operation, command, repeatable } = request;
-    if (operation !== undefined) this.#read(request, operation, reply, place);
+    if (operation !== undefined) this.#read(request, operation, reply, point);
     else if (repeatable !== undefined) this.#repeatableAnswered(repeatable, request, reply);
-    else if (command !== undefined && place !== undefined) this.#addAnswered(request, command, reply, place);
+    else if (command !== undefined && point !== undefined) this.#addAnswered(request, command, reply, point);
   }
 
   failed(request: ObservedRequest, outcome: "definite" | "unknown"): void {
@@ -91,10 +91,10 @@ export class Observations implements ClientObserver {
     for (const [repeatable, asked] of this.#repeatables) {
       const { process, key, invokedAt, returnedAt, result, attempts, refusals } = asked;
       if (returnedAt === undefined && attempts <= refusals) continue;
-      const place = withPositions ? this.#history.firstPlace(repeatable.intent.text) : undefined;
+      const point = withPositions ? this.#history.firstPoint(repeatable.intent.text) : undefined;
       // No attempt of this request was ever applied, so it is not part of the history.
-      if (withPositions && place === undefined && returnedAt === undefined) continue;
-      const position = place === undefined ? undefined : positionOf(place);
+      if (withPositions && point === undefined && returnedAt === undefined) continue;
+      const position = point === undefined ? undefined : positionOf(point);
       operations.push({ kind: "add", argument: 1, result, key, process, invokedAt, returnedAt, position });
     }
     return operations;
@@ -117,7 +117,7 @@ export class Observations implements ClientObserver {
     throw new NotLinearizableFailure(`${checker}: ${verdict.why}`, drawTimeline(operations, { title, verdict }));
   }
 
-  #read(request: ObservedRequest, operation: ReadOperation, reply: string, place: Place | undefined): void {
+  #read(request: ObservedRequest, operation: ReadOperation, reply: string, point: Point | undefined): void {
     if (operation.type !== "get" || operation.database !== 0) return;
     const key = textOf(operation.key);
     if (!key.startsWith(tallyPrefix)) return;
@@ -128,11 +128,11 @@ export class Observations implements ClientObserver {
       process: processOf(request),
       invokedAt: request.sentUs,
       returnedAt: this.#nowUs(),
-      position: place === undefined ? undefined : positionOf(place),
+      position: point === undefined ? undefined : positionOf(point),
     });
   }
 
-  #addAnswered(request: ObservedRequest, command: Command, reply: string, place: Place): void {
+  #addAnswered(request: ObservedRequest, command: Command, reply: string, point: Point): void {
     const key = tallyOf(command);
     if (key === undefined || !reply.startsWith("i:")) return;
     this.#operations.push({
@@ -143,7 +143,7 @@ export class Observations implements ClientObserver {
       process: processOf(request),
       invokedAt: request.sentUs,
       returnedAt: this.#nowUs(),
-      position: positionOf(place),
+      position: positionOf(point),
     });
   }
 
@@ -206,7 +206,7 @@ function processOf({ client }: ObservedRequest): number {
   return Number(client.slice(1));
 }
 
-/** Converts a place to a position. Expiry, which a record does before its first command, touches no tally. */
-function positionOf({ lsn, step }: Place): HistoryPosition {
+/** Converts a point to a position. Expiry, which a record does before its first command, touches no tally. */
+function positionOf({ lsn, step }: Point): HistoryPosition {
   return { lsn, index: step };
 }

@@ -18,8 +18,8 @@ import { QuipuError, type Random, SeededRandom, sleep } from "@quipu/core";
 import { check } from "../failure.ts";
 import { hasUnsplitFiles } from "../state-store.ts";
 import { readBehindCut, readRecordId } from "@quipu/state";
-import { type Files, placeOn } from "../blobs.ts";
-import type { SimulatedArchive } from "../cluster/archive-place.ts";
+import { type Files, locationOn } from "../blobs.ts";
+import type { SimulatedArchive } from "../cluster/archive-location.ts";
 import { ClusterLink } from "../cluster/cluster-link.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import type { Asker } from "../workloads/asker.ts";
@@ -101,7 +101,7 @@ export class Restores {
     await copyRepeatedly(this.#options, bank, async () => {
       const { least } = bank;
       const files: Files = new Map();
-      const writer = new BackupFiles(placeOn(files, { clock, random })).create();
+      const writer = new BackupFiles(locationOn(files, { clock, random })).create();
       try {
         const { cutMs } = await createBackup(new ClusterLink({ hosts, random, clock }), writer);
         made.push({ id: writer.id, files, least, most: bank.most, lateFinishes: lateFinishesIn(files, cutMs) });
@@ -166,9 +166,9 @@ export class Restores {
   async checkHistories(archive: SimulatedArchive, values: ReadonlyMap<Uint8Array, number>): Promise<void> {
     const { effects, failpoints } = this.#options;
     const machine = new SpareMachine(this.#options, this.#random);
-    const place = { ...placeOn(archive.files, machine), name: "the bucket" };
+    const location = { ...locationOn(archive.files, machine), name: "the bucket" };
     for (const [key, expected] of [...values].slice(0, historiesMax)) {
-      const { value, changes } = await readHistory(place, {
+      const { value, changes } = await readHistory(location, {
         database: failpoints.copies === "history-of-another-database" ? 1 : 0,
         key,
         sinceMs: 0,
@@ -207,7 +207,7 @@ export class Restores {
   ): Promise<void> {
     const { trace, effects, swarm } = this.#options;
     const machine = new SpareMachine(this.#options, this.#random);
-    const choice = new RestoreChoice(placeOn(files, machine), { from: "the bucket", ...selector });
+    const choice = new RestoreChoice(locationOn(files, machine), { from: "the bucket", ...selector });
     let cutMs: number;
     let restored: StoredBackup | undefined;
     try {

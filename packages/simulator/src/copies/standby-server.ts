@@ -2,7 +2,7 @@
 import { notifyReplaced, Standby, type StandbyDirectory, standbyDirectory, StandbyFiles } from "@quipu/backup";
 import { QuipuError, type Random, sleep } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
-import { type Files, placeOn } from "../blobs.ts";
+import { type Files, locationOn } from "../blobs.ts";
 import { ClusterLink } from "../cluster/cluster-link.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import { SimulatedDisk } from "../disk.ts";
@@ -74,20 +74,20 @@ export class StandbyServer {
     const scratch = new WatchedStore(new SimulatedDisk({ random, complete: (action) => machine.complete(action) }), {
       random,
     });
-    const place = placeOn(this.#copy, { clock, random, request });
+    const location = locationOn(this.#copy, { clock, random, request });
     let loadMs = this.#options.swarm.standbyLoadMs;
     const get = (name: string): Promise<Uint8Array | undefined> => {
       if (name.startsWith("spool/")) this.#options.effects.count("spooled log read");
-      if (loadMs === 0 || !name.includes("/state/")) return place.blobs.get(name);
+      if (loadMs === 0 || !name.includes("/state/")) return location.blobs.get(name);
       const loaded = sleep(clock, loadMs);
       loadMs = 0;
-      return loaded.then(() => place.blobs.get(name));
+      return loaded.then(() => location.blobs.get(name));
     };
     return {
       scratchStore: () => scratch,
       path: "data",
-      blobs: placeOn(this.#marks, { clock, random, request }).blobs,
-      place: { ...place, blobs: { ...place.blobs, get } },
+      blobs: locationOn(this.#marks, { clock, random, request }).blobs,
+      location: { ...location, blobs: { ...location.blobs, get } },
       exists: (name) => {
         const [top = "", file] = name.split("/");
         if (top !== standbyDirectory) return this.#marks.has(top);

@@ -11,7 +11,7 @@ import { type Int64, invariant } from "@quipu/core";
 export type HistoryValue = Int64 | string | null;
 
 /**
- * The position of an operation in the log: the record, and the place within it. Infinite for a read after the whole
+ * The position of an operation in the log: the record, and the index within it. Infinite for a read after the whole
  * record.
  */
 export interface HistoryPosition {

@@ -43,7 +43,7 @@ class Timeline {
   readonly #options: TimelineOptions;
   readonly #contradicting: ReadonlySet<HistoryOperation>;
   /** The place in the order that the checker found, from 1. */
-  readonly #places: ReadonlyMap<HistoryOperation, number>;
+  readonly #indexes: ReadonlyMap<HistoryOperation, number>;
   readonly #placed: readonly HistoryOperation[];
   readonly #layout: Layout;
   readonly #head: readonly string[];
@@ -55,7 +55,7 @@ class Timeline {
     const failed = verdict?.type === "not-linearizable" ? verdict : undefined;
     this.#contradicting = new Set(failed?.contradicting);
     this.#placed = failed?.linearized ?? [];
-    this.#places = new Map(this.#placed.map((operation, i) => [operation, i + 1]));
+    this.#indexes = new Map(this.#placed.map((operation, i) => [operation, i + 1]));
     const key = verdict === undefined || verdict.type === "linearizable" ? undefined : verdict.key;
     const own = key === undefined ? history : history.filter((operation) => operation.key === key);
     const drawn = nearest(own, failed?.contradicting ?? [], options.operationsMax ?? defaultOperationsMax);
@@ -89,8 +89,8 @@ class Timeline {
   }
 
   #label(operation: HistoryOperation): string {
-    const place = this.#places.get(operation);
-    return place === undefined ? callText(operation) : `${place}: ${callText(operation)}`;
+    const index = this.#indexes.get(operation);
+    return index === undefined ? callText(operation) : `${index}: ${callText(operation)}`;
   }
 
   #rowY(row: number, lane: number): number {
@@ -136,7 +136,7 @@ class Timeline {
 
   #kind(operation: HistoryOperation): keyof typeof colours {
     if (this.#contradicting.has(operation)) return "contradicting";
-    return this.#places.has(operation) ? "placed" : "other";
+    return this.#indexes.has(operation) ? "placed" : "other";
   }
 
   /**

@@ -82,14 +82,14 @@ class WitnessCheck {
       const first = this.#order[from] as Positioned;
       let to = from + 1;
       while (to < this.#order.length && comparePositions(first, this.#order[to] as Positioned) === 0) to += 1;
-      const verdict = this.#checkPlace(this.#order.slice(from, to), deadlines[from] as number);
+      const verdict = this.#checkGroup(this.#order.slice(from, to), deadlines[from] as number);
       if (verdict !== undefined) return verdict;
       from = to;
     }
     return linearizable;
   }
 
-  /** For each place, the earliest return of the operations from there on. */
+  /** For each group, the earliest return of the operations from there on. */
   #deadlines(): Float64Array {
     const deadlines = new Float64Array(this.#order.length);
     let earliest = Number.POSITIVE_INFINITY;
@@ -104,20 +104,20 @@ class WitnessCheck {
    * Checks one place: at most one change, and the reads that saw the log up to it. No other operation can take effect
    * between them.
    */
-  #checkPlace(place: readonly Positioned[], deadline: number): Verdict | undefined {
-    const [first, second] = place as [Positioned, Positioned | undefined];
+  #checkGroup(group: readonly Positioned[], deadline: number): Verdict | undefined {
+    const [first, second] = group as [Positioned, Positioned | undefined];
     if (second !== undefined && !changesNothing(second)) {
       return this.#refute("two changes have the same position", [first, second]);
     }
-    for (const operation of place) {
+    for (const operation of group) {
       const verdict = this.#checkTime(operation);
       if (verdict !== undefined) return verdict;
     }
-    let after = this.#after(this.#value, place);
+    let after = this.#after(this.#value, group);
     if (after === undefined) {
-      const filled = this.#fill(place, deadline);
-      if (filled !== "filled") return this.#refuteValue(place, filled);
-      after = this.#after(this.#value, place);
+      const filled = this.#fill(group, deadline);
+      if (filled !== "filled") return this.#refuteValue(group, filled);
+      after = this.#after(this.#value, group);
       invariant(after !== undefined, `the gap before ${operationText(first)} was filled but is still there`);
     }
     this.#value = after;
@@ -125,10 +125,10 @@ class WitnessCheck {
     return undefined;
   }
 
-  /** The value after this place, or undefined if a result does not fit. */
-  #after(before: HistoryValue, place: readonly Positioned[]): HistoryValue | undefined {
+  /** The value after this group, or undefined if a result does not fit. */
+  #after(before: HistoryValue, group: readonly Positioned[]): HistoryValue | undefined {
     let value = before;
-    for (const operation of place) {
+    for (const operation of group) {
       const next = this.#model.step(value, operation);
       if (next !== undefined) value = next;
       else if (operation.returnedAt !== undefined) return undefined;
@@ -137,13 +137,13 @@ class WitnessCheck {
     return value;
   }
 
-  #refuteValue(place: readonly Positioned[], filled: "impossible" | "unclear"): Verdict {
-    const fitting = place.findIndex((_, i) => this.#after(this.#value, place.slice(0, i + 1)) === undefined);
-    const operation = place[fitting] as Positioned;
-    const value = this.#after(this.#value, place.slice(0, fitting)) ?? null;
+  #refuteValue(group: readonly Positioned[], filled: "impossible" | "unclear"): Verdict {
+    const fitting = group.findIndex((_, i) => this.#after(this.#value, group.slice(0, i + 1)) === undefined);
+    const operation = group[fitting] as Positioned;
+    const value = this.#after(this.#value, group.slice(0, fitting)) ?? null;
     const why = `the value is ${valueText(value)}, which does not explain ${callText(operation)}`;
     if (filled === "unclear") return this.#giveUp(`${why}, unless through operations of unknown outcome`);
-    const changer = place.slice(0, fitting).find((one) => !changesNothing(one)) ?? this.#changer;
+    const changer = group.slice(0, fitting).find((one) => !changesNothing(one)) ?? this.#changer;
     return this.#refute(why, changer === undefined ? [operation] : [changer, operation]);
   }
 
@@ -155,15 +155,15 @@ class WitnessCheck {
     return this.#refute(`${operationText(latest)} ${why}, ${operationText(operation)}`, [latest, operation]);
   }
 
-  /** Searches operations of unknown outcome after which this place fits, and lets them take effect here. */
-  #fill(place: readonly Positioned[], deadline: number): "filled" | "impossible" | "unclear" {
+  /** Searches operations of unknown outcome after which this group fits, and lets them take effect here. */
+  #fill(group: readonly Positioned[], deadline: number): "filled" | "impossible" | "unclear" {
     const candidates = this.#fillers.filter(({ invokedAt }) => invokedAt <= deadline).slice(0, gapFillersMax);
     // The deadline covers the times, so the search only has to look at values.
     const timeless = new Map<HistoryOperation, HistoryOperation>();
     for (const filler of candidates) timeless.set({ ...filler, invokedAt: 0 }, filler);
-    const last: HistoryOperation = { ...(place[0] as Positioned), invokedAt: 0, returnedAt: 0 };
+    const last: HistoryOperation = { ...(group[0] as Positioned), invokedAt: 0, returnedAt: 0 };
     const step: SequentialModel["step"] = (value, one) =>
-      one === last ? this.#after(value, place) : this.#model.step(value, one);
+      one === last ? this.#after(value, group) : this.#model.step(value, one);
     const search = new KeySearch([last, ...timeless.keys()], { initial: this.#value, step });
     const outcome = search.run(gapStepsMax);
     if (outcome !== "found") return outcome === "impossible" && this.#isExact(deadline) ? outcome : "unclear";

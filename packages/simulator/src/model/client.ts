@@ -10,7 +10,7 @@ import { commandText, outcomeText } from "../text.ts";
 import type { Trace } from "../trace.ts";
 import type { History } from "./history.ts";
 import type { Ledger } from "./ledger.ts";
-import type { Place } from "./naive-model.ts";
+import type { Point } from "./naive-model.ts";
 import { ReplyChecker } from "./reply-checker.ts";
 import { type Repeatable, Requests } from "./requests.ts";
 import { Workload } from "./workload.ts";
@@ -45,8 +45,8 @@ export interface ObservedRequest {
 }
 
 export interface ClientObserver {
-  /** Called with a reply. `place` is where a write took effect, or up to where a read saw the log, if that is known. */
-  answered(request: ObservedRequest, reply: string, place: Place | undefined): void;
+  /** Called with a reply. `point` is where a write took effect, or up to where a read saw the log, if that is known. */
+  answered(request: ObservedRequest, reply: string, point: Point | undefined): void;
   /** Called when a request failed, or its connection was lost. */
   failed(request: ObservedRequest, outcome: "definite" | "unknown"): void;
 }

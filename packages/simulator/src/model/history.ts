@@ -7,7 +7,7 @@ import { type Command, commandWasRun, firstFieldDatabase, type Position, readCom
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { commandText, outcomeText } from "../text.ts";
-import { type NaiveHeader, NaiveModel, type Place } from "./naive-model.ts";
+import { type NaiveHeader, NaiveModel, type Point } from "./naive-model.ts";
 import { RecordHistory } from "./record-history.ts";
 
 /** The correct reply to one command of a record, and the step of the record at which it took effect. */
@@ -33,8 +33,8 @@ export class History extends RecordHistory {
   /** The expected replies by record and command text, in log order. */
   readonly #expected = new Map<number, ReadonlyMap<string, ExpectedReply[]>>();
   readonly #applied = new Map<string, number>();
-  /** The place where each command was first applied and not refused, by command text. */
-  readonly #firstPlaces = new Map<string, Place>();
+  /** The point where each command was first applied and not refused, by command text. */
+  readonly #firstPoints = new Map<string, Point>();
   readonly #clientsLeave: boolean;
   readonly #effects: Effects;
 
@@ -56,9 +56,9 @@ export class History extends RecordHistory {
     return this.#applied.get(text) ?? 0;
   }
 
-  /** Returns the place where a command that is applied only once, however often it is sent, took effect. */
-  firstPlace(text: string): Place | undefined {
-    return this.#firstPlaces.get(text);
+  /** Returns the point where a command that is applied only once, however often it is sent, took effect. */
+  firstPoint(text: string): Point | undefined {
+    return this.#firstPoints.get(text);
   }
 
   /**
@@ -95,8 +95,8 @@ export class History extends RecordHistory {
       if (list === undefined) expected.set(text, [entry]);
       else list.push(entry);
       this.#applied.set(text, this.appliedCount(text) + 1);
-      if (!reply.startsWith("e:") && !this.#firstPlaces.has(text))
-        this.#firstPlaces.set(text, { lsn, step: entry.step });
+      if (!reply.startsWith("e:") && !this.#firstPoints.has(text))
+        this.#firstPoints.set(text, { lsn, step: entry.step });
     }
     check(
       this.reference.remainingCommands === 0,
@@ -122,8 +122,8 @@ export class History extends RecordHistory {
     );
   }
 
-  /** Returns the place at the end of record `lsn`. */
-  endOf(lsn: number): Place {
+  /** Returns the point at the end of record `lsn`. */
+  endOf(lsn: number): Point {
     return { lsn, step: Number.MAX_SAFE_INTEGER };
   }
 }

@@ -1,6 +1,6 @@
 /**
  * The naive model of the state machine, whose replies are the ones that clients must get. It also keeps the value of
- * every counter after each step of the log, so that a read can be checked at any place.
+ * every counter after each step of the log, so that a read can be checked at any point.
  */
 import { type Command, firstFieldDatabase } from "@quipu/state";
 import { counterName, hashOf, Model, replyText, type Value, valueReply } from "@quipu/state/testing";
@@ -18,12 +18,12 @@ export interface NaiveHeader {
 /**
  * A place in the log: after step `step` of record `lsn`. Step 0 is the expiry at its start; then each reply is a step.
  */
-export interface Place {
+export interface Point {
   readonly lsn: number;
   readonly step: number;
 }
 
-interface Version extends Place {
+interface Version extends Point {
   readonly value: Value | undefined;
   readonly expires: boolean;
 }
@@ -36,7 +36,7 @@ export class NaiveModel {
   readonly #heldUntil = new Map<string, number>();
   /** The records whose clock was ahead of log time, and not trusted. */
   readonly #recordsInDoubt = new Set<number>();
-  #place: Place = { lsn: 0, step: 0 };
+  #point: Point = { lsn: 0, step: 0 };
 
   constructor(refusalRetentionMs: number) {
     this.#model = new Model(refusalRetentionMs);
@@ -48,7 +48,7 @@ export class NaiveModel {
 
   /** The number of replies of the current record so far. */
   get step(): number {
-    return this.#place.step;
+    return this.#point.step;
   }
 
   /**
@@ -56,7 +56,7 @@ export class NaiveModel {
    */
   beginRecord(lsn: number, header: NaiveHeader): boolean {
     if (!this.#model.admits(header)) return false;
-    this.#place = { lsn, step: 0 };
+    this.#point = { lsn, step: 0 };
     this.#model.beginRecord({ lsn, ...header });
     if (header.clockMs > this.logTimeMs) this.#recordsInDoubt.add(lsn);
     this.#keepVersions();
@@ -65,7 +65,7 @@ export class NaiveModel {
 
   /** The reply to the next command (one add of a run counts as one). */
   apply(command: Command): string {
-    this.#place = { lsn: this.#place.lsn, step: this.#place.step + 1 };
+    this.#point = { lsn: this.#point.lsn, step: this.#point.step + 1 };
     const reply = replyText(this.#model.apply(command));
     this.#keepVersions();
     return reply;
@@ -76,9 +76,9 @@ export class NaiveModel {
     return this.#model.state.version(0, key);
   }
 
-  /** The reply to a GET of the counter at `place`. */
-  valueAt(name: string, place: Place): string {
-    const isBefore = ({ lsn, step }: Place): boolean => lsn < place.lsn || (lsn === place.lsn && step <= place.step);
+  /** The reply to a GET of the counter at `point`. */
+  valueAt(name: string, point: Point): string {
+    const isBefore = ({ lsn, step }: Point): boolean => lsn < point.lsn || (lsn === point.lsn && step <= point.step);
     const value = this.#versions.get(name)?.findLast(isBefore)?.value;
     return value === undefined ? "nil" : replyText(valueReply(value));
   }
@@ -111,11 +111,11 @@ export class NaiveModel {
     const { changed, counters, holds } = this.#model.state;
     for (const { state, database, amounts } of holds.values()) {
       if (state !== "open") continue;
-      for (const { key } of amounts) this.#heldUntil.set(counterName(database, bytesOf(key)), this.#place.lsn);
+      for (const { key } of amounts) this.#heldUntil.set(counterName(database, bytesOf(key)), this.#point.lsn);
     }
     for (const name of changed) {
       const counter = counters.get(name);
-      const version = { ...this.#place, value: counter?.value, expires: counter?.expiresAtMs !== undefined };
+      const version = { ...this.#point, value: counter?.value, expires: counter?.expiresAtMs !== undefined };
       const versions = this.#versions.get(name);
       if (versions === undefined) this.#versions.set(name, [version]);
       else versions.push(version);

@@ -53,8 +53,8 @@ export class ReplyChecker {
     this.#moveTo(lsn);
     const key = keyOf(operation);
     const { model } = this.#history;
-    const places = [this.#floor, ...model.stepsWithin(key, lsn, this.#floor)];
-    const found = places.find((step) => model.valueAt(key, { lsn, step }) === reply);
+    const points = [this.#floor, ...model.stepsWithin(key, lsn, this.#floor)];
+    const found = points.find((step) => model.valueAt(key, { lsn, step }) === reply);
     check(
       found !== undefined,
       "read-differs",

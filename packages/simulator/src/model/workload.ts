@@ -145,7 +145,7 @@ export class Workload {
       return { type: "hold", database, key: bytesOf(id), ...how, amounts, spread: null };
     }
     const key = bytesOf(known);
-    const alone = { counters: [], places: [], parts: 0 };
+    const alone = { counters: [], indexes: [], parts: 0 };
     switch (random.below(5)) {
       case 0:
         return { type: "release", database, key, parts: 0 };

@@ -5,7 +5,7 @@
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ExternalFailpoint } from "@quipu/log";
-import { SimulatedArchive } from "../cluster/archive-place.ts";
+import { SimulatedArchive } from "../cluster/archive-location.ts";
 import type { CheckerOptions, ConsensusChecker, ObservedGroup } from "../cluster/checker.ts";
 import { ClusterCoverage } from "../cluster/cluster-state.ts";
 import { ChainCheckers } from "../cluster/chain-checkers.ts";
@@ -75,7 +75,7 @@ const eventsMax = 3_000_000;
 const serviceSeed = 0x5e41;
 const growthSeed = 0x6207;
 const lossSeed = 0x1055;
-const placeSeed = 0x91ace;
+const locationSeed = 0x91ace;
 
 /** One simulated run. The same options always give the same trace. */
 export class ClusterSimulation {
@@ -356,7 +356,7 @@ export class ClusterSimulation {
   #makeArchive(): SimulatedArchive | undefined {
     if (!this.#swarm.archives) return undefined;
     return new SimulatedArchive({
-      random: new SeededRandom((this.#seed ^ placeSeed) >>> 0),
+      random: new SeededRandom((this.#seed ^ locationSeed) >>> 0),
       scheduler: this.#scheduler,
       histories: this.#histories,
       effects: this.#effects,

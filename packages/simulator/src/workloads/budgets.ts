@@ -144,7 +144,7 @@ export class BudgetWorkload implements MixedWorkload {
       ...named(id),
       amounts,
       counters: [],
-      places: [],
+      indexes: [],
       parts: 0,
     });
     const [, , present, , past] = itemsOf(outcome);

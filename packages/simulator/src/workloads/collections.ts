@@ -50,8 +50,8 @@ class Replayed {
   readonly model: CollectionModel;
   /** What a read may return after each transaction that was replayed. */
   readonly contents: (readonly string[])[];
-  /** The places in `contents`, by the value of the register. */
-  readonly #places = new Map([["nil", 0]]);
+  /** The indexes in `contents`, by the value of the register. */
+  readonly #indexes = new Map([["nil", 0]]);
   /** Transactions that wait for the reply to their predecessor, by what they found in the register. */
   readonly #waiting = new Map<string, Committed>();
   #last = "nil";
@@ -69,7 +69,7 @@ class Replayed {
 
   /** Returns what a read may return while the register has this value. Undefined if that is not replayed yet. */
   contentsAt(register: string): readonly string[] | undefined {
-    return this.contents[this.#places.get(register) ?? -1];
+    return this.contents[this.#indexes.get(register) ?? -1];
   }
 
   /**
@@ -95,7 +95,7 @@ class Replayed {
       });
     }
     this.#last = `b:${name}`;
-    this.#places.set(this.#last, this.contents.length);
+    this.#indexes.set(this.#last, this.contents.length);
     this.contents.push(this.model.contents());
   }
 
@@ -249,9 +249,9 @@ export class CollectionWorkload implements MixedWorkload {
   checkHistory(): void {
     for (const { collection, from, reply } of this.#reads) {
       const { key, contents } = collection;
-      const place = contents.findLastIndex((each) => each.includes(reply));
-      const name = place >= 0 ? "read-stale" : "collection";
-      check(place >= from, name, () => `${key} was read as ${reply} after it was ${contents[from]?.at(-1)}`);
+      const index = contents.findLastIndex((each) => each.includes(reply));
+      const name = index >= 0 ? "read-stale" : "collection";
+      check(index >= from, name, () => `${key} was read as ${reply} after it was ${contents[from]?.at(-1)}`);
     }
   }
 }

@@ -102,7 +102,7 @@ export class SaleWorkload implements MixedWorkload {
   async #pay({ database, key, amounts }: Hold): Promise<void> {
     const count = amounts.reduce((sum, { delta }) => sum - Number(delta), 0);
     const booked = [...amounts, { key: sold, delta: count }];
-    const settle = { type: "settle", database, key, amounts: booked, counters: [], places: [], parts: 0 } as const;
+    const settle = { type: "settle", database, key, amounts: booked, counters: [], indexes: [], parts: 0 } as const;
     const outcome = await this.#asker.askUntilKnown(`pay${nameOf(key)}`, settle);
     if (isTooLate(outcome)) return;
     const values = outcome.type === "array" ? outcome.items.slice(1) : [];

@@ -183,28 +183,28 @@ export class SdkWorkload implements MixedWorkload {
 
   #call(client: Client): Promise<unknown> {
     const { random } = this.#options;
-    const place = random.below(countersInUse);
-    const counter = this.#counterAt(place);
+    const index = random.below(countersInUse);
+    const counter = this.#counterAt(index);
     const choice = random.below(8);
     if (choice < 2) return this.#read(client, counter);
     if (choice > 2) return this.#add(client, [counter]);
     const count = 1 + random.below(3);
     return Promise.all(
-      Array.from({ length: count }, (_, at) => this.#addToTwo(client, place + at, random.chance(1, 8))),
+      Array.from({ length: count }, (_, at) => this.#addToTwo(client, index + at, random.chance(1, 8))),
     );
   }
 
-  #addToTwo(client: Client, place: number, overflows: boolean): Promise<boolean> {
-    const [first, second] = [place % countersInUse, (place + 1) % countersInUse];
+  #addToTwo(client: Client, index: number, overflows: boolean): Promise<boolean> {
+    const [first, second] = [index % countersInUse, (index + 1) % countersInUse];
     return this.#add(client, [this.#counterAt(first), this.#counterAt(second)], overflows);
   }
 
-  #counterAt(place: number): Digits {
-    const present = this.#inUse[place];
+  #counterAt(index: number): Digits {
+    const present = this.#inUse[index];
     if (present !== undefined && present.calls.length < digitsMax) return present;
     const counter = new Digits(`digits ${this.#counters.length}`);
     this.#counters.push(counter);
-    return (this.#inUse[place] = counter);
+    return (this.#inUse[index] = counter);
   }
 
   /** Adds to the counters in one call. Resolves to true if it was acknowledged. If it `overflows`, it must fail. */
@@ -285,13 +285,13 @@ export class SdkWorkload implements MixedWorkload {
     const settings = { ...patient, hedgeMinMs: 2_000 };
     await this.#connect(settings, () => false);
     const client = this.#clients.get(settings) as Client;
-    for (let place = 0; place < countersInUse; place++) {
-      const next = (place + 1) % countersInUse;
+    for (let index = 0; index < countersInUse; index++) {
+      const next = (index + 1) % countersInUse;
       await Promise.all([
-        this.#addToTwo(client, place, false),
-        ...(place % 2 === 0 ? [] : [this.#addToTwo(client, place, true)]),
+        this.#addToTwo(client, index, false),
+        ...(index % 2 === 0 ? [] : [this.#addToTwo(client, index, true)]),
         this.#add(client, [this.#counterAt(next)]),
-        this.#add(client, [this.#counterAt(place)]),
+        this.#add(client, [this.#counterAt(index)]),
       ]);
     }
   }

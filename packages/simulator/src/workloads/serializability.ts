@@ -69,24 +69,24 @@ class Versions {
   constructor(transactions: readonly RegisterTransaction[]) {
     this.#transactions = transactions;
     for (const [index, { writes }] of transactions.entries()) {
-      for (const { key, value } of writes) this.#writers.set(placeOf(key, value), index);
+      for (const { key, value } of writes) this.#writers.set(versionOf(key, value), index);
     }
     for (const [index, { name, reads, writes }] of transactions.entries()) {
       for (const { key, previous } of writes) {
         this.#mustExist(name, key, previous);
-        const place = placeOf(key, previous);
-        const other = this.#successors.get(place);
+        const version = versionOf(key, previous);
+        const other = this.#successors.get(version);
         if (other !== undefined) {
           const both = `${name} and ${transactions[other]?.name ?? ""}`;
           this.contradiction ??= `${both} both replaced ${String(previous)} of ${key}: one change is lost`;
         }
-        this.#successors.set(place, index);
+        this.#successors.set(version, index);
       }
       for (const { key, value } of reads) {
         this.#mustExist(name, key, value);
-        const place = placeOf(key, value);
-        const readers = this.#readers.get(place);
-        if (readers === undefined) this.#readers.set(place, [index]);
+        const version = versionOf(key, value);
+        const readers = this.#readers.get(version);
+        if (readers === undefined) this.#readers.set(version, [index]);
         else readers.push(index);
       }
     }
@@ -96,14 +96,14 @@ class Versions {
   *behind(index: number): Generator<Dependency> {
     const { reads, writes } = this.#transactions[index] as RegisterTransaction;
     for (const { key, value } of writes) {
-      const place = placeOf(key, value);
-      yield* this.#edges(index, [this.#successors.get(place)], `${key}=${value} was replaced by`);
-      yield* this.#edges(index, this.#readers.get(place) ?? [], `${key}=${value} was read by`);
+      const version = versionOf(key, value);
+      yield* this.#edges(index, [this.#successors.get(version)], `${key}=${value} was replaced by`);
+      yield* this.#edges(index, this.#readers.get(version) ?? [], `${key}=${value} was read by`);
     }
     for (const { key, value } of reads) {
       yield* this.#edges(
         index,
-        [this.#successors.get(placeOf(key, value))],
+        [this.#successors.get(versionOf(key, value))],
         `read ${key}=${String(value)}, replaced by`,
       );
     }
@@ -115,12 +115,12 @@ class Versions {
 
   /** Records a contradiction if no committed transaction wrote the value that `name` saw. */
   #mustExist(name: string, key: string, value: string | null): void {
-    if (value === null || this.#writers.has(placeOf(key, value))) return;
+    if (value === null || this.#writers.has(versionOf(key, value))) return;
     this.contradiction ??= `${name} saw ${key}=${value}, which nobody wrote who was done`;
   }
 }
 
-function placeOf(key: string, value: string | null): string {
+function versionOf(key: string, value: string | null): string {
   return `${key} ${value ?? ""}`;
 }
 

@@ -197,12 +197,12 @@ export function mayHaveField(
   end: number = bytes.length,
 ): boolean {
   const keyEnd = hashKeyEnd(bytes, start, end);
-  const place = counters.lookup(
+  const entry = counters.lookup(
     clientDatabaseOf(database),
     bytes,
     Math.min(hashKeyStart(bytes, start), keyEnd),
     keyEnd,
   );
-  if (place < 0) return true;
-  return counters.isPresent(place) ? counters.collections.typeOf(place) === "hash" : counters.held.holds(place) === 0;
+  if (entry < 0) return true;
+  return counters.isPresent(entry) ? counters.collections.typeOf(entry) === "hash" : counters.held.holds(entry) === 0;
 }

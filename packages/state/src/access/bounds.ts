@@ -1,14 +1,14 @@
 /**
  * Checks the bounds of counters for every way to write one value.
  *
- * Bounds come from the rules of the key and its prefixes ({@link CounterStore.bound}); reservations narrow them ({@link
- * CounterStore.limit}). A value can be outside its bounds if they came later; it may then only move towards
+ * Bounds come from the rules of the key and its prefixes ({@link KeyStore.bound}); reservations narrow them ({@link
+ * KeyStore.limit}). A value can be outside its bounds if they came later; it may then only move towards
  * them. A new counter is always within its bounds.
  */
 import type { ErrorCode, Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import type { KeyName } from "@quipu/tables/common/keys";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
 
@@ -19,7 +19,7 @@ export function isOutside(value: Int64, minimum: Int64 | null, maximum: Int64 | 
 /**
  * Returns the id of a missing key if holds may have reserved amounts under its name, otherwise -1. Such holds are rare.
  */
-function heldPlace(store: CounterStore, { database, key }: KeyName): number {
+function heldEntry(store: KeyStore, { database, key }: KeyName): number {
   const id = store.heldNames.keys === 0 ? -1 : store.lookup(database, key, 0, key.length);
   return id >= 0 && store.isLimitedItself(id) ? id : -1;
 }
@@ -28,25 +28,20 @@ function heldPlace(store: CounterStore, { database, key }: KeyName): number {
  * Returns the error code if the key cannot take the value `next`, otherwise null. `id` is that of the live key, or -1
  * for a new one.
  */
-export function refusalOfStep(
-  store: CounterStore,
-  name: KeyName,
-  id: number,
-  next: Int64 | Uint8Array,
-): ErrorCode | null {
+export function refusalOfStep(store: KeyStore, name: KeyName, id: number, next: Int64 | Uint8Array): ErrorCode | null {
   const { database, key } = name;
   if (typeof next === "object" && id >= 0 && store.grants.has(id)) return "NOT_AN_INTEGER";
-  const place = id < 0 ? heldPlace(store, name) : id;
-  if (!store.rules.has(database) && (place < 0 || !store.isLimitedItself(place))) return null;
+  const entry = id < 0 ? heldEntry(store, name) : id;
+  if (!store.rules.has(database) && (entry < 0 || !store.isLimitedItself(entry))) return null;
   const rule = id < 0 ? store.rules.find(database, key) : store.ruleOf(id);
   if (rule.onlyUp) {
     if (typeof next === "object") return "NOT_AN_INTEGER";
     const present = id < 0 ? 0 : store.value(id);
     if (typeof present !== "object" && next < present) return "ONLY_UP";
   }
-  if (place < 0) return refusalOfNew(rule, next);
-  const minimum = store.limit(place, minimumEnd);
-  const maximum = store.limit(place, maximumEnd);
+  if (entry < 0) return refusalOfNew(rule, next);
+  const minimum = store.limit(entry, minimumEnd);
+  const maximum = store.limit(entry, maximumEnd);
   if (id < 0) return refusalOfNew({ minimum, maximum }, next);
   if (minimum === null && maximum === null) return null;
   if (typeof next === "object") return "NOT_AN_INTEGER";
@@ -76,7 +71,7 @@ export function refusalOfWrite(state: State, name: KeyName, id: number, next: In
 
 /** Returns the error code if a value cannot move to this key, whose rule may differ from that of its old key. */
 export function refusalOfEntry(
-  store: CounterStore,
+  store: KeyStore,
   { database, key }: KeyName,
   value: Int64 | Uint8Array,
 ): ErrorCode | null {

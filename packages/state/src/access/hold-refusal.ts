@@ -4,7 +4,7 @@ import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { clientKeyOf, fieldOf, isFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { type ErrorDetail, failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
 import { amountLeft, amountReserved, balanceOf, balanceOfMissing } from "./amount-left.ts";
 
@@ -57,7 +57,7 @@ export function refusalOfValue(
  * Returns HELD if key `id` has open holds. Such a counter must not be deleted or replaced, and no entry may move to a
  * missing key under whose name holds have reserved. `id` is -1 if the key was never used.
  */
-export function refusalOfRemoval(counters: CounterStore, id: number): OutcomeValue | undefined {
+export function refusalOfRemoval(counters: KeyStore, id: number): OutcomeValue | undefined {
   const count = id < 0 ? 0 : counters.held.holds(id);
   return count === 0 ? undefined : failure("HELD", { type: "openHolds", key: refusedName(counters.key(id)), count });
 }

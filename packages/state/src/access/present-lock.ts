@@ -8,13 +8,13 @@ import type { State } from "@quipu/tables/state";
  * The number of holders and waiters up to which a lock costs no steps, so that requests for ordinary locks are never
  * refused. A command looks at all of them.
  */
-const fewPlacesMax = 256;
+const fewContendersMax = 256;
 
 /** Like {@link presentLock}, but charges steps to a client's command. Throws OutOfSteps. */
 export function lockOfCommand(state: State, name: KeyName): Lock | undefined {
   const lock = presentLock(state, name);
-  const places = lock === undefined ? 0 : lock.holders.length + lock.waiters.length;
-  if (places > fewPlacesMax) state.budget.spend(places >> 1);
+  const contenders = lock === undefined ? 0 : lock.holders.length + lock.waiters.length;
+  if (contenders > fewContendersMax) state.budget.spend(contenders >> 1);
   return lock;
 }
 

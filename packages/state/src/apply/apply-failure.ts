@@ -2,7 +2,7 @@
 import { type Lsn, QuipuError } from "@quipu/core";
 import { shownKey } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
-import type { CommandPlace } from "@quipu/tables/common/resumed";
+import type { CommandId } from "@quipu/tables/common/resumed";
 import { eachKey } from "../operations/operations.ts";
 import { type Command, isSlotChange, operationsOf } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";
@@ -15,7 +15,7 @@ const keyBytesShownMax = 100;
 export type FailedWork = FailedCommand | string;
 
 interface FailedCommand {
-  readonly place: CommandPlace;
+  readonly commandId: CommandId;
   readonly command: Command;
   /** True if it has failed although it is voided. */
   readonly isVoided: boolean;
@@ -31,10 +31,10 @@ export class ApplyFailure extends Error {
   /** The record that was being applied. */
   readonly position: Lsn;
   /**
-   * The place of the command, if it can be voided. A command that waited for a transaction is from an earlier record.
+   * The id of the command, if it can be voided. A command that waited for a transaction is from an earlier record.
    * Undefined for splits, merges and expiries, because other shards or later commands rely on them.
    */
-  readonly place: CommandPlace | undefined;
+  readonly commandId: CommandId | undefined;
   /** A description of the failed work that contains no keys: "command 12/3 (once: add)". */
   readonly what: string;
   /** The beginning of the command's first key, for admins only. */
@@ -43,7 +43,7 @@ export class ApplyFailure extends Error {
   readonly damage: string | undefined;
 
   constructor(position: Lsn, work: FailedWork, cause: unknown) {
-    const what = typeof work === "string" ? work : `command ${commandPlaceText(work.place)} (${kindOf(work.command)})`;
+    const what = typeof work === "string" ? work : `command ${commandIdText(work.commandId)} (${kindOf(work.command)})`;
     super(`${what} failed at position ${position}: ${cause instanceof Error ? cause.message : String(cause)}`, {
       cause,
     });
@@ -51,13 +51,13 @@ export class ApplyFailure extends Error {
     this.what = what;
     this.damage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT" ? cause.message : undefined;
     const isVoidable = typeof work !== "string" && !work.isVoided && !isSlotChange(work.command);
-    this.place = isVoidable ? work.place : undefined;
+    this.commandId = isVoidable ? work.commandId : undefined;
     this.key = typeof work === "string" ? undefined : firstKeyOf(work);
   }
 }
 
-/** Formats a place as "12/3": the LSN of the command's record, and its index in that record. */
-export function commandPlaceText({ lsn, command }: CommandPlace): string {
+/** Formats an id as "12/3": the LSN of the command's record, and its index in that record. */
+export function commandIdText({ lsn, command }: CommandId): string {
   return `${lsn}/${command}`;
 }
 

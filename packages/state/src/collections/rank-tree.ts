@@ -66,7 +66,7 @@ function itemsIn(page: Uint8Array, end: number = page.length): number {
 const offsets: number[] = [];
 
 /** Returns the offset of the entry where the item belongs: in a leaf the first that is not less, otherwise its child. */
-function placeOf(page: Uint8Array, item: Uint8Array): number {
+function indexOf(page: Uint8Array, item: Uint8Array): number {
   const isLeaf = heightOf(page) === 0;
   let high = 0;
   for (let at = firstEntry; at < page.length; at = nextAt(page, at)) offsets[high++] = at;
@@ -99,7 +99,7 @@ export class RankTree {
   /** Returns the number of items that are less than `item`. */
   rankOf(item: Uint8Array): number {
     for (let page = this.#pages.read(this.#root), rank = 0; ;) {
-      const at = placeOf(page, item);
+      const at = indexOf(page, item);
       rank += itemsIn(page, at);
       if (heightOf(page) === 0) return rank;
       page = this.#pages.read(childAt(page, at));
@@ -109,7 +109,7 @@ export class RankTree {
   /** Returns the first item that is not less than `item`, if there is one. */
   ceiling(item: Uint8Array, number: number = this.#root): Uint8Array | undefined {
     const page = this.#pages.read(number);
-    for (let at = placeOf(page, item); at < page.length; at = nextAt(page, at)) {
+    for (let at = indexOf(page, item); at < page.length; at = nextAt(page, at)) {
       if (heightOf(page) === 0) return page.subarray(bodyAt(page, at), nextAt(page, at));
       const found = this.ceiling(item, childAt(page, at));
       if (found !== undefined) return found;
@@ -142,7 +142,7 @@ export class RankTree {
   /** Returns the entry for the new right half, if the page was split. */
   #insert(number: number, item: Uint8Array): Uint8Array | undefined {
     const page = this.#pages.read(number);
-    const at = placeOf(page, item);
+    const at = indexOf(page, item);
     if (heightOf(page) === 0) return this.#writeOrSplit(number, withEntry(page, at, item));
     const right = this.#insert(childAt(page, at), item);
     const edited = this.#pages.edit(number);

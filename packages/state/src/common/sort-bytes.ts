@@ -10,9 +10,9 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 const numberedMin = 24;
 /** The bits of a safe integer. The index of a string takes some, and its bytes the rest. */
 const numberBits = 53;
-const placeBits = 20;
+const indexBits = 20;
 /** The bits for the index in lists with more than 2 ** 20 strings. */
-const longPlaceBits = 28;
+const longIndexBits = 28;
 
 /** Strings one after another: number `i` is `bytes[starts[i], starts[i + 1])`. */
 export interface PackedStrings {
@@ -95,9 +95,9 @@ function sortRange(
   if (high < low) return; // All of them are equal.
   // The digit 0 marks the end of a string.
   const digitValues = high - low + 2;
-  const bitsOfPlace = order.length <= 2 ** placeBits ? placeBits : longPlaceBits;
-  const places = 2 ** bitsOfPlace;
-  const digits = Math.floor((numberBits - bitsOfPlace) / Math.log2(digitValues));
+  const bitsOfIndex = order.length <= 2 ** indexBits ? indexBits : longIndexBits;
+  const indexes = 2 ** bitsOfIndex;
+  const digits = Math.floor((numberBits - bitsOfIndex) / Math.log2(digitValues));
   const { bytes, starts } = strings;
   const numbers = memory.subarray(0, order.length);
   for (let index = 0; index < order.length; index++) {
@@ -107,15 +107,15 @@ function sortRange(
     for (let at = (starts[string] as number) + from, digit = 0; digit < digits; at++, digit++) {
       number = number * digitValues + (at < end ? (bytes[at] as number) - low + 1 : 0);
     }
-    numbers[index] = number * places + index;
+    numbers[index] = number * indexes + index;
   }
   numbers.sort();
   const before = order.slice();
   let first = 0;
-  let number = Math.floor((numbers[0] as number) / places);
+  let number = Math.floor((numbers[0] as number) / indexes);
   for (let index = 0; index < order.length; index++) {
-    order[index] = before[(numbers[index] as number) - number * places] as number;
-    const next = index + 1 < order.length ? Math.floor((numbers[index + 1] as number) / places) : -1;
+    order[index] = before[(numbers[index] as number) - number * indexes] as number;
+    const next = index + 1 < order.length ? Math.floor((numbers[index + 1] as number) / indexes) : -1;
     if (next === number) continue;
     // Strings that end within the number are equal.
     const isSorted = first === index || number % digitValues === 0;

@@ -67,7 +67,7 @@ export class KeyHistory {
   #open: KeyChange | undefined;
   /** The causes of waiting commands and prepared transactions, kept until they take effect. */
   readonly #later = new Map<string, ChangeCause>();
-  /** The places of those waiting commands that prepare a transaction. */
+  /** The ids of those waiting commands that prepare a transaction. */
   readonly #waitingPrepares = new Set<string>();
   /** The holds that have reserved amounts of the key, by id. */
   readonly #holds = new Map<string, HoldName>();
@@ -201,7 +201,7 @@ export class KeyHistory {
     const result = this.#machine.applyNext();
     if (!this.#isKey(database, reader.source, start, end)) return;
     const cause = { ...ofAddition, user: this.#user() };
-    if (result === commandWaits) this.#later.set(this.#place(), cause);
+    if (result === commandWaits) this.#later.set(this.#commandId(), cause);
     else this.#compare(cause, this.#machine.run.admitted);
   }
 
@@ -248,8 +248,8 @@ export class KeyHistory {
   }
 
   #noteWaiting(command: Command): void {
-    this.#later.set(this.#place(), this.#causeOf(command));
-    if (command.type === "prepare") this.#waitingPrepares.add(this.#place());
+    this.#later.set(this.#commandId(), this.#causeOf(command));
+    if (command.type === "prepare") this.#waitingPrepares.add(this.#commandId());
     // A step may move log time before it waits.
     if (isStep(command)) this.#compare(ofTime);
   }
@@ -265,9 +265,9 @@ export class KeyHistory {
     const expiresAtMs = this.#later.size > 0 ? this.#expiresAtMs() : Infinity;
     const resumed = this.#machine.resumeNext();
     if (resumed === undefined) return false;
-    const place = `${resumed.lsn}/${resumed.command}`;
-    const cause = this.#takeLater(place);
-    if (this.#waitingPrepares.delete(place)) this.#notePrepared(cause);
+    const commandId = `${resumed.lsn}/${resumed.command}`;
+    const cause = this.#takeLater(commandId);
+    if (this.#waitingPrepares.delete(commandId)) this.#notePrepared(cause);
     else this.#compareNearExpiry(cause, expiresAtMs);
     return true;
   }
@@ -278,9 +278,9 @@ export class KeyHistory {
   }
 
   /**
-   * Returns the place of the command that was just applied, in the form that the machine reports when it resumes it.
+   * Returns the id of the command that was just applied, in the form that the machine reports when it resumes it.
    */
-  #place(): string {
+  #commandId(): string {
     return `${this.#position}/${this.#index}`;
   }
 
@@ -297,10 +297,10 @@ export class KeyHistory {
     return sender === null ? null : nameOfSender(sender);
   }
 
-  #takeLater(place: string): ChangeCause {
-    const cause = this.#later.get(place);
-    this.#later.delete(place);
-    return cause ?? { ...ofTime, type: "transaction", transaction: place };
+  #takeLater(commandId: string): ChangeCause {
+    const cause = this.#later.get(commandId);
+    this.#later.delete(commandId);
+    return cause ?? { ...ofTime, type: "transaction", transaction: commandId };
   }
 
   /** Returns the expiry time of the key. A field expires with its hash. */

@@ -34,7 +34,7 @@ export interface Settle extends KeyName, LimitedToWritable, MayBeInBatch, MayHav
   /**
    * The indexes of the amounts in the client's request. If there are any, the outcome has each index before its value.
    */
-  readonly places: readonly number[];
+  readonly indexes: readonly number[];
   /** The number of parts of the hold that get the same command in the same transaction. */
   readonly parts: number;
 }

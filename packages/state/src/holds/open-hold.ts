@@ -147,10 +147,10 @@ function heldFor(state: State, id: number, operation: Hold): readonly HeldAmount
   }
   if (isShare || spread?.type !== "primary") return own;
   const all: HeldAmount[] = [];
-  for (const { key, places } of [{ key: operation.key, places: spread.places }, ...spread.parts]) {
+  for (const { key, indexes } of [{ key: operation.key, indexes: spread.indexes }, ...spread.parts]) {
     const entry = holds.find(operation.database, key);
     if (entry < 0 || !holds.isPresent(entry) || !holds.isOpen(entry)) return undefined;
-    for (const [at, amount] of holds.content(entry).amounts.entries()) all[places[at] as number] = amount;
+    for (const [at, amount] of holds.content(entry).amounts.entries()) all[indexes[at] as number] = amount;
   }
   return all;
 }
@@ -180,7 +180,7 @@ export function areDistinct(amounts: readonly Amount[]): boolean {
   if (amounts.length <= fewAmountsMax) {
     const isFirst = ({ key }: Amount, at: number): boolean =>
       amounts.every(
-        (other, place) => place >= at || other.key.length !== key.length || compareBytes(other.key, key) !== 0,
+        (other, index) => index >= at || other.key.length !== key.length || compareBytes(other.key, key) !== 0,
       );
     return amounts.every(isFirst);
   }

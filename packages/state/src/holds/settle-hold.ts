@@ -59,7 +59,7 @@ interface SettledHold {
 const [settledWord, lateWord] = [textOutcome("SETTLED"), textOutcome("LATE")];
 
 export function settleHold(state: State, operation: Settle): OutcomeValue {
-  const { database, key: name, amounts, places } = operation;
+  const { database, key: name, amounts, indexes } = operation;
   const { holds, limits } = state;
   if (amounts !== null && (amounts.length > limits.holdCountersMax || !areDistinct(amounts)))
     return failure("INVALID_ARGUMENT");
@@ -83,7 +83,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
     bookings = plan(state, database, inOrderOfShares(name, held, wanted), settled);
   }
   const isLate = before === holdExpired;
-  const outcome = Array.isArray(bookings) ? outcomeOf(isLate, bookings, places) : bookings;
+  const outcome = Array.isArray(bookings) ? outcomeOf(isLate, bookings, indexes) : bookings;
   if (!Array.isArray(bookings) || !state.context.takesOutcome(outcome)) {
     if (before === holdOpen) holds.take(id, held);
     return Array.isArray(bookings) ? failure("VALUE_TOO_LARGE") : outcome;
@@ -96,7 +96,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
     ? outcomeOf(
         isLate,
         bookings.map((each) => withoutFreed(state, each)),
-        places,
+        indexes,
       )
     : outcome;
 }
@@ -141,11 +141,11 @@ export function bookAmount(state: State, database: number, amount: Amount): Outc
   return integer(booking.next);
 }
 
-/** Returns the result `settle` of `resultFields`. If there are `places`, each comes before its value. */
-function outcomeOf(isLate: boolean, bookings: readonly Booking[], places: readonly number[]): OutcomeValue {
+/** Returns the result `settle` of `resultFields`. If there are `indexes`, each comes before its value. */
+function outcomeOf(isLate: boolean, bookings: readonly Booking[], indexes: readonly number[]): OutcomeValue {
   const items: OutcomeValue[] = [isLate ? lateWord : settledWord];
   bookings.forEach(({ next }, at) => {
-    if (at < places.length) items.push(integer(places[at] as number));
+    if (at < indexes.length) items.push(integer(indexes[at] as number));
     items.push(integer(next));
   });
   for (const { key, delta, windowEndMs } of pastBookingsOf(bookings)) {
@@ -206,8 +206,8 @@ function planAmount(
     if (isOpen) past = { key, delta: heldPartOf(wanted, own), windowEndMs };
   }
   const delta = past === undefined ? wanted : int64Saturate(BigInt(wanted) - BigInt(past.delta));
-  const place = heldCounter >= 0 ? heldCounter : counters.lookup(database, key, 0, key.length);
-  const counter = place >= 0 && counters.isPresent(place) ? place : -1;
+  const entry = heldCounter >= 0 ? heldCounter : counters.lookup(database, key, 0, key.length);
+  const counter = entry >= 0 && counters.isPresent(entry) ? entry : -1;
   const value = counter >= 0 && counters.isInteger(counter) ? (counters.value(counter) as Int64) : 0;
   const reserved = isOpen && !isGone ? own : undefined;
   if (isGone && delta === 0) return { key, delta, counter, next: value, reserved, past };
@@ -218,9 +218,9 @@ function planAmount(
   const amount = { database, key, delta };
   const refusal =
     refusalOfIntent(state, amount, database) ??
-    (isPromised ? null : state.context.exempt(exempted, () => refusalOfAdd(state, place, amount)));
-  if (refusal !== null && !mayOverdraw(state, database, place, amount, refusal))
-    return refusalOfAmount(state, place, amount, refusal);
+    (isPromised ? null : state.context.exempt(exempted, () => refusalOfAdd(state, entry, amount)));
+  if (refusal !== null && !mayOverdraw(state, database, entry, amount, refusal))
+    return refusalOfAmount(state, entry, amount, refusal);
   return { key, delta, counter, next: afterSteps(value, delta, 1), reserved, past };
 }
 

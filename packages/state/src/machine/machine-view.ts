@@ -7,7 +7,7 @@ import { databaseEnd, ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { MachineLimits } from "@quipu/tables/common/limits";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
-import type { CommandPlace } from "@quipu/tables/common/resumed";
+import type { CommandId } from "@quipu/tables/common/resumed";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
 import type { Removal, UnnamedRemovals } from "@quipu/tables/counters/removals";
@@ -128,7 +128,7 @@ export abstract class MachineView {
     const { counters, holds, locks } = this.state;
     // An entry has room for 24 bytes of its key.
     const ofCounters = 69 * counters.size + Math.max(0, counters.storedBytes - 24 * counters.size);
-    const ofOthers = 100 * holds.size + holds.storedBytes + 300 * locks.places;
+    const ofOthers = 100 * holds.size + holds.storedBytes + 300 * locks.contenders;
     return (
       ofCounters + 20 * counters.expiry.size + 48 * counters.grants.expiry.size + 200 * counters.objectCount + ofOthers
     );
@@ -165,7 +165,7 @@ export abstract class MachineView {
    * Returns the last waiting command for each key that the read names. A caller with commands in these wait queues
    * reads after them.
    */
-  waitingBefore(operation: ReadOperation): readonly CommandPlace[] {
+  waitingBefore(operation: ReadOperation): readonly CommandId[] {
     return waitingBefore(this.state.intents, operation);
   }
 
@@ -455,7 +455,7 @@ export interface MachineStatistics {
   /** Locks with holders or waiters. */
   readonly locks: number;
   /** The holders and waiters of all locks. */
-  readonly lockPlaces: number;
+  readonly lockContenders: number;
   readonly writers: number;
   /** Bytes of keys, byte strings, holds and locks. */
   readonly storedBytes: number;
@@ -485,7 +485,7 @@ function statisticsOf(state: State): MachineStatistics {
     idempotencyEntries: idempotency.sizeOf(),
     openHolds: holds.ownSize,
     locks: locks.size,
-    lockPlaces: locks.places,
+    lockContenders: locks.contenders,
     writers: writers.size,
     storedBytes,
     takenKeys: state.takenKeys,

@@ -16,7 +16,7 @@ import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
 import { failure, isZero, nil, type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 import { readRecordId, RecordHeader } from "@quipu/tables/common/record-header";
-import type { CommandPlace, Resumed } from "@quipu/tables/common/resumed";
+import type { CommandId, Resumed } from "@quipu/tables/common/resumed";
 import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { Lookahead } from "@quipu/tables/counters/lookahead";
@@ -175,8 +175,8 @@ export class CounterMachine extends MachineView {
     try {
       if (this.#answer !== undefined) this.#finishWith(encodeStepAnswer(this.#answer));
     } catch (error) {
-      const place = this.state.waitQueue.running?.fields ?? { lsn: this.#appliedLsn, command: this.#commandIndex };
-      throw this.failed(this.#failedCommand(place, this.#step as TransactionStep), error);
+      const commandId = this.state.waitQueue.running?.fields ?? { lsn: this.#appliedLsn, command: this.#commandIndex };
+      throw this.failed(this.#failedCommand(commandId, this.#step as TransactionStep), error);
     }
     return this.#outcome;
   }
@@ -207,24 +207,24 @@ export class CounterMachine extends MachineView {
     return cause;
   }
 
-  #commandFailed(place: CommandPlace, bytes: Uint8Array, cause: unknown): ApplyFailure {
+  #commandFailed(commandId: CommandId, bytes: Uint8Array, cause: unknown): ApplyFailure {
     try {
-      return this.failed(this.#failedCommand(place, commandOf(bytes)), cause);
+      return this.failed(this.#failedCommand(commandId, commandOf(bytes)), cause);
     } catch {
       // The command cannot be voided: its end is unknown, so the next commands cannot be found.
       return this.failed("a command that cannot be read", cause);
     }
   }
 
-  #failedCommand({ lsn, command: index }: CommandPlace, command: Command): FailedWork {
-    const place = { lsn, command: index };
+  #failedCommand({ lsn, command: index }: CommandId, command: Command): FailedWork {
+    const commandId = { lsn, command: index };
     const branch = "transaction" in command ? this.state.branches.get(command.transaction) : undefined;
     const reserved = branch?.slots.flatMap(({ reservations }) => reservations)[0];
-    return { place, command, isVoided: this.#isVoided(place), reserved };
+    return { commandId, command, isVoided: this.#isVoided(commandId), reserved };
   }
 
-  #isVoided(place: CommandPlace): boolean {
-    return this.#header.voided.some(({ lsn, command }) => lsn === place.lsn && command === place.command);
+  #isVoided(commandId: CommandId): boolean {
+    return this.#header.voided.some(({ lsn, command }) => lsn === commandId.lsn && command === commandId.command);
   }
 
   get remainingCommands(): number {
@@ -320,8 +320,8 @@ export class CounterMachine extends MachineView {
         return this.#applyUnlessVoided({ lsn: this.#appliedLsn, command: this.#commandIndex }, hash);
       } catch (error) {
         if (!(error instanceof DecodeError)) {
-          const place = { lsn: this.#appliedLsn, command: this.#commandIndex };
-          throw this.#commandFailed(place, source.subarray(position, end), error);
+          const commandId = { lsn: this.#appliedLsn, command: this.#commandIndex };
+          throw this.#commandFailed(commandId, source.subarray(position, end), error);
         }
         this.#broken = true;
         this.#lookahead.forget();
@@ -353,8 +353,8 @@ export class CounterMachine extends MachineView {
     this.state.index += indexes;
   }
 
-  #applyUnlessVoided(place: CommandPlace, hash: number | undefined): 0 | 1 | 2 {
-    if (this.#isVoided(place)) return this.#skipVoided();
+  #applyUnlessVoided(commandId: CommandId, hash: number | undefined): 0 | 1 | 2 {
+    if (this.#isVoided(commandId)) return this.#skipVoided();
     const { source, position, end } = this.#reader;
     const result = this.#applyEncoded(hash);
     if (result !== commandWaits) this.#beforeApply?.(commandOf(source.subarray(position, end)));

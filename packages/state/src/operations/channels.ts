@@ -27,7 +27,7 @@ const publish: WriteKind<Publish> = {
       isSharded,
       channel: new Uint8Array(key),
       message: new Uint8Array(message),
-      place: index,
+      index,
     });
     return zero;
   },

@@ -13,7 +13,7 @@ import {
 import type { Database } from "@quipu/tables/common/keys";
 import { array, bytes, failure, integer, nil, ok, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { pageOf, type Room } from "@quipu/tables/counters/key-page";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
 import {
   listsTogether,
@@ -281,7 +281,7 @@ function noteRemovals(state: State, database: number): readonly number[] {
  * Removes hidden keys with their fields, up to `count` entries, so that a small flush leaves nothing to sweep. A sweep
  * visits the whole table, and checkpoints wait for it.
  */
-function removeSome(counters: CounterStore, ids: readonly number[], count: number): void {
+function removeSome(counters: KeyStore, ids: readonly number[], count: number): void {
   const { fields } = counters;
   let left = count;
   for (const id of ids) {

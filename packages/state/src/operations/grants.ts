@@ -78,9 +78,9 @@ function addGrant(state: State, operation: AddGrant, counter: number, value: Int
   const present = counter < 0 ? [] : listGrants(counters.grants.get(counter));
   const problem = problemOf(state, operation, counter, present);
   if (problem !== undefined) return failure("INVALID_ARGUMENT", { type: "grant", key: key.slice(), problem });
-  const place = counters.lookup(database, key, 0, key.length);
-  const refusal = refusalOfAdd(state, place, { database, key, delta });
-  if (refusal !== null) return refusalOfAmount(state, place, { database, key, delta }, refusal);
+  const entry = counters.lookup(database, key, 0, key.length);
+  const refusal = refusalOfAdd(state, entry, { database, key, delta });
+  if (refusal !== null) return refusalOfAmount(state, entry, { database, key, delta }, refusal);
   const grants = withGrant(present, operation, value);
   const newBytes = (grants?.list.length ?? 0) + (counter < 0 ? key.length : -counters.grants.bytesOf(counter));
   if (state.context.isExhausted("idempotencyKeys") || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");

@@ -17,7 +17,7 @@ import {
   zero,
 } from "@quipu/tables/common/outcome";
 import { pageOf } from "@quipu/tables/counters/key-page";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
 import { listSteps, checkSteps, slotPageKeys } from "../access/key-search.ts";
@@ -57,7 +57,7 @@ export interface Fields extends KeyName {
  * begins in its name.
  */
 function measure(
-  counters: CounterStore,
+  counters: KeyStore,
   ids: Int32Array,
   start: number,
   what: Fields["what"],
@@ -261,7 +261,7 @@ class SortedFields {
   readonly #order: Uint32Array;
 
   /** `ids` are the fields, in any order, of a hash with `size` fields whose key has `hashKeyLength` bytes. */
-  constructor(counters: CounterStore, ids: Int32Array, hashKeyLength: number, size: number) {
+  constructor(counters: KeyStore, ids: Int32Array, hashKeyLength: number, size: number) {
     const from = fieldStartOf(hashKeyLength);
     const starts = new Uint32Array(ids.length + 1);
     for (let index = 0; index < ids.length; index++) {
@@ -292,8 +292,8 @@ class SortedFields {
   /** Returns the name of field number `index`, as a view of a buffer that does not change. */
   name(index: number): Uint8Array {
     const { starts } = this.#names;
-    const place = this.#order[index] as number;
-    const start = starts[place] as number;
-    return new Uint8Array(this.#buffer, start, (starts[place + 1] as number) - start);
+    const itemIndex = this.#order[index] as number;
+    const start = starts[itemIndex] as number;
+    return new Uint8Array(this.#buffer, start, (starts[itemIndex + 1] as number) - start);
   }
 }

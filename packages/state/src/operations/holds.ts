@@ -136,7 +136,7 @@ export const settle: WriteKind<Settle> = {
     ...keyFields,
     amounts: codec.nullable(amountsCodec),
     counters: bytesList,
-    places: indexesCodec,
+    indexes: indexesCodec,
     parts: codec.varint,
     ...expiryFields,
     ...writableFields,
@@ -299,8 +299,8 @@ export interface HoldHead extends KeyName {
 
 /**
  * Reads the state of a hold on its primary shard, for other shards: nil if it is forgotten, or array [1 if it is open,
- * else 0; the log time before which it does not end; its counters; their places in the request, if it has parts; array
- * of its parts, each [name, counters, places]].
+ * else 0; the log time before which it does not end; its counters; their indexes in the request, if it has parts; array
+ * of its parts, each [name, counters, indexes]].
  */
 export const holdHead: ReadKind<HoldHead> = {
   opcode: 93,
@@ -316,7 +316,7 @@ export const holdHead: ReadKind<HoldHead> = {
     const isLarge = isLargeHold(found);
     if (isLarge && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
     const { amounts, spread } = found.contentBytes > 0 ? found.content() : { amounts: [], spread: null };
-    const { places, parts } = spread?.type === "primary" ? spread : { places: [], parts: [] };
+    const { indexes, parts } = spread?.type === "primary" ? spread : { indexes: [], parts: [] };
     // The keys are not copied, so this is little beside the steps of the command that follows.
     if (isLarge)
       state.budget.spend(2 * amounts.length + parts.reduce((sum, part) => sum + 20 + 2 * part.counters.length, 0));
@@ -324,10 +324,10 @@ export const holdHead: ReadKind<HoldHead> = {
       found.state === holdOpen ? one : zero,
       integer(found.state === holdOpen ? holds.dueAtMs(found.id) : found.endsAtMs),
       keysOutcome(amounts.map((amount) => amount.key)),
-      array(places.map(integer)),
+      array(indexes.map(integer)),
       array(
         parts.map((part) =>
-          array([bytes(part.key.slice()), keysOutcome(part.counters), array(part.places.map(integer))]),
+          array([bytes(part.key.slice()), keysOutcome(part.counters), array(part.indexes.map(integer))]),
         ),
       ),
     ]);

@@ -18,7 +18,7 @@ import {
 } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { pageEndSteps, pageOf } from "@quipu/tables/counters/key-page";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { KeyStore } from "@quipu/tables/counters/key-store";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 import { changeExpiry, clearExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
@@ -305,7 +305,7 @@ export const measure: ReadKind<Measure> = {
 };
 
 /** Integers are stored in the entry itself. */
-function valueBytes(counters: CounterStore, id: number): number {
+function valueBytes(counters: KeyStore, id: number): number {
   return counters.isInteger(id) ? 0 : counters.textBytes(id);
 }
 

@@ -18,7 +18,7 @@ import {
   zero,
 } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import { hasPlace, type Holder, type Lock, type Waiter } from "@quipu/tables/locks/lock";
+import { hasFreePermit, type Holder, type Lock, type Waiter } from "@quipu/tables/locks/lock";
 import type { State } from "@quipu/tables/state";
 import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
 import { FirstOf } from "../common/first-of.ts";
@@ -68,10 +68,10 @@ export const takeLock: WriteKind<TakeLock> = {
     if (!isValid(state, operation)) return failure("INVALID_ARGUMENT");
     const permits = operation.permits === 0 ? limits.lockHoldersMax : operation.permits;
     const lock = lockOfCommand(state, operation);
-    const isFree = lock === undefined || (lock.waiters.length === 0 && hasPlace(lock, permits));
+    const isFree = lock === undefined || (lock.waiters.length === 0 && hasFreePermit(lock, permits));
     if (!isFree && waitMs === 0) return unmet(nil);
     const isFull =
-      locks.places >= limits.lockPlacesMax ||
+      locks.contenders >= limits.lockContendersMax ||
       state.context.isExhausted("locks") ||
       (lock?.waiters.length ?? 0) >= limits.lockWaitersMax ||
       !state.hasRoomFor(key.length + (operation.owner?.length ?? 0));
@@ -210,9 +210,9 @@ export const locksList: ReadKind<LocksList> = {
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;
     for (const lock of wanted(state, operation)) {
-      for (const item of placesOf(state, lock, operation.owner)) {
+      for (const item of contendersOf(state, lock, operation.owner)) {
         if (items.length === operation.count) return array(items);
-        state.budget.spend(placeSteps);
+        state.budget.spend(contenderSteps);
         bytesLeft -= outcomeBytes(item);
         if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
         items.push(item);
@@ -223,13 +223,13 @@ export const locksList: ReadKind<LocksList> = {
 };
 
 /** Steps to sort a holder or waiter into the reply. */
-const placeSteps = 40;
+const contenderSteps = 40;
 
 /** Returns the first `count` locks with a matching holder or waiter. */
 function wanted({ locks, budget }: State, { database, pattern, owner, count }: LocksList): readonly Lock[] {
   budget.spend(tableWalkSteps);
   const first = new FirstOf<Lock>(count, (left, right) => compareBytes(left.name.key, right.name.key));
-  const isWanted = (place: Holder | Waiter): boolean => isOf(place, owner);
+  const isWanted = (contender: Holder | Waiter): boolean => isOf(contender, owner);
   for (const lock of locks.entries.items()) {
     const { name, holders, waiters } = lock;
     budget.spend(2 + (name.key.length >> 5) + (owner === null ? 0 : holders.length + waiters.length));
@@ -240,23 +240,23 @@ function wanted({ locks, budget }: State, { database, pattern, owner, count }: L
 }
 
 /** True if the holder or waiter has this owner. A null `owner` matches all. */
-function isOf(place: Holder | Waiter, owner: Uint8Array | null): boolean {
-  return owner === null || (place.owner !== null && compareBytes(place.owner, owner) === 0);
+function isOf(contender: Holder | Waiter, owner: Uint8Array | null): boolean {
+  return owner === null || (contender.owner !== null && compareBytes(contender.owner, owner) === 0);
 }
 
-function* placesOf(
+function* contendersOf(
   state: State,
   { name, holders, waiters }: Lock,
   owner: Uint8Array | null,
 ): Generator<OutcomeValue, void> {
-  const isWanted = (place: Holder | Waiter): boolean => isOf(place, owner);
-  const shown = (place: Holder | Waiter, word: string, sinceMs: OutcomeValue, endsAtMs: number): OutcomeValue => {
+  const isWanted = (contender: Holder | Waiter): boolean => isOf(contender, owner);
+  const shown = (contender: Holder | Waiter, word: string, sinceMs: OutcomeValue, endsAtMs: number): OutcomeValue => {
     const items = resultItems("listedLock", {
       name: bytes(name.key),
-      token: integer(place.token),
+      token: integer(contender.token),
       state: textOutcome(word),
-      permits: integer(place.permits === state.limits.lockHoldersMax ? 0 : place.permits),
-      owner: place.owner === null ? nil : bytes(place.owner),
+      permits: integer(contender.permits === state.limits.lockHoldersMax ? 0 : contender.permits),
+      owner: contender.owner === null ? nil : bytes(contender.owner),
       sinceMs,
       endsAtMs: integer(endsAtMs),
     });

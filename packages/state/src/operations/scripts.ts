@@ -194,7 +194,7 @@ export const swapImage: WriteKind<SwapImage> = {
     if (!state.context.exempt(exemptionsOfRename(state, swap.key), hasRoom)) return failure("OVERLOADED");
     state.budget.spend(swap.entries.length * entrySteps);
     writeBack(state, swap.entries);
-    for (const each of swap.publications) state.context.publications.push({ ...each, place: state.index });
+    for (const each of swap.publications) state.context.publications.push({ ...each, index: state.index });
     state.scriptClock.advance([swap.key], swap.timeUs);
     return outcome;
   },

@@ -28,7 +28,7 @@ const { flag, int64, varint } = codec;
 const operationsCodec = listOf(operationCodec);
 
 /** The watches, conditions and operations that are applied together, at one position. */
-const togetherFields: codec.Fields<Omit<BranchWork, "places">> = {
+const togetherFields: codec.Fields<Omit<BranchWork, "indexes">> = {
   watches: listOf(codec.struct<Watch>({ ...keyFields, version: positionCodec })),
   atomicity: codec.oneOf(["each", "all"]),
   conditions: listOf(
@@ -45,17 +45,17 @@ const togetherFields: codec.Fields<Omit<BranchWork, "places">> = {
 
 const togetherCodec = codec.struct(togetherFields);
 
-/** The places follow the operations, without a count of their own. */
+/** The indexes follow the operations, without a count of their own. */
 const workCodec: Codec<BranchWork> = {
   bytesMin: togetherCodec.bytesMin,
   write(writer, work) {
-    invariant(work.places.length === work.operations.length, `${work.places.length} places of operations`);
+    invariant(work.indexes.length === work.operations.length, `${work.indexes.length} indexes of operations`);
     togetherCodec.write(writer, work);
-    for (const place of work.places) writer.varint(place);
+    for (const index of work.indexes) writer.varint(index);
   },
   read(reader) {
     const { watches, conditions, atomicity, operations } = togetherCodec.read(reader);
-    return { watches, conditions, atomicity, operations, places: operations.map(() => reader.varint()) };
+    return { watches, conditions, atomicity, operations, indexes: operations.map(() => reader.varint()) };
   },
 };
 

@@ -1,16 +1,16 @@
 /**
  * The runs of the open batch into which more additions can be folded, by key: open addressing over typed arrays.
  *
- * To end all runs, it increments a generation number. Places of older generations count as empty.
+ * To end all runs, it increments a generation number. Buckets of older generations count as empty.
  */
 import type { Int64 } from "@quipu/core";
 import { KeyHasher, shortKeyBytesMax } from "@quipu/tables/common/hash";
 
 /**
- * The initial number of places. The table grows quickly for busy batches, but starts small because a node may have
+ * The initial number of buckets. The table grows quickly for busy batches, but starts small because a node may have
  * thousands of shards with almost empty ones.
  */
-const firstPlaces = 64;
+const firstBuckets = 64;
 /** The number of additions after which a batch decides if folding is worth its time. */
 const sampleAdds = 256;
 /**
@@ -19,10 +19,10 @@ const sampleAdds = 256;
  */
 const sampleFoldedMin = 16;
 
-/** After this many generations all places are cleared, and the numbers start again. Empty places hold 0. */
+/** After this many generations all places are cleared, and the numbers start again. Empty buckets hold 0. */
 const generationMax = 0x7fff_ffff;
 
-// The eight words of a place: half a cache line.
+// The eight words of a bucket: half a cache line.
 const fieldGeneration = 0;
 const fieldHash = 1;
 /** Length of the key << 16 | database. */
@@ -40,17 +40,17 @@ const fieldBits = 3;
 export class OpenRuns {
   readonly #hasher: KeyHasher;
   #generation: number;
-  /** The number of places of this generation in use; at most half of all places. */
+  /** The number of buckets of this generation in use; at most half of all places. */
   #used = 0;
-  #placeMask = firstPlaces - 1;
-  #places = new Int32Array(firstPlaces << fieldBits);
-  #deltas: Int64[] = new Array<Int64>(firstPlaces).fill(0);
-  #pool = new Int32Array(firstPlaces * 4);
+  #bucketMask = firstBuckets - 1;
+  #buckets = new Int32Array(firstBuckets << fieldBits);
+  #deltas: Int64[] = new Array<Int64>(firstBuckets).fill(0);
+  #pool = new Int32Array(firstBuckets * 4);
   #poolLength = 0;
-  /** The place of the last run, or -1. A hot key often comes again at once, and then needs no hash. */
-  #lastPlace = -1;
-  /** The place where find looked last. */
-  #place = 0;
+  /** The bucket of the last run, or -1. A hot key often comes again at once, and then needs no hash. */
+  #lastBucket = -1;
+  /** The bucket where find looked last. */
+  #bucket = 0;
   #hash = 0;
   #shape = 0;
   /** Number of additions of this batch that were looked up, and how many found an open run. */
@@ -74,48 +74,48 @@ export class OpenRuns {
   end(): void {
     if (this.#used === 0) return;
     if (this.#generation === generationMax) {
-      this.#places.fill(0);
+      this.#buckets.fill(0);
       this.#generation = 0;
     }
     this.#generation++;
     this.#used = 0;
     this.#poolLength = 0;
-    this.#lastPlace = -1;
+    this.#lastBucket = -1;
   }
 
-  /** The place of the open run of this key, or -1. After -1, {@link OpenRuns.open} may open one. */
+  /** The bucket of the open run of this key, or -1. After -1, {@link OpenRuns.open} may open one. */
   find(database: number, bytes: Uint8Array, start: number, end: number): number {
     if (this.#sought >= sampleAdds && !this.#foldingPays()) {
-      this.#place = -1;
+      this.#bucket = -1;
       return -1;
     }
     this.#sought++;
     const length = end - start;
-    if (this.#lastPlace >= 0 && this.#isLast((length << 16) | database, bytes, start, length)) {
-      this.#place = this.#lastPlace;
-      return this.#lastPlace;
+    if (this.#lastBucket >= 0 && this.#isLast((length << 16) | database, bytes, start, length)) {
+      this.#bucket = this.#lastBucket;
+      return this.#lastBucket;
     }
     const hash = this.#hasher.hash(database, bytes, start, end);
     const shape = (length << 16) | database;
     this.#hash = hash;
     this.#shape = shape;
     if (length > shortKeyBytesMax) {
-      this.#place = -1; // Such long keys are too rare to be worth folding.
+      this.#bucket = -1; // Such long keys are too rare to be worth folding.
       return -1;
     }
-    const places = this.#places;
-    let place = hash & this.#placeMask;
+    const buckets = this.#buckets;
+    let bucket = hash & this.#bucketMask;
     for (;;) {
-      const at = place << fieldBits;
-      if (places[at + fieldGeneration] !== this.#generation) break;
-      if (places[at + fieldHash] === hash && places[at + fieldShape] === shape && this.#keyEquals(at, length)) {
-        this.#place = place;
-        this.#lastPlace = place;
-        return place;
+      const at = bucket << fieldBits;
+      if (buckets[at + fieldGeneration] !== this.#generation) break;
+      if (buckets[at + fieldHash] === hash && buckets[at + fieldShape] === shape && this.#keyEquals(at, length)) {
+        this.#bucket = bucket;
+        this.#lastBucket = bucket;
+        return bucket;
       }
-      place = (place + 1) & this.#placeMask;
+      bucket = (bucket + 1) & this.#bucketMask;
     }
-    this.#place = place;
+    this.#bucket = bucket;
     return -1;
   }
 
@@ -129,57 +129,57 @@ export class OpenRuns {
     return false;
   }
 
-  delta(place: number): Int64 {
-    return this.#deltas[place] as Int64;
+  delta(bucket: number): Int64 {
+    return this.#deltas[bucket] as Int64;
   }
 
-  offset(place: number): number {
-    return this.#places[(place << fieldBits) + fieldOffset] as number;
+  offset(bucket: number): number {
+    return this.#buckets[(bucket << fieldBits) + fieldOffset] as number;
   }
 
-  command(place: number): number {
-    return this.#places[(place << fieldBits) + fieldCommand] as number;
+  command(bucket: number): number {
+    return this.#buckets[(bucket << fieldBits) + fieldCommand] as number;
   }
 
-  user(place: number): number {
-    return this.#places[(place << fieldBits) + fieldUser] as number;
+  user(bucket: number): number {
+    return this.#buckets[(bucket << fieldBits) + fieldUser] as number;
   }
 
   /** Adds one more addition to the run. Returns the new count. */
-  raise(place: number): number {
+  raise(bucket: number): number {
     this.#folded++;
-    const at = (place << fieldBits) + fieldCount;
-    const count = (this.#places[at] as number) + 1;
-    this.#places[at] = count;
+    const at = (bucket << fieldBits) + fieldCount;
+    const count = (this.#buckets[at] as number) + 1;
+    this.#buckets[at] = count;
     return count;
   }
 
   /** Opens a run of one for the key that find has just looked for. Replaces an older run of this key. */
   open(delta: Int64, offset: number, command: number, user: number): void {
-    if (this.#place < 0) return;
-    const at = this.#place << fieldBits;
-    const places = this.#places;
-    this.#lastPlace = this.#place;
-    this.#deltas[this.#place] = delta;
-    places[at + fieldCount] = 1;
-    places[at + fieldOffset] = offset;
-    places[at + fieldCommand] = command;
-    places[at + fieldUser] = user;
-    if (places[at + fieldGeneration] === this.#generation) return;
-    places[at + fieldGeneration] = this.#generation;
-    places[at + fieldHash] = this.#hash;
-    places[at + fieldShape] = this.#shape;
-    places[at + fieldKey] = this.#poolLength;
+    if (this.#bucket < 0) return;
+    const at = this.#bucket << fieldBits;
+    const buckets = this.#buckets;
+    this.#lastBucket = this.#bucket;
+    this.#deltas[this.#bucket] = delta;
+    buckets[at + fieldCount] = 1;
+    buckets[at + fieldOffset] = offset;
+    buckets[at + fieldCommand] = command;
+    buckets[at + fieldUser] = user;
+    if (buckets[at + fieldGeneration] === this.#generation) return;
+    buckets[at + fieldGeneration] = this.#generation;
+    buckets[at + fieldHash] = this.#hash;
+    buckets[at + fieldShape] = this.#shape;
+    buckets[at + fieldKey] = this.#poolLength;
     this.#storeKey(((this.#shape >>> 16) + 3) >>> 2);
     this.#used++;
-    if (this.#used * 2 > this.#placeMask) this.#grow();
+    if (this.#used * 2 > this.#bucketMask) this.#grow();
   }
 
   /** True if the key is that of the last run. Compares from the end, where keys usually differ. */
   #isLast(shape: number, bytes: Uint8Array, start: number, length: number): boolean {
-    const at = this.#lastPlace << fieldBits;
-    if (this.#places[at + fieldShape] !== shape || length > shortKeyBytesMax) return false;
-    const key = this.#places[at + fieldKey] as number;
+    const at = this.#lastBucket << fieldBits;
+    if (this.#buckets[at + fieldShape] !== shape || length > shortKeyBytesMax) return false;
+    const key = this.#buckets[at + fieldKey] as number;
     for (let index = length - 1; index >= 0; index--) {
       const word = this.#pool[key + (index >>> 2)] as number;
       if (((word >>> ((index & 3) * 8)) & 0xff) !== bytes[start + index]) return false;
@@ -189,7 +189,7 @@ export class OpenRuns {
 
   #keyEquals(at: number, length: number): boolean {
     const words = this.#hasher.words;
-    const key = this.#places[at + fieldKey] as number;
+    const key = this.#buckets[at + fieldKey] as number;
     const count = (length + 3) >>> 2;
     for (let index = 0; index < count; index++) {
       if (this.#pool[key + index] !== words[index]) return false;
@@ -207,21 +207,21 @@ export class OpenRuns {
   }
 
   #grow(): void {
-    this.#lastPlace = -1;
-    const old = this.#places;
+    this.#lastBucket = -1;
+    const old = this.#buckets;
     const oldDeltas = this.#deltas;
-    const placeCount = (this.#placeMask + 1) * 2;
-    this.#placeMask = placeCount - 1;
-    this.#places = new Int32Array(placeCount << fieldBits);
-    this.#deltas = new Array<Int64>(placeCount).fill(0);
+    const bucketCount = (this.#bucketMask + 1) * 2;
+    this.#bucketMask = bucketCount - 1;
+    this.#buckets = new Int32Array(bucketCount << fieldBits);
+    this.#deltas = new Array<Int64>(bucketCount).fill(0);
     for (let from = 0; from < old.length; from += 1 << fieldBits) {
       if (old[from + fieldGeneration] !== this.#generation) continue;
-      let place = (old[from + fieldHash] as number) & this.#placeMask;
-      while (this.#places[(place << fieldBits) + fieldGeneration] === this.#generation) {
-        place = (place + 1) & this.#placeMask;
+      let bucket = (old[from + fieldHash] as number) & this.#bucketMask;
+      while (this.#buckets[(bucket << fieldBits) + fieldGeneration] === this.#generation) {
+        bucket = (bucket + 1) & this.#bucketMask;
       }
-      this.#places.set(old.subarray(from, from + (1 << fieldBits)), place << fieldBits);
-      this.#deltas[place] = oldDeltas[from >>> fieldBits] as Int64;
+      this.#buckets.set(old.subarray(from, from + (1 << fieldBits)), bucket << fieldBits);
+      this.#deltas[bucket] = oldDeltas[from >>> fieldBits] as Int64;
     }
   }
 }

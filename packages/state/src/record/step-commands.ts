@@ -41,8 +41,8 @@ export interface BranchWork {
   readonly conditions: readonly Condition[];
   /** Each operation has one key, which is on this shard. */
   readonly operations: readonly Operation[];
-  /** For each operation, its place in the whole transaction. Outcomes are put in order by it. */
-  readonly places: readonly number[];
+  /** For each operation, its index in the whole transaction. Outcomes are put in order by it. */
+  readonly indexes: readonly number[];
   /**
    * "all": if an operation fails, nothing is done (HTTP, SDK, MSETNX, RENAME). "each": the other operations are still
    * done, as in MULTI.
@@ -172,7 +172,7 @@ export interface FinishCommand extends OfTransaction {
 export interface CompleteCommand {
   readonly type: "complete";
   /**
-   * `outcomes` are those of all branches, by place. Null if there is no idempotency key, or if they are lost or too long
+   * `outcomes` are those of all branches, by index. Null if there is no idempotency key, or if they are lost or too long
    * for a record: a retry then gets INDOUBT.
    */
   readonly transactions: readonly (OfTransaction & { readonly outcomes: readonly OutcomeValue[] | null })[];

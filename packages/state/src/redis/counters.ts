@@ -50,7 +50,7 @@ interface IncrexOptions {
 
 /** `[BYFLOAT n | BYINT n] [LBOUND n] [UBOUND n] [SATURATE] [EX s | PX ms | EXAT s | PXAT ms | PERSIST] [ENX]`. */
 function readIncrexOptions(args: CommandArguments): IncrexOptions {
-  const places = new Map<string, number>();
+  const indexes = new Map<string, number>();
   let saturate = false;
   let expiryOnlyIfNone = false;
   let expiry: ExpiryChange | undefined;
@@ -58,9 +58,9 @@ function readIncrexOptions(args: CommandArguments): IncrexOptions {
     const option = keywordAt(args, index);
     if (option === "BYINT" || option === "BYFLOAT" || option === "LBOUND" || option === "UBOUND") {
       const slot = option.startsWith("BY") ? "BY" : option;
-      if (places.has(slot)) throw syntaxError();
-      places.set(slot, requireOptionValue(args, index));
-      places.set(option, index + 1);
+      if (indexes.has(slot)) throw syntaxError();
+      indexes.set(slot, requireOptionValue(args, index));
+      indexes.set(option, index + 1);
       index += 1;
     } else if (option === "SATURATE" && !saturate) {
       saturate = true;
@@ -78,10 +78,10 @@ function readIncrexOptions(args: CommandArguments): IncrexOptions {
   if (expiryOnlyIfNone && expiry === expiryCleared) throw syntaxError();
   if (expiryOnlyIfNone && expiry === undefined) throw new Refusal("ERR ENX flag requires an expiration");
   return {
-    isDecimal: places.has("BYFLOAT"),
-    by: places.get("BY"),
-    lower: places.get("LBOUND"),
-    upper: places.get("UBOUND"),
+    isDecimal: indexes.has("BYFLOAT"),
+    by: indexes.get("BY"),
+    lower: indexes.get("LBOUND"),
+    upper: indexes.get("UBOUND"),
     saturate,
     expiry: expiry ?? expiryKept,
     expiryOnlyIfNone,

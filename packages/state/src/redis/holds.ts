@@ -94,7 +94,7 @@ function checkCount(amounts: readonly Amount[]): void {
 
 function planSettle(args: CommandArguments, { database }: PlanContext): Plan {
   const amounts = args.length === 2 ? null : amountsFrom(args, 2);
-  const alone = { counters: [], places: [], parts: 0 };
+  const alone = { counters: [], indexes: [], parts: 0 };
   return { operation: { type: "settle", database, key: idAt(args, 1), amounts, ...alone }, format: formatInteger };
 }
 

@@ -49,7 +49,7 @@ const notKept = (what: string) => measuring((reply) => reply.error(what));
 
 /**
  * Memory of an entry in the table of counters, with its share of the index
- * (packages/tables/src/counters/counter-store.ts).
+ * (packages/tables/src/counters/key-store.ts).
  */
 const entryBytes = 69;
 /** Longer keys are stored outside the entry. */

@@ -307,8 +307,8 @@ export class StateScriptRunner implements ScriptRunner {
     if (error instanceof KeysTooLarge) return keysTooLarge;
     if (error instanceof ReplyTooLong) return failure("VALUE_TOO_LARGE");
     const { runtime } = this.#lua;
-    const place = `script: ${hashText(hash)}, on @${chunk}:${Math.max(1, Math.abs(runtime.line))}.`;
-    if (error instanceof LuaLimitError) return textOutcome(errorReply(`ERR ${error.message} ${place}`));
+    const where = `script: ${hashText(hash)}, on @${chunk}:${Math.max(1, Math.abs(runtime.line))}.`;
+    if (error instanceof LuaLimitError) return textOutcome(errorReply(`ERR ${error.message} ${where}`));
     // Any other exception is a bug. It must not become a reply, because another replica may not have it.
     if (!(error instanceof LuaError)) throw error;
     const text = textOfError(error.value);
@@ -318,7 +318,7 @@ export class StateScriptRunner implements ScriptRunner {
     if (!budget.take(2 * text.length)) return failure("TOO_MANY_STEPS");
     // The fields of a refusal stay the last word.
     const [message, fields] = splitRefusal(textOfC(text));
-    return textOutcome(errorReply(fields === "" ? `${message} ${place}` : `${message} ${place} ${fields}`));
+    return textOutcome(errorReply(fields === "" ? `${message} ${where}` : `${message} ${where} ${fields}`));
   }
 
   #apply(operation: Operation): OutcomeValue {
@@ -362,8 +362,8 @@ function admitMessage(state: State, { writable }: ScriptCall, { key, message }: 
 }
 
 /** Returns a seed of 32 bits. The factor keeps the scripts of nearby records from getting the same one. */
-function seedOf(record: number, place: number): number {
-  return (Math.imul(record, 0x9e37_79b1) + place) >>> 0;
+function seedOf(record: number, index: number): number {
+  return (Math.imul(record, 0x9e37_79b1) + index) >>> 0;
 }
 
 /** Most commands name one of a few keys, whose bytes exist already. */

@@ -9,7 +9,7 @@ import { type KeyType, maximumEnd, minimumEnd } from "@quipu/tables/common/count
 import { clientDatabaseOf, isLeftoverDatabase, isRuleDatabase, shownKey } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { RuleList } from "@quipu/tables/rules/rule";
 import { RuleSet } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
@@ -86,7 +86,7 @@ export class BreachSearch {
    * True if the counter breaks the new rules. A counter that is already outside its bounds does not count if the change
    * leaves those bounds as they are.
    */
-  #leaves(counters: CounterStore, id: number, { database, key }: KeyName): boolean {
+  #leaves(counters: KeyStore, id: number, { database, key }: KeyName): boolean {
     const before = this.#present.ruleFor(database, key);
     const after = this.#next.ruleFor(database, key);
     const isNew = (end: "minimum" | "maximum"): boolean =>

@@ -177,7 +177,7 @@ export class UsageSearch {
  * shard.
  */
 function sizeOf({ takenKeys, takenBytes, holds, locks, limits }: State): number {
-  return takenKeys + holds.size + locks.places + Math.floor((takenBytes / limits.storedBytesMax) * limits.keysMax);
+  return takenKeys + holds.size + locks.contenders + Math.floor((takenBytes / limits.storedBytesMax) * limits.keysMax);
 }
 
 function usageOf(state: State, name: string, nodes: readonly PrefixNode[]): Usage {
@@ -201,7 +201,7 @@ function totalOf({ takenKeys, takenBytes, holds, locks, sessions, idempotency, s
     keys: takenKeys,
     bytes: takenBytes,
     holds: holds.ownSize,
-    locks: locks.places,
+    locks: locks.contenders,
     sessions: sessions.size,
     idempotencyKeys: idempotency.sizeOf(),
     replyBytes: idempotency.replyBytesOf() + sessions.replyBytes,

@@ -39,30 +39,30 @@ interface Holds {
 }
 
 /** A counter, or the name of one that does not exist. */
-export interface Place {
+export interface CounterName {
   readonly database: number;
   readonly key: string;
   readonly born?: number;
 }
 
-function isFrom(hold: ModelHold, { key, born }: Amount, place: Place): boolean {
-  return born === null ? hold.database === place.database && key === place.key : born === place.born;
+function isFrom(hold: ModelHold, { key, born }: Amount, name: CounterName): boolean {
+  return born === null ? hold.database === name.database && key === name.key : born === name.born;
 }
 
 /** Returns the sums that open holds will subtract from the counter (0 or less) and add to it. */
-export function heldOf(state: Holds, place: Place): { readonly down: bigint; readonly up: bigint } {
-  const deltas = amountsHeldOf(state, place).map(({ delta }) => delta);
+export function heldOf(state: Holds, name: CounterName): { readonly down: bigint; readonly up: bigint } {
+  const deltas = amountsHeldOf(state, name).map(({ delta }) => delta);
   const sum = (of: readonly bigint[]): bigint => of.reduce((total, delta) => total + delta, 0n);
   return { down: sum(deltas.filter((delta) => delta < 0n)), up: sum(deltas.filter((delta) => delta > 0n)) };
 }
 
-export function amountsHeldOf(state: Holds, place: Place): readonly Amount[] {
-  return openHoldsOn(state, place).flatMap((hold) => hold.amounts.filter((amount) => isFrom(hold, amount, place)));
+export function amountsHeldOf(state: Holds, name: CounterName): readonly Amount[] {
+  return openHoldsOn(state, name).flatMap((hold) => hold.amounts.filter((amount) => isFrom(hold, amount, name)));
 }
 
-export function openHoldsOn(state: Holds, place: Place): readonly ModelHold[] {
+export function openHoldsOn(state: Holds, name: CounterName): readonly ModelHold[] {
   return [...state.holds.values()].filter(
-    (hold) => hold.state === "open" && hold.amounts.some((amount) => isFrom(hold, amount, place)),
+    (hold) => hold.state === "open" && hold.amounts.some((amount) => isFrom(hold, amount, name)),
   );
 }
 
@@ -83,16 +83,16 @@ export function partsOf(hold: ModelHold): readonly ModelHold[] {
   const slots = new Set(hold.amounts.map(({ key }) => slotOf(key)));
   slots.delete(slotOf(hold.id));
   const amountsIn = (slot: number): ModelHold["amounts"] => hold.amounts.filter(({ key }) => slotOf(key) === slot);
-  const placesIn = (slot: number): number[] => amountsIn(slot).map((amount) => hold.amounts.indexOf(amount));
+  const indexesIn = (slot: number): number[] => amountsIn(slot).map((amount) => hold.amounts.indexOf(amount));
   const stamp = hold.state === "expired" ? hold.openedAtMs : "";
   const parts = [...slots].map((slot) => ({ slot, id: `\0${stamp}{${tagOfSlot(slot as Slot)}}${hold.id}` }));
   const spread = {
     type: "primary",
     request: { low: 0, high: 0 },
-    places: placesIn(slotOf(hold.id)),
+    indexes: indexesIn(slotOf(hold.id)),
     parts: parts.map(({ slot, id }) => ({
       key: bytesOf(id),
-      places: placesIn(slot),
+      indexes: indexesIn(slot),
       counters: amountsIn(slot).map(({ key }) => bytesOf(key)),
     })),
   } as const;

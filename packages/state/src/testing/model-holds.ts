@@ -3,7 +3,7 @@ import { int64Max, int64Min } from "@quipu/core";
 import type { Operation } from "../operations/operations.ts";
 import { hasDoubt } from "./model-doubt.ts";
 import { integerAfterEnds } from "./model-grants.ts";
-import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf, partCount } from "./model-held.ts";
+import { heldOf, type ModelHold, openHoldsOn, type CounterName, slotOf, partCount } from "./model-held.ts";
 import { isOutside, ruled } from "./model-rules.ts";
 import { refusedValue } from "./model-refusals.ts";
 import { type Counter, fits, type ModelState, spent } from "./model-state.ts";
@@ -181,7 +181,7 @@ function atMost(state: ModelState, database: number, key: string, wanted: bigint
 }
 
 export function settle(state: ModelState, operation: Variant<"settle">): Expected {
-  const { database, key, amounts, places } = operation;
+  const { database, key, amounts, indexes } = operation;
   if (amounts !== null && !isDistinct(amounts)) return error("INVALID_ARGUMENT");
   const name = `${database}/${textOf(key)}`;
   const known = holdToEnd(state, name, operation);
@@ -216,7 +216,9 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   for (const change of changes) change();
   state.holds.set(name, closed(known, "settled", state));
   const values = booked.map((amount) => integer(integerAfterEnds(state, state.get(database, amount.key))));
-  const placed = values.flatMap((value, at) => (at < places.length ? [integer(places[at] as number), value] : [value]));
+  const placed = values.flatMap((value, at) =>
+    at < indexes.length ? [integer(indexes[at] as number), value] : [value],
+  );
   const inOrder = [...past].sort(([left], [right]) => (left < right ? -1 : 1)).map(([, item]) => item);
   return array(text(known.state === "open" ? "SETTLED" : "LATE"), ...placed, ...inOrder);
 }
@@ -347,18 +349,18 @@ export function headOf(state: ModelState, { database, key }: Variant<"holdHead">
   if (known === undefined) return nil;
   const isKept = known.state === "open" || known.state === "expired";
   const { spread } = known;
-  const { places, parts } = isKept && spread?.type === "primary" ? spread : { places: [], parts: [] };
+  const { indexes, parts } = isKept && spread?.type === "primary" ? spread : { indexes: [], parts: [] };
   return array(
     integer(known.state === "open" ? 1 : 0),
     integer(dueAtMs(known)),
     array(...(isKept ? known.amounts : []).map((amount) => text(amount.key))),
-    array(...places.map(integer)),
+    array(...indexes.map(integer)),
     array(
       ...parts.map((part) =>
         array(
           text(textOf(part.key)),
           array(...part.counters.map((counter) => text(textOf(counter)))),
-          array(...part.places.map(integer)),
+          array(...part.indexes.map(integer)),
         ),
       ),
     ),
@@ -408,13 +410,13 @@ export function available(state: ModelState, { database, keys }: Variant<"availa
   if (keys.some((key) => typeof state.get(database, textOf(key))?.value === "string")) return error("WRONG_TYPE");
   return array(
     ...keys.map((key) => {
-      const place = { database, key: textOf(key) };
-      return availableOf(state, state.get(database, place.key) ?? { ...place, value: 0n });
+      const name = { database, key: textOf(key) };
+      return availableOf(state, state.get(database, name.key) ?? { ...name, value: 0n });
     }),
   );
 }
 
-function availableOf(state: ModelState, counter: Place & Pick<Counter, "value">): Expected {
+function availableOf(state: ModelState, counter: CounterName & Pick<Counter, "value">): Expected {
   if (typeof counter.value === "string") return nil;
   if (isQuota(state, counter) && state.boundsOf(counter.database, counter.key).maximum === undefined) return nil;
   const { minimum = 0n, maximum = 0n } = state.boundsOf(counter.database, counter.key);
@@ -422,7 +424,7 @@ function availableOf(state: ModelState, counter: Place & Pick<Counter, "value">)
   return integer(within64Bits(isQuota(state, counter) ? maximum - counter.value - up : counter.value + down - minimum));
 }
 
-function isQuota(state: ModelState, { database, key }: Place): boolean {
+function isQuota(state: ModelState, { database, key }: CounterName): boolean {
   const signs = [
     state.keyRule(database, key)?.maximum !== undefined || ruled(state.rules, database, key, "maximum") !== undefined,
     state.boundsOf(database, key).minimum === undefined,
@@ -446,15 +448,15 @@ export function holdInfo(state: ModelState, { database, key }: Variant<"holdInfo
 }
 
 export function info(state: ModelState, { database, key }: Variant<"info">): Expected {
-  const place = { database, key: textOf(key) };
+  const name = { database, key: textOf(key) };
   const unused = {
-    ...place,
+    ...name,
     value: 0n,
-    expiresAtMs: state.windowEndMs(database, place.key),
+    expiresAtMs: state.windowEndMs(database, name.key),
     version: null,
     grants: [],
   };
-  const counter = state.get(database, place.key) ?? (isQuota(state, place) ? unused : undefined);
+  const counter = state.get(database, name.key) ?? (isQuota(state, name) ? unused : undefined);
   if (counter === undefined) return nil;
   const { value, expiresAtMs, version } = counter;
   const { minimum, maximum } = state.boundsOf(database, counter.key);

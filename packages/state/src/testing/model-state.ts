@@ -3,7 +3,7 @@ import type { WarningLevel } from "@quipu/tables/rules/warning-level";
 import type { KeyRule } from "@quipu/tables/rules/key-rule";
 import { type ErrorCode, int64Max, int64Min } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { removalPlace } from "@quipu/tables/counters/removals";
+import { removalBucket } from "@quipu/tables/counters/removals";
 import type { RuleList } from "@quipu/tables/rules/rule";
 import { replaceWindow, type Window, WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
@@ -89,7 +89,7 @@ export class ModelState {
   /** The rules of single keys, by `database/key`. */
   readonly keyRules: Map<string, KeyRule> = new Map();
   /**
-   * The versions of missing keys: the position at which a key with the same {@link removalPlace} was last removed. That
+   * The versions of missing keys: the position at which a key with the same {@link removalBucket} was last removed. That
    * function is the one thing that the model takes from the state machine.
    */
   readonly removals: Map<number, string> = new Map();
@@ -138,7 +138,7 @@ export class ModelState {
     this.keyRules.clear();
     for (const [name, rule] of saved.keyRules) this.keyRules.set(name, rule);
     this.removals.clear();
-    for (const [place, position] of saved.removals) this.removals.set(place, position);
+    for (const [bucket, position] of saved.removals) this.removals.set(bucket, position);
     this.holds.clear();
     for (const [name, hold] of saved.holds) this.holds.set(name, hold);
     this.receipts.clear();
@@ -324,7 +324,7 @@ export class ModelState {
     const existed = this.counters.delete(`${database}/${key}`);
     if (database >= 32) {
       if (existed) this.#changeHash(hashOf(database, key));
-    } else if (existed) this.removals.set(removalPlace({ database, key: bytesOf(key) }), this.position);
+    } else if (existed) this.removals.set(removalBucket({ database, key: bytesOf(key) }), this.position);
     if (existed) this.changed.add(`${database}/${key}`);
     return existed;
   }
@@ -348,7 +348,7 @@ export class ModelState {
 
   version(database: number, key: string): string {
     return (
-      this.get(database, key)?.version ?? this.removals.get(removalPlace({ database, key: bytesOf(key) })) ?? "0-0"
+      this.get(database, key)?.version ?? this.removals.get(removalBucket({ database, key: bytesOf(key) })) ?? "0-0"
     );
   }
 
@@ -367,7 +367,7 @@ export class ModelState {
       position,
     });
     this.#born = from.#born;
-    for (const [place, version] of from.removals) this.removals.set(place, version);
+    for (const [bucket, version] of from.removals) this.removals.set(bucket, version);
     for (const [name, hold] of [...from.holds]) {
       const entries = isIn(hold, leaves) || isIn(hold, (slot) => !leaves(slot)) ? [hold] : partsOf(hold);
       from.holds.delete(name);

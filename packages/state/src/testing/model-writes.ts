@@ -318,8 +318,8 @@ function setMany(state: ModelState, { database, pairs, ifNoneExists }: Variant<"
   if (ifNoneExists && pairs.some(({ key }) => state.get(database, textOf(key)) !== undefined)) return integer(0);
   // Each pair is checked against the key's old value. If a key appears twice, its last value counts, but neither may be
   // refused. The error is that of the refused key that is named first.
-  const placeOf = (key: Uint8Array): number => pairs.findIndex((pair) => textOf(pair.key) === textOf(key));
-  for (const { key, value } of pairs.toSorted((left, right) => placeOf(left.key) - placeOf(right.key))) {
+  const indexOf = (key: Uint8Array): number => pairs.findIndex((pair) => textOf(pair.key) === textOf(key));
+  for (const { key, value } of pairs.toSorted((left, right) => indexOf(left.key) - indexOf(right.key))) {
     const refused = state.refusal(database, textOf(key), valueOf(textOf(value)));
     if (refused !== undefined) return refusedValue(state, refused, database, textOf(key), valueOf(textOf(value)));
   }

@@ -158,9 +158,9 @@ export class Model {
     }
   }
 
-  /** Applies an operation. `place` is its index, from 0, among the operations of its command. */
-  #operation(operation: Operation, place: number): Expected {
-    this.state.position = `${this.#lsn}-${this.#index + place + 1}`;
+  /** Applies an operation. `index` counts it, from 0, among the operations of its command. */
+  #operation(operation: Operation, index: number): Expected {
+    this.state.position = `${this.#lsn}-${this.#index + index + 1}`;
     if (isInDoubt(this.state, operation) && !isFirstExpiry(this.state, operation)) return timeInDoubt;
     if (operation.type === "endSessions") this.#revokeSessions(operation.owner);
     return isRead(operation) ? answerRead(this.state, operation) : applyWrite(this.state, operation);
@@ -203,7 +203,7 @@ export class Model {
     if (atomicity === "all" && operations.some(({ type }) => neverUndone.includes(type)))
       return error("INVALID_ARGUMENT");
     const before = atomicity === "all" ? this.state.save() : undefined;
-    const replies = operations.map((operation, place) => this.#operation(operation, place));
+    const replies = operations.map((operation, index) => this.#operation(operation, index));
     const failed = replies.find((reply) => reply.type === "error");
     if (before === undefined || failed === undefined) return array(...replies);
     this.state.restore(before);
@@ -328,11 +328,11 @@ export class Model {
     session.lowestOpen = Math.max(session.lowestOpen, command.lowestOpen);
     for (const number of [...session.replies.keys()]) if (number < session.lowestOpen) session.replies.delete(number);
     const position = `${this.#lsn}-${this.#index + 1}`; // The position of the batch's first operation.
-    const outcomes = command.operations.map((operation, place) => {
+    const outcomes = command.operations.map((operation, index) => {
       return {
         type: operation.type,
-        slot: shapes[place]?.slot,
-        outcome: this.#operation({ ...operation, ...{ isInBatch: true } }, place),
+        slot: shapes[index]?.slot,
+        outcome: this.#operation({ ...operation, ...{ isInBatch: true } }, index),
       };
     });
     session.replies.set(command.number, { position, outcomes });

@@ -106,7 +106,7 @@ export function storedEntries(machine: CounterMachine): readonly StoredEntry[] {
   for (const table of tables) {
     const { entries, prefix } = table;
     const ids: number[] = [];
-    // The removals have 16,384 places. A loop that sees only their class is ten times faster.
+    // The removals have 16,384 buckets. A loop that sees only their class is ten times faster.
     if (table === removals) {
       for (let id = 0; id < removals.idLimit; id++) if (removals.isPresent(id)) ids.push(id);
     } else for (let id = 0; id < entries.idLimit; id++) if (entries.isPresent(id)) ids.push(id);

@@ -10,7 +10,7 @@ import { removeOverdueOfAll, runOrUndo } from "../apply/apply-transaction.ts";
 import { keptOnce } from "../apply/retention.ts";
 import type { DecideCommand, ResolveCommand } from "../record/step-commands.ts";
 import { needsOfWork } from "./needs.ts";
-import { areAllNamed, hasRoom, placedOutcomes, refusalOf, refusedAt } from "./prepare.ts";
+import { areAllNamed, hasRoom, indexedOutcomes, refusalOf, refusedAt } from "./prepare.ts";
 import { replyKnown } from "./replies.ts";
 import { type Stall, stallOf } from "./stall.ts";
 
@@ -40,9 +40,9 @@ function commit(state: State, step: DecideCommand, needs: readonly Need[]): Step
   const refusal = refusalOf(state, work);
   if (refusal !== null) return refusal;
   const { outcomes, failedAt } = runOrUndo(state, work.operations, work.atomicity);
-  if (failedAt >= 0) return refusedAt(outcomes, work.places, failedAt);
+  if (failedAt >= 0) return refusedAt(outcomes, work.indexes, failedAt);
   const decidedAtMs = state.logTimeMs;
-  const placed = placedOutcomes(outcomes, work.places);
+  const placed = indexedOutcomes(outcomes, work.indexes);
   state.decisions.add(transaction, deadlineMs, {
     transaction,
     protocol: "two",

@@ -89,15 +89,15 @@ function applyReservations(state: State, branch: Branch, reservations: readonly 
       state.index++;
       const outcome = become(state, reservation);
       if (outcome !== undefined && reservation.mode === "add") {
-        state.branches.addOutcome(slot, { place: reservation.place, outcome });
+        state.branches.addOutcome(slot, { index: reservation.index, outcome });
       }
     }
   }
   for (const { database, key, hold } of holds) state.holds.putImage(database, key, hold);
   const publications = branch.slots
     .flatMap((slot) => slot.publications)
-    .sort((left, right) => left.place - right.place);
-  for (const each of publications) state.context.publications.push({ ...each, place: state.index });
+    .sort((left, right) => left.index - right.index);
+  for (const each of publications) state.context.publications.push({ ...each, index: state.index });
 }
 
 /** Applies a reservation. Returns the outcome of an addition. */

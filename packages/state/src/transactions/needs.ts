@@ -2,7 +2,7 @@
 import { ByteReader, type Int64 } from "@quipu/core";
 import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
 import { type Database, type KeyName, keyText } from "@quipu/tables/common/keys";
-import type { CommandPlace } from "@quipu/tables/common/resumed";
+import type { CommandId } from "@quipu/tables/common/resumed";
 import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
 import type { State } from "@quipu/tables/state";
 import type { IntentMode, IntentTable, Need, Needs } from "@quipu/tables/storage/intents";
@@ -127,7 +127,7 @@ export function additionsOf({ watches, conditions, operations }: BranchWork): re
 }
 
 /** Returns the last waiting command for each key of the operation, and the last one on a whole database. */
-export function waitingBefore(intents: IntentTable, operation: Operation): readonly CommandPlace[] {
+export function waitingBefore(intents: IntentTable, operation: Operation): readonly CommandId[] {
   if (intents.size === 0) return [];
   const last = new Set([intents.everything.last?.waiting]);
   eachKey(operation, (database, key) => void last.add(intents.find(database, key)?.last?.waiting));

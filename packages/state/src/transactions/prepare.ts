@@ -8,7 +8,7 @@ import { keyText } from "@quipu/tables/common/keys";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { entriesOfNew, type State } from "@quipu/tables/state";
 import { mayHaveIntent, type Need } from "@quipu/tables/storage/intents";
-import type { PlacedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
+import type { IndexedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
 import { Branch, type Reservation, type ReservedRoom } from "@quipu/tables/transactions/branch";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { bytesOfChanges, changesInJournal } from "../access/key-changes.ts";
@@ -87,15 +87,15 @@ export function answerAgain(branch: Branch): StepAnswer {
 
 /** Returns the refusal of a branch, or null. Checks watches first, then conditions, then unknown scripts. */
 export function refusalOf(state: State, work: BranchWork): StepAnswer | null {
-  if (isWorkInDoubt(state, work)) return { ...timeInDoubt, type: "refused", place: 0 };
+  if (isWorkInDoubt(state, work)) return { ...timeInDoubt, type: "refused", index: 0 };
   if (!work.watches.every((watch) => isUnchanged(state, watch))) return { type: "changed" };
   const failed = work.conditions.findIndex((condition) => !isMet(state, condition));
   const condition = work.conditions[failed];
   if (condition === undefined) {
-    return lacksScript(state, work.operations) ? { type: "refused", place: 0, code: "NO_SCRIPT" } : null;
+    return lacksScript(state, work.operations) ? { type: "refused", index: 0, code: "NO_SCRIPT" } : null;
   }
   const { code, detail } = refusalOfCondition(condition);
-  return { type: "refused", place: -1 - failed, code, detail };
+  return { type: "refused", index: -1 - failed, code, detail };
 }
 
 /** True if the shard may store another transaction. */
@@ -111,14 +111,14 @@ export function hasRoom({ branches, decisions, limits }: State): boolean {
  * left to compute, and cannot fail.
  */
 function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
-  const { operations, places, atomicity } = step.work;
+  const { operations, indexes, atomicity } = step.work;
   const [firstIndex, publishedBefore] = [state.index + 1, state.context.publications.length];
   state.journal.begin();
   const { outcomes, failedAt } = runOperations(state, operations, atomicity);
   const changes = changesInJournal(state);
   const publications = state.context.publications.slice(publishedBefore);
   state.journal.rollBack();
-  if (failedAt >= 0) return refusedAt(outcomes, places, failedAt);
+  if (failedAt >= 0) return refusedAt(outcomes, indexes, failedAt);
   if (bytesOfChanges(changes.values()) > state.limits.branchBytesMax)
     return { type: "failed", code: "VALUE_TOO_LARGE" };
 
@@ -146,30 +146,30 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
   for (const { entries } of changes.values()) invariant(entries.length === 0, "C4: changed a key that is not claimed");
   for (const [index, operation] of operations.entries()) {
     const outcome = outcomes[index] as OutcomeValue;
-    const place = places[index] as number;
+    const wholeIndex = indexes[index] as number;
     // An addition stays a delta, because other additions continue meanwhile. So its outcome is known only at the
     // finish.
     const isDelta = operation.type === "add" && added.has(keyText(operation.database, operation.key));
     if (isDelta && outcome.type === "integer")
       branch
         .in(keySlot(operation.key))
-        .reservations.push(deltaOf(operation, place, state.counters.find(operation.database, operation.key) < 0));
-    else branch.in(slotOf(operation) ?? step.transaction.primarySlot).outcomes.push({ place, outcome });
+        .reservations.push(deltaOf(operation, wholeIndex, state.counters.find(operation.database, operation.key) < 0));
+    else branch.in(slotOf(operation) ?? step.transaction.primarySlot).outcomes.push({ index: wholeIndex, outcome });
   }
   if (state.failpoint === "prepare-publishes") state.context.publications.push(...publications.splice(0));
   for (const publication of publications) {
-    const index = publication.place - firstIndex;
+    const index = publication.index - firstIndex;
     const slot = slotOf(operations[index] as Operation) ?? step.transaction.primarySlot;
-    branch.in(slot).publications.push({ ...publication, place: places[index] as number });
+    branch.in(slot).publications.push({ ...publication, index: indexes[index] as number });
   }
   state.branches.add(branch);
   return { type: "prepared", outcomes: branch.outcomes };
 }
 
-function deltaOf({ database, key, delta }: Add, place: number, isNew: boolean): Reservation {
+function deltaOf({ database, key, delta }: Add, index: number, isNew: boolean): Reservation {
   const entries = isNew ? entriesOfNew(database) : 0;
   const room = entries === 0 ? noRoom : { keys: entries, bytes: entries * key.length };
-  return { mode: "add", database, key: key.slice(), room, delta, place };
+  return { mode: "add", database, key: key.slice(), room, delta, index };
 }
 
 function branchOf(state: State, step: PrepareCommand, slots: readonly number[]): Branch {
@@ -204,7 +204,7 @@ function reserveAdditions(state: State, step: PrepareCommand, additions: readonl
   const slots = additions.map(({ key }) => keySlot(key));
   const branch = branchOf(state, step, slots);
   additions.forEach((add, at) => {
-    const reservation = deltaOf(add, step.work.places[at] as number, areNew[at] as boolean);
+    const reservation = deltaOf(add, step.work.indexes[at] as number, areNew[at] as boolean);
     branch.in(slots[at] as number).reservations.push(reservation);
   });
   state.branches.add(branch);
@@ -229,14 +229,17 @@ function tightCounters(state: State, additions: readonly Add[], ids: readonly nu
 }
 
 /** Returns the refusal of the whole branch for its first error. */
-export function refusedAt(outcomes: readonly OutcomeValue[], places: readonly number[], failedAt: number): StepAnswer {
+export function refusedAt(outcomes: readonly OutcomeValue[], indexes: readonly number[], failedAt: number): StepAnswer {
   const outcome = outcomes[failedAt];
   invariant(outcome?.type === "error", `operation ${failedAt} failed without an error`);
-  return { type: "refused", place: places[failedAt] as number, code: outcome.code, detail: outcome.detail };
+  return { type: "refused", index: indexes[failedAt] as number, code: outcome.code, detail: outcome.detail };
 }
 
-export function placedOutcomes(outcomes: readonly OutcomeValue[], places: readonly number[]): readonly PlacedOutcome[] {
-  return outcomes.map((outcome, index) => ({ place: places[index] as number, outcome }));
+export function indexedOutcomes(
+  outcomes: readonly OutcomeValue[],
+  indexes: readonly number[],
+): readonly IndexedOutcome[] {
+  return outcomes.map((outcome, index) => ({ index: indexes[index] as number, outcome }));
 }
 
 const noRoom: ReservedRoom = { keys: 0, bytes: 0 };

@@ -6,7 +6,7 @@ import { unreachable } from "@quipu/core";
 import { array, integer, nil, ok, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
 import type { Combination, CommandPlan, ReplyPlan } from "@quipu/tables/common/reply-plan";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import type { PlacedOutcome } from "@quipu/tables/transactions/answers";
+import type { IndexedOutcome } from "@quipu/tables/transactions/answers";
 import { bytesOf, itemsOf, numberOf } from "../common/outcome-parts.ts";
 import type { Operation } from "../operations/operations.ts";
 import { refusalOfRenamedKeys } from "../operations/rename.ts";
@@ -70,7 +70,7 @@ export function replyOf(
     for (; next < end && next < outcomes.length; next++) replies.push(outcomes[next] as OutcomeValue);
   };
   for (const plan of commands) {
-    passUntil(plan.place);
+    passUntil(plan.index);
     const own = outcomes.slice(next, (next += plan.count));
     replies.push(refusalOf(plan, own) ?? makeReply(plan, own.slice(plan.probes)));
   }
@@ -88,7 +88,7 @@ function makeReply(plan: CommandPlan, own: readonly OutcomeValue[]): OutcomeValu
     case "lists":
       return array(own.flatMap(itemsOf));
     case "hold":
-      return array(inOrder(plan.places.flatMap((places, at) => placed(places, itemsOf(own[at])))));
+      return array(inOrder(plan.indexes.flatMap((indexes, at) => placed(indexes, itemsOf(own[at])))));
     case "script":
       return plan.reply ?? itemsOf(own[0])[0] ?? nil;
     case "settle":
@@ -105,25 +105,25 @@ function makeReply(plan: CommandPlan, own: readonly OutcomeValue[]): OutcomeValu
   }
 }
 
-function placed(places: readonly number[], values: readonly OutcomeValue[]): readonly PlacedOutcome[] {
-  return places.map((place, at) => ({ place, outcome: values[at] ?? nil }));
+function placed(indexes: readonly number[], values: readonly OutcomeValue[]): readonly IndexedOutcome[] {
+  return indexes.map((index, at) => ({ index, outcome: values[at] ?? nil }));
 }
 
-/** Puts the outcomes at their places, and the `others` at the remaining ones. Wrong places leave no gaps. */
-function inOrder(outcomes: readonly PlacedOutcome[], others: readonly OutcomeValue[] = []): readonly OutcomeValue[] {
+/** Puts the outcomes at their indexes, and the `others` at the remaining ones. Wrong places leave no gaps. */
+function inOrder(outcomes: readonly IndexedOutcome[], others: readonly OutcomeValue[] = []): readonly OutcomeValue[] {
   const items = [...others];
-  for (const { place, outcome } of outcomes.toSorted((left, right) => left.place - right.place))
-    items.splice(place, 0, outcome);
+  for (const { index, outcome } of outcomes.toSorted((left, right) => left.index - right.index))
+    items.splice(index, 0, outcome);
   return items;
 }
 
 /**
- * Builds the reply to Q.SETTLE. Each entry of the hold has answered [SETTLED or LATE, place, value, place, value, …,
+ * Builds the reply to Q.SETTLE. Each entry of the hold has answered [SETTLED or LATE, index, value, index, value, …,
  * past bookings], all with the same word. Integers are outcomes of amounts that the hold did not name; they take
- * the remaining places.
+ * the remaining indexes.
  */
 function settled(own: readonly OutcomeValue[]): OutcomeValue {
-  const values: PlacedOutcome[] = [];
+  const values: IndexedOutcome[] = [];
   const past: OutcomeValue[] = [];
   let state = nil;
   for (const [first, ...items] of own.map(itemsOf)) {
@@ -131,7 +131,7 @@ function settled(own: readonly OutcomeValue[]): OutcomeValue {
     if (state === nil) state = first;
     let at = 0;
     for (; items[at]?.type === "integer"; at += 2)
-      values.push({ place: numberOf(items[at]), outcome: items[at + 1] ?? nil });
+      values.push({ index: numberOf(items[at]), outcome: items[at + 1] ?? nil });
     past.push(...items.slice(at));
   }
   past.sort((left, right) => compareBytes(bytesOf(itemsOf(left)[0]), bytesOf(itemsOf(right)[0])));

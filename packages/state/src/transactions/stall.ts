@@ -56,10 +56,10 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
 }
 
 /** True if a command must keep waiting although it is first in all its queues and the intents allow it. */
-export function mustStillWait(state: State, { places, fields }: Waiting): boolean {
-  if (!places.some(({ intent }) => intent.isOwned)) return false;
+export function mustStillWait(state: State, { tickets, fields }: Waiting): boolean {
+  if (!tickets.some(({ intent }) => intent.isOwned)) return false;
   return (
-    places.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)
+    tickets.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)
   );
 }
 

@@ -11,7 +11,7 @@ import type { Int64 } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { keyText } from "@quipu/tables/common/keys";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { KeyStore } from "@quipu/tables/counters/key-store";
 import { isBack, isBeyond, limitOf } from "@quipu/tables/rules/warning-level";
 import type { State } from "@quipu/tables/state";
 import type { Warning } from "@quipu/tables/warnings/warning-store";
@@ -109,15 +109,15 @@ export class CrossingWatch {
 }
 
 /** Old marks are cleared only while some prefix warns, because `keyRules.mayWarn` may differ between replicas. */
-function isWatched(counters: CounterStore, id: number): boolean {
+function isWatched(counters: KeyStore, id: number): boolean {
   return warns(counters.ruleOf(id)) || (counters.warned(id) !== 0 && counters.rules.hasWarnings);
 }
 
-function nameOf(counters: CounterStore, id: number): string {
+function nameOf(counters: KeyStore, id: number): string {
   return keyText(counters.database(id), counters.key(id));
 }
 
-function limitFor(counters: CounterStore, id: number, { end, level: name }: End): Int64 | null {
+function limitFor(counters: KeyStore, id: number, { end, level: name }: End): Int64 | null {
   const level = counters.ruleOf(id)[name];
   return level === null ? null : limitOf(level, end, level.isPercent ? counters.bound(id, maximumEnd) : null);
 }

@@ -13,7 +13,7 @@ import { clientDatabaseOf, clientKeyOf } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import { RecordHeader } from "@quipu/tables/common/record-header";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
-import type { CounterStore } from "@quipu/tables/counters/counter-store";
+import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
 import { warnedName, type Warning } from "@quipu/tables/warnings/warning-store";
 import { eachKey, isRead, namesNoKey, type Operation } from "../operations/operations.ts";
@@ -83,7 +83,7 @@ interface Noted extends KeyName {
   readonly existed: boolean;
 }
 
-export function watchedValue(counters: CounterStore, id: number): WatchedValue {
+export function watchedValue(counters: KeyStore, id: number): WatchedValue {
   if (id < 0) return null;
   const value = counters.value(id);
   if (typeof value !== "object") return value;

@@ -102,7 +102,7 @@ function writes(fields: Fields): fc.WeightedArbitrary<Operation>[] {
   ];
 }
 
-const anyPlaces = fc.array(fc.nat(200), { maxLength: 3 });
+const anyIndexes = fc.array(fc.nat(200), { maxLength: 3 });
 const anyWord = fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 });
 const request = fc.record({ low: anyWord, high: anyWord });
 const anySpread: fc.Arbitrary<Extract<Operation, { readonly type: "hold" }>["spread"]> = orNull(
@@ -111,10 +111,13 @@ const anySpread: fc.Arbitrary<Extract<Operation, { readonly type: "hold" }>["spr
     fc.record({
       type: fc.constant("primary" as const),
       request,
-      places: anyPlaces,
-      parts: fc.array(fc.record({ key: anyBytes, places: anyPlaces, counters: fc.array(anyBytes, { maxLength: 2 }) }), {
-        maxLength: 2,
-      }),
+      indexes: anyIndexes,
+      parts: fc.array(
+        fc.record({ key: anyBytes, indexes: anyIndexes, counters: fc.array(anyBytes, { maxLength: 2 }) }),
+        {
+          maxLength: 2,
+        },
+      ),
     }),
   ),
 );
@@ -165,7 +168,7 @@ function holds(fields: Fields): fc.WeightedArbitrary<Operation>[] {
           type: fc.constant("settle" as const),
           ...on,
           amounts: orNull(fc.array(amount, { maxLength: 3 })),
-          places: anyPlaces,
+          indexes: anyIndexes,
           counters: fields === wildFields ? fc.array(anyBytes, { maxLength: 2 }) : fc.constant([]),
           parts: fields === wildFields ? anyCount : fc.constantFrom(0, 0, 0, 0, 0, 0, 0, 1),
           hasExpired: fc.constantFrom(undefined, undefined, true as const),
@@ -404,7 +407,7 @@ const anyOnce = orNull(
 );
 const anyWork: fc.Arbitrary<BranchWork> = transaction(wildFields).map(({ type: _, ...work }) => ({
   ...work,
-  places: work.operations.map((__, place) => place * 3),
+  indexes: work.operations.map((__, index) => index * 3),
 }));
 
 const ofTransaction = { transaction: anyTransaction, deadlineMs: anyCount };

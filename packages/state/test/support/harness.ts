@@ -117,16 +117,16 @@ export function buildRecord(
   },
 ): BuiltRecord {
   const builder = new RecordBuilder();
-  const places: number[][] = [];
+  const indexes: number[][] = [];
   for (const [from, command] of commands.entries()) {
     const at =
       command.type === "add"
         ? builder.add(command.database, command.key, 0, command.key.length, command.delta)
         : builder.command(command);
-    (places[at] ??= []).push(from);
+    (indexes[at] ??= []).push(from);
     if (options.fold === false) builder.endRuns();
   }
-  const order = places.flat().map((from) => ({ command: commands[from] as Command, from }));
+  const order = indexes.flat().map((from) => ({ command: commands[from] as Command, from }));
   const { incarnation = 1, number, epoch = 1 } = options;
   const id = { node: 7, incarnation, number, epoch };
   return { record: builder.finish(id, options.stampMs, featureLevelMax, options.clockMs), order };

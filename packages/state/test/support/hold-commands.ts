@@ -26,7 +26,7 @@ export const settle = (id: string, counters: readonly string[] = []): Settle => 
   key: bytes(id),
   amounts: null,
   counters: counters.map(bytes),
-  places: [],
+  indexes: [],
   parts: 0,
 });
 

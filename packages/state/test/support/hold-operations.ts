@@ -33,7 +33,7 @@ const settle: fc.Arbitrary<Operation> = fc.record({
   ...ofHold,
   amounts: fc.oneof({ weight: 2, arbitrary: fc.constant(null) }, { weight: 1, arbitrary: amounts }),
   counters: fc.constant([]),
-  places: fc.constant([]),
+  indexes: fc.constant([]),
   parts: fc.constant(0),
 });
 

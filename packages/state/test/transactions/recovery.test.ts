@@ -102,7 +102,7 @@ test("reserved room is nobody else's, and free again after an abort", () => {
   const shard = new ShardBench({ keysMax: 2, storedBytesMax: 20 });
   shard.step(prepare(1, [add("a", 1), set("b", "ten bytes!")]));
   expect(shard.run(add("c", 1))).toBe("OVERLOADED");
-  expect(shard.step(prepare(2, [add("c", 1)]))).toEqual({ type: "refused", place: 0, code: "OVERLOADED" });
+  expect(shard.step(prepare(2, [add("c", 1)]))).toEqual({ type: "refused", index: 0, code: "OVERLOADED" });
   shard.step(finish(1, false));
   expect(shard.run(set("c", "fifteen bytes!!"))).toBe("OK");
 });
@@ -119,7 +119,7 @@ test("a key that expires while it is reserved stays until the finish, and goes w
   expect(shard.run(add("a", 1))).toBe("waits");
   const copy = shard.restored();
   for (const each of [shard, copy]) {
-    expect(each.step(finish(1, true))).toMatchObject({ outcomes: [{ outcome: { value: 6 } }, { place: 1 }] });
+    expect(each.step(finish(1, true))).toMatchObject({ outcomes: [{ outcome: { value: 6 } }, { index: 1 }] });
     expect([each.get("a"), each.get("b")]).toEqual(["1", null]);
   }
   expect(copy.machine.stateHash()).toBe(shard.machine.stateHash());

@@ -47,8 +47,8 @@ export const id = (number: number): TransactionId => ({
 export const deadlineMs = 10_000;
 
 export function workOf(operations: readonly Operation[], more: Partial<BranchWork> = {}): BranchWork {
-  const places = operations.map((_, place) => place);
-  return { watches: [], conditions: [], atomicity: "all", operations, places, ...more };
+  const indexes = operations.map((_, index) => index);
+  return { watches: [], conditions: [], atomicity: "all", operations, indexes, ...more };
 }
 
 export function prepare(

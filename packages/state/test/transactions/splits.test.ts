@@ -38,8 +38,8 @@ test("a prepared branch is in both halves, and each has to finish its own", () =
   expect([shard.machine.keysWithIntents, child.machine.keysWithIntents]).toEqual([1, 2]);
   expect(child.run(add("b", 1))).toBe("waits");
   expect(shard.run(add("b", 1))).toBe("1"); // Never sent here in practice. Nothing of the transaction is left.
-  expect(shard.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ place: 0 }] });
-  expect(child.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ place: 1 }, { place: 2 }] });
+  expect(shard.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ index: 0 }] });
+  expect(child.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ index: 1 }, { index: 2 }] });
   expect([shard.get("a"), child.get("b")]).toEqual(["3", "8"]);
   for (const { machine } of [shard, child])
     expect([machine.keysWithIntents, machine.hasTransactions]).toEqual([0, false]);
@@ -110,14 +110,14 @@ test("a hold whose counters are divided gets the parts that the coordinator woul
   const child = split(shard, "b");
   const head = shard.read({ type: "holdHead", database: 0, key: bytes("cart") }) as readonly Plain[];
   const parts = head[4] as readonly (readonly Plain[])[];
-  expect(parts.map(([, counters, places]) => [counters, places])).toEqual([
+  expect(parts.map(([, counters, indexes]) => [counters, indexes])).toEqual([
     [["a"], ["0"]],
     [["b"], ["1"]],
     [["c"], ["2"]],
   ]);
   const part = bytes(parts[1]?.[0] as string);
   expect(shard.run(release("cart"))).toBe("CONFLICT"); // Not without its parts.
-  expect(child.run({ ...settle("x"), key: part, places: [1] })).toEqual(["SETTLED", "1", "4"]);
+  expect(child.run({ ...settle("x"), key: part, indexes: [1] })).toEqual(["SETTLED", "1", "4"]);
   expect([child.get("b"), shard.get("b")]).toEqual(["4", null]);
   shard.tick(10_000);
   expect([...shard.machine.overdueHoldParts]).toHaveLength(2);

@@ -36,8 +36,8 @@ describe("a participant", () => {
     shard.run(set("b", "x"));
     const operations = [add("a", -3), set("b", "y"), get("b")];
     const outcomes = [
-      { place: 1, outcome: { type: "ok" } },
-      { place: 2, outcome: { type: "bytes", value: bytes("y") } },
+      { index: 1, outcome: { type: "ok" } },
+      { index: 2, outcome: { type: "bytes", value: bytes("y") } },
     ];
     for (let times = 0; times < 2; times++) {
       expect(shard.step(prepare(1, operations))).toEqual({ type: "prepared", outcomes });
@@ -46,7 +46,7 @@ describe("a participant", () => {
     expect(shard.step(finish(1, true))).toEqual({
       type: "committed",
       decidedAtMs: 1,
-      outcomes: [{ place: 0, outcome: outcome(7) }, ...outcomes],
+      outcomes: [{ index: 0, outcome: outcome(7) }, ...outcomes],
     });
     expect(shard.step(finish(1, true))).toEqual({ type: "unknown" });
     expect([shard.get("a"), shard.get("b")]).toEqual(["7", "y"]);
@@ -91,11 +91,11 @@ describe("a participant", () => {
     const work = workOf([add("a", -1)], { conditions });
     expect(shard.step(prepare(2, [], { work }))).toMatchObject({
       type: "refused",
-      place: -2,
+      index: -2,
       code: "PRECONDITION_FAILED",
     });
     const operations = [set("b", "1"), add("a", 1)];
-    expect(shard.step(prepare(3, operations))).toMatchObject({ type: "refused", place: 1, code: "OUT_OF_BOUNDS" });
+    expect(shard.step(prepare(3, operations))).toMatchObject({ type: "refused", index: 1, code: "OUT_OF_BOUNDS" });
     expect(shard.get("b")).toBe(null);
     expect(shard.machine.keysWithIntents).toBe(0);
     const each = workOf(operations, { atomicity: "each" });
@@ -128,7 +128,7 @@ describe("a participant", () => {
     const shard = new ShardBench();
     shard.run(add("a", 5));
     shard.run(bound("a", 0, 100));
-    expect(shard.step(prepare(1, [add("a", -3), add("a", -3)]))).toMatchObject({ type: "refused", place: 1 });
+    expect(shard.step(prepare(1, [add("a", -3), add("a", -3)]))).toMatchObject({ type: "refused", index: 1 });
     expect(shard.step(prepare(2, [add("a", -3), add("a", 1), add("a", -3)]))).toMatchObject({ type: "prepared" });
     expect(shard.run(add("a", 1))).toBe("waits");
     shard.step(finish(2, true));
@@ -140,7 +140,7 @@ describe("a participant", () => {
     shard.step(prepare(1, [add("a", 5)], { remembers: true }));
     shard.step({ type: "forget", transactions: [id(1)] });
     const committed = shard.step(finish(1, true));
-    expect(committed).toMatchObject({ type: "committed", outcomes: [{ place: 0, outcome: outcome(5) }] });
+    expect(committed).toMatchObject({ type: "committed", outcomes: [{ index: 0, outcome: outcome(5) }] });
     expect(shard.restored().step(finish(1, true))).toEqual(committed);
     expect([...shard.machine.transactions]).toMatchObject([{ state: "finished", transaction: id(1) }]);
     expect(shard.step({ type: "forget", transactions: [id(1), id(2)] })).toEqual({ type: "done" });
@@ -169,8 +169,8 @@ describe("the primary", () => {
       type: "committed",
       decidedAtMs: 1_000,
       outcomes: [
-        { place: 0, outcome: outcome(5) },
-        { place: 1, outcome: outcome(5) },
+        { index: 0, outcome: outcome(5) },
+        { index: 1, outcome: outcome(5) },
       ],
     });
     expect(shard.step(decide(1, [add("a", 5)]))).toEqual(committed);
@@ -211,7 +211,7 @@ describe("the primary", () => {
     const shard = new ShardBench();
     const operations = [add("a", 1), add("b", 1)];
     shard.run(set("b", "text"));
-    expect(shard.step(decide(1, operations))).toEqual({ type: "refused", place: 1, code: "NOT_AN_INTEGER" });
+    expect(shard.step(decide(1, operations))).toEqual({ type: "refused", index: 1, code: "NOT_AN_INTEGER" });
     shard.run(remove("b"));
     expect(shard.step(decide(1, operations))).toEqual({ type: "aborted" });
     expect(shard.get("a")).toBe(null);

@@ -98,7 +98,7 @@ describe("transactions", () => {
     shard.step(finish(3, true));
     const read = { type: "integer", value: 6 };
     expect([...shard.machine.transactions]).toMatchObject([{ state: "committed", startedAtMs: 2 }]);
-    expect(shard.step(decide(2, []))).toMatchObject({ type: "committed", outcomes: [{ place: 0, outcome: read }] });
+    expect(shard.step(decide(2, []))).toMatchObject({ type: "committed", outcomes: [{ index: 0, outcome: read }] });
   });
 
   test("who would wait for a plain command waits for those whom that one waits for", () => {

@@ -1,5 +1,5 @@
 /**
- * Looks after the files of one shard while its machine runs: merges them, deletes those whose entries have ended, reads
+ * Looks after the files of one shard while its machine runs: compacts them, deletes those whose entries have ended, reads
  * all of them from time to time, so that damage is found before a client or a start needs the block, and repairs them.
  */
 import { type Clock, QuipuError, sleep } from "@quipu/core";
@@ -10,7 +10,13 @@ import type { Pins, StateStore } from "../files/state-store.ts";
 import type { FileContent, Horizon } from "../format/jobs.ts";
 import { bytesOf, type Checkpoint, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
 import { isStoreDamage, pathOf, type StateFile } from "../format/state-file.ts";
-import { liveEntriesOf, mergedBytesOf, retainedMerges, type Span, stateMerges } from "./merge-policy.ts";
+import {
+  liveEntriesOf,
+  compactedBytesOf,
+  retainedCompactions,
+  type Span,
+  stateCompactions,
+} from "./compaction-policy.ts";
 import { retainedFilesOf } from "./write.ts";
 
 export interface CompactorOptions {
@@ -31,20 +37,20 @@ export interface CompactorOptions {
   readonly onFailure: (error: unknown) => void;
 }
 
-/** One kind of work. The kinds run side by side, so that a long merge of one does not let files of the other pile up. */
+/** One kind of work. The kinds run side by side, so that a long compaction of one does not let files of the other pile up. */
 interface Lane {
   /** Does one piece of work. Resolves to false if there was none. */
   readonly step: (manifest: Manifest, pins: Pins) => Promise<boolean>;
   running: Promise<void> | undefined;
   mayHaveWork: boolean;
-  /** True if the last failure was that no merge fitted on the disk, so that nothing was tried. */
+  /** True if the last failure was that no compaction fitted on the disk, so that nothing was tried. */
   lacksRoom: boolean;
   failures: number;
   notBeforeMs: number;
 }
 
-/** A merge that is due, with the size of its files and the estimated size of its output. */
-interface Merge {
+/** A compaction that is due, with the size of its files and the estimated size of its output. */
+interface Compaction {
   readonly inputBytes: number;
   readonly outputBytes: number;
   readonly content: FileContent;
@@ -52,8 +58,8 @@ interface Merge {
 
 class NoRoom extends QuipuError {}
 
-/** The most merges and checks of a node at the same time. Each merge needs room for its output. */
-const mergesMax = 3;
+/** The most compactions and checks of a node at the same time. Each compaction needs room for its output. */
+const compactionsMax = 3;
 const retryMsMin = 1_000;
 const retryMsMax = 60_000;
 /** The shortest interval between checks that copies of the state ask for. */
@@ -92,8 +98,8 @@ export class Compactor {
     this.#scrubbing = lane((manifest, pins) => this.#scrub(manifest, pins));
     this.#repairing = lane((_, pins) => this.#repair(pins));
     this.#lanes = [
-      lane((manifest, pins) => this.#mergeState(manifest, pins)),
-      lane((_, pins) => this.#mergeRetained(pins)),
+      lane((manifest, pins) => this.#compactState(manifest, pins)),
+      lane((_, pins) => this.#compactRetained(pins)),
       this.#scrubbing,
       this.#repairing,
     ];
@@ -117,7 +123,7 @@ export class Compactor {
     this.#horizon = horizon;
     for (const lane of this.#lanes) {
       lane.mayHaveWork = true;
-      // Entries may have ended or been deleted, so that a merge fits now.
+      // Entries may have ended or been deleted, so that a compaction fits now.
       if (lane.lacksRoom) lane.notBeforeMs = -Infinity;
     }
   }
@@ -157,7 +163,7 @@ export class Compactor {
 
   /** Gives up the work in progress, and starts no more. */
   stop(): Promise<void> {
-    this.#abort.abort(new QuipuError("SHUTTING_DOWN", "the files of this state are not merged any more"));
+    this.#abort.abort(new QuipuError("SHUTTING_DOWN", "the files of this state are not compacted any more"));
     return this.idle();
   }
 
@@ -166,9 +172,9 @@ export class Compactor {
     const { signal } = this.#abort;
     while (lane.mayHaveWork) {
       if (store.room !== undefined) await store.room.measure();
-      if (signal.aborted || isHeld() || store.merges >= mergesMax) return;
+      if (signal.aborted || isHeld() || store.compactions >= compactionsMax) return;
       const pins = store.pin();
-      store.merges++;
+      store.compactions++;
       lane.mayHaveWork = false;
       try {
         const manifest = await store.manifest(shard);
@@ -182,27 +188,27 @@ export class Compactor {
         if (!(error instanceof QuipuError) || error.code !== "SHUTTING_DOWN") onFailure(error);
         return;
       } finally {
-        store.merges--;
+        store.compactions--;
         while (isHeld() && !this.#abort.signal.aborted) await sleep(clock, heldPauseMs);
         pins.release();
       }
     }
   }
 
-  async #mergeState({ files }: Manifest, pins: Pins): Promise<boolean> {
+  async #compactState({ files }: Manifest, pins: Pins): Promise<boolean> {
     const { store, machine } = this.#options;
-    const merge = this.#firstThatFits(stateMerges(files, store.settings), (span) => {
+    const compaction = this.#firstThatFits(stateCompactions(files, store.settings), (span) => {
       const inputs = files.slice(...span);
-      const from = store.failpoint === "merge-keeps-older-entries" ? inputs.toReversed() : inputs;
-      const dropsDeletions = span[0] === 0 || store.failpoint === "merge-drops-deletions";
-      const outputBytes = dropsDeletions ? mergedBytesOf(inputs, machine.memoryBytes) : bytesOf(inputs);
+      const from = store.failpoint === "compaction-keeps-older-entries" ? inputs.toReversed() : inputs;
+      const dropsDeletions = span[0] === 0 || store.failpoint === "compaction-drops-deletions";
+      const outputBytes = dropsDeletions ? compactedBytesOf(inputs, machine.memoryBytes) : bytesOf(inputs);
       return { inputBytes: bytesOf(inputs), outputBytes, content: { from, dropsDeletions } };
     });
-    if (merge === undefined) return false;
-    const { span } = merge;
+    if (compaction === undefined) return false;
+    const { span } = compaction;
     const inputs = files.slice(...span);
     pins.add(inputs);
-    const output = await this.#write(merge, pins);
+    const output = await this.#write(compaction, pins);
     if (store.failpoint === "files-deleted-before-manifest") await store.disk.remove(pathOf(inputs[0] as StateFile));
     await this.#update((present) => {
       // A checkpoint may have replaced all files meanwhile.
@@ -212,22 +218,22 @@ export class Compactor {
     return true;
   }
 
-  async #mergeRetained(pins: Pins): Promise<boolean> {
+  async #compactRetained(pins: Pins): Promise<boolean> {
     const { store, machine } = this.#options;
     const horizon = this.#safeHorizon;
     const [files, slots] = [retainedFilesOf(machine), horizon.slots && SlotSet.of(horizon.slots)];
-    const merge = this.#firstThatFits(retainedMerges(files, horizon, store.settings), (span) => {
+    const compaction = this.#firstThatFits(retainedCompactions(files, horizon, store.settings), (span) => {
       const live = files.slice(...span).filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
       const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(slots), 0);
-      const from = live.map(({ file }) => file).slice(Number(store.failpoint === "merge-loses-retained-entries"));
+      const from = live.map(({ file }) => file).slice(Number(store.failpoint === "compaction-loses-retained-entries"));
       const outputBytes = (bytesOf(from) * expected) / Math.max(1, entriesIn(from));
       const content = { from, dropsDeletions: true, retained: { ...horizon, expected } };
       return { inputBytes: bytesOf(from), outputBytes, content };
     });
-    if (merge === undefined) return false;
-    const inputs = files.slice(...merge.span);
+    if (compaction === undefined) return false;
+    const inputs = files.slice(...compaction.span);
     pins.add(inputs.map(({ file }) => file));
-    await this.#replaceRetained(inputs, merge, pins);
+    await this.#replaceRetained(inputs, compaction, pins);
     return true;
   }
 
@@ -239,9 +245,9 @@ export class Compactor {
     const { store, machine } = this.#options;
     const damaged = damagedFilesOf(machine);
     if (damaged.length === 0) return false;
-    // The other replicas may be away for long, and waiting for them must not keep other shards from merging.
-    store.merges--;
-    const copy = await this.#olderCopy(pins).finally(() => store.merges++);
+    // The other replicas may be away for long, and waiting for them must not keep other shards from compacting.
+    store.compactions--;
+    const copy = await this.#olderCopy(pins).finally(() => store.compactions++);
     if (copy === undefined) return false;
     // If the copy has the same file, that has replaced the damaged one already. This makes it durable.
     await this.#update(() => ({}));
@@ -269,9 +275,9 @@ export class Compactor {
   }
 
   /** Replaces adjacent files by a new one, unless other work has replaced one of them meanwhile. */
-  async #replaceRetained(inputs: readonly OpenRetainedFile[], merge: Merge, pins: Pins): Promise<void> {
+  async #replaceRetained(inputs: readonly OpenRetainedFile[], compaction: Compaction, pins: Pins): Promise<void> {
     const { store, machine } = this.#options;
-    const output = await store.openRetained(merge.inputBytes === 0 ? [] : await this.#write(merge, pins));
+    const output = await store.openRetained(compaction.inputBytes === 0 ? [] : await this.#write(compaction, pins));
     let after: readonly OpenRetainedFile[] = [];
     let dropped = 0;
     const change = (present: Manifest): Partial<Manifest> => {
@@ -284,20 +290,29 @@ export class Compactor {
     await this.#update(change, () => machine.retained.setFiles(after, dropped));
   }
 
-  /** Returns undefined if no merge is due. Throws DISK_FULL if the disk has room for none of them. */
-  #firstThatFits(due: Iterable<Span>, plan: (span: Span) => Merge): (Merge & { readonly span: Span }) | undefined {
+  /** Returns undefined if no compaction is due. Throws DISK_FULL if the disk has room for none of them. */
+  #firstThatFits(
+    due: Iterable<Span>,
+    plan: (span: Span) => Compaction,
+  ): (Compaction & { readonly span: Span }) | undefined {
     let neededBytes: number | undefined;
     for (const span of due) {
-      const merge = { ...plan(span), span };
-      if (merge.inputBytes === 0 || this.#options.store.room?.allows(merge.inputBytes, merge.outputBytes) !== false)
-        return merge;
-      neededBytes ??= Math.ceil(merge.outputBytes);
+      const compaction = { ...plan(span), span };
+      if (
+        compaction.inputBytes === 0 ||
+        this.#options.store.room?.allows(compaction.inputBytes, compaction.outputBytes) !== false
+      )
+        return compaction;
+      neededBytes ??= Math.ceil(compaction.outputBytes);
     }
     if (neededBytes === undefined) return undefined;
-    throw new NoRoom("DISK_FULL", `the disk has no room for a merge of state files, which needs ${neededBytes} bytes`);
+    throw new NoRoom(
+      "DISK_FULL",
+      `the disk has no room for a compaction of state files, which needs ${neededBytes} bytes`,
+    );
   }
 
-  #write({ content, outputBytes }: Merge, pins: Pins): Promise<readonly StateFile[]> {
+  #write({ content, outputBytes }: Compaction, pins: Pins): Promise<readonly StateFile[]> {
     const { store } = this.#options;
     const writing = store.write(content, pins, this.#abort.signal);
     return store.room?.claimDuring(writing, Math.ceil(outputBytes)) ?? writing;

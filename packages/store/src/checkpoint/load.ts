@@ -3,7 +3,7 @@ import { QuipuError } from "@quipu/core";
 import type { CounterMachine, EntryCursor } from "@quipu/state";
 import type { StateStore } from "../files/state-store.ts";
 import { type Checkpoint, entriesIn, type Manifest } from "../format/manifest.ts";
-import { filesOn, type FileSource, readMerged } from "../format/reader.ts";
+import { filesOn, type FileSource, readNewest } from "../format/reader.ts";
 import { retainedFilesOf } from "./write.ts";
 
 export interface LoadOptions {
@@ -93,7 +93,7 @@ export async function readCheckpoint(
     if (!entry.isDeletion) visit(entry);
   };
   for (const together of [files, ...retained.map((file) => [file])])
-    await readMerged(together, source, visitPresent, between);
+    await readNewest(together, source, visitPresent, between);
 }
 
 /**
@@ -109,7 +109,7 @@ export async function readRetained(
   const [files, pins] = [retainedFilesOf(machine).map(({ file }) => file), store.pin()];
   try {
     pins.add(files);
-    await readMerged(files, filesOn(store.disk), visit, between);
+    await readNewest(files, filesOn(store.disk), visit, between);
   } finally {
     pins.release();
   }

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { crc32 } from "node:zlib";
 import { HashingMachine } from "@quipu/state";
 import { type Checkpoint, entriesIn } from "../format/manifest.ts";
-import { filesFrom, type FileSource, readMerged } from "../format/reader.ts";
+import { filesFrom, type FileSource, readNewest } from "../format/reader.ts";
 import { damagedAt, type StateFile } from "../format/state-file.ts";
 import { loadIntoMemory } from "./load.ts";
 
@@ -22,7 +22,7 @@ export async function verifyCheckpoint(
   const machine = new HashingMachine(sliceBytes);
   const withoutRetained = { ...checkpoint, retained: [], dropped: dropped + entriesIn(retained) };
   await readWhole(chunksOf, (source) => loadIntoMemory(source, withoutRetained, machine));
-  for (const file of retained) await readWhole(chunksOf, (source) => readMerged([file], source, () => undefined));
+  for (const file of retained) await readWhole(chunksOf, (source) => readNewest([file], source, () => undefined));
   return { keys: machine.keyCount, logTimeMs: machine.logTimeMs };
 }
 

@@ -11,7 +11,7 @@ import { Compactor } from "./compactor.ts";
 import { loadCheckpoint } from "./load.ts";
 import { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./write.ts";
 
-interface Place {
+interface Scratch {
   readonly number: number;
   readonly compactor: Compactor;
   /** The machine's files, until it has a manifest. */
@@ -24,7 +24,7 @@ const entryBytes = 64;
 export class Workspace {
   readonly #store: StateStore;
   readonly #clock: Clock;
-  readonly #places = new Map<CounterMachine, Place>();
+  readonly #scratches = new Map<CounterMachine, Scratch>();
 
   constructor(store: StateStore, clock: Clock) {
     this.#store = store;
@@ -39,7 +39,7 @@ export class Workspace {
   ): Promise<void> {
     const store = this.#store;
     this.add(machine);
-    const { number, pins } = this.#placeOf(machine);
+    const { number, pins } = this.#scratchOf(machine);
     await store.import(filesOf(checkpoint), chunksOf, pins);
     await loadCheckpoint(store, checkpoint, machine);
     await store.update(number, () => checkpoint);
@@ -49,7 +49,7 @@ export class Workspace {
   /** Adds the child of a split. Call it as soon as the split is complete. */
   add(machine: CounterMachine): void {
     const [store, clock, shard] = [this.#store, this.#clock, this.#store.newScratchNumber()];
-    // A merge that fails loses nothing. If its cause lasts, a checkpoint or a lookup reports it.
+    // A compaction that fails loses nothing. If its cause lasts, a checkpoint or a lookup reports it.
     const ignore = (): void => undefined;
     const compactor = new Compactor({
       store,
@@ -60,7 +60,7 @@ export class Workspace {
       onDamage: ignore,
       onFailure: ignore,
     });
-    this.#places.set(machine, {
+    this.#scratches.set(machine, {
       number: shard,
       compactor,
       pins: store.pin(retainedFilesOf(machine).map(({ file }) => file)),
@@ -70,7 +70,7 @@ export class Workspace {
   /** Moves retained entries to disk if many are in memory. Call it regularly, between records. */
   async maintain(machine: CounterMachine): Promise<void> {
     if (machine.retained.dirtyCount * entryBytes < this.#store.settings.runBytes) return;
-    const { number, compactor, pins } = this.#placeOf(machine);
+    const { number, compactor, pins } = this.#scratchOf(machine);
     const horizon = horizonOf(machine);
     await writeCheckpoint(this.#store, number, machine, {
       pause: pausesOf(this.#clock, () => ({ sliceMs: 1, pauseMs: 0 })),
@@ -82,7 +82,7 @@ export class Workspace {
 
   /** Durably makes the machine's state that of `shard` in the store, and drops the machine. */
   async saveAs(machine: CounterMachine, shard: number, logStart: StoredLogStart | undefined): Promise<void> {
-    const { number, compactor } = this.#placeOf(machine);
+    const { number, compactor } = this.#scratchOf(machine);
     await compactor.stop();
     await writeCheckpoint(this.#store, number, machine, { logStart });
     const manifest = (await this.#store.manifest(number)) as Manifest;
@@ -92,8 +92,8 @@ export class Workspace {
 
   /** Deletes the files that only this machine needs. */
   async drop(machine: CounterMachine): Promise<void> {
-    const { number, compactor, pins } = this.#placeOf(machine);
-    this.#places.delete(machine);
+    const { number, compactor, pins } = this.#scratchOf(machine);
+    this.#scratches.delete(machine);
     await compactor.stop();
     pins.release();
     await this.#store.remove(number);
@@ -101,12 +101,12 @@ export class Workspace {
 
   /** Drops all machines, as far as the disk allows. Never rejects. */
   async close(): Promise<void> {
-    await Promise.allSettled([...this.#places.keys()].map((machine) => this.drop(machine)));
+    await Promise.allSettled([...this.#scratches.keys()].map((machine) => this.drop(machine)));
   }
 
-  #placeOf(machine: CounterMachine): Place {
-    const place = this.#places.get(machine);
-    invariant(place !== undefined, "the machine is not in this workspace");
-    return place;
+  #scratchOf(machine: CounterMachine): Scratch {
+    const scratch = this.#scratches.get(machine);
+    invariant(scratch !== undefined, "the machine is not in this workspace");
+    return scratch;
   }
 }

@@ -80,7 +80,7 @@ export async function writeCheckpoint(
       added.push(...(await store.openRetained(await store.write(content, pins))));
     }
     const dropped = frozen.memtables.reduce((sum, { size }) => sum + size, 0) - entriesIn(added);
-    // A merge may replace older files at any time before it is this update's turn.
+    // A compaction may replace older files at any time before it is this update's turn.
     const allRetained = (): readonly OpenRetainedFile[] => [...retainedFilesOf(machine), ...added];
     const change = (present: Manifest | undefined): Manifest => {
       signal?.throwIfAborted();

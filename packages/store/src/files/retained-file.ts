@@ -10,7 +10,7 @@ import {
   blockChecksum,
   blockHeadBytes,
   damagedAt,
-  type IndexPlace,
+  type IndexExtent,
   isStoreDamage,
   openStateFile,
   readFailed,
@@ -32,15 +32,15 @@ export class OpenRetainedFile implements RetainedFile {
   damage: QuipuError | undefined;
   /** True from the start of a replica until the scrub has read the file. Damage that was known before is forgotten. */
   isUnchecked = false;
-  readonly #place: IndexPlace;
+  readonly #extent: IndexExtent;
   readonly #index: FileIndex;
   #opened: DiskFile | undefined;
   readonly #shares = new WeakMap<object, number>();
 
-  private constructor(file: StateFile, place: IndexPlace, opened: DiskFile, index: FileIndex) {
+  private constructor(file: StateFile, extent: IndexExtent, opened: DiskFile, index: FileIndex) {
     this.file = file;
     this.entries = file.entries;
-    this.#place = place;
+    this.#extent = extent;
     this.#opened = opened;
     this.#index = index;
     this.counts = index.counts;
@@ -48,25 +48,25 @@ export class OpenRetainedFile implements RetainedFile {
 
   /** Reads the index, and none of the blocks. Rejects with STORE_CORRUPT. */
   static async open(disk: Disk, file: StateFile): Promise<OpenRetainedFile> {
-    const place = file.index;
-    invariant(place !== undefined, `${file.name} has no retained entries`);
+    const extent = file.index;
+    invariant(extent !== undefined, `${file.name} has no retained entries`);
     const opened = await openStateFile(disk, file);
     try {
-      const bytes = new Uint8Array(file.bytes - place.offset);
+      const bytes = new Uint8Array(file.bytes - extent.offset);
       let checksum = 0;
       for (let at = 0; at < bytes.length; at += indexBytesAtOnce) {
         const piece = bytes.subarray(at, at + indexBytesAtOnce);
         await opened
-          .read(piece, place.offset + at)
-          .catch((error: unknown) => readFailed(error, file, place.offset + at));
+          .read(piece, extent.offset + at)
+          .catch((error: unknown) => readFailed(error, file, extent.offset + at));
         checksum = crc32(piece, checksum);
       }
-      if (checksum !== place.checksum) throw damagedAt(file, place.offset, "the index does not have its checksum");
-      return new OpenRetainedFile(file, place, opened, new FileIndex(bytes.buffer));
+      if (checksum !== extent.checksum) throw damagedAt(file, extent.offset, "the index does not have its checksum");
+      return new OpenRetainedFile(file, extent, opened, new FileIndex(bytes.buffer));
     } catch (error) {
       await opened.close();
       const isMalformed = error instanceof RangeError || error instanceof SyntaxError || error instanceof TypeError;
-      throw isMalformed ? damagedAt(file, place.offset, "the index cannot be decoded") : error;
+      throw isMalformed ? damagedAt(file, extent.offset, "the index cannot be decoded") : error;
     }
   }
 
@@ -102,7 +102,7 @@ export class OpenRetainedFile implements RetainedFile {
 
   #searchBlock(block: number, key: RetainedKey): EntryCursor | "before" | "after" | undefined {
     const offset = this.#index.offsets[block] as number;
-    const length = (this.#index.offsets[block + 1] ?? this.#place.offset) - offset;
+    const length = (this.#index.offsets[block + 1] ?? this.#extent.offset) - offset;
     const bytes = length <= scratch.length ? scratch.subarray(0, length) : new Uint8Array(length);
     try {
       if (this.#opened?.readNow(bytes, offset) !== length) throw damagedAt(this.file, offset, "the block is gone");

@@ -5,8 +5,8 @@ export interface StoreSettings {
   readonly blockBytes: number;
   /** A checkpoint begins another file at this size, so that it needs little memory however much has changed. */
   readonly runBytes: number;
-  /** The number of files of a similar size that are merged. More mean less writing, but slower lookups. */
-  readonly mergeWidth: number;
+  /** The number of files of a similar size that are compacted. More mean less writing, but slower lookups. */
+  readonly compactionWidth: number;
   /** Below this size, a file is cheap to write again and to back up again. */
   readonly smallFileBytes: number;
   /** The interval at which all files are compared with their names. */
@@ -16,7 +16,7 @@ export interface StoreSettings {
 export const defaultStoreSettings: StoreSettings = {
   blockBytes: 4096,
   runBytes: 8 * 1024 * 1024,
-  mergeWidth: 4,
+  compactionWidth: 4,
   smallFileBytes: 1024 * 1024,
   scrubIntervalMs: 24 * 3_600_000,
 };
@@ -27,14 +27,14 @@ export type StoreFailpoint =
   | "manifest-not-synced"
   /** The manifest is renamed before the names of its files are durable. */
   | "manifest-before-file-names"
-  /** The inputs of a merge are deleted before the manifest with its output is durable. */
+  /** The inputs of a compaction are deleted before the manifest with its output is durable. */
   | "files-deleted-before-manifest"
-  /** A merge without the base drops deletions, so that the entries of the base come back. */
-  | "merge-drops-deletions"
-  /** A merge keeps the oldest entry of each key. */
-  | "merge-keeps-older-entries"
-  /** A merge of retained entries leaves out its oldest input. */
-  | "merge-loses-retained-entries"
+  /** A compaction without the base drops deletions, so that the entries of the base come back. */
+  | "compaction-drops-deletions"
+  /** A compaction keeps the oldest entry of each key. */
+  | "compaction-keeps-older-entries"
+  /** A compaction of retained entries leaves out its oldest input. */
+  | "compaction-loses-retained-entries"
   /** A lookup takes a damaged block for a missing key. The simulator adds this bug itself, around the lookup. */
   | "damaged-block-counts-as-absent"
   /** A damaged file of retained entries is replaced by nothing. */

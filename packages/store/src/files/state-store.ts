@@ -28,14 +28,14 @@ import {
   type StateFile,
   storeDirectory,
 } from "../format/state-file.ts";
-import { type DiskRoom, MergeRoom } from "./merge-room.ts";
+import { type DiskRoom, CompactionRoom } from "./compaction-room.ts";
 import { OpenRetainedFile } from "./retained-file.ts";
 import { defaultStoreSettings, type StoreFailpoint, type StoreSettings } from "./settings.ts";
 
 export interface StateStoreOptions {
   /** Runs the heavy work. Default: on the calling thread. */
   readonly runJob?: JobRunner;
-  /** Measures the disk. Default: every merge is tried. */
+  /** Measures the disk. Default: every compaction is tried. */
   readonly readRoom?: () => Promise<DiskRoom>;
   readonly settings?: Partial<StoreSettings> | undefined;
   /** Tests only. */
@@ -93,9 +93,9 @@ export class StateStore {
   readonly disk: Disk;
   readonly settings: StoreSettings;
   readonly failpoint: StoreFailpoint | undefined;
-  /** The number of merges in progress, of all shards. */
-  merges = 0;
-  readonly room: MergeRoom | undefined;
+  /** The number of compactions in progress, of all shards. */
+  compactions = 0;
+  readonly room: CompactionRoom | undefined;
   readonly #runJob: JobRunner;
   readonly #shards = new Map<number, ShardEntry>();
   /** The names of the state files and unfinished files on the disk, except those that are being written. */
@@ -112,7 +112,7 @@ export class StateStore {
 
   constructor(disk: Disk, options: StateStoreOptions = {}) {
     this.disk = disk;
-    this.room = options.readRoom && new MergeRoom(options.readRoom);
+    this.room = options.readRoom && new CompactionRoom(options.readRoom);
     this.settings = { ...defaultStoreSettings, ...options.settings };
     this.failpoint = options.failpoint;
     this.#runJob = options.runJob ?? ((job, signal) => runJob(disk, job, signal));

@@ -1,5 +1,5 @@
 /**
- * The heavy work of the store: sorting, merging and verifying files. A job is plain data and uses nothing but the disk,
+ * The heavy work of the store: sorting, compacting and verifying files. A job is plain data and uses nothing but the disk,
  * so a server runs it on another thread, and the simulator calls it directly.
  */
 import { type Disk, QuipuError } from "@quipu/core";
@@ -7,7 +7,7 @@ import { type Slots, SlotSet } from "@quipu/routing";
 import { EntryCursor } from "@quipu/tables/common/store-entry";
 import { endOf, keyHashOffset } from "@quipu/tables/retained/retained-entry";
 import { FileIndex, IndexBuilder } from "./file-index.ts";
-import { filesOn, readMerged } from "./reader.ts";
+import { filesOn, readNewest } from "./reader.ts";
 import { damagedAt, NewFile, newNameHash, openStateFile, readFailed, type StateFile, u32At } from "./state-file.ts";
 import { sortEntries } from "./sort.ts";
 import { FileWriter } from "./writer.ts";
@@ -95,7 +95,7 @@ async function write(disk: Disk, job: WriteJob, checkSignal: () => void): Promis
         if (writer.isFull) await writer.flush();
       }
     } else {
-      await readMerged(from, filesOn(disk), add, async () => {
+      await readNewest(from, filesOn(disk), add, async () => {
         checkSignal();
         if (writer.isFull) await writer.flush();
       });
@@ -126,6 +126,6 @@ async function verify(disk: Disk, { file, path }: VerifyJob, checkSignal: () => 
   }
   if (hash.digest("hex") === file.name) return file;
   // The reader throws with the offset if a block is damaged.
-  await readMerged([file], open, () => undefined, checkSignal);
+  await readNewest([file], open, () => undefined, checkSignal);
   throw damagedAt(file, file.index?.offset ?? 0, "the content does not have the hash that is its name");
 }

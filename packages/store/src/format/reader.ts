@@ -1,4 +1,4 @@
-/** The one reader of state files: starts, merges, restores and searches of the history all use it. */
+/** The one reader of state files: starts, compactions, restores and searches of the history all use it. */
 import { DecodeError, type Disk, type DiskFile } from "@quipu/core";
 import { compareRanges, EntryCursor } from "@quipu/tables/common/store-entry";
 import {
@@ -44,8 +44,8 @@ const readBytes = 256 * 1024;
 
 class FileReader {
   readonly entry = new EntryCursor();
-  /** The place of the file in its list. A later file has newer entries. */
-  readonly place: number;
+  /** The index of the file in its list. A later file has newer entries. */
+  readonly index: number;
   /** The first three bytes of the key, which decide most comparisons. */
   head = 0;
   readonly #file: StateFile;
@@ -59,9 +59,9 @@ class FileReader {
   #blockEnd = 0;
   #entries = 0;
 
-  constructor(file: StateFile, place: number, opened: Pick<DiskFile, "read">) {
+  constructor(file: StateFile, index: number, opened: Pick<DiskFile, "read">) {
     this.#file = file;
-    this.place = place;
+    this.index = index;
     this.#opened = opened;
     this.#blocksEnd = file.index?.offset ?? file.bytes;
   }
@@ -140,7 +140,7 @@ class FileReader {
  * `between` is called before each read with the number of keys so far, and may throw to end the work. Rejects with
  * STORE_CORRUPT, which names the file and the offset.
  */
-export async function readMerged(
+export async function readNewest(
   files: readonly StateFile[],
   source: FileSource,
   visit: (entry: EntryCursor) => void,
@@ -155,10 +155,10 @@ export async function readMerged(
     }
   };
   try {
-    for (const [place, file] of files.entries()) {
+    for (const [index, file] of files.entries()) {
       const each = await source(file);
       opened.push(each);
-      await refill(new FileReader(file, place, each));
+      await refill(new FileReader(file, index, each));
     }
     for (let reader = queue.drain(visit); reader !== undefined; reader = queue.drain(visit)) await refill(reader);
   } finally {
@@ -195,14 +195,14 @@ class ReaderQueue {
 
   /** Adds a reader, and skips hidden entries. Returns a reader that has to be filled before it is added, if any. */
   insert(first: FileReader): FileReader | undefined {
-    for (let hidden = this.#place(first); hidden !== undefined; hidden = this.#place(hidden)) {
+    for (let hidden = this.#index(first); hidden !== undefined; hidden = this.#index(hidden)) {
       if (!hidden.advance()) return hidden;
     }
     return undefined;
   }
 
   /** Adds a reader. If another one has the same key, only the newer one stays, and the older one is returned. */
-  #place(reader: FileReader): FileReader | undefined {
+  #index(reader: FileReader): FileReader | undefined {
     const readers = this.#readers;
     let low = 0;
     let high = this.#length;
@@ -212,7 +212,7 @@ class ReaderQueue {
       const order = reader.head - other.head || compareKeys(reader.entry, other.entry);
       if (order < 0) low = at + 1;
       else if (order > 0) high = at;
-      else if (reader.place < other.place) return reader;
+      else if (reader.index < other.index) return reader;
       else {
         readers[at] = reader;
         return other;

@@ -33,19 +33,20 @@ export function sortEntries(bytes: Uint8Array): Int32Array {
 
 /** One pass of a radix sort. It keeps the order of pairs with the same digit. */
 function sortByDigit(pairs: Int32Array, into: Int32Array, shift: number): Int32Array {
-  const places = new Int32Array((1 << radixBits) + 1);
+  const indexes = new Int32Array((1 << radixBits) + 1);
   const mask = (1 << radixBits) - 1;
   for (let at = 0; at < pairs.length; at += 2) {
     const above = (((pairs[at] as number) >>> shift) & mask) + 1;
-    places[above] = (places[above] as number) + 2;
+    indexes[above] = (indexes[above] as number) + 2;
   }
-  for (let digit = 1; digit <= mask; digit++) places[digit] = (places[digit] as number) + (places[digit - 1] as number);
+  for (let digit = 1; digit <= mask; digit++)
+    indexes[digit] = (indexes[digit] as number) + (indexes[digit - 1] as number);
   for (let at = 0; at < pairs.length; at += 2) {
     const digit = ((pairs[at] as number) >>> shift) & mask;
-    const place = places[digit] as number;
-    places[digit] = place + 2;
-    into[place] = pairs[at] as number;
-    into[place + 1] = pairs[at + 1] as number;
+    const index = indexes[digit] as number;
+    indexes[digit] = index + 2;
+    into[index] = pairs[at] as number;
+    into[index + 1] = pairs[at + 1] as number;
   }
   return into;
 }

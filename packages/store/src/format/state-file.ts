@@ -22,10 +22,10 @@ export interface StateFile {
   /** The number of entries, including deletions. */
   readonly entries: number;
   /** Set for a file of retained entries. */
-  readonly index?: IndexPlace | undefined;
+  readonly index?: IndexExtent | undefined;
 }
 
-export interface IndexPlace {
+export interface IndexExtent {
   /** The offset of the index, which is the end of the blocks. */
   readonly offset: number;
   /** CRC-32 of the index. */
@@ -87,7 +87,7 @@ export async function openStateFile(disk: Disk, file: StateFile, path: string = 
 /** Unsynced data of this size is synced. A sync of the log may have to wait for all of it, about 2 ms. */
 export const unsyncedBytesMax: number = 1024 * 1024;
 
-/** Checkpoints and their merges write files up to this size all the time, so these are synced in smaller pieces. */
+/** Checkpoints and their compactions write files up to this size all the time, so these are synced in smaller pieces. */
 const smallFileBytesMax = 16 * 1024 * 1024;
 
 /** A new file that is written from its start to its end. */

@@ -42,7 +42,7 @@ export class Collections {
     return Math.max(0, this.#packed.lengthOf(id));
   }
 
-  /** Only for {@link CounterStore.setCollection}, which tracks the change. */
+  /** Only for {@link KeyStore.setCollection}, which tracks the change. */
   set(id: number, collection: Collection | null): void {
     this.size += Number(collection !== null) - Number(this.has(id));
     const type = keyTypes.indexOf(collection?.type ?? "string");

@@ -80,7 +80,7 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   CROSS_SLOT: 48,
   NO_SCRIPT: 54,
   WRONG_TYPE: 49,
-  BACKUP_PLACE_UNUSABLE: 50,
+  BACKUP_LOCATION_UNUSABLE: 50,
   TOO_MANY_STEPS: 55,
 };
 

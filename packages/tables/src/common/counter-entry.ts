@@ -39,7 +39,7 @@ export interface CounterContent {
   /** The value, or `collectionValue`. */
   readonly value: Int64 | Uint8Array;
   readonly collection: Collection | null;
-  /** The place of a field in the order of insertion. 0 for other entries, and for fields that came to a large hash. */
+  /** The index of a field in the order of insertion. 0 for other entries, and for fields that came to a large hash. */
   readonly ordinal: number;
   readonly versionLsn: number;
   readonly versionIndex: number;

@@ -10,7 +10,7 @@ export interface KeyName {
 }
 
 /**
- * The place of an operation in the log: its record, and its index in that record. Written `lsn-index`. The version of a
+ * Where an operation is in the log: its record, and its index in that record. Written `lsn-index`. The version of a
  * value is the position of its last change.
  */
 export interface Position {

@@ -68,7 +68,7 @@ export interface MachineLimits {
   /** Waiters of one lock. One more gets OVERLOADED. */
   readonly lockWaitersMax: number;
   /** Holders and waiters of all locks. */
-  readonly lockPlacesMax: number;
+  readonly lockContendersMax: number;
   /** The time for which a command waits for a lock before it is told to ask again. */
   readonly lockAnswerMs: number;
   /** The time for which a waiter keeps its place while its client's node does not ask again. */
@@ -140,7 +140,7 @@ export const defaultLimits: MachineLimits = {
   lockTimeMaxMs: 24 * hourMs, // A lock that nobody renews for a day is forgotten.
   lockHoldersMax: 10_000, // The processes of a large service. A change of the lock looks at all of them.
   lockWaitersMax: 10_000, // As lockHoldersMax.
-  lockPlacesMax: 1_000_000, // About 300 MB.
+  lockContendersMax: 1_000_000, // About 300 MB.
   lockAnswerMs: 2_000, // Below a replica's timeout for callers; also, a stopping server waits for its commands.
   lockAbsenceMs: 3_000, // Enough to find another node. If longer, locks would often go to clients that have died.
   sessionsMax: 100_000, // One per client process, a week each.

@@ -8,9 +8,9 @@ export interface Publication {
   readonly message: Uint8Array;
 }
 
-/** A publication with the place of its operation in a record, or in a transaction. */
-export interface PlacedPublication extends Publication {
-  readonly place: number;
+/** A publication with the index of its operation in a record, or in a transaction. */
+export interface IndexedPublication extends Publication {
+  readonly index: number;
 }
 
 export const publicationFields: codec.Fields<Publication> = {

@@ -14,7 +14,7 @@ import { ByteReader, ByteWriter, type Lsn } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { featureLevelMax, firstFeatureLevel } from "./feature-level.ts";
 import { requestStepsRange } from "./limits.ts";
-import type { CommandPlace } from "./resumed.ts";
+import type { CommandId } from "./resumed.ts";
 
 const recordFormat = 4;
 export const recordHeaderBytes = 40;
@@ -46,7 +46,7 @@ const hashCharacters = 16;
 const hashBytesMin = 8 + hashCharacters + 1;
 const voidedBytes = 12;
 const voidedCountBytes = 4;
-const noneVoided: readonly CommandPlace[] = [];
+const noneVoided: readonly CommandId[] = [];
 const clockBytes = 8;
 export const usersLengthBytes = 4;
 
@@ -120,7 +120,7 @@ export class RecordHeader {
   hasExhausted = false;
   shortages = 0;
   /** The commands to skip while this record is applied: its own, or earlier ones that resume during it. */
-  voided: readonly CommandPlace[] = noneVoided;
+  voided: readonly CommandId[] = noneVoided;
   /** The hash of an earlier state, which a majority of the shard's replicas has. */
   hash: LoggedHash | undefined = undefined;
   endHash: EndHash | undefined = undefined;
@@ -257,7 +257,7 @@ export function withoutCommands(record: Uint8Array): Uint8Array {
  * Returns a copy of a record from a log, marked so that every machine skips the commands in `voided`, which must not be
  * empty.
  */
-export function withVoided(record: Uint8Array, voided: readonly CommandPlace[]): Uint8Array {
+export function withVoided(record: Uint8Array, voided: readonly CommandId[]): Uint8Array {
   const writer = new ByteWriter(record.length + voided.length * voidedBytes + voidedCountBytes);
   writer.raw(record);
   for (const { lsn, command } of voided) {

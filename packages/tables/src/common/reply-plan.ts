@@ -14,8 +14,8 @@ export type Combination =
   | { readonly type: "sum"; readonly isWrite: boolean }
   /** MGET, Q.AVAILABLE: each outcome is a list, and the reply is their concatenation. */
   | { readonly type: "lists" }
-  /** Q.HOLD: `places` has, for each outcome, the places of its amounts in the reply. */
-  | { readonly type: "hold"; readonly places: readonly (readonly number[])[] }
+  /** Q.HOLD: `indexes` has, for each outcome, the indexes of its amounts in the reply. */
+  | { readonly type: "hold"; readonly indexes: readonly (readonly number[])[] }
   /** A script. Only the coordinator that has run it has `reply`; for the shards, it is in the first outcome. */
   | { readonly type: "script"; readonly reply: OutcomeValue | undefined }
   /** Q.SETTLE. */
@@ -27,11 +27,11 @@ export type Combination =
   /** RENAME: outcomes of the deletion and the new entry; none if the rename is not possible. */
   | { readonly type: "rename"; readonly ifAbsent: boolean };
 
-/** A command's reply is made of `count` outcomes from `place` on, of which the first `probes` are those of probes. */
-export type CommandPlan = Combination & { readonly place: number; readonly probes: number; readonly count: number };
+/** A command's reply is made of `count` outcomes from `index` on, of which the first `probes` are those of probes. */
+export type CommandPlan = Combination & { readonly index: number; readonly probes: number; readonly count: number };
 
 export interface ReplyPlan {
-  /** In the order of their places. An outcome that none of them covers is the reply of a command as it is. */
+  /** In the order of their indexes. An outcome that none of them covers is the reply of a command as it is. */
   readonly commands: readonly CommandPlan[];
   /** If true, the reply is an array of the commands' replies. If false, there is only one command. */
   readonly isArray: boolean;
@@ -40,7 +40,7 @@ export interface ReplyPlan {
 }
 
 const { flag, varint } = codec;
-const range = { place: varint, probes: varint, count: varint };
+const range = { index: varint, probes: varint, count: varint };
 
 export const replyPlanCodec: Codec<ReplyPlan> = codec.struct<ReplyPlan>({
   commands: listOf(
@@ -48,7 +48,7 @@ export const replyPlanCodec: Codec<ReplyPlan> = codec.struct<ReplyPlan>({
       same: [0, range],
       sum: [1, { ...range, isWrite: flag }],
       lists: [2, range],
-      hold: [3, { ...range, places: listOf(listOf(varint)) }],
+      hold: [3, { ...range, indexes: listOf(listOf(varint)) }],
       script: [4, { ...range, reply: codec.constant<OutcomeValue | undefined>(undefined) }],
       settle: [5, range],
       set: [6, range],

@@ -3,15 +3,15 @@ import { type Codec, codec, type Lsn } from "@quipu/core";
 import { lsnCodec } from "./codec-fields.ts";
 import type { OutcomeValue, RunOutcome } from "./outcome.ts";
 
-/** The place of a waiting command: its record, and its index there. */
-export interface CommandPlace {
+/** The id of a waiting command: its record, and its index there. */
+export interface CommandId {
   readonly lsn: Lsn;
   /** The index of the command in its record. */
   readonly command: number;
 }
 
 /** The outcome of a command that has waited. */
-export type Resumed = CommandPlace &
+export type Resumed = CommandId &
   (
     | { readonly type: "outcome"; readonly outcome: OutcomeValue }
     /** A run of additions. Reused: read it before the next command is applied. */
@@ -22,7 +22,7 @@ export type Resumed = CommandPlace &
     | { readonly type: "returned"; readonly bytes: Uint8Array }
   );
 
-export const commandPlaceCodec: Codec<CommandPlace> = codec.struct<CommandPlace>({
+export const commandIdCodec: Codec<CommandId> = codec.struct<CommandId>({
   lsn: lsnCodec,
   command: codec.varint,
 });

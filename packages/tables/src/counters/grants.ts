@@ -150,7 +150,7 @@ export class CounterGrants {
     return this.lastEndedMs(id) > afterGrantMs;
   }
 
-  /** Only for {@link CounterStore.setGrants}, which tracks the change. */
+  /** Only for {@link KeyStore.setGrants}, which tracks the change. */
   set(id: number, stored: StoredGrants | null): void {
     // A rollback usually brings back the very list that is stored.
     if (stored !== null && this.get(id)?.list === stored.list)

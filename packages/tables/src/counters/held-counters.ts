@@ -177,7 +177,7 @@ export class HeldTotals {
 }
 
 /** The methods of the counter table that {@link HeldNames} uses. */
-interface Places {
+interface CounterEntries {
   database(id: number): number;
   lookup(database: number, bytes: Uint8Array, start: number, end: number): number;
   reserve(database: number, key: Uint8Array, delta: Int64, sign: 1 | -1): void;
@@ -188,7 +188,7 @@ interface Places {
  * because they are derived from the holds.
  */
 export class HeldNames {
-  readonly #counters: Places;
+  readonly #counters: CounterEntries;
   /** The held amounts by the key's id in the counter table, whether or not the key has been created since. */
   readonly amounts: HeldCounters = new HeldCounters();
   /** Room for the counters that these holds may create: their number, and the length of their keys. */
@@ -204,7 +204,7 @@ export class HeldNames {
   /** By id: the number of flushes that its database had when its amounts were reserved. */
   readonly #flushes = new Int32Column();
 
-  constructor(counters: Places) {
+  constructor(counters: CounterEntries) {
     this.#counters = counters;
   }
 
@@ -268,12 +268,12 @@ export class ReservedSums {
 
   /** Adds (`sign` 1) or removes (-1) a reservation of `delta`, which may also be a sum of several. */
   change(id: number, delta: number | bigint, sign: 1 | -1): void {
-    const place = id * 2 + (delta > 0 ? maximumEnd : minimumEnd);
-    const before = this.#sums.get(place) ?? 0;
+    const index = id * 2 + (delta > 0 ? maximumEnd : minimumEnd);
+    const before = this.#sums.get(index) ?? 0;
     const sum = typeof before === "number" && typeof delta === "number" ? before + sign * delta : Number.NaN;
     const next = Number.isSafeInteger(sum) ? sum : BigInt(before) + BigInt(sign) * BigInt(delta);
-    if (Number(next) === 0) this.#sums.delete(place);
-    else this.#sums.set(place, Number.isSafeInteger(Number(next)) ? Number(next) : next);
+    if (Number(next) === 0) this.#sums.delete(index);
+    else this.#sums.set(index, Number.isSafeInteger(Number(next)) ? Number(next) : next);
   }
 
   has(id: number): boolean {

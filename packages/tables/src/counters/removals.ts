@@ -1,7 +1,7 @@
 /**
  * Versions of keys that do not exist. If a key was created and removed while a client watched it, the client must see a
  * change. There is not enough memory for all names that ever existed. So each removal stores its position at one of
- * 16,384 places, chosen by a hash of database and key. Two keys seldom share a place. If they do, removing one makes
+ * 16,384 buckets, chosen by a hash of database and key. Two keys seldom share a bucket. If they do, removing one makes
  * the other look changed, and its watcher has to try again.
  */
 import type { ByteReader, ByteWriter, Lsn } from "@quipu/core";
@@ -18,28 +18,28 @@ import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-
 /** First byte of its keys in the store. */
 const prefix = 0x72; // r
 
-/** The number of places. It equals the number of slots, because the store key of a place encodes it as a slot. */
-const placeCount: number = slotCount;
+/** The number of buckets. It equals the number of slots, because the store key of a bucket encodes it as a slot. */
+const bucketCount: number = slotCount;
 
-// The two fields of a place: a position. LSN 0: no removal yet (LSNs begin at 1).
+// The two fields of a bucket: a position. LSN 0: no removal yet (LSNs begin at 1).
 const fieldLsn = 0;
 const fieldIndex = 1;
 
 const hash = new ContentHash();
 
-/** The place of the key, equal on every replica. */
-export function removalPlace({ database, key }: KeyName): number {
+/** The bucket of the key, equal on every replica. */
+export function removalBucket({ database, key }: KeyName): number {
   hash.start(prefix);
   hash.word(database);
   hash.bytes(key);
   hash.finish();
-  return (hash.low >>> 0) % placeCount;
+  return (hash.low >>> 0) % bucketCount;
 }
 
 export class Removals implements StateTable, TrackedEntries {
   readonly prefix: number = prefix;
   readonly entries: this = this;
-  readonly idLimit: number = placeCount;
+  readonly idLimit: number = bucketCount;
   readonly #positions = new Float64Column(2);
   readonly #writer: ByteWriter;
   readonly tracker: ChangeTracker;
@@ -52,50 +52,50 @@ export class Removals implements StateTable, TrackedEntries {
     this.tracker = new ChangeTracker(this, sum);
   }
 
-  get(place: number): Position {
-    return { lsn: this.#positions.get(place, fieldLsn) as Lsn, index: this.#positions.get(place, fieldIndex) };
+  get(bucket: number): Position {
+    return { lsn: this.#positions.get(bucket, fieldLsn) as Lsn, index: this.#positions.get(bucket, fieldIndex) };
   }
 
   /** Records the removal of a key. */
   add(name: KeyName, lsn: number, index: number): void {
     // Without a spread: V8 takes microseconds to add a property to the copy.
     this.recent.add({ database: name.database, key: name.key, lsn: lsn as Lsn });
-    this.set(removalPlace(name), lsn, index);
+    this.set(removalBucket(name), lsn, index);
   }
 
-  /** Records a removal at every place, for a flush of too many keys to list. */
+  /** Records a removal at every bucket, for a flush of too many keys to list. */
   addAll(lsn: number, index: number): void {
     this.recent.since = lsn;
     this.allRemovedAt = lsn;
-    for (let place = 0; place < placeCount; place++) this.set(place, lsn, index);
+    for (let bucket = 0; bucket < bucketCount; bucket++) this.set(bucket, lsn, index);
   }
 
-  set(place: number, lsn: number, index: number): void {
-    this.tracker.beforeChange(place);
-    this.#positions.ensure(place);
-    this.#positions.set(place, lsn, fieldLsn);
-    this.#positions.set(place, index, fieldIndex);
+  set(bucket: number, lsn: number, index: number): void {
+    this.tracker.beforeChange(bucket);
+    this.#positions.ensure(bucket);
+    this.#positions.set(bucket, lsn, fieldLsn);
+    this.#positions.set(bucket, index, fieldIndex);
   }
 
-  isPresent(place: number): boolean {
-    return this.#positions.get(place, fieldLsn) !== 0;
+  isPresent(bucket: number): boolean {
+    return this.#positions.get(bucket, fieldLsn) !== 0;
   }
 
-  hashEntry(place: number, entryHash: ContentHash): void {
+  hashEntry(bucket: number, entryHash: ContentHash): void {
     entryHash.start(prefix);
-    entryHash.word(place);
-    entryHash.double(this.#positions.get(place, fieldLsn));
-    entryHash.word(this.#positions.get(place, fieldIndex));
+    entryHash.word(bucket);
+    entryHash.double(this.#positions.get(bucket, fieldLsn));
+    entryHash.word(this.#positions.get(bucket, fieldIndex));
   }
 
-  storeKey(place: number): Uint8Array {
-    return makeStoreKey(prefix, place, 0, 0);
+  storeKey(bucket: number): Uint8Array {
+    return makeStoreKey(prefix, bucket, 0, 0);
   }
 
-  storeValue(place: number): Uint8Array {
+  storeValue(bucket: number): Uint8Array {
     this.#writer.reset();
-    this.#writer.varint(this.#positions.get(place, fieldLsn));
-    this.#writer.u32(this.#positions.get(place, fieldIndex));
+    this.#writer.varint(this.#positions.get(bucket, fieldLsn));
+    this.#writer.u32(this.#positions.get(bucket, fieldIndex));
     return this.#writer.copy();
   }
 
@@ -111,15 +111,15 @@ export class Removals implements StateTable, TrackedEntries {
     };
   }
 
-  load(place: number, _: Uint8Array, reader: ByteReader): void {
-    this.set(place, reader.varint(), reader.u32());
+  load(bucket: number, _: Uint8Array, reader: ByteReader): void {
+    this.set(bucket, reader.varint(), reader.u32());
   }
 
-  /** Takes the removal of a merge's source at this place, if it is the later one. */
-  #import(place: number, reader: ByteReader, { id, sourceSlots: slots }: ShardMerge): void {
-    const [own, lsn, index] = [this.get(place), reader.varint(), reader.u32()];
+  /** Takes the removal of a merge's source at this bucket, if it is the later one. */
+  #import(bucket: number, reader: ByteReader, { id, sourceSlots: slots }: ShardMerge): void {
+    const [own, lsn, index] = [this.get(bucket), reader.varint(), reader.u32()];
     if (lsn > (this.recent.unnamed.get(id)?.lastLsn ?? 0)) this.recent.unnamed.set(id, { slots, lastLsn: lsn });
-    if ((lsn - own.lsn || index - own.index) > 0) this.set(place, lsn, index);
+    if ((lsn - own.lsn || index - own.index) > 0) this.set(bucket, lsn, index);
   }
 
   /** Removals are only overwritten. */

@@ -13,7 +13,7 @@ import type { ContentHash, HashSum } from "../common/hash.ts";
 import { type KeyName, samePosition } from "../common/keys.ts";
 import { ownerPrefix, readOwnerPrefix } from "../common/owners.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
-import type { CounterStore } from "../counters/counter-store.ts";
+import type { KeyStore } from "../counters/key-store.ts";
 import { keepImported } from "../merge/merge-table.ts";
 import { ByteColumn, fromSlab } from "../storage/byte-column.ts";
 import { ByteTable, type EntryChunks, ownerField, shapeField } from "../storage/byte-table.ts";
@@ -84,7 +84,7 @@ export interface HoldStoreOptions {
 export class HoldStore implements EndingTable, TrackedEntries {
   readonly prefix: number = prefix;
   readonly entries: this = this;
-  readonly #counters: CounterStore;
+  readonly #counters: KeyStore;
   readonly #shard: ShardOfHolds;
   readonly #retentionMs: number;
   readonly #failpoint: CounterFailpoint | undefined;
@@ -114,7 +114,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** `retentionMs` is the time for which an ended hold is remembered. */
   constructor(
-    counters: CounterStore,
+    counters: KeyStore,
     { seed, shard, retentionMs, failpoint }: HoldStoreOptions,
     writer: ByteWriter,
     sum: HashSum,

@@ -35,8 +35,8 @@ export interface HeldAmount extends Amount {
 export type Spread =
   | {
       readonly type: "primary";
-      /** The places of its own amounts in the request. */
-      readonly places: readonly number[];
+      /** The indexes of its own amounts in the request. */
+      readonly indexes: readonly number[];
       readonly parts: readonly HoldPart[];
     }
   /** `primary` is the id of the hold. */
@@ -45,7 +45,7 @@ export type Spread =
 export interface HoldPart {
   /** The name of the part's own entry. */
   readonly key: Uint8Array;
-  readonly places: readonly number[];
+  readonly indexes: readonly number[];
   readonly counters: readonly Uint8Array[];
 }
 
@@ -62,12 +62,12 @@ export function partName(of: number, id: Uint8Array, stamp: string): Uint8Array 
   return name;
 }
 
-/** The amounts of one entry of a hold, and their places in the request. */
+/** The amounts of one entry of a hold, and their indexes in the request. */
 export interface HoldShare<Each extends Amount> {
   /** The name of the entry. */
   readonly key: Uint8Array;
   readonly amounts: Each[];
-  readonly places: number[];
+  readonly indexes: number[];
 }
 
 /**
@@ -79,19 +79,19 @@ export function sharesOfHold<Each extends Amount>(
   amounts: readonly Each[],
   stamp: string = "",
 ): readonly [HoldShare<Each>, ...HoldShare<Each>[]] {
-  const primary: HoldShare<Each> = { key: id, amounts: [], places: [] };
+  const primary: HoldShare<Each> = { key: id, amounts: [], indexes: [] };
   const shares: [HoldShare<Each>, ...HoldShare<Each>[]] = [primary];
   const bySlot = new Map<number, HoldShare<Each>>().set(keySlot(id), primary);
-  for (const [place, amount] of amounts.entries()) {
+  for (const [index, amount] of amounts.entries()) {
     const of = keySlot(amount.key);
     const known = bySlot.get(of);
     if (known === undefined) {
-      const share = { key: partName(of, id, stamp), amounts: [amount], places: [place] };
+      const share = { key: partName(of, id, stamp), amounts: [amount], indexes: [index] };
       bySlot.set(of, share);
       shares.push(share);
     } else {
       known.amounts.push(amount);
-      known.places.push(place);
+      known.indexes.push(index);
     }
   }
   return shares;
@@ -114,13 +114,16 @@ export function spreadHold(
   stamp: string = "",
 ): readonly SpreadEntry[] {
   const [primary, ...others] = sharesOfHold(name, amounts, stamp);
-  const parts = others.map(({ key, places, amounts: own }) => ({
+  const parts = others.map(({ key, indexes, amounts: own }) => ({
     key,
-    places,
+    indexes,
     counters: own.map((amount) => amount.key),
   }));
   return [
-    { name, content: { owner, amounts: primary.amounts, spread: { type: "primary", places: primary.places, parts } } },
+    {
+      name,
+      content: { owner, amounts: primary.amounts, spread: { type: "primary", indexes: primary.indexes, parts } },
+    },
     ...others.map(({ key, amounts: own }): SpreadEntry => ({
       name: key,
       content: { owner, amounts: own, spread: { type: "part", primary: name } },
@@ -213,12 +216,12 @@ export const amountFields: codec.Fields<Amount> = { key: codec.bytes, delta: cod
 /** Indexes in a request. */
 export const indexesCodec: Codec<readonly number[]> = listOf(codec.varint);
 
-const partsCodec = listOf(codec.struct<HoldPart>({ key: codec.bytes, places: indexesCodec, counters: bytesList }));
+const partsCodec = listOf(codec.struct<HoldPart>({ key: codec.bytes, indexes: indexesCodec, counters: bytesList }));
 
 /** Returns the codec of a spread, or of null for none. `more` has the fields that follow those of the spread. */
 export function spreadCodec<More>(more: codec.Fields<More>): Codec<(Spread & More) | null> {
   const spread = codec.union<Spread>("type", {
-    primary: [1, { places: indexesCodec, parts: partsCodec, ...more }],
+    primary: [1, { indexes: indexesCodec, parts: partsCodec, ...more }],
     part: [2, { primary: codec.bytes, ...more }],
   });
   return codec.unionOr(null, spread) as Codec<(Spread & More) | null>;

@@ -14,12 +14,20 @@ import type { HashSum } from "../common/hash.ts";
 import { type KeyName, keyText } from "../common/keys.ts";
 import type { MachineLimits } from "../common/limits.ts";
 import { nil, one, type OutcomeValue, zero } from "../common/outcome.ts";
-import type { CommandPlace, Resumed } from "../common/resumed.ts";
+import type { CommandId, Resumed } from "../common/resumed.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
-import { hasPlace, leastPermits, type Holder, type Lock, nextChangeMs, placesCodec, type Waiter } from "./lock.ts";
+import {
+  hasFreePermit,
+  leastPermits,
+  type Holder,
+  type Lock,
+  nextChangeMs,
+  contendersCodec,
+  type Waiter,
+} from "./lock.ts";
 import { exportWhenFrozen, importedSlot, type TableMerge, valueOf } from "../storage/table-merge.ts";
 import { type SplitChild, splitBySlot, type TableSplit } from "../storage/table-split.ts";
 
@@ -29,7 +37,7 @@ const prefix = 0x6c; // l
 const kind: EntryKind<Lock> = {
   storeKey: ({ storeKey }) => storeKey,
   storeKeyTie: ({ storeKey }) => bytesTie(storeKey),
-  encode: placesCodec.write,
+  encode: contendersCodec.write,
 };
 
 export interface LockStoreOptions {
@@ -45,7 +53,7 @@ export class LockStore implements EndingTable {
   readonly #options: LockStoreOptions;
   readonly #byName = new Map<string, Lock>();
   /** Holders and waiters of all locks. */
-  places = 0;
+  contenders = 0;
   /** Bytes of names and owners. */
   storedBytes = 0;
 
@@ -98,32 +106,32 @@ export class LockStore implements EndingTable {
     return this.#insert(storeKey, { holders: [], waiters: [] });
   }
 
-  #insert(storeKey: Uint8Array, places: Pick<Lock, "holders" | "waiters">): Lock {
+  #insert(storeKey: Uint8Array, contenders: Pick<Lock, "holders" | "waiters">): Lock {
     const name = { database: storeKey[3] as number, key: storeKey.subarray(storeKeyHeadBytes) };
-    const lock: Lock = { name, storeKey, ...places, entry: -1 };
+    const lock: Lock = { name, storeKey, ...contenders, entry: -1 };
     lock.entry = this.entries.add(lock);
     this.#byName.set(keyText(name.database, name.key), lock);
     this.storedBytes += name.key.length;
-    for (const place of [...lock.holders, ...lock.waiters]) this.#count(place, 1);
+    for (const contender of [...lock.holders, ...lock.waiters]) this.#count(contender, 1);
     return lock;
   }
 
   #count({ owner }: Holder | Waiter, sign: 1 | -1): void {
-    this.places += sign;
+    this.contenders += sign;
     this.storedBytes += sign * (owner?.length ?? 0);
   }
 
   /** Releases the lock, or leaves its wait queue. Returns what the token was doing. */
   leave(lock: Lock, token: number, now: Now): "held" | "waited" | "nothing" {
-    const isOther = (place: Holder | Waiter): boolean => place.token !== token;
-    const holder = lock.holders.find((place) => !isOther(place));
-    const waiter = lock.waiters.find((place) => !isOther(place));
-    const place = holder ?? waiter;
-    if (place === undefined) return "nothing";
+    const isOther = (contender: Holder | Waiter): boolean => contender.token !== token;
+    const holder = lock.holders.find((contender) => !isOther(contender));
+    const waiter = lock.waiters.find((contender) => !isOther(contender));
+    const contender = holder ?? waiter;
+    if (contender === undefined) return "nothing";
     this.entries.beforeChange(lock.entry);
     lock.holders = lock.holders.filter(isOther);
     lock.waiters = lock.waiters.filter(isOther);
-    this.#count(place, -1);
+    this.#count(contender, -1);
     if (waiter !== undefined) this.#answer(waiter, nil);
     this.#settle(lock, now);
     if (waiter !== undefined) return "waited";
@@ -140,12 +148,12 @@ export class LockStore implements EndingTable {
     return holder.ends.clockMs;
   }
 
-  /** Defers the outcome of the command at `place` until the waiter has the lock, or for `lockAnswerMs` at most. */
-  answerLater(lock: Lock, waiter: Waiter, place: CommandPlace, now: Now): void {
+  /** Defers the outcome of the command at `commandId` until the waiter has the lock, or for `lockAnswerMs` at most. */
+  answerLater(lock: Lock, waiter: Waiter, commandId: CommandId, now: Now): void {
     this.entries.beforeChange(lock.entry);
     // The client has asked again, over another connection.
     this.#answer(waiter, zero);
-    waiter.answerTo = place;
+    waiter.answerTo = commandId;
     const leftMs = Math.max(0, waiter.untilMs - now.clockMs);
     waiter.due = deadlineIn(Math.min(this.#options.limits.lockAnswerMs, leftMs), now);
     this.#schedule(lock);
@@ -253,7 +261,7 @@ export class LockStore implements EndingTable {
   #next(lock: Lock, permitsOfHolders: number): Waiter | undefined {
     const next = lock.waiters[0];
     if (next === undefined) return undefined;
-    return hasPlace(lock, next.permits, permitsOfHolders) || this.#options.failpoint === "lock-with-two-owners"
+    return hasFreePermit(lock, next.permits, permitsOfHolders) || this.#options.failpoint === "lock-with-two-owners"
       ? next
       : undefined;
   }
@@ -271,7 +279,7 @@ export class LockStore implements EndingTable {
   /** Forgets a lock with its holders and waiters, without answering them. */
   drop(id: number): void {
     const lock = this.entries.item(id);
-    for (const place of [...lock.holders, ...lock.waiters]) this.#count(place, -1);
+    for (const contender of [...lock.holders, ...lock.waiters]) this.#count(contender, -1);
     this.#remove(lock);
   }
 
@@ -308,10 +316,10 @@ export class LockStore implements EndingTable {
     if (database >= databaseCount) throw new DecodeError(`no database ${database}`);
     if (keySlot(key) !== slot) throw new DecodeError(`lock of slot ${keySlot(key)} filed under ${slot}`);
     if (this.find({ database, key }) !== undefined) throw new DecodeError("lock twice");
-    const { holders, waiters } = placesCodec.read(reader);
+    const { holders, waiters } = contendersCodec.read(reader);
     if (holders.length + waiters.length === 0) throw new DecodeError("a lock without holders and waiters");
-    const places = { holders: [...holders], waiters: [...waiters] };
-    const lock = this.#insert(storeKey.slice(), places);
+    const contenders = { holders: [...holders], waiters: [...waiters] };
+    const lock = this.#insert(storeKey.slice(), contenders);
     this.#schedule(lock);
   }
 }

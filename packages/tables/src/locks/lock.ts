@@ -2,7 +2,7 @@
 import { type Codec, codec } from "@quipu/core";
 import { type Deadline, deadlineCodec } from "../common/deadline.ts";
 import type { KeyName } from "../common/keys.ts";
-import { type CommandPlace, commandPlaceCodec } from "../common/resumed.ts";
+import { type CommandId, commandIdCodec } from "../common/resumed.ts";
 
 /** The fields that holders and waiters have in common. */
 interface Request {
@@ -32,7 +32,7 @@ export interface Waiter extends Request {
   /** The clock time after which the client does not want to wait. */
   untilMs: number;
   /** The command that gets the answer. Null if the client's node has not asked yet, or not asked again. */
-  answerTo: CommandPlace | null;
+  answerTo: CommandId | null;
   /** The time at which the command is answered in any case. If there is no command, the waiter is removed then. */
   due: Deadline;
 }
@@ -48,7 +48,7 @@ export interface Lock {
 }
 
 /** True if a request with `permits` can join the holders: it and all of them must accept the new number of holders. */
-export function hasPlace(lock: Lock, permits: number, ofHolders: number = leastPermits(lock)): boolean {
+export function hasFreePermit(lock: Lock, permits: number, ofHolders: number = leastPermits(lock)): boolean {
   return lock.holders.length < Math.min(permits, ofHolders);
 }
 
@@ -65,8 +65,8 @@ export function nextChangeMs({ holders, waiters }: Lock): number {
   return next;
 }
 
-/** The codec has no limit of its own, because {@link MachineLimits.lockPlacesMax} is enforced when places are added. */
-const placesMax = Number.MAX_SAFE_INTEGER;
+/** The codec has no limit of its own, because {@link MachineLimits.lockContendersMax} is enforced when places are added. */
+const contendersMax = Number.MAX_SAFE_INTEGER;
 
 const requestFields: codec.Fields<Request> = {
   token: codec.varint,
@@ -87,13 +87,13 @@ const waiterCodec = codec.struct<Waiter>({
   ...requestFields,
   untilMs: codec.varint,
   due: deadlineCodec,
-  answerTo: codec.nullable(commandPlaceCodec),
+  answerTo: codec.nullable(commandIdCodec),
 });
 
-type Places = { readonly holders: readonly Holder[]; readonly waiters: readonly Waiter[] };
+type Contenders = { readonly holders: readonly Holder[]; readonly waiters: readonly Waiter[] };
 
 /** The holders and waiters of a lock. Its name is in the store key. */
-export const placesCodec: Codec<Places> = codec.struct<Places>({
-  holders: codec.list(holderCodec, placesMax),
-  waiters: codec.list(waiterCodec, placesMax),
+export const contendersCodec: Codec<Contenders> = codec.struct<Contenders>({
+  holders: codec.list(holderCodec, contendersMax),
+  waiters: codec.list(waiterCodec, contendersMax),
 });

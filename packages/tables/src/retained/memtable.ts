@@ -5,11 +5,11 @@
 import { ByteWriter } from "@quipu/core";
 import { EntryCursor } from "../common/store-entry.ts";
 
-const firstPlaces = 16;
+const firstBuckets = 16;
 
 export class Memtable {
   readonly #writer: ByteWriter;
-  /** An open-addressing table with two numbers in each place: the hash of a key, and its offset plus one. */
+  /** An open-addressing table with two numbers in each bucket: the hash of a key, and its offset plus one. */
   #index: Int32Array;
   readonly #entry = new EntryCursor();
   #size = 0;
@@ -17,7 +17,7 @@ export class Memtable {
   /** `previous` is the memtable before this one. Starting at its size saves most of the growing. */
   constructor(previous?: Memtable) {
     this.#writer = new ByteWriter(Math.ceil(1.25 * (previous?.byteLength ?? 0)));
-    this.#index = new Int32Array(2 * 2 ** Math.ceil(Math.log2(Math.max(firstPlaces, 2 * (previous?.size ?? 0)))));
+    this.#index = new Int32Array(2 * 2 ** Math.ceil(Math.log2(Math.max(firstBuckets, 2 * (previous?.size ?? 0)))));
   }
 
   /** The number of entries, including those that a later one hides. */
@@ -36,17 +36,17 @@ export class Memtable {
 
   /** Returns the latest entry with the key `key[0, length)`. The cursor is valid until the next call. */
   find(hash: number, key: Uint8Array, length: number): EntryCursor | undefined {
-    return this.#index[this.#placeOf(hash, key, length) + 1] === 0 ? undefined : this.#entry;
+    return this.#index[this.#bucketOf(hash, key, length) + 1] === 0 ? undefined : this.#entry;
   }
 
   /** Adds an entry, which hides any earlier one with its key. Returns a cursor that is valid until the next call. */
   add(hash: number, key: ByteWriter, value: ByteWriter): EntryCursor {
     if (4 * ++this.#size > this.#index.length) this.#grow();
     const writer = this.#writer;
-    const place = this.#placeOf(hash, key.buffer, key.length);
+    const bucket = this.#bucketOf(hash, key.buffer, key.length);
     const start = writer.length;
-    this.#index[place] = hash;
-    this.#index[place + 1] = start + 1;
+    this.#index[bucket] = hash;
+    this.#index[bucket + 1] = start + 1;
     writer.varint(key.length);
     writer.append(key);
     writer.varint(value.length + 1);
@@ -55,16 +55,16 @@ export class Memtable {
     return this.#entry;
   }
 
-  /** Returns the place of the key, and moves the cursor to its entry; or the free place where it belongs. */
-  #placeOf(hash: number, key: Uint8Array, length: number): number {
+  /** Returns the bucket of the key, and moves the cursor to its entry; or the free bucket where it belongs. */
+  #bucketOf(hash: number, key: Uint8Array, length: number): number {
     const index = this.#index;
     const mask = index.length - 1;
-    for (let place = (hash << 1) & mask; ; place = (place + 2) & mask) {
-      const link = index[place + 1] as number;
-      if (link === 0) return place;
-      if (index[place] !== hash) continue;
+    for (let bucket = (hash << 1) & mask; ; bucket = (bucket + 2) & mask) {
+      const link = index[bucket + 1] as number;
+      if (link === 0) return bucket;
+      if (index[bucket] !== hash) continue;
       this.#entry.moveTo(this.#writer.buffer, link - 1, this.#writer.length);
-      if (this.#entry.compareKey(key, 0, length) === 0) return place;
+      if (this.#entry.compareKey(key, 0, length) === 0) return bucket;
     }
   }
 
@@ -74,10 +74,10 @@ export class Memtable {
     const mask = index.length - 1;
     for (let from = 0; from < old.length; from += 2) {
       if (old[from + 1] === 0) continue;
-      let place = ((old[from] as number) << 1) & mask;
-      while (index[place + 1] !== 0) place = (place + 2) & mask;
-      index[place] = old[from] as number;
-      index[place + 1] = old[from + 1] as number;
+      let bucket = ((old[from] as number) << 1) & mask;
+      while (index[bucket + 1] !== 0) bucket = (bucket + 2) & mask;
+      index[bucket] = old[from] as number;
+      index[bucket + 1] = old[from + 1] as number;
     }
     this.#index = index;
   }

@@ -1,5 +1,5 @@
 /**
- * The times at which entries end: a binary heap of entry ids. It knows the place of each entry, so a time can be
+ * The times at which entries end: a binary heap of entry ids. It knows the index of each entry, so a time can be
  * changed or removed in logarithmic time, and it contains only entries that end. These times are stored nowhere else.
  *
  * The order of entries with the same time depends on their keys, not on their history. If many end at once, a record
@@ -22,9 +22,9 @@ interface HeapArrays {
 }
 
 const firstCapacity = 64;
-/** Each of the last insertions that fit into the arrays copies this many places to larger ones. */
-const placesPerStep = 64;
-/** The place of an entry after {@link ExpiryHeap.retire}. */
+/** Each of the last insertions that fit into the arrays copies this many indexes to larger ones. */
+const indexesPerStep = 64;
+/** The index of an entry after {@link ExpiryHeap.retire}. */
 const retired = -1;
 const noTimes = new Float64Array(0);
 const noWords = new Int32Array(0);
@@ -34,12 +34,12 @@ export class ExpiryHeap {
   #times: Float64Array = noTimes;
   #ties: Int32Array = noWords;
   #ids: Int32Array = noWords;
-  /** The next arrays, while the heap grows. They have the places below `#copied`. */
+  /** The next arrays, while the heap grows. They have the indexes below `#copied`. */
   #larger: HeapArrays | undefined = undefined;
   #copied = 0;
   #size = 0;
-  /** Place of each entry in the heap plus one; 0 if it has no time. */
-  readonly #places = new Int32Column();
+  /** Index of each entry in the heap plus one; 0 if it has no time. */
+  readonly #indexes = new Int32Column();
   /** Times of entries that are due but must stay for now. */
   readonly #aside = new Map<number, number>();
   readonly #retiredTimes = new Float64Column();
@@ -65,9 +65,9 @@ export class ExpiryHeap {
 
   /** The time of `id`, or -1. */
   timeOf(id: number): number {
-    const place = this.#places.get(id);
-    if (place > 0) return this.#times[place - 1] as number;
-    if (place === retired) return this.#retiredTimes.get(id);
+    const index = this.#indexes.get(id);
+    if (index > 0) return this.#times[index - 1] as number;
+    if (index === retired) return this.#retiredTimes.get(id);
     return this.#aside.size === 0 ? -1 : (this.#aside.get(id) ?? -1);
   }
 
@@ -82,15 +82,15 @@ export class ExpiryHeap {
   retire(isRetired: (id: number) => boolean): void {
     const size = this.#size;
     this.#size = 0;
-    for (let place = 0; place < size; place++) {
-      const id = this.#ids[place] as number;
-      const timeMs = this.#times[place] as number;
+    for (let index = 0; index < size; index++) {
+      const id = this.#ids[index] as number;
+      const timeMs = this.#times[index] as number;
       if (isRetired(id)) {
         this.#retiredTimes.ensure(id);
         this.#retiredTimes.set(id, timeMs);
-        this.#places.set(id, retired);
+        this.#indexes.set(id, retired);
         this.#retiredCount++;
-      } else this.#settle(this.#size++, id, timeMs, this.#ties[place] as number);
+      } else this.#settle(this.#size++, id, timeMs, this.#ties[index] as number);
     }
   }
 
@@ -102,72 +102,72 @@ export class ExpiryHeap {
   putBack(idLimit: number): void {
     for (const [id, timeMs] of this.#aside) this.set(id, timeMs);
     for (let id = 0; id < idLimit && this.#retiredCount > 0; id++)
-      if (this.#places.get(id) === retired) this.set(id, this.timeOf(id));
+      if (this.#indexes.get(id) === retired) this.set(id, this.timeOf(id));
   }
 
   /** The key of `id` must be in the table already. */
   set(id: number, timeMs: number): void {
     if (this.#aside.size > 0) this.#aside.delete(id);
-    this.#places.ensure(id);
-    if (this.#places.get(id) === retired) this.remove(id);
-    let place = this.#places.get(id) - 1;
-    if (place === -1) {
-      if ((this.#ids.length - this.#size) * placesPerStep <= this.#ids.length) this.#grow();
-      place = this.#size++;
+    this.#indexes.ensure(id);
+    if (this.#indexes.get(id) === retired) this.remove(id);
+    let index = this.#indexes.get(id) - 1;
+    if (index === -1) {
+      if ((this.#ids.length - this.#size) * indexesPerStep <= this.#ids.length) this.#grow();
+      index = this.#size++;
     }
-    this.#settle(place, id, timeMs, this.#order.keyTie(id));
+    this.#settle(index, id, timeMs, this.#order.keyTie(id));
   }
 
   remove(id: number): void {
     if (this.#aside.size > 0) this.#aside.delete(id);
-    const stored = this.#places.get(id);
+    const stored = this.#indexes.get(id);
     if (stored === 0) return;
-    this.#places.set(id, 0);
+    this.#indexes.set(id, 0);
     if (stored === retired) {
       this.#retiredCount--;
       return;
     }
-    const place = stored - 1;
+    const index = stored - 1;
     const last = --this.#size;
-    if (place === last) return;
-    this.#settle(place, this.#ids[last] as number, this.#times[last] as number, this.#ties[last] as number);
+    if (index === last) return;
+    this.#settle(index, this.#ids[last] as number, this.#times[last] as number, this.#ties[last] as number);
   }
 
-  /** Puts an entry into the free place `hole`, after moving that place up or down to keep the order. */
+  /** Puts an entry into the free index `hole`, after moving that index up or down to keep the order. */
   #settle(hole: number, id: number, timeMs: number, tie: number): void {
-    let place = hole;
-    while (place > 0) {
-      const parent = (place - 1) >>> 1;
+    let index = hole;
+    while (index > 0) {
+      const parent = (index - 1) >>> 1;
       if (!this.#isAfter(parent, id, timeMs, tie)) break;
-      this.#move(parent, place);
-      place = parent;
+      this.#move(parent, index);
+      index = parent;
     }
     for (;;) {
-      let child = 2 * place + 1;
+      let child = 2 * index + 1;
       if (child >= this.#size) break;
-      if (child + 1 < this.#size && this.#isAfterPlace(child, child + 1)) child++;
+      if (child + 1 < this.#size && this.#isAfterIndex(child, child + 1)) child++;
       if (this.#isAfter(child, id, timeMs, tie)) break;
-      this.#move(child, place);
-      place = child;
+      this.#move(child, index);
+      index = child;
     }
-    this.#times[place] = timeMs;
-    this.#ties[place] = tie;
-    this.#ids[place] = id;
-    this.#places.set(id, place + 1);
-    if (place < this.#copied) this.#copyToLarger(place);
+    this.#times[index] = timeMs;
+    this.#ties[index] = tie;
+    this.#ids[index] = id;
+    this.#indexes.set(id, index + 1);
+    if (index < this.#copied) this.#copyToLarger(index);
   }
 
-  #isAfterPlace(place: number, other: number): boolean {
-    return this.#isAfter(place, this.#ids[other] as number, this.#times[other] as number, this.#ties[other] as number);
+  #isAfterIndex(index: number, other: number): boolean {
+    return this.#isAfter(index, this.#ids[other] as number, this.#times[other] as number, this.#ties[other] as number);
   }
 
-  /** True if the entry at `place` comes after the given one. */
-  #isAfter(place: number, id: number, timeMs: number, tie: number): boolean {
-    const time = this.#times[place] as number;
+  /** True if the entry at `index` comes after the given one. */
+  #isAfter(index: number, id: number, timeMs: number, tie: number): boolean {
+    const time = this.#times[index] as number;
     if (time !== timeMs) return time > timeMs;
-    const ownTie = this.#ties[place] as number;
+    const ownTie = this.#ties[index] as number;
     if (ownTie !== tie) return ownTie > tie;
-    return this.#order.compareKeys(this.#ids[place] as number, id) > 0;
+    return this.#order.compareKeys(this.#ids[index] as number, id) > 0;
   }
 
   #move(from: number, to: number): void {
@@ -175,7 +175,7 @@ export class ExpiryHeap {
     this.#times[to] = this.#times[from] as number;
     this.#ties[to] = this.#ties[from] as number;
     this.#ids[to] = id;
-    this.#places.set(id, to + 1);
+    this.#indexes.set(id, to + 1);
     if (to < this.#copied) this.#copyToLarger(to);
   }
 
@@ -187,7 +187,7 @@ export class ExpiryHeap {
       ties: new Int32Array(capacity),
       ids: new Int32Array(capacity),
     };
-    const end = Math.min(this.#ids.length, this.#copied + placesPerStep);
+    const end = Math.min(this.#ids.length, this.#copied + indexesPerStep);
     while (this.#copied < end) this.#copyToLarger(this.#copied++);
     if (end < this.#ids.length) return;
     ({ times: this.#times, ties: this.#ties, ids: this.#ids } = this.#larger);
@@ -195,10 +195,10 @@ export class ExpiryHeap {
     this.#copied = 0;
   }
 
-  #copyToLarger(place: number): void {
+  #copyToLarger(index: number): void {
     const { times, ties, ids } = this.#larger as HeapArrays;
-    times[place] = this.#times[place] as number;
-    ties[place] = this.#ties[place] as number;
-    ids[place] = this.#ids[place] as number;
+    times[index] = this.#times[index] as number;
+    ties[index] = this.#ties[index] as number;
+    ids[index] = this.#ids[index] as number;
   }
 }

@@ -3,7 +3,7 @@
  * Only keys with an intent or a waiting command are in the table. So a command looks up only its own keys, and none at
  * all while there are no such transactions.
  *
- * The amount that a transaction adds is kept at the counter ({@link CounterStore.reserve}), not here, so additions that
+ * The amount that a transaction adds is kept at the counter ({@link KeyStore.reserve}), not here, so additions that
  * fit do not wait for one another.
  */
 import type { Int64, Lsn } from "@quipu/core";
@@ -46,13 +46,13 @@ export interface Needs {
   readonly implied?: readonly KeyName[];
 }
 
-/** The place of a command in the wait queue of one key. */
-export interface Place {
+/** The ticket of a command in the wait queue of one key. */
+export interface Ticket {
   readonly intent: KeyIntents;
   readonly waiting: Waiting;
   mode: IntentMode;
-  next: Place | undefined;
-  previous: Place | undefined;
+  next: Ticket | undefined;
+  previous: Ticket | undefined;
 }
 
 export interface WaitingFields {
@@ -77,8 +77,8 @@ export interface WaitingFields {
 export class Waiting {
   readonly fields: WaitingFields;
   readonly storeKey: Uint8Array;
-  /** The command's places in the wait queues of all keys that it needs. */
-  readonly places: Place[] = [];
+  /** The command's tickets in the wait queues of all keys that it needs. */
+  readonly tickets: Ticket[] = [];
   /** Id among the entries of the table. */
   entry = -1;
 
@@ -114,8 +114,8 @@ export class KeyIntents {
   #owner: Owner | undefined;
   /** The number of further intents of each owner. A branch has one for each of its additions. */
   #others: Map<Owner, number> | undefined;
-  first: Place | undefined;
-  last: Place | undefined;
+  first: Ticket | undefined;
+  last: Ticket | undefined;
 
   constructor(id: number, database: Database, key: Uint8Array) {
     this.id = id;

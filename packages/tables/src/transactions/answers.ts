@@ -13,9 +13,9 @@ export interface Accepted {
   readonly decidedAtMs: number;
 }
 
-/** The outcome of one operation, with its place in the whole transaction. */
-export interface PlacedOutcome {
-  readonly place: number;
+/** The outcome of one operation, with its index in the whole transaction. */
+export interface IndexedOutcome {
+  readonly index: number;
   readonly outcome: OutcomeValue;
 }
 
@@ -24,12 +24,12 @@ export type StepAnswer =
    * `prepare`: the participant votes yes. Has the outcomes of operations that read or replace; those of additions are
    * known only at the finish.
    */
-  | { readonly type: "prepared"; readonly outcomes: readonly PlacedOutcome[] }
+  | { readonly type: "prepared"; readonly outcomes: readonly IndexedOutcome[] }
   /**
    * `decide`, `finish`, `resolve`: committed, with the outcomes of this shard's branch, and the log time of the
    * decision.
    */
-  | { readonly type: "committed"; readonly outcomes: readonly PlacedOutcome[]; readonly decidedAtMs: number }
+  | { readonly type: "committed"; readonly outcomes: readonly IndexedOutcome[]; readonly decidedAtMs: number }
   /** The transaction is aborted, by this step or an earlier one. */
   | { readonly type: "aborted" }
   /**
@@ -39,10 +39,10 @@ export type StepAnswer =
   | { readonly type: "die" }
   /** `prepare`, `decide`: a watched key was changed. */
   | { readonly type: "changed" }
-  /** `prepare`, `decide`: operation `place`, or condition `-1 - place`, would fail, and the atomicity is "all". */
+  /** `prepare`, `decide`: operation `index`, or condition `-1 - index`, would fail, and the atomicity is "all". */
   | {
       readonly type: "refused";
-      readonly place: number;
+      readonly index: number;
       readonly code: ErrorCode;
       readonly detail?: ErrorDetail | undefined;
     }
@@ -108,7 +108,7 @@ export function encodeStepAnswer(answer: StepAnswer): OutcomeValue {
   const kind = integer(kinds[answer.type]);
   switch (answer.type) {
     case "refused":
-      return array([kind, integer(answer.place), failure(answer.code, answer.detail)]);
+      return array([kind, integer(answer.index), failure(answer.code, answer.detail)]);
     case "replied":
       return array([kind, answer.reply]);
     case "pending": {
@@ -139,9 +139,9 @@ export function encodeStepAnswer(answer: StepAnswer): OutcomeValue {
   }
 }
 
-/** Appends each outcome with its place to `items`. */
-function withPlaced(items: OutcomeValue[], outcomes: readonly PlacedOutcome[]): readonly OutcomeValue[] {
-  for (const { place, outcome } of outcomes) items.push(integer(place), outcome);
+/** Appends each outcome with its index to `items`. */
+function withPlaced(items: OutcomeValue[], outcomes: readonly IndexedOutcome[]): readonly OutcomeValue[] {
+  for (const { index, outcome } of outcomes) items.push(integer(index), outcome);
   return items;
 }
 
@@ -157,7 +157,7 @@ export function decodeStepAnswer(outcome: OutcomeValue): StepAnswer {
   const rest = items.slice(1);
   switch (kind) {
     case kinds.refused:
-      return { type: "refused", place: numberOf(rest[0]), ...errorOf(rest[1]) };
+      return { type: "refused", index: numberOf(rest[0]), ...errorOf(rest[1]) };
     case kinds.replied:
       return { type: "replied", reply: rest[0] ?? nil };
     case kinds.pending:
@@ -178,11 +178,11 @@ function plainOf(kind: number): StepAnswer {
   throw new InvariantViolation(`no step answers kind ${kind}`);
 }
 
-/** Reads pairs of place and outcome from `items[first]` on. */
-function placedOf(items: readonly OutcomeValue[], first: number): readonly PlacedOutcome[] {
-  const placed: PlacedOutcome[] = [];
+/** Reads pairs of index and outcome from `items[first]` on. */
+function placedOf(items: readonly OutcomeValue[], first: number): readonly IndexedOutcome[] {
+  const placed: IndexedOutcome[] = [];
   for (let at = first; at + 1 < items.length; at += 2) {
-    placed.push({ place: numberOf(items[at]), outcome: items[at + 1] as OutcomeValue });
+    placed.push({ index: numberOf(items[at]), outcome: items[at + 1] as OutcomeValue });
   }
   return placed;
 }

@@ -3,12 +3,12 @@ import { type ByteReader, ByteWriter, DecodeError, invariant } from "@quipu/core
 import type { HashSum } from "../common/hash.ts";
 import { outcomeBytes, type OutcomeValue } from "../common/outcome.ts";
 import type { TransactionId } from "../common/transaction-id.ts";
-import type { CounterStore } from "../counters/counter-store.ts";
+import type { KeyStore } from "../counters/key-store.ts";
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import type { IntentTable, KeyIntents } from "../storage/intents.ts";
 import { type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
-import type { PlacedOutcome } from "./answers.ts";
+import type { IndexedOutcome } from "./answers.ts";
 import {
   type Branch,
   type BranchSlot,
@@ -36,7 +36,7 @@ const kind: EntryKind<BranchSlot> = {
 export class BranchStore implements EndingTable {
   readonly prefix: number = prefix;
   readonly #intents: IntentTable;
-  readonly #counters: CounterStore;
+  readonly #counters: KeyStore;
   readonly #replies: PendingReplies;
   readonly entries: KeptEntries<BranchSlot>;
   readonly #branches = new TransactionMap<Branch>();
@@ -51,7 +51,7 @@ export class BranchStore implements EndingTable {
   /** Approximate size of the outcomes. */
   #byteLength = 0;
 
-  constructor(intents: IntentTable, counters: CounterStore, replies: PendingReplies, writer: ByteWriter, sum: HashSum) {
+  constructor(intents: IntentTable, counters: KeyStore, replies: PendingReplies, writer: ByteWriter, sum: HashSum) {
     this.#replies = replies;
     this.#intents = intents;
     this.#counters = counters;
@@ -119,7 +119,7 @@ export class BranchStore implements EndingTable {
     return intent;
   }
 
-  addOutcome(slot: BranchSlot, outcome: PlacedOutcome): void {
+  addOutcome(slot: BranchSlot, outcome: IndexedOutcome): void {
     slot.outcomes.push(outcome);
     this.#byteLength += outcomeBytes(outcome.outcome);
   }
@@ -129,7 +129,7 @@ export class BranchStore implements EndingTable {
     for (const slot of branch.slots) {
       this.#byteLength -= bytesOf(slot);
       const known = [...slot.outcomes.splice(0), ...slot.reservations.filter((each) => each.mode === "add")];
-      for (const { place } of known) slot.outcomes.push({ place, outcome });
+      for (const { index } of known) slot.outcomes.push({ index, outcome });
       this.#byteLength += bytesOf(slot);
     }
   }

@@ -9,7 +9,7 @@ import { copiedKeyFields, listOf } from "../common/codec-fields.ts";
 import { outcomeCodec } from "../common/codec-outcome.ts";
 import { type CounterContent, readContent, writeContent } from "../common/counter-entry.ts";
 import type { KeyName } from "../common/keys.ts";
-import { type PlacedPublication, publicationFields } from "../common/publication.ts";
+import { type IndexedPublication, publicationFields } from "../common/publication.ts";
 import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import {
   type Age,
@@ -22,7 +22,7 @@ import {
   type TransactionOnce,
 } from "../common/transaction-id.ts";
 import { tieWith } from "../storage/kept-entries.ts";
-import type { Accepted, PlacedOutcome } from "./answers.ts";
+import type { Accepted, IndexedOutcome } from "./answers.ts";
 import type { OfTransaction } from "./transaction-map.ts";
 
 /** The change of one counter, hash or field. */
@@ -56,7 +56,7 @@ export interface ReservedRoom {
 }
 
 export type Reservation = KeyName & { readonly room: ReservedRoom } & (
-    | { readonly mode: "add"; readonly delta: Int64; readonly place: number }
+    | { readonly mode: "add"; readonly delta: Int64; readonly index: number }
     | { readonly mode: "read" | "fields" }
     | ({ readonly mode: "write" } & KeyChanges)
   );
@@ -67,9 +67,9 @@ export interface BranchSlot {
   readonly slot: number;
   reservations: Reservation[];
   /** Outcomes that are known after the prepare. */
-  readonly outcomes: PlacedOutcome[];
+  readonly outcomes: IndexedOutcome[];
   /** The messages that a commit publishes. */
-  readonly publications: PlacedPublication[];
+  readonly publications: IndexedPublication[];
   /** Id among the entries of the table. */
   entry: number;
 }
@@ -115,37 +115,37 @@ export class Branch implements Age, OfTransaction<Branch> {
     return this.#slots;
   }
 
-  /** Outcomes by place. Do not keep the array: the branch may change it. */
-  get outcomes(): readonly PlacedOutcome[] {
+  /** Outcomes by index. Do not keep the array: the branch may change it. */
+  get outcomes(): readonly IndexedOutcome[] {
     const [first] = this.#slots;
     if (first !== undefined && this.#slots.length === 1 && first.outcomes.length <= 1) return first.outcomes;
-    const outcomes: PlacedOutcome[] = [];
+    const outcomes: IndexedOutcome[] = [];
     for (const slot of this.#slots) for (const outcome of slot.outcomes) outcomes.push(outcome);
-    return outcomes.sort((left, right) => left.place - right.place);
+    return outcomes.sort((left, right) => left.index - right.index);
   }
 
   has(slot: number): boolean {
-    return this.#slots[this.#placeOf(slot)]?.slot === slot;
+    return this.#slots[this.#indexOf(slot)]?.slot === slot;
   }
 
   /** Returns the part in `slot`, and creates an empty one if needed. */
   in(slot: number): BranchSlot {
-    const place = this.#placeOf(slot);
-    const present = this.#slots[place];
+    const index = this.#indexOf(slot);
+    const present = this.#slots[index];
     if (present?.slot === slot) return present;
     const added: BranchSlot = { branch: this, slot, reservations: [], outcomes: [], publications: [], entry: -1 };
     if (present === undefined) this.#slots.push(added);
-    else this.#slots.splice(place, 0, added);
+    else this.#slots.splice(index, 0, added);
     return added;
   }
 
   /** Forgets the part in `slot`, which exists. */
   cut(slot: number): void {
-    this.#slots.splice(this.#placeOf(slot), 1);
+    this.#slots.splice(this.#indexOf(slot), 1);
   }
 
   /** The index of the slot, or where to insert it. */
-  #placeOf(slot: number): number {
+  #indexOf(slot: number): number {
     let from = 0;
     let to = this.#slots.length;
     while (from < to) {
@@ -169,11 +169,11 @@ export function copied(once: TransactionOnce | null): TransactionOnce | null {
 
 export const copiedOnceCodec: Codec<TransactionOnce | null> = codec.mapped(onceCodec, (once) => once, copied);
 
-export const placedOutcomesCodec: Codec<readonly PlacedOutcome[]> = listOf(
-  codec.struct<PlacedOutcome>({ place: varint, outcome: outcomeCodec }),
+export const indexedOutcomesCodec: Codec<readonly IndexedOutcome[]> = listOf(
+  codec.struct<IndexedOutcome>({ index: varint, outcome: outcomeCodec }),
 );
 
-const publicationsCodec = listOf(codec.struct<PlacedPublication>({ place: varint, ...publicationFields }));
+const publicationsCodec = listOf(codec.struct<IndexedPublication>({ index: varint, ...publicationFields }));
 
 /** The id of the transaction is in the store key. */
 const headCodec = codec.struct<Omit<BranchHead, "transaction">>({
@@ -203,7 +203,7 @@ const reserved = { ...copiedKeyFields, room: roomCodec };
 
 const reservationsCodec = listOf(
   codec.union<Reservation, "mode">("mode", {
-    add: [0, { ...reserved, delta: codec.int64, place: varint }],
+    add: [0, { ...reserved, delta: codec.int64, index: varint }],
     read: [1, reserved],
     write: [2, { ...reserved, entries: listOf(changeCodec), holds: listOf(holdChangeCodec) }],
     fields: [3, reserved],
@@ -223,7 +223,7 @@ export function writeBranchSlot(
   headCodec.write(writer, isFirst ? branch.head : { ...branch.head, participants: [], once: null });
   progressCodec.write(writer, branch);
   reservationsCodec.write(writer, reservations);
-  placedOutcomesCodec.write(writer, outcomes);
+  indexedOutcomesCodec.write(writer, outcomes);
   publicationsCodec.write(writer, part.publications);
 }
 
@@ -240,7 +240,7 @@ export function readBranchSlot(
   Object.assign(branch, progressCodec.read(reader));
   const entry = branch.in(slot);
   for (const reservation of reservationsCodec.read(reader)) entry.reservations.push(reservation);
-  for (const outcome of placedOutcomesCodec.read(reader)) entry.outcomes.push(outcome);
+  for (const outcome of indexedOutcomesCodec.read(reader)) entry.outcomes.push(outcome);
   for (const publication of publicationsCodec.read(reader)) entry.publications.push(publication);
   return entry;
 }

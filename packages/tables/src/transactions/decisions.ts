@@ -13,10 +13,10 @@ import { onceCodec, slotsCodec, type TransactionId, type TransactionOnce } from 
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { type EntryKind, KeptEntries } from "../storage/kept-entries.ts";
 import type { EndingTable } from "../storage/state-table.ts";
-import type { PlacedOutcome } from "./answers.ts";
+import type { IndexedOutcome } from "./answers.ts";
 import {
   copiedOnceCodec,
-  placedOutcomesCodec,
+  indexedOutcomesCodec,
   transactionOfKey,
   transactionStoreKey,
   transactionStoreKeyTie,
@@ -37,7 +37,7 @@ export interface Commitment {
   readonly deadlineMs: number;
   readonly decidedAtMs: number;
   readonly participants: readonly number[];
-  readonly outcomes: readonly PlacedOutcome[];
+  readonly outcomes: readonly IndexedOutcome[];
   readonly once: TransactionOnce | null;
 }
 
@@ -198,7 +198,7 @@ function encode(writer: ByteWriter, { state, deadlineMs }: Decision): void {
   writer.varint(state.startedAtMs);
   writer.varint(state.decidedAtMs);
   slotsCodec.write(writer, state.participants);
-  placedOutcomesCodec.write(writer, state.outcomes);
+  indexedOutcomesCodec.write(writer, state.outcomes);
   onceCodec.write(writer, state.once);
 }
 
@@ -206,7 +206,7 @@ function readCommitment(reader: ByteReader, transaction: TransactionId, deadline
   const startedAtMs = reader.varint();
   const decidedAtMs = reader.varint();
   const participants = slotsCodec.read(reader);
-  const outcomes = placedOutcomesCodec.read(reader);
+  const outcomes = indexedOutcomesCodec.read(reader);
   const once = copiedOnceCodec.read(reader);
   return { transaction, protocol: "two", startedAtMs, deadlineMs, decidedAtMs, participants, outcomes, once };
 }

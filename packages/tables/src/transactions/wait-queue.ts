@@ -19,7 +19,7 @@ import {
   type IntentTable,
   type KeyIntents,
   type Needs,
-  type Place,
+  type Ticket,
   Waiting,
   type WaitingFields,
 } from "../storage/intents.ts";
@@ -151,9 +151,9 @@ export class WaitQueue implements EndingTable {
     this.#candidates.delete(waiting);
     this.entries.remove(waiting.entry);
     this.#bytes -= byteLengthOf(waiting.fields);
-    for (const place of waiting.places) {
-      unlink(place);
-      this.changed(place.intent);
+    for (const ticket of waiting.tickets) {
+      unlink(ticket);
+      this.changed(ticket.intent);
     }
     this.#passEverything();
     if (transaction === null) return;
@@ -170,11 +170,11 @@ export class WaitQueue implements EndingTable {
    */
   #passEverything(): void {
     const { everything } = this.#intents;
-    for (let place = everything.first; place?.mode === "read"; place = everything.first) {
-      const { places } = place.waiting;
-      unlink(place);
-      places.splice(places.indexOf(place), 1);
-      this.#candidates.add(place.waiting);
+    for (let ticket = everything.first; ticket?.mode === "read"; ticket = everything.first) {
+      const { tickets } = ticket.waiting;
+      unlink(ticket);
+      tickets.splice(tickets.indexOf(ticket), 1);
+      this.#candidates.add(ticket.waiting);
     }
   }
 
@@ -200,7 +200,7 @@ export class WaitQueue implements EndingTable {
   mayRun(waiting: Waiting): boolean {
     return (
       this.entries.item(waiting.entry) === waiting &&
-      waiting.places.every(({ intent, mode, previous }) => previous === undefined && intent.admits(mode))
+      waiting.tickets.every(({ intent, mode, previous }) => previous === undefined && intent.admits(mode))
     );
   }
 
@@ -245,8 +245,8 @@ export class WaitQueue implements EndingTable {
   /** Queues the loaded commands in the order of their arrival. */
   finishLoad(needsOfBytes: (bytes: Uint8Array) => Needs): void {
     const loaded = [...this.entries.items()].sort((left, right) => left.compare(right));
-    for (const [place, waiting] of loaded.entries()) {
-      if (loaded[place - 1]?.compare(waiting) === 0) throw new DecodeError("a command waits twice");
+    for (const [ticket, waiting] of loaded.entries()) {
+      if (loaded[ticket - 1]?.compare(waiting) === 0) throw new DecodeError("a command waits twice");
       this.#enqueue(waiting, needsOfBytes(waiting.fields.bytes));
     }
   }
@@ -262,14 +262,14 @@ function join(waiting: Waiting, intent: KeyIntents, mode: IntentMode): void {
     if (last.mode !== mode) last.mode = "write";
     return;
   }
-  const place: Place = { intent, waiting, mode, next: undefined, previous: last };
-  if (last === undefined) intent.first = place;
-  else last.next = place;
-  intent.last = place;
-  waiting.places.push(place);
+  const ticket: Ticket = { intent, waiting, mode, next: undefined, previous: last };
+  if (last === undefined) intent.first = ticket;
+  else last.next = ticket;
+  intent.last = ticket;
+  waiting.tickets.push(ticket);
 }
 
-function unlink({ intent, next, previous }: Place): void {
+function unlink({ intent, next, previous }: Ticket): void {
   if (previous === undefined) intent.first = next;
   else previous.next = next;
   if (next === undefined) intent.last = previous;

@@ -19,13 +19,13 @@ import {
   noLeaderError,
   type Operation,
   outcomeOf,
-  type Place,
+  type Proposal,
   refusedError,
   sealedError,
   unknownError,
 } from "./operation.ts";
 
-interface Placed extends Place {
+interface Placed extends Proposal {
   readonly operation: Operation;
 }
 
@@ -243,7 +243,7 @@ export class Appends {
     return { term, leader, client };
   }
 
-  #place(operation: Operation, { term, first, last }: Place): void {
+  #place(operation: Operation, { term, first, last }: Proposal): void {
     if (this.#host.failpoint === "append-acknowledged-when-proposed" && operation.content.kind === "append") {
       this.#end(operation).resolve(appendedAt({ first, last }));
       return;
@@ -319,7 +319,7 @@ export class Appends {
   }
 }
 
-function fits({ content }: Operation, { first, last }: Place): boolean {
+function fits({ content }: Operation, { first, last }: Proposal): boolean {
   return last - first + 1 === (content.kind === "seal" ? 1 : content.records.length);
 }
 

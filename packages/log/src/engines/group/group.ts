@@ -513,7 +513,7 @@ interface Change {
   readonly resolve: () => void;
   readonly reject: (error: QuipuError) => void;
   /** Position of the first configuration entry of the change. */
-  place: { readonly term: Term; readonly index: LogIndex } | undefined;
+  proposal: { readonly term: Term; readonly index: LogIndex } | undefined;
 }
 
 /**
@@ -539,7 +539,7 @@ class Changes {
     if (this.#isClosed) return Promise.reject(new QuipuError("SHUTTING_DOWN", "the log is closed"));
     return new Promise((resolve, reject) => {
       const deadlineTicks = this.#host.nowTicks + this.#host.settings.changeDeadlineTicks;
-      const change: Change = { voters, learners, deadlineTicks, resolve, reject, place: undefined };
+      const change: Change = { voters, learners, deadlineTicks, resolve, reject, proposal: undefined };
       this.#asked.add(change);
       this.#host.run(() => this.#begin(change));
     });
@@ -551,15 +551,15 @@ class Changes {
     const { configuration, configurationIndex, delivered, term } = this.#host.inspect();
     const isFinal = !isJoint(configuration) && configurationIndex <= delivered;
     this.#open = this.#open.filter((change) => {
-      if (change.place === undefined) return true;
-      const reached = isFinal && configurationIndex >= change.place.index && isTarget(configuration, change);
+      if (change.proposal === undefined) return true;
+      const reached = isFinal && configurationIndex >= change.proposal.index && isTarget(configuration, change);
       if (reached) {
         change.resolve();
         return false;
       }
       // The next leader completes the changes that it finds in its log; this member does not know whether it found this
       // one.
-      const isLost = isFinal && term > change.place.term && configurationIndex > change.place.index;
+      const isLost = isFinal && term > change.proposal.term && configurationIndex > change.proposal.index;
       if (isLost) change.reject(unknownChange("another configuration replaced it"));
       return !isLost;
     });
@@ -589,7 +589,7 @@ class Changes {
       (answer) => {
         this.#asked.delete(change);
         if (answer.type === "proposed") {
-          change.place = { term: answer.term, index: answer.first };
+          change.proposal = { term: answer.term, index: answer.first };
           this.#open.push(change);
           return;
         }

@@ -18,57 +18,57 @@ import type { PersistContent } from "./group-host.ts";
 import { type LogLayout, type PlannedWrite, stateAfter } from "./log-layout.ts";
 
 /** The slot of a journal record. A negative number stands for a cut of all slots from its absolute value on. */
-type Place = number;
+type Slot = number;
 
 /** A journal as read from disk. */
 export interface Journal {
   /** Number of its first record in the write-ahead log. */
   readonly first: number;
-  readonly places: readonly Place[];
+  readonly slots: readonly Slot[];
   readonly entries: ReadonlyMap<LogIndex, Entry>;
 }
 
 /** Replays a journal from its first record on. */
 export class JournalReplay {
-  readonly #places: Place[] = [];
+  readonly #slots: Slot[] = [];
   readonly #entries: Map<LogIndex, Entry> = new Map();
 
   take(record: JournalRecord): void {
-    this.#places.push(placeOf(record));
+    this.#slots.push(slotOf(record));
     if (record.kind === "entry") this.#entries.set(record.entry.index, record.entry);
     else for (const slot of this.#entries.keys()) if (slot >= record.from) this.#entries.delete(slot);
   }
 
   end(first: number): Journal {
-    return { first, places: this.#places, entries: this.#entries };
+    return { first, slots: this.#slots, entries: this.#entries };
   }
 }
 
-/** The records that one write appends to the journal, and their places. */
+/** The records that one write appends to the journal, and their slots. */
 interface Written {
-  readonly places: Place[];
+  readonly slots: Slot[];
   readonly records: Uint8Array[];
 }
 
-function put({ places, records }: Written, entry: Entry): void {
-  places.push(entry.index);
+function put({ slots, records }: Written, entry: Entry): void {
+  slots.push(entry.index);
   records.push(encodeJournalEntry(entry));
 }
 
-function cut({ places, records }: Written, from: LogIndex): void {
-  places.push(-Number(from));
+function cut({ slots, records }: Written, from: LogIndex): void {
+  slots.push(-Number(from));
   records.push(encodeJournalCut(from));
 }
 
-function placeOf(record: JournalRecord): Place {
+function slotOf(record: JournalRecord): Slot {
   return record.kind === "entry" ? record.entry.index : -Number(record.from);
 }
 
 export class JournalLayout implements LogLayout {
   readonly maySplit = true;
   #state: GroupState;
-  /** The place of record `#first + i`. */
-  readonly #places = new NumberQueue();
+  /** The slot of record `#first + i`. */
+  readonly #slots = new NumberQueue();
   /** Number of the first record. */
   #first: number;
   /** The number of the record that holds slot `#below + 1 + i`, or 0 if the slot is empty. */
@@ -80,7 +80,7 @@ export class JournalLayout implements LogLayout {
     this.#state = { engine, hardState, start };
     this.#first = journal?.first ?? 1;
     this.#below = start.index;
-    this.#append(journal?.places ?? []);
+    this.#append(journal?.slots ?? []);
   }
 
   get start(): LogStart {
@@ -89,9 +89,9 @@ export class JournalLayout implements LogLayout {
 
   plan(persists: readonly PersistContent[]): PlannedWrite | undefined {
     const after = stateAfter(this.#state, persists);
-    const written: Written = { places: [], records: [] };
+    const written: Written = { slots: [], records: [] };
     for (const persist of persists) {
-      if (persist.restart !== undefined && this.#forgets(persist, written.places)) {
+      if (persist.restart !== undefined && this.#forgets(persist, written.slots)) {
         cut(written, (persist.restart.index + 1) as LogIndex);
       }
       if (persist.truncateFrom !== undefined) cut(written, persist.truncateFrom);
@@ -105,7 +105,7 @@ export class JournalLayout implements LogLayout {
       ...(trimUpTo !== undefined && { trimUpTo }),
       ...(records.length > 0 && { records }),
     };
-    return this.#planned(write, after, written.places);
+    return this.#planned(write, after, written.slots);
   }
 
   planTrim(trim: LogStart): PlannedWrite | undefined {
@@ -116,18 +116,18 @@ export class JournalLayout implements LogLayout {
   }
 
   planRewrite(entries: readonly Entry[]): PlannedWrite {
-    const written: Written = { places: [], records: [] };
+    const written: Written = { slots: [], records: [] };
     for (const entry of entries) put(written, entry);
-    const { places, records } = written;
+    const { slots, records } = written;
     const write = {
       hardState: encodeGroupState(this.#state),
       restartAt: this.#next,
       ...(records.length > 0 && { records }),
     };
-    return this.#planned(write, this.#state, places);
+    return this.#planned(write, this.#state, slots);
   }
 
-  #planned(write: GroupWrite, after: GroupState, places: readonly Place[]): PlannedWrite {
+  #planned(write: GroupWrite, after: GroupState, slots: readonly Slot[]): PlannedWrite {
     const { restartAt, trimUpTo } = write;
     return {
       write,
@@ -136,13 +136,13 @@ export class JournalLayout implements LogLayout {
         if (restartAt !== undefined) this.#begin(restartAt);
         if (trimUpTo !== undefined) this.#drop(trimUpTo);
         this.#beginAfter(after.start.index);
-        this.#append(places);
+        this.#append(slots);
       },
     };
   }
 
   get #next(): number {
-    return this.#first + this.#places.length;
+    return this.#first + this.#slots.length;
   }
 
   /**
@@ -150,7 +150,7 @@ export class JournalLayout implements LogLayout {
    * after a snapshot repeats the entries that it keeps above it. They are already in the journal, and stay there: if
    * they were cut and rewritten in several writes, a crash in between would lose accepted values.
    */
-  #forgets({ restart, append, restated = append }: PersistContent, before: readonly Place[]): boolean {
+  #forgets({ restart, append, restated = append }: PersistContent, before: readonly Slot[]): boolean {
     const start = restart?.index ?? 0;
     const kept = new Set<number>(restated.map(({ index }) => index));
     const isLost = (slot: number): boolean => slot > start && !kept.has(slot);
@@ -160,20 +160,20 @@ export class JournalLayout implements LogLayout {
   /** The last record of the obsolete head of the journal, if the log begins after `start`. */
   #idleUpTo(start: LogStart): number | undefined {
     let at = 0;
-    for (; at < this.#places.length; at++) {
-      const place = this.#places.at(at) as Place;
-      if (place > start.index && this.#holders.at(place - this.#below - 1) === this.#first + at) break;
+    for (; at < this.#slots.length; at++) {
+      const slot = this.#slots.at(at) as Slot;
+      if (slot > start.index && this.#holders.at(slot - this.#below - 1) === this.#first + at) break;
     }
     return at === 0 ? undefined : this.#first + at - 1;
   }
 
-  #append(added: readonly Place[]): void {
+  #append(added: readonly Slot[]): void {
     let number = this.#next;
-    for (const place of added) {
-      const at = place - this.#below - 1;
-      if (place < 0) this.#holders.cutTo(Math.max(0, -place - this.#below - 1));
+    for (const slot of added) {
+      const at = slot - this.#below - 1;
+      if (slot < 0) this.#holders.cutTo(Math.max(0, -slot - this.#below - 1));
       else if (at >= 0) this.#setHolder(at, number);
-      this.#places.push(place);
+      this.#slots.push(slot);
       number += 1;
     }
   }
@@ -196,7 +196,7 @@ export class JournalLayout implements LogLayout {
 
   /** Drops records that hold no slot above the start. */
   #drop(upTo: number): void {
-    this.#places.dropFirst(upTo + 1 - this.#first);
+    this.#slots.dropFirst(upTo + 1 - this.#first);
     this.#first = upTo + 1;
   }
 
@@ -206,7 +206,7 @@ export class JournalLayout implements LogLayout {
   }
 
   #begin(first: number): void {
-    this.#places.cutTo(0);
+    this.#slots.cutTo(0);
     this.#first = first;
     this.#holders.cutTo(0);
   }

@@ -36,11 +36,11 @@ export class LogSizes {
         continue;
       }
       invariant(this.#hasHoles, `entry ${entry.index} where ${end} is next`);
-      const place = entry.index - this.#first;
-      invariant(place >= this.#head, `entry ${entry.index}, the log begins at ${this.#first + this.#head}`);
-      while (this.#sizes.length < place) this.#sizes.push(0);
-      this.#bytes -= this.#sizes[place] ?? 0;
-      this.#sizes[place] = size;
+      const index = entry.index - this.#first;
+      invariant(index >= this.#head, `entry ${entry.index}, the log begins at ${this.#first + this.#head}`);
+      while (this.#sizes.length < index) this.#sizes.push(0);
+      this.#bytes -= this.#sizes[index] ?? 0;
+      this.#sizes[index] = size;
     }
   }
 

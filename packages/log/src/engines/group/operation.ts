@@ -14,7 +14,7 @@ export interface Operation {
 }
 
 /** The position at which a leader put an operation in its log. */
-export interface Place {
+export interface Proposal {
   readonly term: Term;
   readonly first: LogIndex;
   readonly last: LogIndex;
@@ -33,7 +33,7 @@ export function outcomeOf(answer: Answer): ForwardOutcome | undefined {
   return reason === "dropped" ? undefined : { kind: "refused", reason };
 }
 
-export function appendedAt({ first, last }: Pick<Place, "first" | "last">): Appended {
+export function appendedAt({ first, last }: Pick<Proposal, "first" | "last">): Appended {
   return { first: lsn(first), last: lsn(last) };
 }
 

@@ -53,9 +53,9 @@ function parametersFault(value: { readonly [Name in keyof GroupParameters]?: unk
 }
 
 function membersFault(members: readonly unknown[]): string | undefined {
-  for (const [place, member] of members.entries()) {
+  for (const [index, member] of members.entries()) {
     if (!isWhole(member, 1, u32Max)) return "a member is invalid";
-    if (place > 0 && member <= (members[place - 1] as number)) return "the members are not in ascending order";
+    if (index > 0 && member <= (members[index - 1] as number)) return "the members are not in ascending order";
   }
   return undefined;
 }

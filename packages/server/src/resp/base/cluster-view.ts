@@ -166,7 +166,7 @@ export class ClusterPort {
    * Returns the node to which a client with a command on `slot` is redirected, or "here" if this node executes or
    * forwards the command. Returns undefined if no node serves the slot.
    */
-  placeOf(slot: number): RedisClusterNode | "here" | undefined {
+  ownerOf(slot: number): RedisClusterNode | "here" | undefined {
     const role = this.roles.roleOfSlot(slot);
     if (role === undefined) return undefined;
     const { shard, master } = role;

@@ -1,6 +1,6 @@
 /** `Q.AWAIT lock token`: waits for a lock after the SDK has joined its wait queue with `Q.LOCK … WAIT` in a batch. */
 import { lockNameAt, tokenAt } from "@quipu/state/redis";
-import { awaitPlace } from "../../locks/take-lock.ts";
+import { awaitTurn } from "../../locks/take-lock.ts";
 import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry } from "../base/connection-interface.ts";
 import { replyWithLock } from "../base/lock-reply.ts";
@@ -16,8 +16,8 @@ export const awaitCommands: readonly CommandEntry[] = commandRows(ownCommand, [
       type: "flow",
       mustWait: ({ pendingOrdered }) => pendingOrdered > 0,
       run(connection, args) {
-        const place = { database: connection.client.database, key: lockNameAt(args, 1), token: tokenAt(args, 2) };
-        replyWithLock(connection, async (client) => ((await awaitPlace(client, place)) ? 1 : undefined));
+        const contender = { database: connection.client.database, key: lockNameAt(args, 1), token: tokenAt(args, 2) };
+        replyWithLock(connection, async (client) => ((await awaitTurn(client, contender)) ? 1 : undefined));
       },
     },
   },

@@ -203,9 +203,9 @@ export class OperationList {
   read(args: CommandArguments, at: number): number {
     const found = findOperation(args, at);
     if (found === undefined) {
-      const place = this.operations.length;
+      const index = this.operations.length;
       throw new Refusal(
-        `ERR operation ${place} of the ${this.#owner} is not a command on keys, or some of its arguments are missing`,
+        `ERR operation ${index} of the ${this.#owner} is not a command on keys, or some of its arguments are missing`,
       );
     }
     if (found.start === at && isAmbiguous(args, found)) {

@@ -1,4 +1,4 @@
-/** Decides if the disk has room for a merge (docs/design/storage.md#a-full-disk). The shards of a node share it. */
+/** Decides if the disk has room for a compaction (docs/design/storage.md#a-full-disk). The shards of a node share it. */
 
 export interface DiskRoom {
   readonly diskBytes: number;
@@ -12,11 +12,11 @@ export function diskReserveBytes(diskBytes: number): number {
   return Math.min(1024 ** 3, 0.05 * diskBytes);
 }
 
-/** A merge frees space if its output has at most this fraction of its input. */
+/** A compaction frees space if its output has at most this fraction of its input. */
 const freeingShareMax = 0.9;
 
-export class MergeRoom {
-  /** The estimated output of all merges in progress. */
+export class CompactionRoom {
+  /** The estimated output of all compactions in progress. */
   #claimedBytes = 0;
   readonly #read: () => Promise<DiskRoom>;
   #room: DiskRoom | undefined;
@@ -29,12 +29,12 @@ export class MergeRoom {
     this.#room = await this.#read().catch(() => undefined);
   }
 
-  claimDuring<Result>(merge: Promise<Result>, bytes: number): Promise<Result> {
+  claimDuring<Result>(compaction: Promise<Result>, bytes: number): Promise<Result> {
     this.#claimedBytes += bytes;
-    return merge.finally(() => (this.#claimedBytes -= bytes));
+    return compaction.finally(() => (this.#claimedBytes -= bytes));
   }
 
-  /** True if the merge may start, by the last measurement. Without one, or if the disk reports no size, every merge may. */
+  /** True if the compaction may start, by the last measurement. Without one, or if the disk reports no size, every compaction may. */
   allows(inputBytes: number, outputBytes: number): boolean {
     if (this.#room === undefined || this.#room.diskBytes === 0) return true;
     const { diskBytes, freeDiskBytes, spareBytes } = this.#room;

@@ -3,7 +3,7 @@
  */
 import { promisify } from "node:util";
 import { brotliCompress, brotliCompressSync, type BrotliOptions, constants } from "node:zlib";
-import type { BackupKey, BackupPlace } from "@quipu/backup";
+import type { BackupKey, BackupLocation } from "@quipu/backup";
 import { QuipuError, version } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
@@ -17,36 +17,36 @@ const keyCharactersMin = 32;
 /** These take half the time of the fastest DEFLATE, for the same size. */
 const params = { [constants.BROTLI_PARAM_QUALITY]: 1, [constants.BROTLI_PARAM_LGWIN]: 16 };
 const optionsFor = ({ length }: Uint8Array): BrotliOptions => ({ params, chunkSize: Math.max(16_384, length) });
-const compress: BackupPlace["compress"] = (bytes) => promisify(brotliCompress)(bytes, optionsFor(bytes));
+const compress: BackupLocation["compress"] = (bytes) => promisify(brotliCompress)(bytes, optionsFor(bytes));
 
 /** For commands: with one busy thread they disturb a server on the same machine less than with five, and are as fast. */
-export const compressInline: BackupPlace["compress"] = (bytes) =>
+export const compressInline: BackupLocation["compress"] = (bytes) =>
   Promise.resolve(brotliCompressSync(bytes, optionsFor(bytes)));
 
 /**
- * True if `place` is a URL and not a directory. A mistyped s3:/bucket counts as a URL, because a local directory of
+ * True if `location` is a URL and not a directory. A mistyped s3:/bucket counts as a URL, because a local directory of
  * that name would be lost with the machine.
  */
-export function isAddress(place: string): boolean {
-  return /^(?:[a-z0-9]+:\/\/|[a-z0-9]{2,}:\/|s3:)/i.test(place);
+export function isAddress(location: string): boolean {
+  return /^(?:[a-z0-9]+:\/\/|[a-z0-9]{2,}:\/|s3:)/i.test(location);
 }
 
 /** Opens a directory or bucket, and reads its key. Rejects with INVALID_CONFIGURATION if either is invalid. */
-export async function openPlace(place: string, keyFile?: string): Promise<BackupPlace> {
-  return placeOf(await openStore(place), readKey(keyFile));
+export async function openLocation(location: string, keyFile?: string): Promise<BackupLocation> {
+  return locationOf(await openStore(location), readKey(keyFile));
 }
 
-/** Returns the place of backups in a blob store or a directory, with the real clock and randomness. */
-export function placeOf(store: BlobStore | string, key?: BackupKey): BackupPlace {
+/** Returns the location of backups in a blob store or a directory, with the real clock and randomness. */
+export function locationOf(store: BlobStore | string, key?: BackupKey): BackupLocation {
   const blobs = typeof store === "string" ? new DirectoryStore(store) : store;
   return { blobs, key, version, clock: new NodeClock(), random: new CryptoRandom(), compress };
 }
 
-async function openStore(place: string): Promise<BlobStore> {
-  if (!isAddress(place)) return new DirectoryStore(place);
-  const match = /^s3:\/\/([^/]+)\/?(.*)$/.exec(place);
+async function openStore(location: string): Promise<BlobStore> {
+  if (!isAddress(location)) return new DirectoryStore(location);
+  const match = /^s3:\/\/([^/]+)\/?(.*)$/.exec(location);
   if (match === null) {
-    const text = `${place}: backups go to a directory, or to s3://BUCKET/PREFIX`;
+    const text = `${location}: backups go to a directory, or to s3://BUCKET/PREFIX`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   const [, bucket = "", prefix = ""] = match;

@@ -95,7 +95,7 @@ export interface CounterImage {
   readonly link: HashLink | null;
 }
 
-export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
+export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   readonly prefix: number = prefix;
   readonly entries: this = this;
   readonly #table: ByteTable;
@@ -176,7 +176,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return this.#table.idLimit;
   }
 
-  /** Prefetches the memory that {@link CounterStore.lookup} of the next keys will read. */
+  /** Prefetches the memory that {@link KeyStore.lookup} of the next keys will read. */
   prefetch(lookahead: Lookahead, bytes: Uint8Array, at: number, end: number): number {
     return lookahead.prefetch(this.#table, bytes, at, end);
   }
@@ -233,7 +233,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return (this.#words.word(id, fieldFlags) & kindMask) !== kindAbsent && this.departed?.has(id) !== true;
   }
 
-  /** As {@link CounterStore.isPresent}, but also true for departed entries. */
+  /** As {@link KeyStore.isPresent}, but also true for departed entries. */
   hasContent(id: number): boolean {
     return (this.#words.word(id, fieldFlags) & kindMask) !== kindAbsent;
   }
@@ -463,7 +463,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /**
-   * Like {@link CounterStore.write}, but does not update the hash of a field. Additions do that themselves, because
+   * Like {@link KeyStore.write}, but does not update the hash of a field. Additions do that themselves, because
    * this is the hot path.
    */
   writeAlone(id: number, value: Int64 | Uint8Array, lsn: number, index: number): void {
@@ -652,7 +652,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     };
   }
 
-  split(child: SplitChild, twin: CounterStore): TableSplit {
+  split(child: SplitChild, twin: KeyStore): TableSplit {
     return splitCounters(this, child, twin);
   }
 
@@ -679,7 +679,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /**
-   * Like {@link CounterStore.load}, but several times as fast, for an entry of a file and the rest of its run. It leaves
+   * Like {@link KeyStore.load}, but several times as fast, for an entry of a file and the rest of its run. It leaves
    * two checks to the state hash: that a key is new, and that it has this slot. No lookup finds the keys before
    * `linkLoaded`.
    */
@@ -749,7 +749,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.setGrants(id, content.grants);
   }
 
-  /** Lets lookups find the keys that {@link CounterStore.loadNext} has added. */
+  /** Lets lookups find the keys that {@link KeyStore.loadNext} has added. */
   linkLoaded(): void {
     this.#endRun();
     this.#table.linkAppended();
@@ -764,7 +764,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     if (!endDeparted(this, id, context)) endCounter(this, id, context);
   }
 
-  /** A tombstone with reservations stays until {@link CounterStore.reserve} removes the last one. */
+  /** A tombstone with reservations stays until {@link KeyStore.reserve} removes the last one. */
   forget(id: number): void {
     if (this.isLimitedItself(id)) return;
     this.rules.forgetCounter(id);
@@ -773,7 +773,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 }
 
 /** Ends a due key. A key with an intent stays until its transaction is complete (transactions/finish.ts). */
-function endCounter(counters: CounterStore, id: number, context: EndContext): void {
+function endCounter(counters: KeyStore, id: number, context: EndContext): void {
   if (isLeftoverDatabase(counters.database(id))) return counters.fields.endNext(id);
   if (context.isImported(id)) return keepImported(counters.expiry, id, context);
   if (context.hasIntent(id)) {

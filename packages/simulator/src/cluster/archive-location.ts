@@ -14,14 +14,14 @@ import {
 } from "@quipu/backup";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
-import { type Files, placeOn } from "../blobs.ts";
+import { type Files, locationOn } from "../blobs.ts";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
 import { ClusterLink, type LinkedHost } from "./cluster-link.ts";
 
-export interface ArchivePlaceOptions {
+export interface ArchiveLocationOptions {
   readonly random: Random;
   readonly scheduler: Scheduler;
   /** The history of each shard, indexed by shard. */
@@ -48,20 +48,20 @@ const requestsPerOutage = 100;
 
 export class SimulatedArchive {
   readonly files: Files = new Map();
-  readonly #options: ArchivePlaceOptions;
+  readonly #options: ArchiveLocationOptions;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly positions: readonly number[] })[] = [];
   /** The archive progress that the nodes have reported, keyed by node and shard. */
   readonly #reaches = new Map<string, ArchiveReach>();
   #awayUntilUs = 0;
 
-  constructor(options: ArchivePlaceOptions) {
+  constructor(options: ArchiveLocationOptions) {
     this.#options = options;
   }
 
   /** Connects one incarnation of a node, which runs on `clock`. */
   connect(node: number, clock: Clock): ArchiveAccess {
     const { guard, hasLostDisk, hosts, random } = this.#options;
-    const place = placeOn(this.files, {
+    const location = locationOn(this.files, {
       ...{ clock, random },
       request: (action) => this.#request(clock, action),
       onPut: (name, bytes) => guard(() => this.#observe(node, name, bytes)),
@@ -76,7 +76,7 @@ export class SimulatedArchive {
       });
     const log = { info: () => undefined, warn: report, error: report };
     const others = new ClusterLink({ hosts: hosts(), random, clock });
-    return { place, name: "the bucket", node, others, log, times, retryMs };
+    return { location, name: "the bucket", node, others, log, times, retryMs };
   }
 
   /** Reads a piece or a reach file that a node has stored. */
@@ -99,7 +99,7 @@ export class SimulatedArchive {
       if (!random.chance(1, requestsPerOutage)) return result;
       this.#awayUntilUs = scheduler.nowUs + random.below(outageUsMax);
     }
-    throw new QuipuError("CONNECTION_LOST", "the place of the archive is away");
+    throw new QuipuError("CONNECTION_LOST", "the location of the archive is away");
   }
 
   #store(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): void {
