@@ -86,13 +86,13 @@ const causes: Readonly<Record<TransactionStep["type"], (server: Server) => Promi
 };
 
 /** Lets the step stop its shards, and voids what the node reports, as the sentence of `quipu status` advises. */
-async function afterVoiding(step: TransactionStep["type"]): Promise<Server> {
+async function afterVoiding(step: TransactionStep["type"], cause = causes[step]): Promise<Server> {
   const server = new Server();
   const { cluster } = server;
   await server.start();
   const node = cluster.host(1).up;
   server.bug = step;
-  await causes[step](server);
+  await cause(server);
   await cluster.until(() => stoppedReplicas(node).length > 0);
   server.bug = undefined;
   for (const { shard, command, what } of stoppedReplicas(node)) {
@@ -121,6 +121,15 @@ test("after a voided finish, a retry learns which changes are in doubt, and repe
   const server = await afterVoiding("finish");
   expect(await transfer(server)).toBe("0:[!INDOUBT 1]");
   expect(await server.send(add("b"))).toBe("0:2");
+});
+
+test("after a voided finish, a committed RENAME is in doubt, and does not claim that its key was missing", async () => {
+  const request = once("1", rename);
+  const server = await afterVoiding("finish", async (each) => {
+    await each.send(add("a"));
+    return await each.send(request);
+  });
+  expect(await server.send(request)).toBe("0:[!INDOUBT]");
 });
 
 test("after a voided complete, a retry does not run again", async () => {

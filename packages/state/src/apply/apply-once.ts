@@ -213,7 +213,7 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
   const pending = state.pendingReplies.get(slot, bytes, idStart, idEnd);
   if (pending !== undefined) {
     // An incomplete cross-shard transaction uses this idempotency key. The same request can need only one shard now
-    // if it names another lock.
+    // if it names another lock, or if the shards were merged while the first one ran.
     const { low, high } = pending.once.fingerprint;
     return failure(low === fingerprint.low && high === fingerprint.high ? "INDOUBT" : "IDEMPOTENCY_MISMATCH");
   }

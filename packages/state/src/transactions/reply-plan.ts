@@ -55,7 +55,8 @@ function firstRefusal(outcomes: readonly (OutcomeValue | undefined)[], code?: Re
 export function refusalOfRename([source, target, description]: readonly (OutcomeValue | undefined)[]):
   | Refusal
   | undefined {
-  return refusalOfRenamedKeys(source, target) ?? firstRefusal([description]);
+  // A voided finish replaces the outcomes of probes too. That does not mean that the source was missing.
+  return firstRefusal([source], "INDOUBT") ?? refusalOfRenamedKeys(source, target) ?? firstRefusal([description]);
 }
 
 /** If the request `describes` its counter, the last command is the one that the coordinator has added for that. */
