@@ -497,7 +497,8 @@ test("transactions over several shards can be listed and resolved", async () => 
 });
 
 test("a status hashes the changes in slices, with turns for other clients in between", async () => {
-  const own = await memoryReplica();
+  // A machine hashes its changes by itself whenever log time reaches a new second, so the time stands still here.
+  const own = await memoryReplica(undefined, { timeSource: { monotonicMs: () => 0, wallMs: () => 1_800_000_000_000 } });
   const { machine } = own;
   const hashed = (): NodeStatus => {
     machine.stateHash();
