@@ -1,7 +1,9 @@
 /** Whoever replays a log stops at a record that this version cannot apply, or applies differently, and says so. */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { SlotSet, slotCount } from "@quipu/routing";
 import { locationOn } from "@quipu/simulator";
 import { PlacedCluster } from "@quipu/simulator/testing";
+import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 import { expect, test, vi } from "vitest";
 import { lastPositionOf } from "../src/format/backup.ts";
 import {
@@ -18,6 +20,7 @@ import {
   StandbyFollower,
   type StoredBackup,
 } from "../src/mod.ts";
+import { Replay } from "../src/replay/replay.ts";
 import { during, sourceOf } from "./memory-backup.ts";
 
 const query = { database: 0, key: new TextEncoder().encode("key"), sinceMs: 0, untilMs: Infinity, limit: 9 };
@@ -102,4 +105,39 @@ test("a restore, a history, a standby and a recovery stop if they compute other 
       message: expect.stringMatching(/shard 0 cannot be replayed: Quipu 9\.0\.0 had the state hash/) as string,
     });
   }
+});
+
+test("the replay of a split child compares the hashes in its log", async () => {
+  const add = (key: string): Command => ({ type: "add", database: 0, key: new TextEncoder().encode(key), delta: 1 });
+  const recordOf = (machine: CounterMachine, number: number, command: Command, hasHash = false): Uint8Array => {
+    const builder = new RecordBuilder();
+    builder.command(command);
+    const hash = hasHash ? { position: machine.appliedLsn, hash: machine.stateHash(), version: "1.0.0" } : undefined;
+    return builder.finish({ node: machine.epoch, incarnation: 1, number, epoch: machine.epoch, hash }, 1);
+  };
+  const childOf = (machine: CounterMachine): Promise<Replay> => {
+    const [staying, leaving] = [SlotSet.of([[0, 0]]), SlotSet.of([[1, slotCount - 1]])];
+    const split = { type: "split", child: 1, epoch: 2, base: lsn(100), leaving, staying } as const;
+    machine.apply(lsn(1), recordOf(machine, 1, add("first")));
+    machine.apply(lsn(2), recordOf(machine, 2, split));
+    return new Replay(0, machine, undefined).divide();
+  };
+  const { machine: writer } = await childOf(new CounterMachine());
+  const chunk = new ChunkBuilder();
+  for (const number of [1, 2]) {
+    const record = recordOf(writer, number, add("second"), number === 2);
+    writer.apply(lsn(100 + number), record);
+    chunk.record(lsn(100 + number), record);
+  }
+  const bytes = chunk.take();
+  const log = async function* (): Chunks {
+    yield bytes;
+  };
+  const replay = async (machine: CounterMachine): Promise<number> => {
+    const child = await childOf(machine);
+    await child.follow(log(), (position, record) => child.machine.apply(position, record) === "apply").next();
+    return child.machine.check.checkedUpTo;
+  };
+  await expect(replay(new CounterMachine({ keysMax: 1 }))).rejects.toMatchObject({ code: "STATE_DIVERGED" });
+  expect(await replay(new CounterMachine())).toBe(101);
 });

@@ -8,7 +8,7 @@ import {
   RestoreChoice,
   type RestoreSelector,
 } from "../src/mod.ts";
-import { lsn } from "@quipu/core";
+import { lsn, QuipuError } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test } from "vitest";
@@ -145,6 +145,18 @@ test("numbers in a backup from after the end of the archive are not given out ag
   );
   const incarnations = [first, { cluster: "1", from: 0.8, position: 20 }, { cluster: "1", from: 5, position: 90 }];
   expect(await laterThan(await filledLocation("switched off", incarnations))).toEqual([momentOf(5)]);
+});
+
+test("a restore does without another cluster's log that replays to other numbers, but not without its own", async () => {
+  const { location, ids } = await filledLocation("diverged", [production, drill]);
+  const choice = new RestoreChoice(location, { from: "/backups", cluster: "1" });
+  const error = new QuipuError("STATE_DIVERGED", "another hash");
+  const notes = await choice.use(({ later: [other], ...chosen }) => {
+    other?.onFailure?.(error);
+    return other === undefined ? Promise.resolve(chosen.notes) : Promise.reject(error);
+  });
+  expect(notes).toEqual([`Numbers given out until backup ${ids[1]} are unknown: another hash.`]);
+  await expect(choice.use(() => Promise.reject(error))).rejects.toBe(error);
 });
 
 test("without an archive, a restore to a moment names the backup before it", async () => {

@@ -53,8 +53,13 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
     log: Chunks,
     apply: ApplyRecord,
   ): AsyncGenerator<Takeover | { readonly type: "split"; readonly child: Replay<ShardSplit> }, void> {
+    const checked: ApplyRecord = (position, record, header) => {
+      // A split or a flush leaves a backlog, and a machine with a backlog compares no hashes.
+      this.machine.workOffBacklog(Infinity);
+      return apply(position, record, header);
+    };
     for await (const chunk of log) {
-      for (let stop = this.advance(chunk, apply); stop !== undefined; stop = this.advance(chunk, apply)) {
+      for (let stop = this.advance(chunk, checked); stop !== undefined; stop = this.advance(chunk, checked)) {
         if (stop.type === "ended") return;
         yield stop.type === "takeover" ? stop : { type: "split", child: await this.divide() };
       }

@@ -65,7 +65,7 @@ export class RestoreChoice {
       try {
         return await action({ id, moment, backup, later, successors, notes });
       } catch (error) {
-        if (isUnreadable(error) && this.#damageCount > damageCount) continue;
+        if (isUnusable(error) && this.#damageCount > damageCount) continue;
         if (!isBackupDamage(error) || this.#selector.backup !== undefined) throw error;
         this.#damaged.set(id, error);
       }
@@ -145,14 +145,14 @@ export class RestoreChoice {
   }
 
   /**
-   * Wraps a later backup so that a failure to read it is recorded. If it is damaged, or was written by a later version
-   * of Quipu, the restore can do without it.
+   * Wraps a later backup so that a failure to read it is recorded. If it is damaged, was written by a later version
+   * of Quipu, or replays to another state, the restore can do without it.
    */
   #noting(id: string, backup: StoredBackup): LaterBackup {
     return {
       ...backup,
       onFailure: (error) => {
-        if (isUnreadable(error)) this.#unread.set(id, error);
+        if (isUnusable(error)) this.#unread.set(id, error);
       },
     };
   }
@@ -234,6 +234,10 @@ export class RestoreChoice {
 /** Returns the id of the first cluster in the backup's chain of restores. */
 function originOf({ description: { cluster, ancestors = [] } }: StoredBackup): string {
   return ancestors[0] ?? cluster;
+}
+
+function isUnusable(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && (error.code === "STATE_DIVERGED" || isUnreadable(error));
 }
 
 function isBackupDamage(error: unknown): error is QuipuError {

@@ -147,7 +147,7 @@ export function withAdvice(error: unknown): unknown {
   return new QuipuError(error.code, `${error.message}. ${advice}.`, { cause: error });
 }
 
-/** Takes only the lock, which changes no file. Rejects like {@link takeDataDirectory}. */
+/** Takes only the lock, which changes only `guard/`. Rejects like {@link takeDataDirectory}. */
 export async function lockDataDirectory(directory: string): Promise<DirectoryLock> {
   try {
     return await lockDirectory(directory);
