@@ -41,8 +41,8 @@ test("a queue of numbers holds what an array would", () => {
   fc.assert(property, { numRuns: effort(200) });
 });
 
-test("a place that is not there is not set", () => {
+test("an index that is not there is not set", () => {
   const queue = new NumberQueue();
   queue.push(1);
-  expect(() => queue.set(1, 2)).toThrow("place 1 of 1");
+  expect(() => queue.set(1, 2)).toThrow("index 1 of 1");
 });
