@@ -8,6 +8,7 @@ import type { Random } from "@quipu/core";
 import { strayMs, strayUsMax } from "../clock.ts";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { ConsensusChecker } from "./checker.ts";
+import { isPossible } from "./features.ts";
 import type { ClusterHost } from "./host.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import type { GroupUnderTest } from "./node-under-test.ts";
@@ -99,6 +100,7 @@ export class Chaos {
   #isPartitioned = false;
   #sharedAtUs = 0;
   #shortages = 0;
+  #hasStrayed = false;
   /** The earliest time of the next request to switch. They get rarer, since each writes a record every 2 ms. */
   #nextSwitchRequestUs = 0;
   /** The time until which bad moments cause no faults. */
@@ -162,6 +164,7 @@ export class Chaos {
     if (happens(swarm.kills)) this.#do("kill", this.#target());
     if (happens(swarm.wipes)) this.#do("wipe", this.#target());
     if (happens(swarm.wallJumps)) this.#do("wallJump", this.#anyHost());
+    if (!this.#hasStrayed && isPossible["refused for a time in doubt"](swarm)) this.#strayEarly();
     if (happens(swarm.transfers)) this.#do("transfer", this.#target());
     if (happens(swarm.memberChanges)) this.#do("memberChange", this.#target());
     if (happens(swarm.switches)) this.#do("switch", this.#target());
@@ -378,6 +381,18 @@ export class Chaos {
     scheduler.schedule(pauseUsMin + random.below(longest), undefined, () => {
       if (host.incarnation === incarnation) host.resume();
     });
+  }
+
+  /** In some runs, sets all clocks days ahead while the clients begin. A single wrong clock is outvoted, and seldom raises a doubt. */
+  #strayEarly(): void {
+    const { hosts, logTimeMs, random } = this.#options;
+    if (logTimeMs() === 0 || !this.#anyHost().isReachable) return;
+    this.#hasStrayed = true;
+    if (!random.chance(1, 3)) return;
+    for (const host of hosts) {
+      host.met("wall clock days off for a moment");
+      host.wall.stray(strayMs + host.node * 600_000, strayUsMax);
+    }
   }
 
   #jump(host: ClusterHost): void {

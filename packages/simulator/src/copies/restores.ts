@@ -71,6 +71,7 @@ export class Restores {
   readonly #random: Random;
   /** The files of the backups that operators have made. */
   readonly #backups: Files = new Map();
+  #damagedFiles: Files | undefined;
 
   constructor(options: CopyOptions) {
     this.#options = options;
@@ -195,7 +196,7 @@ export class Restores {
     const changed = Uint8Array.from(bytes, (byte, index) => (index === at ? byte ^ 1 : byte));
     if (random.chance(1, 2)) files.delete(name);
     else files.set(name, changed);
-    return files;
+    return (this.#damagedFiles = files);
   }
 
   /** Restores, starts a node and has it checked. If the restore may refuse and does, it follows the advice in the error. */
@@ -229,7 +230,8 @@ export class Restores {
     for (const each of this.#options.workloads)
       await each.checkCopy?.((read) => machine.ask(node.handler, read), "restore");
     await machine.checkWrite(node);
-    if (swarm.merges > 0 && restored !== undefined) await verifyBackup(restored);
+    // A restore may have got a damaged file intact from another backup, which a verification does not read.
+    if (swarm.merges > 0 && restored !== undefined && files !== this.#damagedFiles) await verifyBackup(restored);
     if (restored?.description.shards.some(({ shard }) => node.machines[shard] === undefined) === true)
       effects.count("restored across a merge");
     machine.crash();
