@@ -70,6 +70,13 @@ describe("a placement", () => {
     expect(after(second, move([1, 5])).placementOf(1)).toBe(second.placementOf(1));
   });
 
+  test("whose move is cancelled counts its old nodes as complete at once, and not the half-copied ones", () => {
+    const placed: Placement = { ...everywhere, phase: "placed", nodes: [1, 2] };
+    const moving = after(withWrites(fiveNodes, { placements: new Map([[1, placed]]) }), move([3, 4]));
+    const cancelled = after(moving, { type: "cancelMove", shard: 1, nowMs: 8 });
+    expect(cancelled.placementOf(1)).toMatchObject({ phase: "releasing", nodes: [1, 2], leaving: [3, 4] });
+  });
+
   test("has 1 to 7 nodes, each once", () => {
     for (const wrong of [[], [1, 1], [1, 2, 3, 4, 5, 6, 7, 8]]) {
       expect(() => after(fiveNodes, move(wrong))).toThrow("1 to 7 replicas");
