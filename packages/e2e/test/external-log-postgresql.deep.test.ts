@@ -42,7 +42,7 @@ describe.skipIf(postgresMissing() !== undefined)("external-log nodes of a Postgr
     const numbers = [(await statusOf(one)).node, (await statusOf(two)).node];
     expect(new Set(numbers)).toEqual(new Set([1, 2]));
     const { stdout } = await runCli(["status", "--endpoint", two.httpUrl]);
-    expect(stdout).toMatch(/no synchronous standby .*: each change is on one disk only/);
+    expect(stdout).toMatch(/no synchronous standby .*, each change is on one disk only/);
   });
 
   test("counts are exact after a node is killed under load, and after PostgreSQL is", async () => {

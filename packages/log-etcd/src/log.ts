@@ -59,7 +59,9 @@ export class EtcdLog implements ExternalLog {
   }
 
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
-    await this.#quota.take(batch.length, "batch");
+    await this.#quota.count(batch.length);
+    // Publishing a checkpoint, which frees room, needs the metadata.
+    if (!this.#name.startsWith("metadata-")) this.#quota.checkRoom();
     const key = this.#batchKey(at.nextBatch);
     const head = headNote(this.#name, at.nextBatch + 1, tail);
     const reply = await this.#client.call<TxnReply>("write", "/v3/kv/txn", {

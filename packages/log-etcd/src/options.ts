@@ -3,7 +3,7 @@ import type { Clock, QuipuError } from "@quipu/core";
 
 /**
  * The fill level of etcd's database. `warn`: half of the quota is in use. `full`: 80 % is in use, or the file has
- * reached 95 % of the quota; appends fail with LOG_FULL.
+ * reached 95 % of the quota; appends fail with LOG_FULL, except those of the metadata.
  */
 export interface Pressure {
   readonly level: "ok" | "warn" | "full";

@@ -4,6 +4,7 @@
  */
 import type { EtcdSettings, Pressure } from "./options.ts";
 import { QuipuError } from "@quipu/core";
+import type { ExternalService } from "@quipu/log";
 import type { EtcdClient } from "./client.ts";
 import type { StatusReply } from "./wire.ts";
 
@@ -11,8 +12,6 @@ const warnRatio = 0.5;
 /** A warning ends below this ratio: the size in use varies by some pages with every write. */
 const calmRatio = 0.4;
 const fullRatio = 0.8;
-/** Snapshots may go further than the log, because they let it be trimmed. */
-const blobRatio = 0.9;
 /** A node checks again after it has written this share of the quota, because a burst could pass the rest between two timers. */
 const pollRatio = 1 / 256;
 /** etcd's alarm depends on the file size, regardless of free space inside the file. */
@@ -40,12 +39,24 @@ export class Quota {
     return this.#pressure;
   }
 
-  /** Counts a write of this size. Rejects with LOG_FULL if there is no room for it. */
-  async take(bytes: number, kind: "batch" | "blob"): Promise<void> {
-    if (this.#writtenBytes >= this.#pressure.quotaBytes * pollRatio) await this.poll();
+  /** The use of the room that the logs of shards have. A file that is too large leaves none, however empty it is. */
+  get room(): ExternalService["room"] {
     const { level, fileBytes, usedBytes, quotaBytes } = this.#pressure;
-    const fitsBlob = usedBytes < blobRatio * quotaBytes && fileBytes < fileFullRatio * quotaBytes;
-    if (kind === "blob" ? fitsBlob : level !== "full") return void (this.#writtenBytes += bytes);
+    if (fileBytes === 0) return undefined;
+    const bytesMax = Math.floor(fullRatio * quotaBytes);
+    return { usedBytes: level === "full" ? Math.max(usedBytes, bytesMax) : usedBytes, bytesMax };
+  }
+
+  /** Counts a write of this size. Measures the database first if this node has written much since it last did. */
+  async count(bytes: number): Promise<void> {
+    if (this.#writtenBytes >= this.#pressure.quotaBytes * pollRatio) await this.poll();
+    this.#writtenBytes += bytes;
+  }
+
+  /** Throws LOG_FULL if the rest of the quota is needed for the writes that free room. */
+  checkRoom(): void {
+    const { level, fileBytes, usedBytes, quotaBytes } = this.#pressure;
+    if (level !== "full") return;
     throw new QuipuError(
       "LOG_FULL",
       `etcd: its database has ${fileBytes} bytes, ${usedBytes} in use, of a quota of ${quotaBytes}; ` +

@@ -63,7 +63,7 @@ class Service implements EtcdService {
       ...values.blobs,
       put: async (name, bytes) => {
         await this.#isOurs();
-        await this.#quota.take(bytes.length, "blob");
+        await this.#quota.count(bytes.length);
         await values.blobs.put(name, bytes);
       },
     };
@@ -71,6 +71,36 @@ class Service implements EtcdService {
 
   get pressure(): Pressure {
     return this.#quota.pressure;
+  }
+
+  get room(): ExternalService["room"] {
+    return this.#quota.room;
+  }
+
+  /** A restored snapshot has another cluster id, and copied keys have other revisions. */
+  async fingerprint(): Promise<string> {
+    await this.#isOurs();
+    const key = `${this.#settings.prefix}format`;
+    const { header, kvs = [] } = await this.#client.call<RangeReply>("read", "/v3/kv/range", range(key));
+    if (kvs[0] === undefined) throw notOurs(key, "it was removed");
+    return `${header?.cluster_id}-${kvs[0].create_revision}`;
+  }
+
+  /** Asks for one key of each log, and skips the others, of which there may be millions. */
+  async listLogs(): Promise<readonly string[]> {
+    await this.#isOurs();
+    const base = `${this.#settings.prefix}log/`;
+    const names: string[] = [];
+    for (let from = base; ;) {
+      const request = { ...range(from, endOfPrefix(base), 1), keys_only: true };
+      const { kvs = [] } = await this.#client.call<RangeReply>("read", "/v3/kv/range", request);
+      if (kvs[0] === undefined) return names.sort();
+      const key = keyOf(kvs[0]);
+      const name = /^[0-9A-Za-z-]+(?=\/)/.exec(key.slice(base.length))?.[0];
+      if (name === undefined) throw notOurs(key, "it is not part of a log");
+      names.push(name);
+      from = endOfPrefix(this.#base(name));
+    }
   }
 
   async createLog(log: string): Promise<void> {

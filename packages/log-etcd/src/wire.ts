@@ -7,12 +7,14 @@ import { QuipuError } from "@quipu/core";
 export interface KeyValue {
   readonly key: string;
   readonly value?: string;
+  readonly create_revision?: string;
   readonly mod_revision?: string;
   /** Number of writes since the key was created. */
   readonly version?: string;
 }
 
 export interface RangeReply {
+  readonly header?: { readonly cluster_id?: string };
   readonly kvs?: readonly KeyValue[];
   readonly more?: boolean;
 }

@@ -154,11 +154,11 @@ test("a watch that etcd cancels, or that ends, begins again, and hints that some
   const log = await service.openLog("a");
   let hints = 0;
   await new Promise<void>((resolve) => {
-    const watch = log.watch((nextBatch) => {
+    const watch = log.watch?.((nextBatch) => {
       expect(nextBatch).toBeUndefined();
       hints += 1;
       if (hints < 3) return;
-      watch.close();
+      watch?.close();
       resolve();
     });
   });

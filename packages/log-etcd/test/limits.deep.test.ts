@@ -60,10 +60,16 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       });
       expect(seen.map(({ level }) => level)).toEqual(["warn", "full"]);
       expect(service.pressure).toMatchObject({ level: "full", quotaBytes: 12 * mebibyte });
-      const publish = async (): Promise<void> => {
-        for (let i = 0; i < 100; i++) await service.blobs.put(`chunk-${i}`, new Uint8Array(256 * 1024));
-      };
-      await expect(publish()).rejects.toThrow("of a quota of");
+      expect(service.room?.bytesMax).toBe(Math.floor(0.8 * 12 * mebibyte));
+      expect(service.room?.usedBytes).toBeGreaterThanOrEqual(0.8 * 12 * mebibyte);
+      // What it takes to publish a checkpoint still works, even beyond the quota that the service assumes.
+      for (let i = 0; i < 16; i++) await service.blobs.put(`chunk-${i}`, new Uint8Array(256 * 1024));
+      await service.createLog("metadata-1");
+      const metadata = await service.openLog("metadata-1");
+      expect(await metadata.append(await metadata.head(), new Uint8Array(1), lsn(2))).toMatchObject({ nextBatch: 2 });
+      expect(await service.registers.compareAndSet("root", 0, new Uint8Array(1))).toBe(true);
+      await service.removeLog("metadata-1");
+      await expect(log.append([new Uint8Array(1)])).rejects.toMatchObject({ code: "LOG_FULL" });
       for (const name of await service.blobs.list("")) await service.blobs.remove(name);
       const { tail } = await log.tail();
       await log.trim(lsn(tail - 1));
@@ -74,6 +80,7 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       await ask(endpoint, "/v3/kv/compaction", { revision: status.header.revision, physical: true });
       await ask(endpoint, "/v3/maintenance/defragment", {});
       while (service.pressure.level !== "ok") await pause(20);
+      expect(service.room?.usedBytes).toBeLessThan(6 * mebibyte);
       expect(await log.append([new Uint8Array(1)])).toEqual({ first: tail, last: tail });
       await log.close();
       await service.close();

@@ -63,7 +63,7 @@ describe.skipIf(etcdMissing() !== undefined)("three etcd members", () => {
     const reading = await reader.service.openLog("a");
     let hintedTo = 0;
     let hints = 0;
-    const watch = reading.watch((nextBatch) => {
+    const watch = reading.watch?.((nextBatch) => {
       hints += 1;
       hintedTo = Math.max(hintedTo, nextBatch ?? 0);
     });
@@ -80,7 +80,7 @@ describe.skipIf(etcdMissing() !== undefined)("three etcd members", () => {
     } finally {
       members.resume(0);
     }
-    watch.close();
+    watch?.close();
     await reader.service.close();
     await writer.service.close();
   });

@@ -101,9 +101,9 @@ describe.skipIf(etcdMissing() !== undefined)("etcd with TLS", () => {
     const { log: name } = JSON.parse(await engine.prepare()) as { readonly log: string };
     const raw = await service.openLog(name);
     const hint = new Promise((resolve) => {
-      const { close } = raw.watch((nextBatch) => {
+      const watch = raw.watch?.((nextBatch) => {
         if (nextBatch === undefined) return;
-        close();
+        watch?.close();
         resolve(nextBatch);
       });
     });

@@ -11,6 +11,7 @@ import {
   conflicts,
   connectFailure,
   type Failure,
+  readOnly,
   refusesUser,
   statementFailure,
   type StatementKind,
@@ -18,11 +19,21 @@ import {
   toError,
 } from "./failure.ts";
 import type { PostgresqlOptions, PostgresqlTls } from "./options.ts";
+import { SharedConnections } from "./sharing.ts";
 
-/** A column in the first row of a result. `standby` is true if the server is a standby, which may be behind. */
+/** Columns in the first row of a result that describe the server. */
 export interface FromServer {
+  /** True if the server is a standby, which may be behind. */
   readonly standby?: boolean;
+  /** The server's wall clock when the statement arrived. */
+  readonly wall_ms?: number;
 }
+
+/**
+ * Decides which connections a statement may use. `own` is for the two shared statements, appends and heads: each runs
+ * one at a time, and always finds a free connection.
+ */
+type Lane = "own" | "blobs" | "others";
 
 type Answer<Row> =
   | { readonly ok: true; readonly rows: readonly Row[] }
@@ -37,7 +48,12 @@ interface Server {
 
 const requestTimeoutMsDefault = 5_000;
 const connectTimeoutMsDefault = 3_000;
-const connectionsMaxDefault = 8;
+/** One for appends, one for heads, and two for everything else. */
+const connectionsMax = 4;
+/** A statement that takes longer tells the server's time too vaguely. */
+const clockRoundTripMsMax = 500;
+/** The server's time is forgotten after this time, in which an idle node polls several times. */
+const clockAgeMsMax = 5_000;
 /** An idle connection is closed after this time. */
 const idleTimeoutMs = 30_000;
 /** The time to wait for the server's reply after a statement was cancelled. */
@@ -51,6 +67,8 @@ export class PostgresqlClient {
   readonly #servers: readonly Server[];
   /** Index of the server in use. */
   #current = 0;
+  readonly #shared = new SharedConnections(connectionsMax - 2);
+  #serverClock: { readonly offsetMs: number; readonly atMs: number } | undefined;
   #isClosed = false;
 
   /** Throws INVALID_CONFIGURATION for invalid endpoints. */
@@ -65,11 +83,27 @@ export class PostgresqlClient {
     this.where = this.#servers.map(({ endpoint }) => endpoint).join(",");
   }
 
+  /** The server's wall clock minus this node's monotonic clock, if a recent statement has shown it. */
+  get clockOffsetMs(): number | undefined {
+    const { offsetMs, atMs = -Infinity } = this.#serverClock ?? {};
+    return this.#options.clock.monotonicMs() - atMs <= clockAgeMsMax ? offsetMs : undefined;
+  }
+
   /**
    * Runs one statement. If a server fails, is a standby or refuses the login, a `read` is repeated on another one, a
    * `write` only if it certainly did nothing. Rejects as specified by the port of external engines.
    */
-  async run<Row extends QueryResultRow & FromServer>(
+  run<Row extends QueryResultRow & FromServer>(
+    kind: StatementKind,
+    text: string,
+    values: readonly unknown[],
+    lane: Lane = "others",
+  ): Promise<readonly Row[]> {
+    const run = (): Promise<readonly Row[]> => this.#run<Row>(kind, text, values);
+    return lane === "own" ? run() : this.#shared.use(lane, run);
+  }
+
+  async #run<Row extends QueryResultRow & FromServer>(
     kind: StatementKind,
     text: string,
     values: readonly unknown[],
@@ -105,7 +139,7 @@ export class PostgresqlClient {
   }
 
   #poolOf(configuration: () => ClientConfig): pg.Pool {
-    const { connectTimeoutMs = connectTimeoutMsDefault, connectionsMax = connectionsMaxDefault } = this.#options;
+    const { connectTimeoutMs = connectTimeoutMsDefault } = this.#options;
     /** Reads the certificates again for each connection. */
     class Connection extends pg.Client {
       constructor() {
@@ -137,17 +171,29 @@ export class PostgresqlClient {
     }
     const statement = new Statement(client, server, this.#options.clock, timeoutMs);
     try {
+      const sentAtMs = this.#options.clock.monotonicMs();
       const { rows } = await client.query<Row>(text, [...values]);
       if (statement.isUnreplicated) return { ok: false, failure: unreplicated(server.endpoint) };
-      if (rows[0]?.standby === true) return { ok: false, failure: standby(server.endpoint) };
+      if (rows[0]?.standby === true) {
+        // After a failover, the same name leads to the new primary, but only on a new connection.
+        statement.isLost = true;
+        return { ok: false, failure: standby(server.endpoint) };
+      }
+      if (rows[0]?.wall_ms !== undefined) this.#learnTime(rows[0].wall_ms, sentAtMs);
       return { ok: true, rows };
     } catch (error) {
       const isAlive = !statement.isLost && (await client.query("SELECT 1").then(always, never));
-      if (!isAlive) statement.isLost = true;
-      return { ok: false, failure: statementFailure(server.endpoint, error, isAlive) };
+      const failure = statementFailure(server.endpoint, error, isAlive);
+      if (!isAlive || failure.state === readOnly) statement.isLost = true;
+      return { ok: false, failure };
     } finally {
       statement.end();
     }
+  }
+
+  #learnTime(wallMs: number, sentAtMs: number): void {
+    const atMs = this.#options.clock.monotonicMs();
+    if (atMs - sentAtMs <= clockRoundTripMsMax) this.#serverClock = { offsetMs: wallMs - (sentAtMs + atMs) / 2, atMs };
   }
 }
 
@@ -208,7 +254,7 @@ function unreplicated(endpoint: string): Failure {
 }
 
 function standby(endpoint: string): Failure {
-  const message = `postgresql ${endpoint}: the server is a standby and accepts no writes`;
+  const message = `postgresql ${endpoint}: the server is a standby and accepts no writes (use the address of the primary)`;
   return { message, isUntouched: true, isStandby: true };
 }
 

@@ -38,11 +38,25 @@ const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] 
   { state: "XX002", code: "LOG_CORRUPT" },
 ];
 
+/** What an operator can do about an error, by SQLSTATE or by the code of Node.js. */
+const advice: Readonly<Record<string, string>> = {
+  ENOTFOUND: "check the host in the URL",
+  ECONNREFUSED: "check the host and port in the URL, and that the server runs",
+  "28P01": "check the user and the password",
+  "28000": "check the user and sslmode in the URL, and the server's pg_hba.conf",
+  "3D000": "check the database in the URL, or create it",
+  "42501": "the role must own Quipu's schema and its tables: CREATE SCHEMA name AUTHORIZATION role",
+  "25006":
+    "use the address of the primary, or turn default_transaction_read_only off; a full disk may have turned it on",
+  "53100": "give the database more disk space; writes then continue",
+  "53300": "each node needs four connections: raise the limit, or use PgBouncer",
+};
+
 /** The SQLSTATEs of a conflict with another transaction. The statement did nothing, and can be repeated at once. */
 export const conflicts: readonly string[] = ["40001", "40P01"];
 
 /** The SQLSTATE of a write to a server that is a standby or was made read-only. */
-const readOnly = "25006";
+export const readOnly = "25006";
 
 /**
  * True if the server ended the connection (57P01 to 57P05), and for all connection errors, including those that
@@ -114,5 +128,6 @@ function textOf(endpoint: string, error: unknown): string {
   const { message, code = "" } = error as NodeJS.ErrnoException;
   // A host with several addresses fails with one error for each.
   const inner = error instanceof AggregateError ? (error.errors[0] as Error | undefined)?.message : undefined;
-  return `postgresql ${endpoint}: ${message || inner || code}`;
+  const how = advice[message.startsWith("SASL: ") ? "28P01" : code];
+  return `postgresql ${endpoint}: ${message || inner || code}${how === undefined ? "" : ` (${how})`}`;
 }

@@ -4,11 +4,12 @@
  * a different history.
  */
 import { createHash } from "node:crypto";
-import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { type Lsn, lsn, QuipuError } from "@quipu/core";
 import { type ExternalLog, KnownBatch, type LogHead, type Mark } from "@quipu/log";
 import type { FromServer, PostgresqlClient } from "./client.ts";
+import type { LogStatements } from "./log-statements.ts";
 import type { PostgresqlOptions } from "./options.ts";
-import { confirmed, isDurable, isReplicated, type Tables } from "./tables.ts";
+import { confirmed, isDurable, type Tables } from "./tables.ts";
 
 /** Maximum number of batches in one read, if they are small. */
 const readBatchesMax = 512;
@@ -17,19 +18,6 @@ const removedMax = 5_000;
 /** The size of a chained checksum: 128 bits, like the ids of batches. */
 export const chainBytes = 16;
 
-interface HeadRow extends FromServer {
-  /** int8 arrives as text. */
-  readonly first_batch: string | null;
-  readonly trimmed_up_to: string;
-  readonly sealed: boolean;
-  readonly number: string | null;
-  readonly tail: string;
-  readonly chain: Buffer;
-  /** The server's chained checksum of the newest batch that this node knows. */
-  readonly known: Buffer | null;
-  readonly replicated: boolean;
-}
-
 interface BatchRow extends FromServer {
   readonly number: string | null;
   readonly chain: Buffer;
@@ -37,7 +25,8 @@ interface BatchRow extends FromServer {
   readonly known: Buffer | null;
 }
 
-export interface PostgresqlLogOptions extends Pick<PostgresqlOptions, "clock" | "marks"> {
+export interface PostgresqlLogOptions extends Pick<PostgresqlOptions, "marks"> {
+  readonly shared: LogStatements;
   readonly client: PostgresqlClient;
   readonly tables: Tables;
   readonly name: string;
@@ -50,8 +39,6 @@ export class PostgresqlLog implements ExternalLog {
   readonly #known: KnownBatch;
   /** The furthest trim that this handle has seen. */
   #trimmed: Pick<LogHead, "firstBatch" | "trimmedUpTo"> = { firstBatch: 1, trimmedUpTo: 0 };
-  /** Called when this handle has appended. */
-  readonly #appended: Set<(nextBatch: number) => void> = new Set();
 
   constructor(options: PostgresqlLogOptions) {
     this.#options = options;
@@ -68,15 +55,13 @@ export class PostgresqlLog implements ExternalLog {
   }
 
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
-    const { client, name } = this.#options;
+    const { shared, name } = this.#options;
     const before = Buffer.from(at.token, "hex");
     const chain = createHash("sha256").update(before).update(batch).digest().subarray(0, chainBytes);
-    const values = [name, at.nextBatch, tail, chain, batch, before];
-    const [added] = await client.run("write", this.#statements.append, values);
-    if (added === undefined) return undefined;
+    if (!(await shared.appends.ask({ log: name, number: at.nextBatch, tail, chain, bytes: batch, before })))
+      return undefined;
     const token = chain.toString("hex");
     this.#known.learn({ number: at.nextBatch, chain: token });
-    for (const onAppended of this.#appended) onAppended(at.nextBatch + 1);
     const { firstBatch, trimmedUpTo } = this.#trimmed;
     return { ...at, nextBatch: at.nextBatch + 1, tail, firstBatch, trimmedUpTo, token };
   }
@@ -116,39 +101,15 @@ export class PostgresqlLog implements ExternalLog {
     }
   }
 
-  watch(onHint: (nextBatch?: number) => void): { readonly close: () => void } {
-    const { client, name, clock } = this.#options;
-    const watch = watchLog({
-      clock,
-      newest: async () => {
-        const [row] = await client.run<FromServer & { readonly number: string | null }>(
-          "read",
-          this.#statements.newest,
-          [name],
-        );
-        return Number(row?.number ?? 0);
-      },
-      known: () => this.#known.newest.number,
-      onHint,
-    });
-    this.#appended.add(onHint);
-    return {
-      close: () => {
-        this.#appended.delete(onHint);
-        watch.close();
-      },
-    };
+  learn({ nextBatch, token }: LogHead): void {
+    this.#known.learn({ number: nextBatch - 1, chain: token });
   }
 
-  /**
-   * Reads the head. If `isLinearizable`, a standby confirms that this server is still the primary. Otherwise the
-   * standby confirms only new batches.
-   */
   async #readHead(isLinearizable: boolean): Promise<LogHead> {
-    const { client, name, onReplication } = this.#options;
+    const { shared, name, onReplication } = this.#options;
     const known = this.#known.newest;
-    const [row] = await client.run<HeadRow>("read", this.#statements.head, [name, known.number, isLinearizable]);
-    if (row === undefined || row.first_batch === null || row.number === null) {
+    const row = await shared.heads.ask({ log: name, known: known.number, isLinearizable });
+    if (row.first_batch === null || row.number === null) {
       throw known.number < 0 ? this.#missing() : this.#lost(known, "does not have the log at all");
     }
     const firstBatch = Number(row.first_batch);
@@ -188,24 +149,11 @@ export class PostgresqlLog implements ExternalLog {
 }
 
 function statementsOn({ logs, batches }: Tables) {
-  const newest = `SELECT number, tail, chain FROM ${batches} WHERE log = $1 ORDER BY number DESC LIMIT 1`;
-  const known = (parameter: string): string =>
-    `(SELECT chain FROM ${batches} WHERE log = $1 AND number = ${parameter}::bigint) AS known`;
+  const known = `(SELECT chain FROM ${batches} WHERE log = $1 AND number = $3::bigint) AS known`;
   return {
-    head: `SELECT pg_is_in_recovery() AS standby, ${isReplicated} AS replicated, ${known("$2")},
-        l.first_batch, l.trimmed_up_to, l.sealed, b.number, b.tail, b.chain, ${confirmed("$3::boolean OR b.number > $2")}
-      FROM (SELECT) one LEFT JOIN ${logs} l ON l.log = $1 LEFT JOIN LATERAL (${newest}) b ON true`,
-    newest: `SELECT pg_is_in_recovery() AS standby, (SELECT number FROM (${newest}) b) AS number`,
-    // The lock lets appends run concurrently with each other, but not with a seal or a trim.
-    append: `INSERT INTO ${batches} (log, number, tail, chain, bytes)
-      SELECT l.log, $2::bigint, $3::bigint, $4::bytea, $5::bytea FROM ${logs} l
-      WHERE l.log = $1 AND NOT l.sealed AND l.first_batch <= $2 AND ${isDurable}
-        AND EXISTS (SELECT FROM ${batches} WHERE log = $1 AND number = $2 - 1 AND chain = $6::bytea)
-      FOR SHARE OF l
-      ON CONFLICT (log, number) DO NOTHING RETURNING number`,
     // One WAL entry confirms all new batches, so only the row of the first one emits it.
     read: `SELECT s.*, b.*, ${confirmed("b.number = greatest($2, $3::bigint + 1)")}
-      FROM (SELECT pg_is_in_recovery() AS standby, ${known("$3")}) s LEFT JOIN (
+      FROM (SELECT pg_is_in_recovery() AS standby, ${known}) s LEFT JOIN (
         SELECT number, chain, bytes FROM (
           SELECT *, sum(octet_length(bytes)) OVER (ORDER BY number) - octet_length(bytes) AS bytes_before
           FROM (
@@ -218,58 +166,8 @@ function statementsOn({ logs, batches }: Tables) {
     trim: `UPDATE ${logs} SET first_batch = $2, trimmed_up_to = $3 WHERE log = $1 AND first_batch < $2::bigint AND ${isDurable}`,
     // The newest batch stays, because the next append needs its chain.
     remove: `DELETE FROM ${batches} WHERE log = $1 AND number = ANY (ARRAY(
-        SELECT number FROM ${batches} WHERE log = $1 AND number < least($2, (SELECT number FROM (${newest}) b))
+        SELECT number FROM ${batches} WHERE log = $1 AND number < least($2, (SELECT max(number) FROM ${batches} WHERE log = $1))
         ORDER BY number LIMIT $3::integer
       )) RETURNING number`,
-  };
-}
-
-/**
- * The pause after a poll that found a new batch; it doubles while polls find none. Nodes that write notice each other
- * after one or two appends.
- */
-const pauseMsMin = 10;
-/** The longest pause: an idle log costs one small statement in this time. The external engine polls as well. */
-const pauseMsMax = 1_000;
-
-interface WatchOptions {
-  readonly clock: Clock;
-  /** The number of the newest batch on the server. */
-  readonly newest: () => Promise<number>;
-  /** The number of the newest batch that this node knows. */
-  readonly known: () => number;
-  readonly onHint: (nextBatch: number) => void;
-}
-
-/**
- * Polls for appends of other nodes. LISTEN would need its own session, which PgBouncer does not provide, and NOTIFY
- * makes all commits of the database wait for each other.
- */
-function watchLog({ clock, newest, known, onHint }: WatchOptions): { readonly close: () => void } {
-  let isClosed = false;
-  let pauseMs = pauseMsMin;
-  let last = known();
-  let cancel = (): void => undefined;
-  const poll = async (): Promise<void> => {
-    // The external engine reports an unreachable server.
-    const number = await newest().catch(() => 0);
-    if (isClosed) return;
-    const isNews = number > Math.max(last, known());
-    pauseMs = isNews ? pauseMsMin : Math.min(pauseMs * 2, pauseMsMax);
-    if (isNews) {
-      last = number;
-      onHint(number + 1);
-    }
-    next();
-  };
-  const next = (): void => {
-    cancel = clock.setTimer(pauseMs, () => void poll());
-  };
-  next();
-  return {
-    close: () => {
-      isClosed = true;
-      cancel();
-    },
   };
 }

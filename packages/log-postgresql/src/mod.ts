@@ -4,5 +4,5 @@
  */
 export { cancelStatement } from "./client.ts";
 export { LogMarks } from "./log-marks.ts";
-export type { PostgresqlOptions } from "./options.ts";
+export type { PostgresqlOptions, Replication } from "./options.ts";
 export { type PostgresqlService, postgresqlService } from "./service.ts";

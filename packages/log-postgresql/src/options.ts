@@ -29,14 +29,16 @@ export interface PostgresqlOptions {
   readonly requestTimeoutMs?: number;
   /** The time that a call waits for a connection. Default: 3 s. */
   readonly connectTimeoutMs?: number;
-  /**
-   * Maximum number of connections. Default: 8: the logs of many shards share them, and each statement takes some
-   * milliseconds.
-   */
-  readonly connectionsMax?: number;
   /** Maximum size of one value. Default: 1 MiB. */
   readonly valueBytesMax?: number;
   readonly marks?: MarkStore;
-  /** Called when the server starts or stops replicating each commit to a second disk. */
-  readonly onReplication?: (isReplicated: boolean) => void;
+  /** Called with the first head of a log, and whenever the server gains or loses its synchronous standby. */
+  readonly onReplication?: (replication: Replication) => void;
+}
+
+/** What is known about the copies of a commit, for operators. */
+export interface Replication {
+  readonly text: string;
+  /** True if nothing suggests that there is a second copy. */
+  readonly isWarning: boolean;
 }

@@ -1,11 +1,13 @@
 /** Logs, registers and blobs in one schema of a PostgreSQL database. */
 import { randomBytes } from "node:crypto";
-import { QuipuError } from "@quipu/core";
+import { invariant, QuipuError } from "@quipu/core";
 import type { BlobStore, ExternalLog, ExternalService, MetadataStore } from "@quipu/log";
 import { type FromServer, PostgresqlClient } from "./client.ts";
 import { chainBytes, PostgresqlLog } from "./log.ts";
+import { type LogStatements, logStatements } from "./log-statements.ts";
 import type { PostgresqlOptions } from "./options.ts";
-import { confirmed, creationOf, formatVersion, isDurable, type Tables, tablesIn } from "./tables.ts";
+import { claimSchema, replicationOf } from "./schema.ts";
+import { confirmed, isDurable, type Tables, tablesIn } from "./tables.ts";
 
 /** An {@link ExternalService} that also knows whether the log is on a second disk. */
 export interface PostgresqlService extends ExternalService {
@@ -22,11 +24,6 @@ export function postgresqlService(options: PostgresqlOptions): PostgresqlService
   return new Service(options);
 }
 
-interface SchemaRow extends FromServer {
-  readonly has_schema: boolean;
-  readonly has_format: boolean;
-}
-
 class Service implements PostgresqlService {
   readonly engine = "postgresql";
   readonly description: string;
@@ -37,6 +34,8 @@ class Service implements PostgresqlService {
   readonly #options: PostgresqlOptions;
   readonly #client: PostgresqlClient;
   readonly #tables: Tables;
+  readonly #shared: LogStatements;
+  #provider: string | undefined;
   #ready: Promise<void> | undefined;
 
   constructor(options: PostgresqlOptions) {
@@ -49,11 +48,30 @@ class Service implements PostgresqlService {
     this.#options = options;
     this.#client = new PostgresqlClient(options);
     this.#tables = tablesIn(schema);
+    this.#shared = logStatements(this.#client, this.#tables, options.clock);
     this.description = `postgresql ${this.#client.where}, schema ${schema}`;
     this.valueBytesMax = valueBytesMax;
     const values = { client: this.#client, tables: this.#tables, valueBytesMax, ready: () => this.#isOurs() };
     this.registers = registersOn(values);
     this.blobs = blobsOn(values);
+  }
+
+  get clockOffsetMs(): number | undefined {
+    return this.#client.clockOffsetMs;
+  }
+
+  async fingerprint(): Promise<string> {
+    await this.#isOurs();
+    const text = `SELECT pg_is_in_recovery() AS standby, value FROM ${this.#tables.fingerprint}`;
+    const [row] = await this.#client.run<FromServer & { readonly value: string }>("read", text, []);
+    invariant(row !== undefined, "the view of the fingerprint has one row");
+    return row.value;
+  }
+
+  async listLogs(): Promise<readonly string[]> {
+    await this.#isOurs();
+    const text = `SELECT s.*, l.log AS name ${one} ${this.#tables.logs} l ON true ORDER BY l.log`;
+    return namesOf(await this.#client.run<NameRow>("read", text, []));
   }
 
   async createLog(log: string): Promise<void> {
@@ -67,12 +85,12 @@ class Service implements PostgresqlService {
 
   async openLog(log: string): Promise<ExternalLog> {
     await this.#isOurs();
-    const { clock, marks } = this.#options;
+    const { marks } = this.#options;
     const opened = new PostgresqlLog({
       client: this.#client,
       tables: this.#tables,
       name: checkedName(log),
-      clock,
+      shared: this.#shared,
       ...(marks === undefined ? {} : { marks }),
       onReplication: (isReplicated) => this.#learn(isReplicated),
     });
@@ -83,9 +101,10 @@ class Service implements PostgresqlService {
   async removeLog(log: string): Promise<void> {
     await this.#isOurs();
     const { logs, batches } = this.#tables;
-    // Waits for appends in progress, and prevents new ones. Then no batch can appear any more.
-    await this.#client.run("write", `DELETE FROM ${logs} WHERE log = $1`, [checkedName(log)]);
-    await this.#client.run("write", `DELETE FROM ${batches} WHERE log = $1`, [log]);
+    const batchesGone = `DELETE FROM ${batches} WHERE log = $1`;
+    // Waits for appends in progress, and prevents new ones. Only the second statement sees the batches of the former.
+    const allGone = `WITH gone AS (DELETE FROM ${logs} WHERE log = $1) ${batchesGone}`;
+    for (const text of [allGone, batchesGone]) await this.#client.run("write", text, [checkedName(log)]);
     this.#options.marks?.remove(log);
   }
 
@@ -104,39 +123,13 @@ class Service implements PostgresqlService {
   }
 
   async #claim(): Promise<void> {
-    if (await this.#hasTables()) return;
-    try {
-      await this.#client.run("write", creationOf(this.#tables, await this.#hasSchema()), []);
-    } catch (error) {
-      // Another node may have created them at the same time.
-      if (!(await this.#hasTables())) throw error;
-    }
-  }
-
-  async #hasSchema(): Promise<boolean> {
-    return (await this.#readSchema()).has_schema;
-  }
-
-  async #hasTables(): Promise<boolean> {
-    const { schema, format } = this.#tables;
-    if (!(await this.#readSchema()).has_format) return false;
-    const [row] = await this.#client.run<{ readonly version: number }>("read", `SELECT version FROM ${format}`, []);
-    if (row?.version === formatVersion) return true;
-    const what = `the schema ${schema} has format ${row?.version}, and this version of Quipu supports ${formatVersion}`;
-    throw new QuipuError("INVALID_CONFIGURATION", `postgresql ${this.#client.where}: ${what}`);
-  }
-
-  async #readSchema(): Promise<SchemaRow> {
-    const text = `SELECT pg_is_in_recovery() AS standby, EXISTS (SELECT FROM pg_namespace WHERE nspname = $1) AS has_schema,
-      EXISTS (SELECT FROM pg_tables WHERE schemaname = $1 AND tablename = 'format') AS has_format`;
-    const [row] = await this.#client.run<SchemaRow>("read", text, [this.#tables.schema]);
-    return row ?? { has_schema: false, has_format: false };
+    this.#provider = await claimSchema(this.#client, this.#tables);
   }
 
   #learn(isReplicated: boolean): void {
     if (this.isReplicated === isReplicated) return;
     this.isReplicated = isReplicated;
-    this.#options.onReplication?.(isReplicated);
+    this.#options.onReplication?.(replicationOf(isReplicated, this.#provider));
   }
 }
 
@@ -203,25 +196,29 @@ function blobsOn(options: ValuesOptions): BlobStore {
       await ready();
       const text = `INSERT INTO ${table} SELECT $1, $2::bytea WHERE ${isDurable}
         ON CONFLICT (name) DO UPDATE SET value = excluded.value`;
-      await client.run("write", text, [name, bytes]);
+      await client.run("write", text, [name, bytes], "blobs");
     },
     async get(name) {
       await ready();
       const text = `SELECT s.*, b.value ${one} ${table} b ON b.name = $1`;
-      const [row] = await client.run<ValueRow>("read", text, [name]);
+      const [row] = await client.run<ValueRow>("read", text, [name], "blobs");
       return row?.value ?? undefined;
     },
     async remove(name) {
       await ready();
-      await client.run("write", `DELETE FROM ${table} WHERE name = $1`, [name]);
+      await client.run("write", `DELETE FROM ${table} WHERE name = $1`, [name], "blobs");
     },
     async list(prefix) {
       await ready();
-      const text = `SELECT s.*, b.name ${one} ${table} b ON starts_with(b.name, $1) ORDER BY b.name`;
-      const rows = await client.run<NameRow>("read", text, [prefix]);
-      return rows.flatMap(({ name }) => (name === null ? [] : [name]));
+      // Names are ASCII, so this range of the index has exactly those with the prefix.
+      const text = `SELECT s.*, b.name ${one} ${table} b ON b.name >= $1 AND b.name < $2 ORDER BY b.name`;
+      return namesOf(await client.run<NameRow>("read", text, [prefix, `${prefix}\x7f`]));
     },
   };
+}
+
+function namesOf(rows: readonly NameRow[]): readonly string[] {
+  return rows.flatMap(({ name }) => (name === null ? [] : [name]));
 }
 
 function checkSize({ valueBytesMax }: ValuesOptions, name: string, { length }: Uint8Array): void {

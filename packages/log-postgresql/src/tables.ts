@@ -14,11 +14,18 @@ export interface Tables {
   readonly batches: string;
   readonly registers: string;
   readonly blobs: string;
-  /** Exists if the schema is Quipu's. */
+  /** Has the column `quipu_version` if the schema is Quipu's. */
   readonly format: string;
+  /**
+   * A materialized view of one random value. A dump holds only its query, so each restore draws a new value, whereas
+   * standbys and pg_upgrade copy its file.
+   */
+  readonly fingerprint: string;
 }
 
 export const formatVersion = 1;
+
+export const tableNames: readonly string[] = ["batches", "blobs", "fingerprint", "format", "logs", "registers"];
 
 /** Returns the qualified table names. `schema` must consist of letters, digits, `_` and `-`. */
 export function tablesIn(schema: string): Tables {
@@ -30,6 +37,7 @@ export function tablesIn(schema: string): Tables {
     registers: table("registers"),
     blobs: table("blobs"),
     format: table("format"),
+    fingerprint: table("fingerprint"),
   };
 }
 
@@ -55,8 +63,10 @@ const vacuum = (rows: number): string =>
 export function creationOf(tables: Tables, hasSchema: boolean): string {
   const steps = [
     ...(hasSchema ? [] : [`CREATE SCHEMA "${tables.schema}"`]),
-    `CREATE TABLE ${tables.format} (version integer NOT NULL)`,
+    `CREATE TABLE ${tables.format} (quipu_version integer NOT NULL)`,
     `INSERT INTO ${tables.format} VALUES (${formatVersion})`,
+    `CREATE MATERIALIZED VIEW ${tables.fingerprint} AS
+       SELECT to_hex((extract(epoch FROM clock_timestamp()) * 1e6)::bigint) || '-' || to_hex((random() * 1e15)::bigint) AS value`,
     `CREATE TABLE ${tables.logs} (
        log text COLLATE "C" PRIMARY KEY, first_batch bigint NOT NULL DEFAULT 1, trimmed_up_to bigint NOT NULL DEFAULT 0,
        sealed boolean NOT NULL DEFAULT false
@@ -73,6 +83,9 @@ export function creationOf(tables: Tables, hasSchema: boolean): string {
   ];
   return `DO $quipu$ BEGIN ${steps.join(";\n")}; END $quipu$`;
 }
+
+/** An SQL column with the server's time. */
+export const wallMs = "date_part('epoch', statement_timestamp()) * 1000 AS wall_ms";
 
 /** An SQL condition that is true if the server is configured with a synchronous standby. */
 export const isReplicated = "current_setting('synchronous_standby_names') <> ''";

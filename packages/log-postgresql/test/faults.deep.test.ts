@@ -50,7 +50,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql that fails", { time
       primary,
       "SELECT count(*)::int AS waiting FROM pg_stat_activity WHERE application_name = 'quipu'",
     );
-    expect(row?.["waiting"]).toBeLessThanOrEqual(8);
+    expect(row?.["waiting"]).toBeLessThanOrEqual(4);
     await servers.restart(1);
     await log.append([bytes("after")]);
     const texts = await textsOf(log);

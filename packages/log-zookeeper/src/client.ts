@@ -18,6 +18,7 @@ import {
   readAll,
   remove,
   setData,
+  type Stat,
   transaction,
   type TransactionResult,
 } from "./wire/protocol.ts";
@@ -89,6 +90,14 @@ export class Client {
   readEach(paths: readonly string[]): Promise<readonly (Node | undefined)[]> {
     return this.#insist("read", async () => {
       const found = await Promise.all(paths.map((path) => this.#session.ask(getData(path, false))));
+      return found.map((reply, index) => this.#present(paths[index] ?? "", reply));
+    });
+  }
+
+  /** Like {@link readEach}, without the values. */
+  statEach(paths: readonly string[]): Promise<readonly (Stat | undefined)[]> {
+    return this.#insist("read", async () => {
+      const found = await Promise.all(paths.map((path) => this.#session.ask(exists(path, false))));
       return found.map((reply, index) => this.#present(paths[index] ?? "", reply));
     });
   }

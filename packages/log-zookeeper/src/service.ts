@@ -15,6 +15,7 @@ import {
   unescapeName,
 } from "./layout.ts";
 import { ZooKeeperLog } from "./log.ts";
+import { Usage } from "./usage.ts";
 import type { Endpoint } from "./wire/connection.ts";
 import { code, type Operation } from "./wire/protocol.ts";
 
@@ -36,6 +37,10 @@ export interface ZooKeeperOptions {
   readonly valueBytesMax?: number;
   /** Maximum number of appends to one log; at half of it the log reports `needsRollover`. Tests reduce it. */
   readonly appendsMax?: number;
+  /** The size that the data should stay below: a quarter of the servers' heap. Default: 256 MiB. */
+  readonly bytesMax?: number;
+  /** The size of the data is measured at most this often, and only while somebody asks for `room`; default 10,000. */
+  readonly measureIntervalMs?: number;
 }
 
 const portDefault = 2181;
@@ -49,6 +54,11 @@ const valueBytesMaxDefault = 960 * 1024;
  * created and when it is removed. Half of this limit is 500 million batches.
  */
 const appendsMaxDefault = 1_000_000_000;
+/**
+ * ZooKeeper keeps all data in its heap, by default 1,000 MB, and has no limit of its own before that is exhausted. A
+ * large value can take twice its size there, and the server needs as much again for its own work.
+ */
+const bytesMaxDefault = 256 * 1024 * 1024;
 /** If several clients create the prefix at once, all but one check again. */
 const prepareAttemptsMax = 5;
 
@@ -69,6 +79,8 @@ class ZooKeeperService implements ExternalService {
   readonly #layout: Layout;
   readonly #client: Client;
   readonly #appendsMax: number;
+  readonly #bytesMax: number;
+  readonly #usage: Usage;
   #prepared: Promise<Client> | undefined;
 
   constructor(options: ZooKeeperOptions) {
@@ -86,8 +98,32 @@ class ZooKeeperService implements ExternalService {
     });
     this.description = `${this.#client.where}, prefix ${prefix}`;
     const ready = (): Promise<Client> => this.#ready();
+    this.#bytesMax = options.bytesMax ?? bytesMaxDefault;
+    this.#usage = new Usage(ready, this.#layout, options.measureIntervalMs ?? 10_000);
     this.registers = new ZooKeeperRegisters(ready, this.#layout, this.valueBytesMax);
     this.blobs = new ZooKeeperBlobs(ready, this.#layout, this.valueBytesMax);
+  }
+
+  get room(): ExternalService["room"] {
+    const { usedBytes } = this.#usage;
+    return usedBytes === undefined ? undefined : { usedBytes, bytesMax: this.#bytesMax };
+  }
+
+  /** A copy of a node is created by another transaction, at another time. */
+  async fingerprint(): Promise<string> {
+    const client = await this.#ready();
+    const { format } = this.#layout;
+    const [node] = await client.readLatest(format, [format]);
+    if (node === undefined) throw client.error("LOG_CORRUPT", `${format} is missing: another client removed it`);
+    return node.creation;
+  }
+
+  async listLogs(): Promise<readonly string[]> {
+    const client = await this.#ready();
+    const { format, logs } = this.#layout;
+    const [names] = await client.listLatest(format, [logs]);
+    if (names === undefined) throw client.error("LOG_CORRUPT", `${logs} is missing: another client removed it`);
+    return names.map((name) => unescapeName(name) ?? name).sort();
   }
 
   async createLog(log: string): Promise<void> {

@@ -179,7 +179,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
   test("a session is taken up again after a short cut, and a new one begun after it has expired; watches go on", async () => {
     const { proxy, log, truth } = await openBoth({ timeoutMs: 20_000 });
     let heard: (() => void) | undefined;
-    const watch = log.watch(() => heard?.());
+    const watch = log.watch?.(() => heard?.());
     const untilHint = async (): Promise<void> => {
       const hint = new Promise<void>((resolve) => (heard = resolve));
       await appendTo(truth, await truth.head(), "x");
@@ -202,13 +202,13 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     await log.head();
     expect(proxy.sessions.slice(2)).toEqual([again, 0n]);
     await untilHint();
-    watch.close();
+    watch?.close();
   });
 
   test("a watcher hears of a seal, too", async () => {
     const { log, truth } = await openBoth();
     let isSealed = false;
-    const hint = new Promise<void>((resolve) => log.watch(() => isSealed && resolve()));
+    const hint = new Promise<void>((resolve) => log.watch?.(() => isSealed && resolve()));
     await log.head(); // This request follows the watch, so the watch is set when it returns.
     isSealed = true;
     await truth.seal();

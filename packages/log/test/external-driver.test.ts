@@ -314,7 +314,7 @@ function tampering(
         append: (...call: Parameters<typeof log.append>) => log.append(...call),
         seal: () => log.seal(),
         trim: (...call: Parameters<typeof log.trim>) => log.trim(...call),
-        watch: (onHint: Parameters<typeof log.watch>[0]) => log.watch(onHint),
+        watch: log.watch?.bind(log),
       });
     },
   });
@@ -340,7 +340,7 @@ function counting(service: ExternalService): Counted {
           read: (...call: Parameters<typeof log.read>) => (counted.reads++, log.read(...call)),
           seal: () => log.seal(),
           trim: (...call: Parameters<typeof log.trim>) => log.trim(...call),
-          watch: (onHint: Parameters<typeof log.watch>[0]) => log.watch(onHint),
+          watch: log.watch?.bind(log),
         };
       },
     }),

@@ -57,9 +57,15 @@ export type Operation =
 /** The access right on the nodes that Quipu creates. */
 export type Access = "everybody" | "creator";
 
-export interface Node {
+export interface Node extends Stat {
   readonly value: Uint8Array;
+}
+
+export interface Stat {
+  /** The id and the time of the transaction that created the node, in hex digits. */
+  readonly creation: string;
   readonly version: number;
+  readonly valueBytes: number;
   readonly children: number;
 }
 
@@ -89,8 +95,8 @@ export const getData = (path: string, watch: boolean): Request<Node> =>
   request(opCode.getData, new JuteWriter().string(path).boolean(watch), readNode);
 
 /** The watch is also set if the node does not exist. */
-export const exists = (path: string, watch: boolean): Request<void> =>
-  request(opCode.exists, new JuteWriter().string(path).boolean(watch), nothing);
+export const exists = (path: string, watch: boolean): Request<Stat> =>
+  request(opCode.exists, new JuteWriter().string(path).boolean(watch), readStat);
 
 export const getChildren = (path: string): Request<readonly string[]> =>
   request(opCode.getChildren, new JuteWriter().string(path).boolean(false), (body) => body.strings());
@@ -163,13 +169,18 @@ function endMulti(writer: JuteWriter): JuteWriter {
 }
 
 /** Fields: czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, length, number of children, pzxid. */
-function readStat(reader: JuteReader): { readonly version: number; readonly children: number } {
-  reader.skip(32);
+function readStat(reader: JuteReader): Stat {
+  const hex = (): string => (reader.int() >>> 0).toString(16).padStart(8, "0");
+  const transaction = hex() + hex();
+  reader.skip(8);
+  const creation = `${transaction}-${hex()}${hex()}`;
+  reader.skip(8);
   const version = reader.int();
-  reader.skip(20);
+  reader.skip(16);
+  const valueBytes = reader.int();
   const children = reader.int();
   reader.skip(8);
-  return { version, children };
+  return { creation, version, valueBytes, children };
 }
 
 function readNode(reader: JuteReader): Node {

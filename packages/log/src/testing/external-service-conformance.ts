@@ -63,6 +63,7 @@ export function externalServiceConformance(name: string, makeSubject: () => Prom
   };
   describe(`port of external engines: ${name}`, () => {
     incarnations(withClients);
+    inventory(withClients);
     appends(withClients);
     reads(withClients);
     seals(withClients);
@@ -397,11 +398,34 @@ function trims(withClients: WithClients): void {
     }));
 }
 
+function inventory(withClients: WithClients): void {
+  test("listLogs returns the names of all logs, ascending", () =>
+    withClients(async ({ one, other }) => {
+      expect(await one.listLogs()).toEqual([]);
+      for (const name of ["b", "a-1", "a", "a0", "Z", "gone"]) await append(await openNew(one, name), "x", "y");
+      await one.createLog("empty");
+      await (await one.openLog("a")).seal();
+      await one.blobs.put("blob", bytes("x"));
+      await one.removeLog("gone");
+      expect(await other.listLogs()).toEqual(["Z", "a", "a-1", "a0", "b", "empty"]);
+    }));
+
+  test("the fingerprint is the same for every client, and does not change with the data", () =>
+    withClients(async ({ one, other }) => {
+      const fingerprint = await one.fingerprint();
+      expect(fingerprint).toMatch(/^[\w-]+$/);
+      await append(await openNew(one, "a"), "x");
+      await one.removeLog("a");
+      expect(await other.fingerprint()).toBe(fingerprint);
+    }));
+}
+
 function watches(withClients: WithClients): void {
   test("a watcher is called when the head may have changed, and not after close", () =>
     withClients(async ({ one, other }) => {
       const log = await openNew(one, "a");
       const theirs = await other.openLog("a");
+      if (theirs.watch === undefined) return;
       const hinted = { byOne: false, byAnother: false };
       let heard: (() => void) | undefined;
       const watch = theirs.watch(() => heard?.());

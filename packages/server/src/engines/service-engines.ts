@@ -18,6 +18,7 @@ import {
   type ServiceEngineName,
 } from "@quipu/core";
 import { externalEngine, type ExternalService, type Loglet, type LogletEngine, type LogletName } from "@quipu/log";
+import type { Replication } from "@quipu/log-postgresql";
 import type { Log } from "@quipu/platform/process/log";
 import type { ControllerMonitor } from "@quipu/shard";
 import { z } from "zod";
@@ -51,10 +52,6 @@ export interface ServiceEnginesOptions {
    */
   readonly directory?: string;
 }
-
-/** The warning for operators whose PostgreSQL has no synchronous standby. */
-const oneDiskText =
-  "PostgreSQL has no synchronous standby (synchronous_standby_names is empty): each change is on one disk only.";
 
 /** The default of the setting `engine-prefix`. */
 const prefixDefault = "/quipu";
@@ -94,8 +91,8 @@ export class ServiceEngines {
   /** The location of the newest segment in the chain, by engine. */
   readonly #newest: Map<ServiceEngineName, Location> = new Map();
 
-  /** True if PostgreSQL has no synchronous standby. */
-  #isOnOneDisk = false;
+  /** Set while PostgreSQL may have only one copy of each change. */
+  #warning: string | undefined;
 
   constructor(options: ServiceEnginesOptions) {
     this.#options = options;
@@ -112,7 +109,7 @@ export class ServiceEngines {
 
   /** Returns a notice for operators about the service that stores the log, if there is one. */
   noticeOf(engine: string): Pick<NodeStatus, "notice"> {
-    return engine === "postgresql" && this.#isOnOneDisk ? { notice: oneDiskText } : {};
+    return engine === "postgresql" && this.#warning !== undefined ? { notice: this.#warning } : {};
   }
 
   /** Connects to the service in this node's own settings. */
@@ -236,7 +233,8 @@ export class ServiceEngines {
   async #connect(name: ServiceEngineName, endpoints: readonly string[], prefix: string): Promise<OpenService> {
     const { clock, random, log, owner } = this.#options;
     const connect = { etcd, zookeeper: zooKeeper, postgresql }[name];
-    const onReplication = (isReplicated: boolean): void => void (this.#isOnOneDisk = !isReplicated);
+    const onReplication = ({ isWarning, text }: Replication): void =>
+      void (this.#warning = isWarning ? text : undefined);
     const settings = this.#settingsAt(name, endpoints);
     const service = await connect({ ...this.#options, settings, endpoints, prefix, onReplication });
     log.info({ service: service.description }, `the log uses ${name}`);
@@ -250,8 +248,7 @@ export class ServiceEngines {
 }
 
 interface ConnectOptions extends ServiceEnginesOptions, Pick<Location, "endpoints" | "prefix"> {
-  /** Called with whether PostgreSQL has a synchronous standby. */
-  readonly onReplication: (isReplicated: boolean) => void;
+  readonly onReplication: (replication: Replication) => void;
 }
 
 async function etcd(options: ConnectOptions): Promise<ExternalService> {
@@ -299,11 +296,9 @@ async function postgresql(options: ConnectOptions): Promise<ExternalService> {
     ...(password === undefined ? {} : { user: { name: user?.name, password } }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
     ...(directory === undefined ? {} : { marks: new LogMarks(directory, log) }),
-    onReplication: (isReplicated) => {
-      onReplication(isReplicated);
-      if (isReplicated)
-        log.info({ endpoints }, "each change is on the disks of PostgreSQL and of a synchronous standby");
-      else log.warn({ endpoints }, oneDiskText);
+    onReplication: (replication) => {
+      onReplication(replication);
+      log[replication.isWarning ? "warn" : "info"]({ endpoints }, replication.text);
     },
   });
 }

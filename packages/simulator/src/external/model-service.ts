@@ -53,7 +53,7 @@ export interface ModelServiceOptions {
   readonly random: Random;
   readonly faults?: Partial<ModelServiceFaults>;
   readonly valueBytesMax?: number;
-  /** The capacity of all logs together. Appends beyond it fail with LOG_FULL. */
+  /** The capacity of all logs together. Appends beyond it fail with LOG_FULL, except those of the metadata. */
   readonly bytesMax?: number;
   /** Called when a register has changed. */
   readonly onRegister?: (key: string, version: number, value: Uint8Array) => void;
@@ -78,6 +78,8 @@ export class ModelEnsemble {
   isFull = false;
   /** The number of failovers. A request that was sent before a failover is not executed after it. */
   takeovers = 0;
+  /** A test changes it to turn the service into a copy of itself. */
+  fingerprint = "original";
 
   constructor(options: ModelServiceOptions) {
     this.options = options;
@@ -108,10 +110,16 @@ export class ModelEnsemble {
     return log;
   }
 
-  checkSpace(more: number): void {
-    let bytes = more;
+  /** The size of all logs together. */
+  get usedBytes(): number {
+    let bytes = 0;
     for (const log of this.logs.values()) bytes += log.bytes;
-    if (this.isFull || bytes > (this.options.bytesMax ?? Infinity)) throw new QuipuError("LOG_FULL", "model: no space");
+    return bytes;
+  }
+
+  checkSpace(log: string, more: number): void {
+    const isOverLimit = !log.startsWith("metadata-") && this.usedBytes + more > (this.options.bytesMax ?? Infinity);
+    if (this.isFull || isOverLimit) throw new QuipuError("LOG_FULL", "model: no space");
   }
 }
 
@@ -146,6 +154,19 @@ class ModelService implements ExternalService {
       list: (prefix) =>
         this.call("read", () => [...ensemble.blobs.keys()].filter((name) => name.startsWith(prefix)).sort()),
     };
+  }
+
+  get room(): ExternalService["room"] {
+    const { bytesMax } = this.ensemble.options;
+    return bytesMax === undefined ? undefined : { usedBytes: this.ensemble.usedBytes, bytesMax };
+  }
+
+  fingerprint(): Promise<string> {
+    return this.call("read", () => this.ensemble.fingerprint);
+  }
+
+  listLogs(): Promise<readonly string[]> {
+    return this.call("read", () => [...this.ensemble.logs.keys()].sort());
   }
 
   createLog(log: string): Promise<void> {
@@ -246,7 +267,7 @@ class ModelHandle implements ExternalLog {
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
     invariant(batch.length <= this.#service.valueBytesMax, `a batch of ${batch.length} bytes`);
     const head = await this.#service.call("write", () => {
-      this.#service.ensemble.checkSpace(batch.length);
+      this.#service.ensemble.checkSpace(this.#name, batch.length);
       return this.#log.append(at, batch, tail);
     });
     return head === undefined ? undefined : this.#shown(head);
@@ -269,6 +290,11 @@ class ModelHandle implements ExternalLog {
     if (known !== undefined && this.#known?.isLost(known, chain, Infinity) === true) throw this.#lost(known);
     if (batches.length > 0) this.#known?.learn(last);
     return batches;
+  }
+
+  learn(head: LogHead): void {
+    // A peer has the head from the service, so reads cover it too.
+    this.#shown(head);
   }
 
   seal(): Promise<void> {

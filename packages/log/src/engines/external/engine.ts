@@ -6,6 +6,7 @@ import type { ExternalFailpoint } from "./failpoint.ts";
 import { isUnreachable } from "./follower.ts";
 import { ExternalLoglet } from "./loglet.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
+import { PollTicks } from "./poll-ticks.ts";
 import type { ExternalService } from "./service.ts";
 import { type ExternalEngineSettings, externalEngineSettings } from "./settings.ts";
 
@@ -33,6 +34,7 @@ export interface ExternalEngineOptions {
 export function externalEngine(options: ExternalEngineOptions): LogletEngine<Loglet> {
   const { service, clock, random, failpoint } = options;
   const settings: ExternalEngineSettings = { ...externalEngineSettings, ...options.settings };
+  const ticks = new PollTicks(clock, settings.pollMs);
   /** The actions are idempotent, so an attempt without an answer is simply retried. */
   const untilReached = async <Result>(action: () => Promise<Result>): Promise<Result> => {
     const pauses = new Pauses(clock);
@@ -59,7 +61,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
       const log = await untilReached(() => service.openLog(name));
       const head = await untilReached(() => log.head());
       return new ExternalLoglet({
-        ...{ log, head, name, clock, random, settings, failpoint },
+        ...{ log, head, name, clock, random, settings, ticks, failpoint },
         engine: service.engine,
         describe: `${service.description}, log ${name}`,
         valueBytesMax: service.valueBytesMax,

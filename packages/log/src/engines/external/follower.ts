@@ -10,6 +10,7 @@ import { type Batch, checksumSeed, decodeBatch } from "./batch.ts";
 import { BatchIndex } from "./batch-index.ts";
 import { Heads } from "./heads.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
+import type { PollTicks } from "./poll-ticks.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
 import { SharedCall } from "./shared-call.ts";
@@ -22,6 +23,7 @@ export interface FollowerOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
+  readonly ticks: PollTicks;
   /** Called after a batch was delivered. */
   readonly onBatch: (batch: Batch) => void;
   /** Called if the log is damaged or a reader threw. Delivery stops. */
@@ -39,7 +41,7 @@ export class Follower implements ReaderSource {
   readonly #options: FollowerOptions;
   readonly #index: BatchIndex;
   readonly #catchUp: SharedCall<void>;
-  readonly #watch: { readonly close: () => void };
+  readonly #watch: { readonly close: () => void } | undefined;
   #window: RecordWindow;
   /** Batches below this number were delivered, or were trimmed before this node read them. */
   #nextBatch: number;
@@ -77,7 +79,7 @@ export class Follower implements ReaderSource {
     });
     this.#catchUp = new SharedCall(() => this.#catchUpNow());
     this.#polledAtMs = clock.monotonicMs();
-    this.#watch = log.watch((nextBatch) => this.#hint(nextBatch));
+    this.#watch = log.watch?.((nextBatch) => this.#hint(nextBatch));
     void this.#follow();
   }
 
@@ -177,7 +179,7 @@ export class Follower implements ReaderSource {
   close(): void {
     this.#isClosed = true;
     this.readers.closeAll();
-    this.#watch.close();
+    this.#watch?.close();
     this.pauses.end();
     this.#wake?.();
   }
@@ -252,24 +254,28 @@ export class Follower implements ReaderSource {
         this.#failure = { sinceMs: this.#failure?.sinceMs ?? this.#polledAtMs, text };
       }
     }
-    this.#watch.close();
+    this.#watch?.close();
   }
 
-  /** Waits `pauseMs` if it is positive, otherwise for a hint or until the next poll is due. */
+  /**
+   * Waits `pauseMs` if it is positive, otherwise for a hint or the next tick. A log skips a tick if it has just heard
+   * from the service. A long pause ends at a tick too, so that the logs share their requests during an outage.
+   */
   async #untilPoll(pauseMs: number): Promise<void> {
-    if (pauseMs > 0) return this.pauses.pause(pauseMs);
-    const { clock, settings } = this.#options;
-    while (!this.#isClosed && !this.#isHinted && !this.#isBehind && !this.isFinal) {
-      const waitMs = this.#polledAtMs + settings.pollMs - clock.monotonicMs();
-      if (waitMs <= 0) return;
-      await new Promise<void>((resolve) => {
-        const cancel = clock.setTimer(waitMs, resolve);
+    const { clock, settings, ticks } = this.#options;
+    if (pauseMs > 0 && pauseMs < settings.pollMs / 2) return this.pauses.pause(pauseMs);
+    const dueAtMs =
+      (pauseMs > 0 ? clock.monotonicMs() + pauseMs - settings.pollMs : this.#polledAtMs) + settings.pollMs / 2;
+    while (!this.#isClosed && !this.isFinal && (pauseMs > 0 || (!this.#isHinted && !this.#isBehind))) {
+      const isTick = await new Promise<boolean>((resolve) => {
+        const cancel = ticks.next(() => resolve(true));
         this.#wake = () => {
           cancel();
-          resolve();
+          resolve(false);
         };
       });
       this.#wake = undefined;
+      if (isTick && clock.monotonicMs() >= dueAtMs) return;
     }
   }
 

@@ -6,6 +6,7 @@ import { checksumSeed } from "./batch.ts";
 import { Follower, isUnreachable } from "./follower.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { backOffMs } from "./pauses.ts";
+import type { PollTicks } from "./poll-ticks.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
 
@@ -23,6 +24,7 @@ export interface ExternalLogletOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
+  readonly ticks: PollTicks;
   readonly failpoint: ExternalFailpoint | undefined;
   readonly onDamage: (error: QuipuError) => void;
 }

@@ -11,7 +11,8 @@
  * - `NOQUORUM` (definite): the service is unreachable or has no leader, and nothing was done.
  * - `LOG_APPEND_UNKNOWN` (unknown): no answer came; the write may be done, or may still happen. Only for writes.
  * - `LOG_CORRUPT`: the log's keys were removed, or hold data that the driver did not write. Nothing was overwritten.
- * - `LOG_FULL` (definite): the service refuses more data (etcd's quota).
+ * - `LOG_FULL` (definite): the service refuses more data (etcd's quota). Near its limit, a service still accepts
+ *   what frees room: appends to logs named `metadata-*`, blobs, registers, trims and removals.
  * - `INVALID_CONFIGURATION`: the service refuses the user, password, certificate or prefix.
  */
 import type { Lsn } from "@quipu/core";
@@ -29,6 +30,23 @@ export interface ExternalService {
   readonly registers: MetadataStore;
   /** Holds state snapshots, in pieces. */
   readonly blobs: BlobStore;
+  /**
+   * The service's wall clock minus this node's monotonic clock, as of a recent request. Undefined if the service does
+   * not tell the time, or has not done so for some seconds.
+   */
+  readonly clockOffsetMs?: number | undefined;
+  /**
+   * How full the service was when it was last measured. The data should stop growing well before `bytesMax`, where
+   * appends may fail. Undefined before the first measurement, and for a service without a known limit.
+   */
+  readonly room?: { readonly usedBytes: number; readonly bytesMax: number } | undefined;
+  /**
+   * Identifies this instance of the data. It stays the same across restarts, failovers and upgrades, and differs in a
+   * logical copy, such as a restored dump. A copy of the servers' files has the fingerprint of the original.
+   */
+  fingerprint(): Promise<string>;
+  /** The names of all logs, ascending. */
+  listLogs(): Promise<readonly string[]>;
   /** Creates an empty log. Idempotent; rejects with LOG_CORRUPT if foreign keys are in its place. */
   createLog(log: string): Promise<void>;
   /** Rejects with LOG_CORRUPT if the log does not exist. */
@@ -89,11 +107,13 @@ export interface ExternalLog {
    * idempotent; a concurrent trim may win.
    */
   trim(firstBatch: number, trimmedUpTo: Lsn): Promise<void>;
+  /** Notes a head that the service has confirmed to a peer, so that this handle notices if the service loses it. */
+  learn?(head: LogHead): void;
   /**
    * Calls `onHint` when the head may have changed, with its `nextBatch` if the service reports it. Hints may be missed,
-   * late or wrong: the driver also polls.
+   * late or wrong: the driver also polls. Absent if the service cannot notify its clients.
    */
-  watch(onHint: (nextBatch?: number) => void): { readonly close: () => void };
+  watch?(onHint: (nextBatch?: number) => void): { readonly close: () => void };
 }
 
 /** Small named values, written atomically. Names are ASCII letters, digits, `-` and `/`. */

@@ -1,0 +1,86 @@
+/** Creates or checks Quipu's schema, and says what is known about the server's replication. */
+import { QuipuError } from "@quipu/core";
+import type { FromServer, PostgresqlClient } from "./client.ts";
+import type { Replication } from "./options.ts";
+import { creationOf, formatVersion, tableNames, type Tables } from "./tables.ts";
+
+/**
+ * Providers that can replicate the storage below PostgreSQL, by a role that they create. SQL does not show whether they
+ * do. AlloyDB may have the role of Cloud SQL too, so it comes first.
+ */
+const providers: readonly (readonly [role: string, name: string])[] = [
+  ["rds_superuser", "Amazon RDS or Aurora"],
+  ["alloydbsuperuser", "AlloyDB"],
+  ["cloudsqlsuperuser", "Cloud SQL"],
+  ["azure_pg_admin", "Azure"],
+  ["neon_superuser", "Neon"],
+];
+
+interface SchemaRow extends FromServer {
+  readonly has_schema: boolean;
+  readonly is_ours: boolean;
+  readonly tables: readonly string[];
+  readonly roles: readonly string[];
+}
+
+/**
+ * Checks that the schema has Quipu's tables, or creates them if it is missing or empty. Returns the name of the server's
+ * provider, if it is a known one.
+ */
+export async function claimSchema(client: PostgresqlClient, tables: Tables): Promise<string | undefined> {
+  const found = await readSchema(client, tables);
+  if (found.tables.length > 0) await checkSchema(client, tables, found);
+  else {
+    await client.run("write", creationOf(tables, found.has_schema), []).catch(async (error: unknown) => {
+      // Another node may have created them at the same time.
+      const now = await readSchema(client, tables);
+      if (now.tables.length === 0) throw error;
+      await checkSchema(client, tables, now);
+    });
+  }
+  return providers.find(([role]) => found.roles.includes(role))?.[1];
+}
+
+export function replicationOf(hasStandby: boolean, provider: string | undefined): Replication {
+  if (hasStandby)
+    return { isWarning: false, text: "Each change is on the disks of PostgreSQL and of a synchronous standby." };
+  if (provider !== undefined) {
+    const text = `PostgreSQL seems to run on ${provider}. Quipu cannot see whether the provider replicates its storage: check that high availability is on.`;
+    return { isWarning: false, text };
+  }
+  const text =
+    "PostgreSQL has no synchronous standby (synchronous_standby_names is empty): unless its storage is replicated, each change is on one disk only.";
+  return { isWarning: true, text };
+}
+
+async function readSchema(client: PostgresqlClient, { schema }: Tables): Promise<SchemaRow> {
+  const text = `WITH found AS (
+      SELECT c.oid, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+      WHERE n.nspname = $1 AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
+    )
+    SELECT pg_is_in_recovery() AS standby, EXISTS (SELECT FROM pg_namespace WHERE nspname = $1) AS has_schema,
+      EXISTS (
+        SELECT FROM found JOIN pg_attribute ON attrelid = found.oid WHERE relname = 'format' AND attname = 'quipu_version'
+      ) AS is_ours,
+      ARRAY(SELECT relname::text FROM found ORDER BY 1) AS tables,
+      ARRAY(SELECT rolname::text FROM pg_roles WHERE rolname = ANY ($2::name[])) AS roles`;
+  const [row] = await client.run<SchemaRow>("read", text, [schema, providers.map(([role]) => role)]);
+  return row as SchemaRow;
+}
+
+/** Tables that somebody has added to Quipu's own do no harm, and are ignored. */
+async function checkSchema(client: PostgresqlClient, { schema, format }: Tables, found: SchemaRow): Promise<void> {
+  const where = `postgresql ${client.where}: the schema ${schema}`;
+  if (!found.is_ours) {
+    const what = `has tables that Quipu did not create (${found.tables.slice(0, 5).join(", ")})`;
+    throw new QuipuError("INVALID_CONFIGURATION", `${where} ${what}: choose an empty schema, or another database`);
+  }
+  const [row] = await client.run<{ readonly quipu_version: number }>("read", `SELECT quipu_version FROM ${format}`, []);
+  if (row !== undefined && row.quipu_version !== formatVersion) {
+    const what = `has format ${row.quipu_version}, and this version of Quipu supports ${formatVersion}`;
+    throw new QuipuError("INVALID_CONFIGURATION", `${where} ${what}`);
+  }
+  const missing = row === undefined ? ["the row of format"] : tableNames.filter((name) => !found.tables.includes(name));
+  if (missing.length === 0) return;
+  throw new QuipuError("LOG_CORRUPT", `${where} lacks ${missing.join(", ")}: restore the whole schema from a backup`);
+}

@@ -1,0 +1,44 @@
+/** What the service knows about its data as a whole: the size, and whether it is a copy. */
+import { lsn } from "@quipu/core";
+import type { ExternalService } from "@quipu/log";
+import { type LocalService, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { closeServices, newPrefix, openService } from "./harness.ts";
+
+describe.skipIf(zooKeeperMissing() !== undefined)("zookeeper, the data as a whole", () => {
+  let ensemble: LocalService;
+  beforeAll(async () => {
+    ensemble = await startZooKeeper({ members: 1 });
+  }, 120_000);
+  afterEach(closeServices);
+  afterAll(() => ensemble.stop());
+
+  test("room counts the blobs and batches of all clients, and falls when they are removed", async () => {
+    const place = { endpoints: ensemble.endpoints, prefix: newPrefix() };
+    const writer = openService(place);
+    const reader = openService({ ...place, bytesMax: 5_000_000, measureIntervalMs: 0 });
+    const measured = async (): Promise<ExternalService["room"]> => {
+      const before = reader.room?.usedBytes;
+      while (reader.room?.usedBytes === before) await reader.listLogs();
+      return reader.room;
+    };
+    await writer.createLog("a");
+    const log = await writer.openLog("a");
+    for (let i = 1; i <= 50; i++) await log.append(await log.head(), new Uint8Array(9_600), lsn(i + 1));
+    await writer.blobs.put("chunk/1", new Uint8Array(99_600));
+    expect(await measured()).toEqual({ usedBytes: 600_000, bytesMax: 5_000_000 });
+    await log.trim(41, lsn(40));
+    await writer.blobs.remove("chunk/1");
+    while ((reader.room?.usedBytes ?? 0) > 100_000) await reader.listLogs();
+    expect(reader.room?.usedBytes).toBe(100_000);
+  });
+
+  test("the fingerprint survives a restart, and differs for the same nodes created again", async () => {
+    const place = { endpoints: ensemble.endpoints, prefix: newPrefix(), timeoutMs: 20_000 };
+    const fingerprint = await openService(place).fingerprint();
+    expect(await openService({ ...place, prefix: newPrefix() }).fingerprint()).not.toBe(fingerprint);
+    await ensemble.kill(0);
+    await ensemble.restart(0);
+    expect(await openService(place).fingerprint()).toBe(fingerprint);
+  });
+});
