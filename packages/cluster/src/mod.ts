@@ -9,7 +9,7 @@ export { notReady } from "./admin/refusal.ts";
 export { requestMerge } from "./admin/merge-shards.ts";
 export { keyTextOf } from "./admin/void-command.ts";
 export { type AutoscaleLimits, type NodeLoad, type Recommendation, recommend } from "./autoscaler/autoscaler.ts";
-export { type ClusterBootstrap, clusterMetadataDirectory, type ServiceOf } from "./backends/node-log.ts";
+export { type ClusterBootstrap, type ServiceOf } from "./backends/node-log.ts";
 export {
   type ExternalLogBackend,
   type ExternalLogIdentity,
@@ -25,6 +25,7 @@ export type { ClusterMembership } from "./bootstrap/membership.ts";
 export { prepareCluster, type PrepareClusterOptions } from "./bootstrap/prepare.ts";
 export { drawCluster } from "./bootstrap/protocol.ts";
 export { BootstrapResponder, type BootstrapResponderOptions } from "./bootstrap/responder.ts";
+export { MustRejoin } from "./datastore/membership.ts";
 export type { ReachedPeer } from "./peers/control-channel.ts";
 export type { ClusterOptions, ControlPaces, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
 export {
@@ -47,7 +48,13 @@ export {
   type BootstrapState,
 } from "./metadata/bootstrap-messages.ts";
 export { metadataGroup, shardOfGroup } from "./metadata/group-numbers.ts";
-export { type ClusterIdentity, IdentityRegister, newGeneration, type RecoveredShards } from "./metadata/identity.ts";
+export {
+  type ClusterIdentity,
+  clusterMetadataDirectory,
+  IdentityRegister,
+  newGeneration,
+  type RecoveredShards,
+} from "./metadata/identity.ts";
 export { type KnownCluster, KnownClusterRegister } from "./metadata/known-cluster.ts";
 export { fromStoredMap, isStoredMap, type StoredMap, toStoredMap } from "./metadata/stored-map.ts";
 export { ClusterHandler, type ClusterHandlerOptions } from "./node/cluster-handler.ts";
@@ -56,6 +63,7 @@ export type {
   ClusterFailpoints,
   ClusterNodeOptions,
   ClusterNodeSettings,
+  DatastoreMember,
   NodeOptions,
   ServiceMember,
 } from "./node/cluster-node-options.ts";
@@ -78,6 +86,7 @@ export { type ReleasedMachine, noPlanning, type Planning } from "./topology/plan
 export { SystemEntry } from "./metadata/system-entry.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";
+export type { DatastoreEntry } from "./runtime/datastore-start.ts";
 export { NodeShards, watchedShards } from "./shards/node-shards.ts";
 export { clusterStatus, leaderlessText, leadershipOf, slotsByLeader } from "./status/cluster-status.ts";
 export type {

@@ -27,7 +27,8 @@ class World {
   /** The log of one node; `appends` counts the appends that this node wrote itself. */
   async open(member: number): Promise<{ readonly log: Loglet; readonly appends: () => number; inner: Loglet }> {
     const writer = new OneWriter({
-      hub: this.#hub(memberId(member)),
+      shard: 0,
+      link: this.#hub(memberId(member)),
       clock: this.clock,
       random: this.#random,
       leader: () => this.leader,

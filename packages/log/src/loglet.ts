@@ -102,6 +102,9 @@ export interface Loglet {
   /** Only on engines that replicate the log to several nodes. */
   readonly replication?: LogReplication;
 
+  /** Only on external engines. */
+  readonly batches?: BatchExchange;
+
   /** True if the log approaches a limit of its service (an int32 version), and should soon get a successor. */
   readonly needsRollover?: boolean;
 
@@ -116,6 +119,14 @@ export interface Loglet {
 
   /** Releases resources; stored data stays. Appends in flight resolve, or fail with `SHUTTING_DOWN`. */
   close(): Promise<void>;
+}
+
+/** Lets the nodes that read a log in an external service pass its batches on, so that they need not fetch them. */
+export interface BatchExchange {
+  /** Called with each batch that this node has written, once the service has acknowledged it. */
+  onWritten: (batch: Uint8Array, token: string) => void;
+  /** Takes a batch that another node has written. Batches may be missing, repeated or out of order. */
+  receive(batch: Uint8Array, token: string): void;
 }
 
 /**

@@ -326,12 +326,21 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
   fc.record({ type: fc.constant("wallTime"), wallMs: fc.maxSafeNat() }),
   fc.record({ type: fc.constant("links"), hears: ascendingMembers(0), reaches: ascendingMembers(0) }),
   fc.record({
+    type: fc.constant("serviceBatch"),
+    shard: u32,
+    log: u32,
+    batch: fc.uint8Array({ maxLength: 40 }),
+    token: fc.uint8Array({ maxLength: 8 }),
+  }),
+  fc.record({
     type: fc.constant("serviceAppend"),
+    shard: u32,
     log: u32,
     rpc: rpcRequest(fc.array(fc.uint8Array({ maxLength: 40 }), { minLength: 1, maxLength: 5 })),
   }),
   fc.record({
     type: fc.constant("serviceAppendReply"),
+    shard: u32,
     log: u32,
     rpc: rpcResponse(
       fc.oneof(

@@ -305,23 +305,34 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
     "51504601 6bbf0d19 29000000 ffeeddccbbaa 01000000 03040000 31 02020000000304000001 02000000",
   ],
   [
+    "serviceBatch",
+    { type: "serviceBatch", shard: 3, log: 7, batch: Uint8Array.of(1, 2), token: Uint8Array.of(9) },
+    "51504601 222a3c3c 28000000 ffeeddccbbaa 01000000 03040000 42 03000000070000000201020109",
+  ],
+  [
     "serviceAppend",
-    { type: "serviceAppend", log: 7, rpc: { kind: "call", ticket: 5, sequence: 2, body: [Uint8Array.of(1, 2)] } },
-    "51504601 6b062d38 2b000000 ffeeddccbbaa 01000000 03040000 3d 07000000010500000000000201020102",
+    {
+      type: "serviceAppend",
+      shard: 3,
+      log: 7,
+      rpc: { kind: "call", ticket: 5, sequence: 2, body: [Uint8Array.of(1, 2)] },
+    },
+    "51504601 d1cc2816 2f000000 ffeeddccbbaa 01000000 03040000 3d 0300000007000000010500000000000201020102",
   ],
   [
     "serviceAppendReply",
     {
       type: "serviceAppendReply",
+      shard: 3,
       log: 7,
       rpc: { kind: "reply", ticket: 5, sequence: 2, body: { kind: "appended", first: 3, last: 4 } },
     },
-    "51504601 bb95579f 2a000000 ffeeddccbbaa 01000000 03040000 3e 070000000105000000000002000304",
+    "51504601 2afbfb01 2e000000 ffeeddccbbaa 01000000 03040000 3e 03000000070000000105000000000002000304",
   ],
   [
     "serviceAppendReply, refused",
-    { type: "serviceAppendReply", log: 7, rpc: { kind: "refused", ticket: 5, sequence: 2 } },
-    "51504601 74182790 27000000 ffeeddccbbaa 01000000 03040000 3e 070000000405000000000002",
+    { type: "serviceAppendReply", shard: 3, log: 7, rpc: { kind: "refused", ticket: 5, sequence: 2 } },
+    "51504601 bde87d2f 2b000000 ffeeddccbbaa 01000000 03040000 3e 03000000070000000405000000000002",
   ],
   [
     "shardRequest, open",

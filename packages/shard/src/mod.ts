@@ -88,12 +88,19 @@ export { Router } from "./router/router.ts";
 export type { Coverage, KeyListing } from "./router/whole-operations.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
 export { changeRules, finishRules, missingRules, readRules, type RulesPort, searchHere } from "./rules/change-rules.ts";
+export { BlobCheckpoints } from "./snapshot/blob-checkpoints.ts";
+export { CheckpointLink } from "./snapshot/checkpoint-link.ts";
 export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";
 export { installSnapshot, restoreLogStart } from "./snapshot/install.ts";
 export { type PublisherSettings, SnapshotPublisher } from "./snapshot/publisher.ts";
 export { RepositoryLink } from "./snapshot/repository-link.ts";
 export { SnapshotRepository } from "./snapshot/repository.ts";
-export { defaultSnapshotSettings, type ShardLink, type SnapshotSettings } from "./snapshot/settings.ts";
+export {
+  defaultSnapshotSettings,
+  type ShardLink,
+  type SnapshotLink,
+  type SnapshotSettings,
+} from "./snapshot/settings.ts";
 export { type OfferedSnapshot, SnapshotSource } from "./snapshot/source.ts";
 export { type SnapshotBytes, snapshotOf, SnapshotReceiver } from "./snapshot/stream.ts";
 export { Coordinator, type CoordinatorOptions, type TransactionRunner } from "./transactions/coordinator.ts";

@@ -11,8 +11,8 @@ import { refuse } from "../topology/state.ts";
 import type { Topology } from "../topology/topology.ts";
 import type { ClusterAnswer } from "./answer.ts";
 
-/** The kind of a node: one with cluster settings, one without them, or one whose log is in an external service. */
-export type NodeKind = "cluster" | "single" | "external-log";
+/** The kind of a node: one with cluster settings, one without them, one in a datastore, or an external-log node. */
+export type NodeKind = "cluster" | "single" | "datastore" | "external-log";
 
 export interface AdminOptions {
   readonly node: ClusterNode;
@@ -92,8 +92,15 @@ export class AdminContext {
     throw new QuipuError(isLeaderless ? "NOQUORUM" : "OVERLOADED", "this node does not lead any more; retry");
   }
 
-  /** The numbers of the nodes that are members, and of those that run. Throws like {@link requireLeader}. */
+  /** Throws like {@link requireLeader}, except in a datastore, where any node can serve a request. */
+  requireInCharge(): void {
+    if (this.kind !== "datastore") this.requireLeader();
+  }
+
+  /** The numbers of the nodes that are members, and of those that run. Throws like {@link requireInCharge}. */
   get nodes(): { readonly all: readonly number[]; readonly running: readonly number[] } {
+    if (this.kind === "datastore")
+      return { all: this.topology.state.nodes, running: [this.node.member, ...this.node.reachable].map(nodeOf) };
     const { view } = this.requireLeader();
     const all = ascending([...new Set(membersOf(view.configuration).map(nodeOf))]);
     const running = runningMembers(view).map(nodeOf);
@@ -135,7 +142,7 @@ export class AdminContext {
   async waitFor(untilMs: number, state: string, reasonToWait: () => string | undefined): Promise<void> {
     let reason: string | undefined;
     await waitUntil(this.clock, { timeoutMs: untilMs - this.clock.monotonicMs(), pollMs: slowPollMs }, () => {
-      this.requireLeader();
+      this.requireInCharge();
       reason = reasonToWait();
       return reason === undefined;
     });

@@ -11,7 +11,7 @@ export interface CancelShardWorkRequest {
 export const cancelShardWork: AdminOperation<CancelShardWorkRequest> = {
   type: "cancelShardWork",
   fields: { shard: shardField },
-  runsOn: ["cluster", "single"],
+  runsOn: ["cluster", "datastore", "single"],
   async run({ shard }, { topology, clock }) {
     await topology.sync();
     const { phase, split } = topology.placementOf(shard);

@@ -2,7 +2,7 @@
 import { type ErrorCode, invariant, QuipuError, sleep, waitUntil } from "@quipu/core";
 import { z } from "zod";
 import { refuse } from "../topology/state.ts";
-import type { AdminContext } from "./admin-context.ts";
+import type { AdminContext, NodeKind } from "./admin-context.ts";
 import { admitNode, type AdmitRequest } from "./admit-node.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
@@ -37,6 +37,15 @@ export const clusterRequestSchema: z.ZodType<ClusterRequest, ClusterRequest> = s
 ).meta({ id: "ClusterRequest" });
 export const leaderRequestSchema: z.ZodType<LeaderRequest> = schemaOf<LeaderRequest>(all);
 
+/** The reason why a kind of node does not run an operation. */
+const refusals: Readonly<Record<NodeKind, string>> = {
+  cluster: "a cluster with an own log has no such request",
+  single: `this server was started alone, so no other node can join its cluster: ${howToFormCluster}`,
+  datastore:
+    "this cluster is in a datastore, which has its log and its members: to add or remove a node, start or stop its process",
+  "external-log": "these nodes do not form a cluster: you can start and stop them at any time",
+};
+
 /** The longest wait for a new leader. An election takes less time if there is a majority. */
 const election = { timeoutMs: 2_000, pollMs: 5 };
 const lostLeadershipCodes: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
@@ -48,20 +57,17 @@ const lostLeadershipCodes: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQU
 export async function execute(request: LeaderRequest, admin: AdminContext): Promise<ClusterAnswer> {
   const operation = all.find(({ type }) => type === request.type);
   invariant(operation !== undefined, `there is no admin operation ${request.type}`);
-  if (!operation.runsOn.includes(admin.kind)) {
-    throw refuse(
-      admin.kind === "single"
-        ? `this server was started alone, so no other node can join its cluster: ${howToFormCluster}`
-        : "these nodes do not form a cluster: you can start and stop them at any time",
-    );
-  }
+  if (!operation.runsOn.includes(admin.kind)) throw refuse(refusals[admin.kind]);
   try {
     return await operation.run(request, admin);
   } catch (error) {
     // The cluster may change its leader by itself, for example after an engine switch. Forward the request, so that
     // the operator need not repeat it.
     const mayGoOn =
-      operation.isResumable === true && error instanceof QuipuError && lostLeadershipCodes.has(error.code);
+      operation.isResumable === true &&
+      admin.kind !== "datastore" &&
+      error instanceof QuipuError &&
+      lostLeadershipCodes.has(error.code);
     if (!mayGoOn || !(await hasSuccessor(admin))) throw error;
     return await admin.askLeader(request);
   }

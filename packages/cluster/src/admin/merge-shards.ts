@@ -22,7 +22,7 @@ export interface MergeShardsRequest {
 export const mergeShards: AdminOperation<MergeShardsRequest> = {
   type: "mergeShards",
   fields: { shard: shardField, into: shardField },
-  runsOn: ["cluster", "single"],
+  runsOn: ["cluster", "datastore", "single"],
   isResumable: true,
   async run({ shard, into }, admin) {
     const { node, clock } = admin;

@@ -16,7 +16,7 @@ export interface MoveShardRequest {
 export const moveShard: AdminOperation<MoveShardRequest> = {
   type: "moveShard",
   fields: { shard: shardField, to: z.array(nameField).min(1).max(replicasMax) },
-  runsOn: ["cluster"],
+  runsOn: ["cluster", "datastore"],
   isResumable: true,
   async run({ shard, to }, admin) {
     const { topology, clock } = admin;

@@ -19,9 +19,9 @@ export interface PlannerRequest {
 export const pausePlanner: AdminOperation<PlannerRequest> = {
   type: "planner",
   fields: { isPaused: z.boolean() },
-  runsOn: ["cluster"],
+  runsOn: ["cluster", "datastore"],
   async run({ isPaused }, admin) {
-    admin.requireLeader();
+    admin.requireInCharge();
     await admin.topology.changePlanning((present) => ({ ...present, isPaused }));
     return { text: isPaused ? "the planner moves and splits nothing from now on" : "the planner is at work" };
   },
@@ -36,9 +36,9 @@ export interface ReplicasRequest {
 export const setReplicas: AdminOperation<ReplicasRequest> = {
   type: "replicas",
   fields: { count: z.number().int().min(1).max(replicasMax) },
-  runsOn: ["cluster"],
+  runsOn: ["cluster", "datastore"],
   async run({ count }, admin) {
-    admin.requireLeader();
+    admin.requireInCharge();
     const { autoscale, isPaused } = admin.topology.planning;
     if (autoscale !== null && autoscale.min < count) {
       const advice = `quipu cluster autoscale --min ${count} --max ${Math.max(count, autoscale.max)}`;
@@ -68,9 +68,9 @@ export interface AutoscaleRequest {
 export const autoscale: AdminOperation<AutoscaleRequest> = {
   type: "autoscale",
   fields: { limits: z.object({ min: nodeCount, max: nodeCount, calmSeconds: seconds }).nullable() },
-  runsOn: ["cluster"],
+  runsOn: ["cluster", "datastore"],
   async run({ limits }, admin) {
-    admin.requireLeader();
+    admin.requireInCharge();
     if (limits === null) {
       await admin.topology.changePlanning((present) => ({ ...present, autoscale: null }));
       return { text: "the autoscaler is off" };
@@ -98,7 +98,7 @@ export const recordMachine: AdminOperation<MachineRequest> = {
   fields: { machine: releasedMachineSchema, isOwed: z.boolean() },
   runsOn: ["cluster"],
   async run({ machine, isOwed }, admin) {
-    admin.requireLeader();
+    admin.requireInCharge();
     await admin.topology.changePlanning((present) => withMachine(present, machine, isOwed));
     return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
   },
@@ -133,7 +133,7 @@ export const orderMachine: AdminOperation<MachineOrder> = {
   },
   runsOn: ["cluster"],
   async run(request, admin) {
-    admin.requireLeader();
+    admin.requireInCharge();
     const nodeRegistry = admin.topology.registry ?? { nodes: [], nextNode: 0 };
     await admin.topology.changePlanning((present) => withOrder(present, request, nodeRegistry, admin.clock.wallMs()));
     return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };

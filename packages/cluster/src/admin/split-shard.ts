@@ -4,6 +4,7 @@ import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
 import type { SlotSpan } from "../planner/planner-input.ts";
 import { lackOfRoomToSplit, upperPart } from "../planner/splits.ts";
+import { tiedTo } from "../topology/publishing.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
@@ -36,7 +37,7 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
       .max(slotCount / 2)
       .nullable(),
   },
-  runsOn: ["cluster", "single"],
+  runsOn: ["cluster", "datastore", "single"],
   async run({ shard, slots }, admin) {
     const untilMs = admin.deadlineMs();
     const own = admin.node.shards.map.rangesOf(shard);
@@ -62,6 +63,9 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     }
     const split = node.shards.map.past.find(isIt);
     if (split === undefined) throw new QuipuError("CONFLICT", "the split was cancelled, and nothing has changed");
+    // In a datastore, the next request for either shard would be refused until the new one is published.
+    const isFree = (): boolean => tiedTo(topology.state, shard) === undefined;
+    await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isFree);
     const names = leaving.ranges.map(([first, last]) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
     return { text: `shard ${split.child} is new: it has the slots ${names} of shard ${shard}` };
   },

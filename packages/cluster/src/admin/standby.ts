@@ -19,7 +19,7 @@ export interface PromoteStandbyRequest {
 export const promoteStandby: AdminOperation<PromoteStandbyRequest> = {
   type: "promoteStandby",
   fields: { force: z.boolean() },
-  runsOn: ["cluster", "single"],
+  runsOn: ["cluster", "datastore", "single"],
   run: refuseAsPrimary,
 };
 
@@ -36,6 +36,6 @@ export interface RetireRequest {
 export const retire: AdminOperation<RetireRequest> = {
   type: "retire",
   fields: { cluster: z.string().max(32), by: z.string().max(32).optional() },
-  runsOn: ["cluster"],
+  runsOn: ["cluster", "datastore"],
   run: refuseAsPrimary,
 };

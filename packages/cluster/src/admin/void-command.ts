@@ -6,6 +6,7 @@ import { storeVoided } from "@quipu/shard";
 import { z } from "zod";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import { type StoppedReplica, stoppedReplicas } from "../peers/node-report.ts";
+import { publishedOf } from "../topology/publishing.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminPeers } from "./admin-context.ts";
 import type { ClusterAnswer, ReplicaProgress } from "./answer.ts";
@@ -35,7 +36,7 @@ export const voidCommand: AdminOperation<VoidRequest> = {
     acceptLoss: z.boolean(),
     othersAreLost: z.boolean().optional(),
   },
-  runsOn: ["cluster", "single", "external-log"],
+  runsOn: ["cluster", "datastore", "single", "external-log"],
   run(request, admin) {
     if (admin.kind === "external-log") return voidCommandInService(admin.node, request);
     return admin.inTurn(() => voidCommandInCluster(admin.node, request, admin.peers));
@@ -51,7 +52,7 @@ export interface ProgressRequest {
 export const replicaProgress: AdminOperation<ProgressRequest> = {
   type: "replicaProgress",
   fields: { shard: shardField },
-  runsOn: ["cluster"],
+  runsOn: ["cluster", "datastore"],
   run: ({ shard }, { node }) => ({ text: "", progress: progressOf(node, shard) }),
 };
 
@@ -107,6 +108,13 @@ export async function voidCommandInCluster(
   const failed = answers.find(({ stopped }) => stopped?.command === command);
   if (failed?.stopped === undefined) throw notStoppedAt(shard, command, answers);
   for (const answer of answers) requireNotApplied(answer, failed);
+  if (node.topology?.isInDatastore === true) await node.topology.sync();
+  const published = node.topology && publishedOf(node.topology.state, shard).checkpoints.at(-1);
+  if (published !== undefined && published.position >= failed.position)
+    throw new QuipuError(
+      "CONFLICT",
+      "a node has applied the command, so it cannot be voided: the others load its checkpoint",
+    );
   return await decide(metadata, request, { ...failed, stopped: failed.stopped });
 }
 

@@ -4,13 +4,15 @@
  *
  * - A node of a cluster, alone or with others, stores them in groups on the cluster's own disks ({@link
  *   openClusterLog}).
+ * - A node in a datastore stores them in PostgreSQL, etcd or ZooKeeper (`DatastoreBackend`).
  * - An external-log node stores them in etcd, ZooKeeper or PostgreSQL ({@link openServiceBackend}).
  */
 import type { MemberId } from "@quipu/consensus";
 import type { QuipuError } from "@quipu/core";
-import type { LogletName } from "@quipu/log";
+import type { LogletName, PeerHub } from "@quipu/log";
 import type { ShardLink, SnapshotRepository, WriterIdentity } from "@quipu/shard";
-import type { ShardLogs } from "../logs/cluster-chain.ts";
+import type { ClusterLogs, ShardLogs } from "../logs/cluster-logs.ts";
+import type { IdentityRegister } from "../metadata/identity.ts";
 import type { StopReports } from "./stop-reports.ts";
 
 export interface LogBackend {
@@ -39,6 +41,13 @@ export interface LogBackend {
   /** Makes the node's own log refuse writes with `reason`, until this is called with undefined. */
   suspend(reason: QuipuError | undefined): void;
   close(): Promise<void>;
+}
+
+/** The log backend of a node that is a member of a cluster. */
+export interface ClusterBackend extends LogBackend {
+  readonly identity: Pick<IdentityRegister, "member" | "present">;
+  readonly hub: PeerHub;
+  readonly opening: ClusterLogs;
 }
 
 /** Says which segments of a log need snapshots of the state in an external service, and where these are stored. */

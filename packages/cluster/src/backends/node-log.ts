@@ -11,7 +11,6 @@ import {
   type LogletName,
   type MetadataStore,
   openPeerHub,
-  type PeerHub,
   setAside,
 } from "@quipu/log";
 import { type ClusterFailpoint, SnapshotRepository, type WriterIdentity } from "@quipu/shard";
@@ -21,9 +20,9 @@ import { type ClusterChainOptions, openClusterChain, type OpeningChain } from ".
 import { clusterWalDirectory, isLogDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
 import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterRolledBack } from "../logs/only-voter.ts";
 import { isClusterEngine, metadataGroup } from "../metadata/group-numbers.ts";
-import { IdentityRegister, newGeneration } from "../metadata/identity.ts";
+import { clusterMetadataDirectory, IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
-import type { LogBackend, SnapshotLocations } from "./log-backend.ts";
+import type { ClusterBackend, SnapshotLocations } from "./log-backend.ts";
 
 /** The way in which a node without an identity enters a cluster: it bootstraps one (`create`), or joins one. */
 export type ClusterBootstrap =
@@ -47,9 +46,8 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
 }
 
 /** The log backend of a cluster node, with its identity, its connections to peers, and its groups. */
-export interface ClusterLog extends LogBackend {
+export interface ClusterLog extends ClusterBackend {
   readonly identity: IdentityRegister;
-  readonly hub: PeerHub;
   readonly opening: OpeningChain;
   /** The damage that made this node rejoin under a new generation at this start. Undefined if there was none. */
   readonly damage: string | undefined;
@@ -66,8 +64,6 @@ export interface ClusterLog extends LogBackend {
 
 /** The parts of a {@link ClusterLog} that exist as soon as the files are open. */
 type OpenFiles = Pick<ClusterLog, "identity" | "known" | "hub" | "opening" | "damage" | "rollbackCheck" | "suspend">;
-
-export const clusterMetadataDirectory = "metadata";
 
 /** The functions that close everything opened so far, in case of a failure. */
 type Closers = (() => Promise<void>)[];

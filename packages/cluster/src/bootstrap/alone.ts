@@ -5,9 +5,8 @@
 import { type Disk, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
 import type { StateStore } from "@quipu/store";
-import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { OnlyVoterRegister } from "../logs/only-voter.ts";
-import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { clusterMetadataDirectory, type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
 import { kindOfDirectory, withoutIdentity } from "./directory.ts";
 import { type ClusterMembership, membershipOf } from "./membership.ts";

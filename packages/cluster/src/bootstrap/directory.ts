@@ -2,15 +2,15 @@
 import { type Disk, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
 import type { StateStore } from "@quipu/store";
-import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import {
   describeExternalLog,
   type ExternalLogBackend,
   ExternalLogRegister,
   requireSameService,
 } from "../backends/service-directory.ts";
+import { CacheRegister } from "../datastore/cache-directory.ts";
 import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
-import { IdentityRegister } from "../metadata/identity.ts";
+import { clusterMetadataDirectory, IdentityRegister } from "../metadata/identity.ts";
 import { BootstrapRegister } from "./register.ts";
 
 /** The condition of a data directory that has no cluster identity. */
@@ -29,6 +29,13 @@ export async function kindOfDirectory(
   const externalLog = await new ExternalLogRegister(metadata).load();
   if (externalLog !== undefined) {
     throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(externalLog)}`);
+  }
+  if ((await new CacheRegister(metadata).load()) !== undefined) {
+    const how = "Start it with the --datastore of that cluster, or use another --data";
+    throw new QuipuError(
+      "INVALID_CONFIGURATION",
+      `the data directory is the cache of a cluster in a datastore. ${how}`,
+    );
   }
   const hasState = await store.has(0);
   // A damaged manifest is never loaded.

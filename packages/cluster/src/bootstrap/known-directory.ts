@@ -1,9 +1,8 @@
 /** Reads a node's identity, its name and the addresses of its peers from the data directory, before the node starts. */
 import { type Disk, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
-import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { isLogDamage } from "../logs/node-wal.ts";
-import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { clusterMetadataDirectory, type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
 import { membershipOf } from "./membership.ts";
 import { BootstrapRegister } from "./register.ts";

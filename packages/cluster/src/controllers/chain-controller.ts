@@ -5,14 +5,14 @@
  */
 import { Controller, type ControllerContext } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
-import type { ShardChain } from "../logs/shard-chain.ts";
+import type { ShardLog } from "../logs/shard-log.ts";
 import { isClusterEngine } from "../metadata/group-numbers.ts";
 
 export interface ChainControllerOptions extends ControllerContext {
   /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   /** Undefined on external-log nodes, which form no cluster. */
-  readonly chainOf: ((shard: number) => ShardChain) | undefined;
+  readonly chainOf: ((shard: number) => ShardLog) | undefined;
 }
 
 /** The interval between two passes. */
@@ -52,10 +52,10 @@ export class ChainController {
     }
   }
 
-  async #maintain(view: LogView, chain: ShardChain | undefined): Promise<void> {
+  async #maintain(view: LogView, chain: ShardLog | undefined): Promise<void> {
     const { log } = view;
-    if (this.#passes % passesPerTail === 0) await chain?.dropAbandoned();
-    if (log.chain().next !== undefined || this.#mayAskTail(view)) await log.finishSealedChain();
+    if (this.#passes % passesPerTail === 0) await chain?.groups?.dropAbandoned();
+    if (log.chain().next !== undefined || this.#mayAskTail(view, chain)) await log.finishSealedChain();
     await log.dropTrimmed();
     // Any external-log node may start a segment. If another node was faster, passing `segment` makes this a no-op.
     const { segment } = view;
@@ -66,10 +66,10 @@ export class ChainController {
   /**
    * True if this pass should check the tail for an unfinished switch. The check costs a request to the external
    * service, or wakes a quiesced group. A cluster node is told of new chains, so it checks rarely. With several logs it
-   * never checks those in groups: the next caller notices the switch.
+   * never checks those in groups, nor any in a datastore: the next caller notices the switch.
    */
-  #mayAskTail({ segment }: LogView): boolean {
-    if (this.#options.chainOf === undefined) return true;
+  #mayAskTail({ segment }: LogView, chain: ShardLog | undefined): boolean {
+    if (chain?.groups === undefined) return chain === undefined;
     const isGroup = segment !== undefined && isClusterEngine(segment.engine);
     return this.#passes % passesPerTail === 0 && (this.#options.logs.size === 1 || !isGroup);
   }

@@ -4,7 +4,7 @@ import type { Clock } from "@quipu/core";
 import type { GroupEngines } from "@quipu/log";
 import type { ClusterFailpoint, ControllerContext } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
-import type { ShardChain } from "../logs/shard-chain.ts";
+import type { ShardLog } from "../logs/shard-log.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
 import type { Topology } from "../topology/topology.ts";
 
@@ -17,7 +17,7 @@ export interface ClusterControllerContext extends ControllerContext {
   /** The open logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   /** Returns the chain of a shard whose log is open. */
-  readonly chainOf: (shard: number) => ShardChain;
+  readonly chainOf: (shard: number) => ShardLog;
   readonly shards: NodeShards;
   /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;

@@ -37,6 +37,8 @@ export interface MergeControllerOptions extends ClusterControllerContext {
   readonly dropLog: (shard: number) => Promise<void>;
   /** Drops what this node has noted about the shards that the map has forgotten. */
   readonly forget: (map: ShardMap) => Promise<void>;
+  /** Removes what a datastore still has of a merged shard. Absent with an own log. */
+  readonly removeRemains?: ((shard: number) => Promise<void>) | undefined;
   /** Undefined if the node can use no external service. */
   readonly snapshots: SnapshotLocations | undefined;
 }
@@ -96,7 +98,7 @@ export class MergeController {
   }
 
   #forgetOldest(): void {
-    const { topology, settings } = this.#options;
+    const { topology, settings, removeRemains } = this.#options;
     const merged = topology.map?.merged ?? [];
     const [oldest] = merged;
     if (oldest === undefined || this.#endedMs.get(oldest.source) !== Infinity) return;
@@ -104,8 +106,11 @@ export class MergeController {
       (sum, each) => sum + each.sourceSlots.ranges.length + each.targetSlots.ranges.length,
       0,
     );
-    if (merged.length > (settings?.rememberedMax ?? rememberedMaxDefault) || ranges > rememberedRangesMax)
-      this.#lead(0, async () => void (await topology.change({ type: "forgetShard", shard: oldest.source })));
+    if (merged.length <= (settings?.rememberedMax ?? rememberedMaxDefault) && ranges <= rememberedRangesMax) return;
+    this.#lead(0, async () => {
+      if (removeRemains !== undefined) await removeRemains(oldest.source);
+      await topology.change({ type: "forgetShard", shard: oldest.source });
+    });
   }
 
   /** The map no longer names these shards, so a node that was away looks for them on its disk. */
@@ -126,6 +131,8 @@ export class MergeController {
    */
   #dependentsOf({ source, phase, storedChildren = [] }: AnnouncedMerge): readonly number[] {
     const { topology } = this.#options;
+    // No merge begins there before the children have published.
+    if (topology.isInDatastore) return [];
     return (topology.map?.shards ?? []).filter((shard) => {
       if (phase !== "copying" || topology.map?.originOf(shard)?.shard !== source) return false;
       const confirmed = storedChildren.filter(([child]) => child === shard);

@@ -9,7 +9,7 @@
  */
 import { membersOf, nodeOf } from "@quipu/consensus";
 import { Controller } from "@quipu/shard";
-import type { ShardChain } from "../logs/shard-chain.ts";
+import type { ShardLog } from "../logs/shard-log.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 import { awaitsReplicas, hasReplicaOn, type Placement, staysOn } from "../topology/placement.ts";
@@ -87,7 +87,7 @@ export class ReplicaController {
     const isWanted = hasReplicaOn(placement, this.#node);
     const replica = shards.find(shard);
     if (replica !== undefined) replica.isDrained = !isWanted || placement.drained.includes(this.#node);
-    if (!chain.hasReplica && (isWanted || !chain.takesPart)) {
+    if (!chain.hasReplica && (isWanted || chain.groups?.takesPart !== true)) {
       if (isWanted) await this.#addReplica(shard, chain);
       else await this.#clearAfterCrash(shard, chain);
       return isWanted;
@@ -99,11 +99,11 @@ export class ReplicaController {
       await this.#removeReplica(shard, chain);
       return true;
     }
-    const { blockedBy } = chain;
+    const blockedBy = chain.groups?.blockedBy ?? 0;
     if (blockedBy > placement.highestUnusableGroup)
       await topology.change({ type: "retireGroups", shard, upTo: blockedBy });
     if (awaitsReplicas(placement)) {
-      await this.#checkpointSegments(shard, chain);
+      if (chain.groups !== undefined) await this.#checkpointSegments(shard, chain);
       chain.report();
     }
     const stays = staysOn(placement, this.#node);
@@ -133,16 +133,16 @@ export class ReplicaController {
    * Writes a checkpoint if the stored state still needs earlier segments of the log. These block a move until all
    * replicas have stored a later state, so do not wait for the regular checkpoint.
    */
-  async #checkpointSegments(shard: number, chain: ShardChain): Promise<void> {
+  async #checkpointSegments(shard: number, chain: ShardLog): Promise<void> {
     const replica = this.#options.shards.find(shard);
     if (replica?.isServing === true && storedUpTo(replica) < chain.base - 1) await replica.checkpoint();
   }
 
-  async #addReplica(shard: number, chain: ShardChain): Promise<void> {
+  async #addReplica(shard: number, chain: ShardLog): Promise<void> {
     const { shards, logs } = this.#options;
     // Finish an interrupted removal of an earlier replica. Any other state of the same log can be reused.
-    if (chain.hasRenounced) await shards.removeState(shard);
-    await chain.discardRenounced();
+    if (chain.groups?.hasRenounced === true) await shards.removeState(shard);
+    await chain.groups?.discardRenounced();
     this.#cleared.delete(shard);
     const log = await chain.reopen(true);
     logs.get(shard)?.reopened(log);
@@ -167,9 +167,9 @@ export class ReplicaController {
    * True if this node may discard its part of the log. The placement names the configuration from which the node is no
    * longer a member. But a leader that did not know the placement yet may have added it again since.
    */
-  #isRemoved(chain: ShardChain, { settled }: Placement): boolean {
+  #isRemoved(chain: ShardLog, { settled }: Placement): boolean {
     const { groups, member } = this.#options;
-    return chain.groupsNamed.every((number) => {
+    return (chain.groups?.groupsNamed ?? []).every((number) => {
       if (number < settled.group) return true;
       const view = groups.group(number)?.inspect();
       // A later group that is not open here does not rely on this node (invariant T9).
@@ -178,31 +178,31 @@ export class ReplicaController {
     });
   }
 
-  async #removeReplica(shard: number, chain: ShardChain): Promise<void> {
+  async #removeReplica(shard: number, chain: ShardLog): Promise<void> {
     const { shards, logs, topology } = this.#options;
     // The shard may be placed here again at any moment. A reserved or later group may then rely on this node's vote, and
     // no earlier group may add this node while it is erasing its vote.
     const { from } = topology.state.groupsOf(shard);
-    chain.isRemovingReplica = true;
+    if (chain.groups !== undefined) chain.groups.isRemovingReplica = true;
     try {
       await shards.close(shard);
-      await chain.renounce(from - 1);
+      await chain.groups?.renounce(from - 1);
       const log = await chain.reopen(false);
       logs.get(shard)?.reopened(log);
       await shards.removeState(shard);
-      await chain.discardRenounced();
+      await chain.groups?.discardRenounced();
       this.#cleared.add(shard);
     } finally {
-      chain.isRemovingReplica = false;
+      if (chain.groups !== undefined) chain.groups.isRemovingReplica = false;
     }
   }
 
   /** Deletes the remains of a replica whose removal was interrupted by a crash. */
-  async #clearAfterCrash(shard: number, chain: ShardChain): Promise<void> {
+  async #clearAfterCrash(shard: number, chain: ShardLog): Promise<void> {
     if (this.#cleared.has(shard)) return;
     const { shards } = this.#options;
-    if (chain.hasRenounced || (await shards.hasState(shard))) await shards.removeState(shard);
-    await chain.discardRenounced();
+    if (chain.groups?.hasRenounced === true || (await shards.hasState(shard))) await shards.removeState(shard);
+    await chain.groups?.discardRenounced();
     this.#cleared.add(shard);
   }
 }

@@ -14,6 +14,8 @@ export interface WallClocksOptions {
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
   /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
+  /** Returns the wall clock of the datastore minus our monotonic clock, if that is known. It counts as a voter. */
+  readonly datastoreOffsetMs?: (() => number | undefined) | undefined;
   /** Called once a second, so that the clocks are checked even if no request needs log time. */
   readonly onRound: () => void;
 }
@@ -54,6 +56,7 @@ export class WallClocks implements VotersClocks {
     const { member } = this.#options.hub;
     const offsets = this.#voters
       .map((voter) => (voter === member ? ownOffsetMs : (this.#heard.get(voter)?.offsetMs ?? currentOffsetMs)))
+      .concat(this.#options.datastoreOffsetMs?.() ?? [])
       .sort((left, right) => left - right);
     if (offsets.length === 0) return currentOffsetMs;
     const lower = offsets[(offsets.length - 1) >>> 1] as number;
@@ -63,6 +66,8 @@ export class WallClocks implements VotersClocks {
 
   agreeOn(ownOffsetMs: number): boolean {
     const { member } = this.#options.hub;
+    // After the loss of all nodes, most voters are dead, and only the datastore can tell how long that has lasted.
+    if (Math.abs((this.#options.datastoreOffsetMs?.() ?? Infinity) - ownOffsetMs) <= clocksAgreeMsMax) return true;
     const agreeing = this.#voters.filter((voter) => {
       const shownMs = voter === member ? ownOffsetMs : this.#heard.get(voter)?.offsetMs;
       return shownMs !== undefined && Math.abs(shownMs - ownOffsetMs) <= clocksAgreeMsMax;

@@ -18,21 +18,17 @@ import {
   nodeOf,
   type RaftFailpoint,
 } from "@quipu/consensus";
-import { type Clock, invariant, lsn, QuipuError, type Random, sleep } from "@quipu/core";
+import { type Clock, invariant, QuipuError, type Random, sleep } from "@quipu/core";
 import {
-  bootstrappedChain,
   type Chain,
   type ConsensusGroup,
-  decodeChain,
   decodeGroupParameters,
-  encodeChain,
   encodeGroupParameters,
   groupEngines,
   type GroupEngines,
   type GroupFailpoint,
   type GroupSettings,
   groupSettings,
-  isNamed,
   localEngine,
   type LogletEngine,
   type MetadataStore,
@@ -51,12 +47,13 @@ import { chainKey, isOfEarlierMember, metadataKey, registryKey } from "../metada
 import { decodeCommand } from "../metadata/registers.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
 import { isDeparting } from "../topology/node-registry.ts";
-import { hasReplicaOn, staysOn } from "../topology/placement.ts";
+import { staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
+import type { ClusterLogs, ShardLogs } from "./cluster-logs.ts";
 import type { OpenWal } from "./node-wal.ts";
 import { OneWriter } from "./one-writer.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
-import { nextInitialMembers } from "./placed-members.ts";
+import { nextInitialMembers, replicasLink } from "./placed-members.ts";
 import { ShardChain } from "./shard-chain.ts";
 
 export interface ClusterChainOptions {
@@ -102,32 +99,16 @@ export interface ChainFiles {
   readonly onlyVoter: OnlyVoterRegister;
 }
 
-/** The shards of a cluster with their logs open. */
-export interface ShardLogs {
-  readonly map: ShardMap;
-  /** The logs, by shard. */
-  readonly logs: ReadonlyMap<number, VirtualLog>;
-}
-
 /** The parts of a node's logs that exist before the virtual logs are open. Opening those may need a quorum. */
-export interface OpeningChain {
+export interface OpeningChain extends ClusterLogs {
   readonly engines: GroupEngines;
   readonly metadata: ClusterMetadata;
   readonly linkOf: (shard: number) => ShardLink;
   readonly singleNode: SingleNodeTracker;
-  readonly topology: Topology;
   /** Returns this node's chain of a shard whose log is open. */
   readonly chainOf: (shard: number) => ShardChain;
   /** Resolves to the virtual logs. Rejects with SHUTTING_DOWN if the node closes first. */
   readonly opened: Promise<ShardLogs>;
-  /** Creates the log of a new shard, beginning at position `base`, unless it exists. Resolves to its chain. */
-  createLog(shard: number, engine: string, base: number): Promise<Chain>;
-  /** Opens the log of a shard that was created after the start. Returns undefined if the shard has no log yet. */
-  openShard(shard: number): Promise<VirtualLog> | undefined;
-  /** See {@link ShardChain.drop}. The log need not be open. */
-  dropLog(shard: number): Promise<void>;
-  /** Drops what this node has noted about the shards that the map has forgotten. */
-  forget(map: ShardMap): Promise<void>;
   /** True if this node has a local copy of every chain, and can open the logs without other nodes. */
   readonly isKnown: boolean;
   /** True if the error came from an external service, and so does not indicate damage on this node. */
@@ -235,8 +216,6 @@ class ClusterChain {
   readonly #numbers: GroupNumbers;
   readonly #links: ShardLinks;
   readonly #local: LogletEngine;
-  /** The engines of external services, wrapped so that each of their logs has one writer. */
-  readonly #services: Readonly<Record<string, LogletEngine>>;
   /** Undefined until {@link attach}. Only the metadata group runs before that. */
   #stores: Pick<OpeningChain, "metadata" | "topology"> | undefined;
   readonly #shards: Map<number, ShardChain> = new Map();
@@ -280,10 +259,6 @@ class ClusterChain {
       multiPaxosFailpoint: failpoints?.multiPaxos,
       observe: observeGroup,
     });
-    const writer = new OneWriter({ hub, clock, random, leader: () => this.#leader });
-    this.#services = Object.fromEntries(
-      Object.entries(options.engines ?? {}).map(([name, engine]) => [name, writer.over(this.#wrapService(engine))]),
-    );
     wal.onSegmentBegun = (): void => this.engines.rewritePinned();
     this.#local = localInCluster(wal.wal, hub.member, (shard) => this.#plan("local", shard));
   }
@@ -394,20 +369,7 @@ class ClusterChain {
   }
 
   async createLog(shard: number, engine: string, base: number): Promise<Chain> {
-    const { metadata } = this.#attached;
-    const key = chainKey(shard);
-    const stored = await metadata.get(key);
-    if (stored !== undefined) return decodeChain(key, stored.version, stored.value);
-    const chain = this.#chainOf(shard);
-    const loglet = await chain.prepare(engine);
-    const first = bootstrappedChain(lsn(base), loglet);
-    if (await chain.store.compareAndSet(key, 0, encodeChain(first))) return first;
-    // Either another node was faster, or our own write succeeded although it was reported as failed.
-    const present = await metadata.get(key);
-    const found = present && decodeChain(key, present.version, present.value);
-    if (found === undefined || !isNamed(found, loglet)) await chain.discard(loglet);
-    if (found === undefined) throw new QuipuError("OVERLOADED", `the log of shard ${shard} was not created; retry`);
-    return found;
+    return await this.#chainOf(shard).create(engine, base);
   }
 
   openShard(shard: number): Promise<VirtualLog> | undefined {
@@ -441,29 +403,26 @@ class ClusterChain {
 
   /** Returns the shard's link, restricted to the nodes that have a replica of it. */
   linkOf(shard: number): ShardLink {
-    const link = this.#links.of(shard);
-    const { topology } = this.#attached;
-    const peers = (): readonly MemberId[] =>
-      link.peers().filter((member) => hasReplicaOn(topology.placementOf(shard), nodeOf(member)));
-    // A shard that is not on every node has few replicas, so all of them count as near.
-    const near = (): readonly MemberId[] =>
-      topology.placementOf(shard).phase === "everywhere" ? link.near() : peers();
-    return { ...link, peers, near };
+    return replicasLink(this.#links.of(shard), this.#attached.topology, shard);
   }
 
   #chainOf(shard: number): ShardChain {
     const known = this.#shards.get(shard);
     if (known !== undefined) return known;
-    const { clock, initialEngine = "raft", failpoints, onFatal } = this.#options;
+    const { clock, random, engines: services = {}, initialEngine = "raft", failpoints, onFatal } = this.#options;
     const { identity, onlyVoter } = this.#files;
+    const link = this.linkOf(shard);
+    const writer = new OneWriter({ shard, link, clock, random, leader: () => this.#leader });
     const chain = new ShardChain({
       shard,
       ...this.#attached,
-      link: this.linkOf(shard),
+      link,
       clock,
       groups: this.engines,
       engines: { raft: this.engines.raft, "multi-paxos": this.engines.multiPaxos, local: this.#local },
-      services: this.#services,
+      services: Object.fromEntries(
+        Object.entries(services).map(([name, engine]) => [name, writer.over(this.#wrapService(engine))]),
+      ),
       ...this.#numbers,
       identity,
       onlyVoter,

@@ -1,37 +1,33 @@
 /**
- * Sends all nodes' appends to a log in an external service through the cluster's leader. Concurrent writers would
- * conflict, and a single writer can batch the records of all nodes.
+ * Sends the appends of a shard's replicas to a log in an external service through the shard's leader. Concurrent writers
+ * would conflict, and a single writer can batch the records of all nodes. Whoever has written a batch passes it on to
+ * the other replicas.
  *
- * This only affects speed. A node writes directly if it knows no leader, or if the leader refuses. If the leader does
- * not answer, the outcome is unknown, and the replica appends the record again under the same id.
+ * This only affects speed. A node writes directly if it cannot reach a leader, or if the leader refuses. If the leader
+ * does not answer, the outcome is unknown, and the replica appends the record again under the same id.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, type Lsn, QuipuError, type Random } from "@quipu/core";
-import {
-  type Appended,
-  type Loglet,
-  type LogletEngine,
-  type PeerHub,
-  RpcServer,
-  type Subscription,
-  type Tail,
-} from "@quipu/log";
+import { type Appended, type Loglet, type LogletEngine, RpcServer, type Subscription, type Tail } from "@quipu/log";
 import type { ServiceAppend, ServiceAppendOutcome } from "@quipu/protocol";
+import type { ShardLink } from "@quipu/shard";
 import { crc32 } from "node:zlib";
 import { appendStream, ServiceAppends } from "./service-appends.ts";
 
 export interface OneWriterOptions {
-  readonly hub: PeerHub;
+  readonly shard: number;
+  /** Reaches the other replicas of the shard. */
+  readonly link: Pick<ShardLink, "member" | "peers" | "send" | "handle">;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
-  /** Returns the leader of the metadata group, or undefined if none is known. */
+  /** Returns the member that writes for all, or undefined if none is known. */
   readonly leader: () => MemberId | undefined;
 }
 
-/** The maximum number of streams that the writer remembers. Each node has one for each log to which it appends. */
-const streamsMax = 4096;
+/** The maximum number of streams that the writer remembers. Each replica has one for each segment. */
+const streamsMax = 512;
 
-/** Sends appends to external services through the cluster's leader, and performs them if this node is the leader. */
+/** Sends appends to external services through the shard's leader, and performs them if this node is the leader. */
 export class OneWriter {
   readonly #options: OneWriterOptions;
   readonly #logs: Map<number, SingleWriterLoglet> = new Map();
@@ -40,9 +36,11 @@ export class OneWriter {
   constructor(options: OneWriterOptions) {
     this.#options = options;
     this.#server = new RpcServer({ mode: appendStream, random: options.random, clientsMax: streamsMax });
-    options.hub.handle("serviceAppend", (from, message) => this.#onAppend(from, message));
-    options.hub.handle("serviceAppendReply", (from, message) =>
-      this.#logs.get(message.log)?.appends.onReply(from, message),
+    const { link } = options;
+    link.handle("serviceAppend", (from, message) => this.#onAppend(from, message));
+    link.handle("serviceAppendReply", (from, message) => this.#logs.get(message.log)?.appends.onReply(from, message));
+    link.handle("serviceBatch", (_from, { log, batch, token }) =>
+      this.#logs.get(log)?.inner.batches?.receive(batch, new TextDecoder().decode(token)),
     );
   }
 
@@ -52,36 +50,47 @@ export class OneWriter {
       prepare: (request) => engine.prepare(request),
       open: async (parameters) => {
         const inner = await engine.open(parameters);
-        if (inner === undefined) return undefined;
-        const number = crc32(parameters);
-        const log = new SingleWriterLoglet(inner, this.#appendsTo(inner, number), () => this.#logs.delete(number));
-        this.#logs.set(number, log);
-        return log;
+        return inner && this.add(inner, parameters);
       },
       discard: (parameters) => engine.discard(parameters),
     };
   }
 
+  /** Wraps one open loglet in the same way. `parameters` identify it on all nodes. */
+  add(inner: Loglet, parameters: string): Loglet {
+    const number = crc32(parameters);
+    const log = new SingleWriterLoglet(inner, this.#appendsTo(inner, number), () => {
+      if (this.#logs.get(number) === log) this.#logs.delete(number);
+    });
+    this.#logs.set(number, log);
+    if (inner.batches !== undefined) inner.batches.onWritten = (batch, token) => this.#passOn(number, batch, token);
+    return log;
+  }
+
+  #passOn(log: number, batch: Uint8Array, token: string): void {
+    const { shard, link } = this.#options;
+    const message = { type: "serviceBatch", shard, log, batch, token: new TextEncoder().encode(token) } as const;
+    for (const peer of link.peers()) link.send(peer, message);
+  }
+
   #appendsTo(inner: Loglet, log: number): ServiceAppends {
-    const { hub, clock, random, leader } = this.#options;
+    const { shard, link, clock, random, leader } = this.#options;
     return new ServiceAppends({
-      inner,
-      log,
-      clock,
-      random,
-      member: hub.member,
+      ...{ inner, clock, random },
+      member: link.member,
       leader,
-      send: (to, message) => hub.send(to, message),
+      isReachable: (member) => link.peers().includes(member),
+      send: (to, rpc) => link.send(to, { type: "serviceAppend", shard, log, rpc }),
     });
   }
 
   #onAppend(from: MemberId, { log, rpc }: ServiceAppend): void {
-    const { hub, leader } = this.#options;
+    const { shard, link, leader } = this.#options;
     this.#server.receive(`${log}/${from}`, rpc, {
-      send: (response) => hub.send(from, { type: "serviceAppendReply", log, rpc: response }),
+      send: (response) => link.send(from, { type: "serviceAppendReply", shard, log, rpc: response }),
       execute: (records, reply) => {
         const opened = this.#logs.get(log);
-        if (opened === undefined || leader() !== hub.member) return "refused";
+        if (opened === undefined || leader() !== link.member) return "refused";
         return void opened.inner.append(records).then(
           ({ first, last }) => reply({ kind: "appended", first, last }),
           (error: unknown) => reply(outcomeOf(error)),

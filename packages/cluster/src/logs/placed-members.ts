@@ -1,6 +1,8 @@
 /** Computes the members on which a shard is placed, and the initial members of the next group of its log. */
 import { bootstrapConfiguration, type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { ascending, type Placement, replicaNodes } from "../topology/placement.ts";
+import type { ShardLink } from "@quipu/shard";
+import { ascending, hasReplicaOn, type Placement, replicaNodes } from "../topology/placement.ts";
+import type { Topology } from "../topology/topology.ts";
 import type { SegmentMembers } from "./log-view.ts";
 
 /** Returns the members that have a replica of the shard or are about to get one. */
@@ -9,6 +11,15 @@ export function placedMembers(cluster: Configuration, placement: Placement): Con
   const nodes = replicaNodes(placement);
   const members = membersOf(cluster).filter((member) => nodes.includes(nodeOf(member)));
   return members.length === 0 ? cluster : bootstrapConfiguration(members);
+}
+
+/** Restricts a shard's link to the nodes that have a replica of it. */
+export function replicasLink(link: ShardLink, topology: Topology, shard: number): ShardLink {
+  const peers = (): readonly MemberId[] =>
+    link.peers().filter((member) => hasReplicaOn(topology.placementOf(shard), nodeOf(member)));
+  // A shard that is not on every node has few replicas, so all of them count as near.
+  const near = (): readonly MemberId[] => (topology.placementOf(shard).phase === "everywhere" ? link.near() : peers());
+  return { ...link, peers, near };
 }
 
 export interface NextInitialMembers {

@@ -1,5 +1,5 @@
 /**
- * Sends this node's appends to a log in an external service, either through the shared writer (the cluster's leader) or
+ * Sends this node's appends to a log in an external service, either through the shared writer (the shard's leader) or
  * directly. Appends reach the log in the order of the calls.
  *
  * Appends go to the writer in an ordered stream of calls. The node changes between the two routes only when all appends
@@ -12,18 +12,19 @@ import type { ServiceAppend, ServiceAppendOutcome, ServiceAppendReply } from "@q
 
 export interface ServiceAppendsOptions {
   readonly inner: Loglet;
-  /** The number that identifies the log in messages. */
-  readonly log: number;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
   readonly member: MemberId;
   /** Returns the member that writes for all nodes. Undefined if none is known; each node then writes directly. */
   readonly leader: () => MemberId | undefined;
-  readonly send: (to: MemberId, message: ServiceAppend) => void;
+  readonly isReachable: (member: MemberId) => boolean;
+  readonly send: (to: MemberId, rpc: ServiceAppend["rpc"]) => void;
 }
 
 /** The timeout for the writer's reply: several times as long as a service takes on a busy machine. */
 const answerMsMax = 3_000;
+/** The time for which a node writes directly after the writer has left an append unanswered. */
+const bypassMs = 30_000;
 /** The interval of the check for timeouts and for a change of the writer. */
 const checkIntervalMs = 100;
 /** The maximum number of appends without an outcome. A replica has only a few records in flight. */
@@ -50,6 +51,8 @@ interface Append {
   readonly reject: (error: unknown) => void;
   /** True if the writer has refused the append. This node then writes it directly, and gets the service's own error. */
   readonly isRefused: boolean;
+  /** The time at which it was sent to the writer. */
+  askedMs: number;
 }
 
 interface Stream {
@@ -69,6 +72,8 @@ export class ServiceAppends {
   #calls = 0;
   /** The `order` of the latest append that the writer has put into the log. */
   #appended = 0;
+  /** The writer that has last failed to answer, and the time until which it is not asked. */
+  #silent: { readonly writer: MemberId; readonly untilMs: number } | undefined;
   #cancelCheck: (() => void) | undefined;
 
   constructor(options: ServiceAppendsOptions) {
@@ -79,7 +84,7 @@ export class ServiceAppends {
     const count = this.#waiting.length + this.#sent.length + this.#refused.length + this.#own;
     if (count >= appendsMax) return Promise.reject(new QuipuError("OVERLOADED", `${count} appends are in progress`));
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ order: ++this.#calls, records, resolve, reject, isRefused: false });
+      this.#waiting.push({ order: ++this.#calls, records, resolve, reject, isRefused: false, askedMs: Infinity });
       this.#pump();
     });
   }
@@ -134,14 +139,21 @@ export class ServiceAppends {
       this.#requeueRefused();
     }
     for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
-      const { leader, member } = this.#options;
-      const writer = next.isRefused || leader() === member ? undefined : leader();
+      const writer = next.isRefused ? undefined : this.#writer;
       const isSameWay = writer === undefined ? this.#sent.length === 0 : this.#own === 0 && this.#mayAsk(writer);
       if (!isSameWay) return;
       this.#waiting.shift();
       if (writer === undefined) this.#write(next);
       else this.#ask(writer, next);
     }
+  }
+
+  /** The node to which appends go. Undefined if this node has to write them itself. */
+  get #writer(): MemberId | undefined {
+    const { leader, member, isReachable, clock } = this.#options;
+    const writer = leader();
+    if (writer === this.#silent?.writer && clock.monotonicMs() < (this.#silent?.untilMs ?? 0)) return undefined;
+    return writer === undefined || writer === member || !isReachable(writer) ? undefined : writer;
   }
 
   #mayAsk(writer: MemberId): boolean {
@@ -161,19 +173,24 @@ export class ServiceAppends {
 
   #ask(writer: MemberId, append: Append): void {
     if (writer !== this.#stream?.writer || this.#stream.client.hasEnded) this.#stream = this.#streamTo(writer);
+    append.askedMs = this.#options.clock.monotonicMs();
     this.#stream.client.call(append, append.records, answerMsMax);
     this.#checkLater();
   }
 
   #streamTo(writer: MemberId): Stream {
-    const { send, log, clock, random } = this.#options;
+    const { send, clock, random } = this.#options;
     const client: Stream["client"] = new RpcClient({
       mode: appendStream,
       random,
       nowMs: () => clock.monotonicMs(),
-      send: (rpc) => send(writer, { type: "serviceAppend", log, rpc }),
+      send: (rpc) => send(writer, rpc),
       onReply: (append, outcome) => this.#onOutcome(append, outcome),
-      onLost: (append, why) => append.reject(unknown(why)),
+      onLost: (append, why) => {
+        const isLate = clock.monotonicMs() - append.askedMs >= answerMsMax;
+        if (isLate) this.#silent = { writer, untilMs: clock.monotonicMs() + bypassMs };
+        append.reject(unknown(why));
+      },
       onRefused: (appends) => this.#refused.push(...appends),
     });
     return { writer, client };
@@ -182,9 +199,10 @@ export class ServiceAppends {
   #checkLater(): void {
     this.#cancelCheck ??= this.#options.clock.setTimer(checkIntervalMs, () => {
       this.#cancelCheck = undefined;
-      const leader = this.#options.leader();
-      if (leader !== undefined && leader !== this.#stream?.writer) this.#stream?.client.end("was replaced");
-      else this.#stream?.client.tick();
+      const [leader, stream] = [this.#options.leader(), this.#stream];
+      if (leader !== undefined && leader !== stream?.writer) stream?.client.end("was replaced");
+      else if (stream !== undefined && !this.#options.isReachable(stream.writer)) stream.client.end("is unreachable");
+      else stream?.client.tick();
       this.#pump();
       if (this.#sent.length > 0) this.#checkLater();
     });

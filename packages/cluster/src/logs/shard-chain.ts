@@ -6,10 +6,9 @@
  * replica "renounces" the shard's groups: it records durably that it will never take part in them again.
  */
 import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, lsn, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError } from "@quipu/core";
 import {
   type Chain,
-  decodeChain,
   type GroupEngines,
   type GroupPlacement,
   type LogletEngine,
@@ -38,6 +37,14 @@ import type { Topology } from "../topology/topology.ts";
 import { LogView } from "./log-view.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
 import { placedMembers } from "./placed-members.ts";
+import {
+  chainStoreOf,
+  createShardLog,
+  emptyLoglet,
+  onlyWithReplica,
+  type ShardGroups,
+  type ShardLog,
+} from "./shard-log.ts";
 import { StoredPositions, type StoredReplica } from "./stored-positions.ts";
 
 export interface ShardChainOptions {
@@ -72,7 +79,8 @@ export interface ShardChainOptions {
 const abandonedAfterMs = 20_000;
 
 /** One shard's virtual log on this node, with its chain of segments and the node's part in their groups. */
-export class ShardChain {
+export class ShardChain implements ShardLog, ShardGroups {
+  readonly groups: ShardGroups = this;
   readonly #options: ShardChainOptions;
   readonly #stored: StoredPositions;
   #view: LogView | undefined;
@@ -270,17 +278,8 @@ export class ShardChain {
     await this.discardRenounced();
   }
 
-  /**
-   * Removes all records of a merged shard's segment from its external service. The empty loglet stays, because a node that
-   * has not heard of the merge yet would take a missing one for damage.
-   */
-  async emptyInService({ engine, parameters }: LogletName): Promise<void> {
-    const loglet = await this.#options.services[engine]?.open(parameters);
-    try {
-      await loglet?.trim(lsn((await loglet.tail()).tail - 1));
-    } finally {
-      await loglet?.close();
-    }
+  emptyInService({ engine, parameters }: LogletName): Promise<void> {
+    return emptyLoglet(this.#options.services[engine], parameters);
   }
 
   /** Deletes the renounced groups from the disk. */
@@ -303,41 +302,17 @@ export class ShardChain {
     return isBlocked ? renounced : 0;
   }
 
-  /** Prepares the first loglet of a shard that has no log yet. */
-  async prepare(engine: string): Promise<LogletName> {
-    return { engine, parameters: await this.#engine(engine).prepare(String(this.#options.shard)) };
+  /** See {@link createShardLog}. */
+  create(engine: string, base: number): Promise<Chain> {
+    const { shard, engines, services } = this.#options;
+    const found = engines[engine] ?? services[engine];
+    if (found === undefined) throw new QuipuError("INVALID_CONFIGURATION", `this node has no engine ${engine}`);
+    return createShardLog(this.#store, shard, base, [engine, found]);
   }
 
-  /** Discards a prepared loglet that did not make it into a chain. */
-  async discard({ engine, parameters }: LogletName): Promise<void> {
-    await this.#engine(engine).discard(parameters);
-  }
-
-  #engine(name: string): LogletEngine {
-    const { engines, services } = this.#options;
-    const found = engines[name] ?? services[name];
-    if (found === undefined) throw new QuipuError("INVALID_CONFIGURATION", `this node has no engine ${name}`);
-    return found;
-  }
-
-  /** The store of the shard's chain. Its writes are changes of the topology, which refuses one that is out of date. */
-  get store(): MetadataStore {
+  get #store(): MetadataStore {
     const { shard, metadata, topology } = this.#options;
-    return {
-      get: (key) => metadata.get(key),
-      known: (key) => metadata.registers.get(key),
-      watch: (onChange) => metadata.watch(onChange),
-      async compareAndSet(key, version, value) {
-        const { revision } = topology.placementOf(shard);
-        try {
-          await topology.change({ type: "storeChain", shard, chain: decodeChain(key, version + 1, value), revision });
-          return true;
-        } catch (error) {
-          if (error instanceof QuipuError && error.code === "CONFLICT") return false;
-          throw error;
-        }
-      },
-    };
+    return chainStoreOf(shard, metadata, topology);
   }
 
   /** Opens the virtual log. Rejects with the metadata store's error if that has no quorum; the caller retries. */
@@ -351,9 +326,11 @@ export class ShardChain {
       : undefined;
     const bootstrap = initialMembers.length === 0 ? ("waits" as const) : first;
     const ofCluster = Object.entries(engines).map(([name, engine]) => [name, this.#ofShard(engine)] as const);
-    const outside = Object.entries(services).map(([name, engine]) => [name, this.#wrapService(engine)] as const);
+    const outside = Object.entries(services).map(
+      ([name, engine]) => [name, onlyWithReplica(engine, () => this.#hasReplica)] as const,
+    );
     const log = await openVirtualLog({
-      metadata: this.store,
+      metadata: this.#store,
       key: chainKey(shard),
       engines: Object.fromEntries([...ofCluster, ...outside]),
       initialEngine,
@@ -431,15 +408,6 @@ export class ShardChain {
         onlyVoter.onConfiguration(identity.present, emptyConfiguration, group);
         await engine.discard(parameters);
       },
-    };
-  }
-
-  /** Wraps an external engine so that nodes without a replica do not read the log. */
-  #wrapService(engine: LogletEngine): LogletEngine {
-    return {
-      prepare: (request) => engine.prepare(request),
-      open: (parameters) => (this.#hasReplica ? engine.open(parameters) : Promise.resolve(undefined)),
-      discard: (parameters) => engine.discard(parameters),
     };
   }
 

@@ -8,82 +8,44 @@
  */
 import { crc32 } from "node:zlib";
 import type { MemberId } from "@quipu/consensus";
-import { type Clock, lsn, QuipuError, type Random, sleep } from "@quipu/core";
-import type { LogDelivery, Loglet, MetadataStore, Register, Subscription } from "@quipu/log";
+import { type Clock, lsn, QuipuError, sleep } from "@quipu/core";
+import type { MetadataStore } from "@quipu/log";
 import type { SnapshotChunk, SnapshotRequest } from "@quipu/protocol";
 import type { ControllerMonitor, ShardLink } from "@quipu/shard";
-import {
-  applyCommand,
-  decodeCommand,
-  decodeState,
-  emptyState,
-  encodeCommand,
-  encodeState,
-  hasVersions,
-  type MetadataState,
-  type MetadataWrites,
-} from "./registers.ts";
-import type { TransactionalStore } from "./transaction.ts";
+import { MetadataLog, type MetadataLogOptions } from "./metadata-log.ts";
+import { decodeState, emptyState, encodeState, type MetadataState } from "./registers.ts";
 
-export interface ClusterMetadataOptions {
-  /** The log of the metadata group. */
-  readonly log: Loglet;
+/** `log` is that of the metadata group. */
+export interface ClusterMetadataOptions extends MetadataLogOptions {
   /** This node's own metadata file. */
   readonly file: MetadataStore;
   /** The key under which the file holds the registers. Each member id of this node has its own key. */
   readonly key: string;
   readonly link: Pick<ShardLink, "send" | "handle">;
   readonly clock: Pick<Clock, "setTimer">;
-  readonly random: Random;
   /** Gets the failures of writes to a full disk. */
   readonly monitor?: ControllerMonitor | undefined;
-  /** Called if a record does not decode or the disk fails. The owner must end the process. */
-  readonly onFatal: (error: unknown) => void;
 }
 
 /** The pseudo shard number under which the registers are sent in snapshot messages. */
 export const metadataShard = 0xffff_ffff;
 
-/** The maximum number of attempts for a change whose outcome is unknown. */
-const attemptsMax = 5;
 /** The pause before retrying a write to a full disk. */
 const retryMs = 500;
 
-interface Waiting {
-  readonly position: number;
-  readonly resolve: () => void;
-  readonly reject: (error: QuipuError) => void;
-}
-
-/** The registers that all nodes of a cluster share. `get` reads through a quorum; `known` reads this node's copy. */
-export class ClusterMetadata implements TransactionalStore {
+/** The registers that all nodes of a cluster share. Only the state that is in the file is visible to callers. */
+export class ClusterMetadata extends MetadataLog {
   readonly #options: ClusterMetadataOptions;
-  /** The registers as of the last applied record. */
-  #registers: Map<string, Register>;
-  #applied: number;
-  /** The state that is in the file. Only this state is visible to callers. */
-  #stored: MetadataState;
   #fileVersion: number;
   #isStoring = false;
   /** True while a full disk keeps this node from storing a change, and so from seeing it or any later one. */
   isStalled: boolean = false;
-  /**
-   * The outcomes of this node's commands in flight, by id: true if any copy of the command took effect, undefined if
-   * none was applied yet.
-   */
-  readonly #outcomes: Map<number, boolean | undefined> = new Map();
-  #waiting: Waiting[] = [];
-  readonly #watchers: Set<() => void> = new Set();
   /** The id of the state transfer that this node is waiting for, if any. */
   #transfer: number | undefined;
-  #subscription: Subscription | undefined;
-  #isClosed = false;
 
   private constructor(options: ClusterMetadataOptions, state: MetadataState, fileVersion: number) {
+    super(options, state);
     this.#options = options;
-    this.#stored = state;
-    this.#registers = new Map(state.registers);
-    this.#applied = state.position;
     this.#fileVersion = fileVersion;
   }
 
@@ -102,112 +64,21 @@ export class ClusterMetadata implements TransactionalStore {
     return metadata;
   }
 
-  async get(key: string): Promise<Register | undefined> {
-    await this.#reached();
-    return this.#stored.registers.get(key);
-  }
-
-  known(key: string): Register | undefined {
-    return this.#stored.registers.get(key);
-  }
-
-  get registers(): ReadonlyMap<string, Register> {
-    return this.#stored.registers;
-  }
-
-  /** The position of the last record whose effect {@link known} shows. */
-  get position(): number {
-    return this.#stored.position;
-  }
-
-  watch(onChange: () => void): Subscription {
-    this.#watchers.add(onChange);
-    return { close: () => void this.#watchers.delete(onChange) };
-  }
-
-  compareAndSet(key: string, expectedVersion: number, value: Uint8Array): Promise<boolean> {
-    return this.commit({ versions: new Map([[key, expectedVersion]]), values: new Map([[key, value]]) });
-  }
-
-  /** Rejects with LOG_APPEND_UNKNOWN if the outcome stays unknown; a later read shows it. */
-  async commit(writes: MetadataWrites): Promise<boolean> {
-    const { log, random } = this.#options;
-    // Fail early: versions only grow, so the command cannot succeed any more. Compare with the stored state, because the
-    // caller acts on the failure and the node must not forget its cause.
-    if (!hasVersions(this.registers, writes.versions)) return false;
-    const id = random.uint32() * 0x1_0000 + random.below(0x1_0000);
-    const record = encodeCommand({ id, ...writes });
-    this.#outcomes.set(id, undefined);
-    try {
-      for (let attempt = 1; ; attempt++) {
-        try {
-          const { last } = await log.append([record]);
-          await this.#until(last);
-        } catch (error) {
-          if (!(error instanceof QuipuError) || error.outcome === "definite" || attempt >= attemptsMax) throw error;
-          await this.#reached();
-        }
-        const outcome = this.#outcomes.get(id);
-        if (outcome === true) return true;
-        // If an earlier copy had been applied, it would have failed for the same reason as this one.
-        if (outcome === false) return false;
-      }
-    } finally {
-      this.#outcomes.delete(id);
-    }
-  }
-
-  close(): Promise<void> {
-    this.#isClosed = true;
-    this.#subscription?.close();
-    const error = new QuipuError("SHUTTING_DOWN", "the metadata store is closed", { outcome: "unknown" });
-    for (const { reject } of this.#waiting.splice(0)) reject(error);
-    return Promise.resolve();
-  }
-
   #start(): void {
     const { log, link } = this.#options;
     link.handle("snapshotRequest", (from, message) => this.#onRequest(from, message));
     link.handle("snapshotChunk", (_from, message) => this.#onState(message));
     log.replication?.onSnapshotNeeded((source, atLeast) => this.#fetch(source as MemberId, atLeast));
-    this.#subscription = log.read(lsn(this.#applied + 1), (delivery) => {
-      try {
-        this.#onDelivery(delivery);
-      } catch (error) {
-        this.#options.onFatal(error);
-      }
-    });
+    this.follow();
   }
 
-  /** Resolves when everything acknowledged before the call is applied and stored in the file. */
-  async #reached(): Promise<void> {
-    const { tail } = await this.#options.log.tail();
-    await this.#until(tail - 1);
-  }
-
-  #until(position: number): Promise<void> {
-    if (this.#stored.position >= position) return Promise.resolve();
-    if (this.#isClosed) return Promise.reject(new QuipuError("SHUTTING_DOWN", "the metadata store is closed"));
-    return new Promise((resolve, reject) => this.#waiting.push({ position, resolve, reject }));
-  }
-
-  #onDelivery(delivery: LogDelivery): void {
-    if (delivery.type === "gap") {
-      if (delivery.trimmedUpTo <= this.#applied) return;
-      const what = `the metadata log begins after ${delivery.trimmedUpTo}, but the registers are at ${this.#applied}`;
-      throw new QuipuError("LOG_CORRUPT", `${what}: was ${this.#options.key} removed?`);
-    }
-    delivery.records.forEach((record, i) => {
-      const position = delivery.first + i;
-      if (position <= this.#applied) return;
-      const command = decodeCommand(position, record);
-      const isDone = applyCommand(this.#registers, command);
-      this.#applied = position;
-      if (this.#outcomes.has(command.id) && this.#outcomes.get(command.id) !== true) {
-        this.#outcomes.set(command.id, isDone);
-      }
-    });
+  protected override onApplied(): void {
     void this.#storeApplied();
+  }
+
+  protected override onGap(trimmedUpTo: number): void {
+    const what = `the metadata log begins after ${trimmedUpTo}, but the registers are at ${this.applied}`;
+    throw new QuipuError("LOG_CORRUPT", `${what}: was ${this.#options.key} removed?`);
   }
 
   /** Writes the applied state to the file. Records that are applied meanwhile go into the next write. */
@@ -215,10 +86,10 @@ export class ClusterMetadata implements TransactionalStore {
     if (this.#isStoring) return;
     this.#isStoring = true;
     const { log } = this.#options;
-    while (this.#stored.position < this.#applied && !this.#isClosed) {
-      const position = lsn(this.#applied);
+    while (this.position < this.applied && !this.isClosed) {
+      const position = lsn(this.applied);
       const logStart = log.replication?.startAt(position) ?? new Uint8Array();
-      if (!(await this.#store({ position, logStart, registers: new Map(this.#registers) }))) break;
+      if (!(await this.#store({ ...this.snapshot(), logStart }))) break;
       await log.trim(position);
     }
     this.#isStoring = false;
@@ -237,7 +108,7 @@ export class ClusterMetadata implements TransactionalStore {
         }
         break;
       } catch (error) {
-        if (this.#isClosed) return false;
+        if (this.isClosed) return false;
         if (!(error instanceof QuipuError && error.code === "DISK_FULL")) {
           onFatal(error);
           return false;
@@ -249,16 +120,8 @@ export class ClusterMetadata implements TransactionalStore {
     }
     this.isStalled = false;
     this.#fileVersion += 1;
-    this.#show(state);
+    this.show(state);
     return true;
-  }
-
-  #show(state: MetadataState): void {
-    this.#stored = state;
-    const reached = this.#waiting.filter(({ position }) => position <= state.position);
-    this.#waiting = this.#waiting.filter(({ position }) => position > state.position);
-    for (const onChange of this.#watchers) onChange();
-    for (const { resolve } of reached) resolve();
   }
 
   // Transfer of the whole state to members that lack a part of the log
@@ -273,7 +136,7 @@ export class ClusterMetadata implements TransactionalStore {
 
   #onRequest(from: MemberId, { transfer, atLeast }: SnapshotRequest): void {
     const { log, link } = this.#options;
-    const { position, registers } = this.#stored;
+    const { position, registers } = this;
     const logStart = log.replication?.startAt(lsn(position));
     if (position < atLeast || logStart === undefined) {
       link.send(from, { type: "snapshotRefused", shard: metadataShard, transfer, reason: "unavailable" });
@@ -292,7 +155,7 @@ export class ClusterMetadata implements TransactionalStore {
     } catch {
       return; // The state will be requested again.
     }
-    if (state.position <= this.#applied) return;
+    if (state.position <= this.applied) return;
     this.#transfer = undefined;
     void this.#install(state);
   }
@@ -306,12 +169,9 @@ export class ClusterMetadata implements TransactionalStore {
     const isStored = await this.#store(state);
     this.#isStoring = false;
     if (!isStored) return;
-    if (state.position > this.#applied) {
-      this.#registers = new Map(state.registers);
-      this.#applied = state.position;
-    }
+    this.skipTo(state);
     await this.#options.log.replication?.installed(state.logStart).catch((error: unknown) => {
-      if (!this.#isClosed) this.#options.onFatal(error);
+      if (!this.isClosed) this.#options.onFatal(error);
     });
     void this.#storeApplied();
   }

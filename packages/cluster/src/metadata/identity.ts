@@ -12,6 +12,9 @@ import type { MetadataStore } from "@quipu/log";
 import { OwnRegister } from "./own-register.ts";
 import type { StoredMap } from "./stored-map.ts";
 
+/** The folder of a node's metadata file, in its data directory. */
+export const clusterMetadataDirectory = "metadata";
+
 /** The durable identity of a cluster node. */
 export interface ClusterIdentity {
   /** The format of the data directory. {@link IdentityRegister} sets it. */

@@ -35,6 +35,11 @@ export function groupsKey(shard: number): string {
   return `groups/${shard}`;
 }
 
+/** Returns the key of what a shard has published in a datastore. */
+export function publishedKey(shard: number): string {
+  return `published/${shard}`;
+}
+
 /** Decodes the chains, by shard, from a node's stored copy of the registers. */
 export function chainsIn(registers: ReadonlyMap<string, Register>): ReadonlyMap<number, Chain> {
   const stored = [...registers].filter(([key]) => key.startsWith(chainKeys));

@@ -38,6 +38,8 @@ import type { StateStore } from "@quipu/store";
 import type { ClusterBootstrap, ServiceOf } from "../backends/node-log.ts";
 import { type ServiceBackendOptions, serviceReplicaLimits } from "../backends/service-backend.ts";
 import type { MergeSettings } from "../controllers/merge-controller.ts";
+import type { Datastore } from "../datastore/datastore.ts";
+import type { Membership } from "../datastore/membership.ts";
 
 /** Tests only: the failpoints of every layer. */
 export interface ClusterFailpoints {
@@ -88,14 +90,23 @@ export interface ClusterMember {
   /** Used only if the disk has no identity yet. */
   readonly bootstrap: ClusterBootstrap;
   readonly backend?: undefined;
+  readonly datastore?: undefined;
+}
+
+/** The options of a node that has entered the cluster in a datastore. */
+export interface DatastoreMember extends Pick<ClusterMember, "cluster" | "node" | "backend"> {
+  readonly datastore: Datastore;
+  readonly membership: Membership;
+  readonly network: Network;
 }
 
 /** The options of an external-log node. An external service has its log, its chain and the node numbers. */
 export interface ServiceMember {
   readonly backend: ServiceBackendOptions;
+  readonly datastore?: undefined;
 }
 
-export type ClusterNodeOptions = NodeOptions & (ClusterMember | ServiceMember);
+export type ClusterNodeOptions = NodeOptions & (ClusterMember | DatastoreMember | ServiceMember);
 
 /** The options that all kinds of nodes have. */
 export interface NodeOptions {
@@ -185,7 +196,7 @@ export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> 
     },
     onApplyFailure: options.onApplyFailure ?? ((_, failure): void => options.onFatal(failure)),
     ...{ onDivergence, recovered, isStoreMissing, onGivenUp, writeTimes, gate },
-    replica: { ...(isInCluster ? {} : serviceReplicaLimits), ...settings?.replica },
+    replica: { ...(isInCluster && options.datastore === undefined ? {} : serviceReplicaLimits), ...settings?.replica },
     checkpoints: settings?.checkpoints,
     snapshots: settings?.snapshots,
     failpoint: cluster,

@@ -15,16 +15,18 @@ import {
   type ControllerMonitor,
   type ReplicaHandler,
   type Shard,
+  type ShardOptions,
   type ShardSet,
   type ShardStatus,
   VoidedCommands,
 } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import type { LogBackend } from "../backends/log-backend.ts";
+import type { ClusterBackend, LogBackend } from "../backends/log-backend.ts";
 import { type ClusterLog, openClusterLog } from "../backends/node-log.ts";
 import { openServiceBackend } from "../backends/service-backend.ts";
 import type { StopReports } from "../backends/stop-reports.ts";
 import { ChainController } from "../controllers/chain-controller.ts";
+import { CheckpointPublisher } from "../controllers/checkpoint-publisher.ts";
 import type { ClusterControllerContext } from "../controllers/controller-context.ts";
 import { LeaderSpread } from "../controllers/leader-spread.ts";
 import { MergeController } from "../controllers/merge-controller.ts";
@@ -34,17 +36,25 @@ import { ReplicaController } from "../controllers/replica-controller.ts";
 import { ServiceSnapshots } from "../controllers/service-snapshots.ts";
 import { SplitController } from "../controllers/split-controller.ts";
 import { WallClocks } from "../controllers/wall-clocks.ts";
+import { DatastoreBackend } from "../datastore/datastore-backend.ts";
+import { MustRejoin } from "../datastore/membership.ts";
 import type { Rollback } from "../disk-rollback/rollback-check.ts";
-import type { OpeningChain, ShardLogs } from "../logs/cluster-chain.ts";
+import type { ClusterLogs, ShardLogs } from "../logs/cluster-logs.ts";
 import { LogView, unopenedLog } from "../logs/log-view.ts";
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
+import { registeredAs } from "../topology/datastore-nodes.ts";
 import { everywhere, hasReplicaOn, type Placement, servesFromStart } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
-import { type ClusterMember, type ClusterNodeOptions, shardExtras } from "./cluster-node-options.ts";
+import {
+  type ClusterMember,
+  type ClusterNodeOptions,
+  type DatastoreMember,
+  shardExtras,
+} from "./cluster-node-options.ts";
 import { handOver } from "./hand-over.ts";
 
 export interface ClusterNodeStatus {
@@ -87,8 +97,9 @@ export interface ClusterView {
 export class ClusterNode {
   readonly #options: ClusterNodeOptions;
   #backend: LogBackend | undefined;
-  /** The log backend of a cluster node. Undefined on an external-log node. */
+  /** The same backend, if the node has an own log, or else if it is in a datastore. */
   #log: ClusterLog | undefined;
+  #datastore: DatastoreBackend | undefined;
   #opening: Promise<LogBackend> | undefined;
   #logs: Map<number, LogView> = new Map();
   /** The background tasks, in the order in which they were started. */
@@ -112,6 +123,7 @@ export class ClusterNode {
    */
   async start(): Promise<void> {
     const options = this.#options;
+    if (options.datastore !== undefined) return this.#startInDatastore(options);
     if (options.backend === undefined) return this.#startInCluster(options);
     const { backend: service, engines = {}, onWaiting } = options;
     const opening = openServiceBackend(service, {
@@ -126,16 +138,24 @@ export class ClusterNode {
     await this.#serve(backend, await backend.opened);
   }
 
+  readonly #mayDrop = (shard: number, upTo: number): boolean =>
+    this.#shards?.mayDrop(shard, upTo) ?? this.#options.isArchived?.() !== true;
+
+  async #startInDatastore(options: ClusterNodeOptions & DatastoreMember): Promise<void> {
+    const backend = new DatastoreBackend({ ...options, mayDrop: this.#mayDrop });
+    this.#backend = this.#datastore = backend;
+    this.#opening = Promise.resolve(backend);
+    await this.#serve(backend, await backend.opened, backend);
+  }
+
   async #startInCluster(options: ClusterNodeOptions & ClusterMember): Promise<void> {
     for (let rollback: Rollback | undefined; ;) {
-      const mayDrop = (shard: number, upTo: number): boolean =>
-        this.#shards?.mayDrop(shard, upTo) ?? options.isArchived?.() !== true;
       const opening = openClusterLog({
         ...options,
         wal: options.settings?.wal,
         settings: options.settings?.raft,
         isStopped: () => this.#isStopped,
-        mayDrop,
+        mayDrop: this.#mayDrop,
       });
       this.#opening = opening;
       const log = await opening;
@@ -184,11 +204,12 @@ export class ClusterNode {
    * Starts the controllers and shards. `clusterLog` is the same object as `backend` on a cluster node, otherwise
    * undefined.
    */
-  async #serve(backend: LogBackend, { map, logs }: ShardLogs, clusterLog?: ClusterLog): Promise<void> {
+  async #serve(backend: LogBackend, { map, logs }: ShardLogs, clusterLog?: ClusterBackend): Promise<void> {
     const { store, clock, random, onFatal, observeLog } = this.#options;
     const groups = clusterLog?.opening.engines ?? noGroups;
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
-    this.#controllers.push(new ChainController({ ...this.#context, chainOf: clusterLog?.opening.chainOf }));
+    const chainOf = clusterLog && ((shard: number) => clusterLog.opening.chainOf(shard));
+    this.#controllers.push(new ChainController({ ...this.#context, chainOf }));
     const votersClocks = clusterLog && this.#exchangeClocks(clusterLog);
     const remoteShards = new RemoteShards({
       backend,
@@ -212,6 +233,7 @@ export class ClusterNode {
       isElsewhere: (shard) => !servesFromStart(this.placementOf(shard), nodeOf(backend.member)),
       isArchived: this.#options.isArchived,
       linkOf: (shard) => backend.linkOf(shard),
+      checkpointLinkOf: (shard) => this.#datastore?.checkpointLinkOf(shard),
       common: {
         clock,
         random,
@@ -223,12 +245,13 @@ export class ClusterNode {
         voided: new VoidedCommands(clusterLog?.opening.metadata ?? backend.stopReports),
         leaderOf: (shard) => (this.#logs.get(shard)?.group ?? this.metadataGroup)?.leadership.leader,
         ...extras,
+        ...this.#optionsInDatastore,
         onApplyFailure: (shard, failure) => {
           backend.stopReports?.stopped(failure);
           extras.onApplyFailure?.(shard, failure);
         },
       },
-      trimLimitOf: (shard) => this.#snapshots.get(shard)?.trimLimit ?? Number.POSITIVE_INFINITY,
+      trimLimitOf: (shard) => (this.#datastore?.chainOf(shard) ?? this.#snapshots.get(shard))?.trimLimit ?? Infinity,
       observeLog,
       failpoint: this.#options.failpoints?.cluster,
       eventFailpoint: this.#options.failpoints?.events,
@@ -240,6 +263,20 @@ export class ClusterNode {
     const started = shards.start();
     if (clusterLog !== undefined) this.#followTopology(clusterLog, shards);
     await started;
+  }
+
+  /** The options in which the shards of a node in a datastore differ. Empty on other nodes. */
+  get #optionsInDatastore(): Partial<ShardOptions> {
+    const [topology, { onFatal }] = [this.#datastore?.topology, this.#options];
+    if (topology === undefined) return {};
+    return {
+      leaderOf: (shard) => topology.leaderOf(shard),
+      featureLevelOf: (member) => registeredAs(topology.registry, member)?.process?.featureLevelMax,
+      onFatal: (error) => {
+        const isOfCopy = error instanceof QuipuError && ["STORE_CORRUPT", "STATE_DIVERGED"].includes(error.code);
+        onFatal(isOfCopy ? new MustRejoin(`this node's copy of a shard is unusable (${error.message})`, error) : error);
+      },
+    };
   }
 
   /** The id of the log that the nodes share. Undefined except on external-log nodes. */
@@ -264,23 +301,31 @@ export class ClusterNode {
   }
 
   /** Starts to exchange clock readings with the other nodes. Returns undefined if there can be none. */
-  #exchangeClocks({ hub, opening }: ClusterLog): WallClocks | undefined {
+  #exchangeClocks({ hub, opening }: ClusterBackend): WallClocks | undefined {
     if ((this.#options as ClusterMember).network === undefined) return undefined;
     const onRound = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
-    const clocks = new WallClocks({ ...this.#context, hub, onRound, cluster: () => opening.topology.members });
+    const [cluster, service] = [() => opening.topology.members, this.#options.datastore?.service];
+    const datastoreOffsetMs = () => service?.clockOffsetMs;
+    const clocks = new WallClocks({ ...this.#context, hub, onRound, cluster, datastoreOffsetMs });
     this.#controllers.push(clocks);
     return clocks;
   }
 
   /** Starts the controllers that make this node's logs, replicas and leaders follow the topology. */
-  #followTopology({ opening, member, hub }: ClusterLog, shards: NodeShards): void {
-    const { topology, chainOf, engines: groups } = opening;
-    opening.singleNode.onFirst = (): void => shards.share();
+  #followTopology({ opening, member, hub }: ClusterBackend, shards: NodeShards): void {
+    const [{ topology, engines: groups }, { datastore, settings, initialEngine }] = [opening, this.#options];
+    const chainOf = (shard: number) => opening.chainOf(shard);
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
     const context = { ...this.#context, member, topology, groups, chainOf, shards };
-    const replicatedEngine = this.#options.initialEngine === "multi-paxos" ? "multi-paxos" : "raft";
+    const replicatedEngine = initialEngine === "multi-paxos" ? "multi-paxos" : "raft";
+    if (datastore !== undefined)
+      this.#controllers.push(new CheckpointPublisher({ ...context, datastore, settings: settings?.publisher }));
+    if (this.#log !== undefined) {
+      const { singleNode, metadata } = this.#log.opening;
+      singleNode.onFirst = (): void => shards.share();
+      this.#controllers.push(new LeaderSpread({ ...context, hub, metadata }));
+    }
     this.#controllers.push(
-      new LeaderSpread({ ...context, hub, metadata: opening.metadata }),
       new PlacementController({ ...context, hub, replicatedEngine }),
       new NodeController(context),
       new ReplicaController(context),
@@ -289,7 +334,7 @@ export class ClusterNode {
     );
   }
 
-  #followMerges(opening: OpeningChain, context: ClusterControllerContext): MergeController {
+  #followMerges(opening: ClusterLogs, context: ClusterControllerContext): MergeController {
     const { random, store, settings } = this.#options;
     const dropLog = async (shard: number): Promise<void> => {
       this.#logs.delete(shard);
@@ -302,10 +347,12 @@ export class ClusterNode {
       return opening.forget(map);
     };
     const snapshots = this.#backend?.snapshots;
-    return new MergeController({ ...context, random, store, settings: settings?.merges, dropLog, forget, snapshots });
+    const removeRemains = this.#datastore?.removeRemains.bind(this.#datastore);
+    const ofLogs = { dropLog, forget, snapshots, removeRemains };
+    return new MergeController({ ...context, random, store, settings: settings?.merges, ...ofLogs });
   }
 
-  #followSplits(opening: OpeningChain, context: ClusterControllerContext): SplitController {
+  #followSplits(opening: ClusterLogs, context: ClusterControllerContext): SplitController {
     const { groups, shards } = context;
     return new SplitController({
       ...context,
@@ -350,6 +397,7 @@ export class ClusterNode {
    */
   async stop(): Promise<void> {
     this.#isStopped = true;
+    if (this.#options.datastore !== undefined) await this.#options.membership.beginStop();
     await this.#stopShards();
     // Wait for a log that is still being opened, because the caller closes the disk next.
     const log = await this.#opening?.catch(() => undefined);
@@ -398,6 +446,7 @@ export class ClusterNode {
    * of the metadata group. The leader is unknown if the shard's replicas are on other nodes.
    */
   leadershipOf(shard: number): Pick<CoreView, "role" | "term" | "leader"> {
+    if (this.#datastore !== undefined) return this.#leadershipFor(this.#datastore.topology.leaderOf(shard));
     const log = this.logOf(shard);
     const ofLog = log.group;
     const isElsewhere =
@@ -408,10 +457,31 @@ export class ClusterNode {
     return group.leadership;
   }
 
-  /** True if this node runs the shard's maintenance tasks: see {@link ShardChain.isLeader}. */
+  /** In a datastore, the leaders follow from the metadata, so its position serves as their term. */
+  #leadershipFor(leader: MemberId | undefined): Pick<CoreView, "role" | "term" | "leader"> {
+    return {
+      role: leader === this.member ? "leader" : "follower",
+      term: term(this.#datastore?.metadata.position ?? 0),
+      leader,
+    };
+  }
+
+  /** True if this node leads the cluster, and so runs the planner. */
+  get leadsCluster(): boolean {
+    if (this.#datastore !== undefined) return this.#datastore.topology.clusterLeader === this.member;
+    return this.metadataGroup?.leadership.role === "leader";
+  }
+
+  /** The other members to which this node can send. */
+  get reachable(): readonly MemberId[] {
+    return this.#cluster?.hub.peers() ?? [];
+  }
+
+  /** True if this node runs the shard's maintenance tasks: see {@link ShardLog.isLeader}. */
   leads(shard: number): boolean {
     // A disk error closes the groups before the background tasks have stopped.
-    return this.metadataGroup !== undefined && this.#logs.has(shard) && this.#opened.opening.chainOf(shard).isLeader;
+    const isOpen = this.metadataGroup !== undefined || this.#datastore !== undefined;
+    return isOpen && this.#logs.has(shard) && this.#opened.opening.chainOf(shard).isLeader;
   }
 
   /** Returns this node's copy of the shard's placement. All external-log nodes have a replica. */
@@ -421,12 +491,12 @@ export class ClusterNode {
 
   /** The topology of the cluster. Undefined until the log is open, and on external-log nodes. */
   get topology(): Topology | undefined {
-    return this.#log?.opening.topology;
+    return this.#cluster?.opening.topology;
   }
 
   /** The registers of the cluster. Undefined until the log is open, and on external-log nodes. */
   get metadata(): MetadataStore | undefined {
-    return this.#log?.opening.metadata;
+    return this.#cluster?.opening.metadata;
   }
 
   /**
@@ -449,7 +519,7 @@ export class ClusterNode {
       const problem = log.problem?.();
       if (problem !== undefined) return problem;
     }
-    return undefined;
+    return this.#datastore?.metadata.problem;
   }
 
   // The first shard. It holds the system database, and is the only shard in many clusters.
@@ -518,7 +588,10 @@ export class ClusterNode {
 
   /** The log's leader and committed position, and the cluster's members. Undefined until the metadata group is open. */
   get view(): ClusterView | undefined {
-    const cluster = this.metadataGroup?.inspect();
+    const topology = this.#datastore?.topology;
+    const cluster = topology
+      ? { member: this.member, configuration: topology.members, ...this.#leadershipFor(topology.clusterLeader) }
+      : this.metadataGroup?.inspect();
     if (cluster === undefined) return undefined;
     const first = this.#logs.get(0);
     const { member, configuration } = cluster;
@@ -551,9 +624,13 @@ export class ClusterNode {
     await Promise.all((this.#shards?.all() ?? []).map((shard) => shard.checkpoint()));
   }
 
-  get #opened(): ClusterLog {
-    invariant(this.#log !== undefined, "the node has not opened its log yet");
-    return this.#log;
+  get #cluster(): ClusterBackend | undefined {
+    return this.#log ?? this.#datastore;
+  }
+
+  get #opened(): ClusterBackend {
+    invariant(this.#cluster !== undefined, "the node has not opened its log yet");
+    return this.#cluster;
   }
 }
 

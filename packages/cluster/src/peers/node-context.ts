@@ -4,6 +4,7 @@ import { Controller, type ControllerContext, type ControllerMonitor } from "@qui
 import type { ClusterFailpoints } from "../node/cluster-node-options.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { PlannerSettings } from "../planner/planner-settings.ts";
+import type { Topology } from "../topology/topology.ts";
 import type { ProcessUsage } from "./node-report.ts";
 
 /** The cluster settings that a process was started with. */
@@ -30,12 +31,14 @@ export interface OwnClusterSettings {
   /** The sorted names of the nodes that bootstrap the cluster together. Without --cluster-peers, only this node. */
   readonly initialMembers: readonly string[];
   readonly labels: readonly string[];
+  /** The topology, if the cluster is in a datastore. Nodes enter it by themselves there, before they open any link. */
+  readonly datastore?: Topology | undefined;
 }
 
 /** The operating system, as far as the control plane needs it. */
 export interface MachinePort {
-  /** Opens a peer port. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
-  openLinks(options: PeerLinksOptions): Promise<PeerLinks>;
+  /** Opens a peer port, with `secret` or else that of the settings. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
+  openLinks(options: PeerLinksOptions, secret?: string): Promise<PeerLinks>;
   /** Returns the addresses of this machine that other machines may reach, the preferred one first. */
   ownHosts(): readonly string[];
   /** Samples the load of this process. It is called a few times per second, once the node serves. */

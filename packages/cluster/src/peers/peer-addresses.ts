@@ -50,6 +50,7 @@ export class PeerAddresses {
     for (const { name, address } of nodes) {
       if (name !== this.#own) chosen.set(name, this.#choose(name, address, isReachable(name)));
     }
+    for (const name of this.#choices.keys()) if (!chosen.has(name)) this.#choices.delete(name);
     return chosen;
   }
 

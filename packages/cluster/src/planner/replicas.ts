@@ -41,6 +41,8 @@ export function repairReplicas(draft: Draft): void {
       (shard.isJustSplit === true || toSplit.includes(shard));
     if (waits || isOnEveryNode(draft, shard)) continue;
     if (shard.placement === undefined) placeOnFew(draft, shard);
+    else if (shard.nodes.length === 0)
+      draft.remarks.push(`shard ${shard.shard} is not served, because no node has enough memory for it; add a node`);
     else if (hasMajority(draft, shard)) repair(draft, shard);
     else
       draft.remarks.push(`shard ${shard.shard}: nothing can be moved, because half of its replicas or more are away`);

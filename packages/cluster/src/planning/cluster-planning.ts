@@ -67,7 +67,7 @@ export class ClusterPlanning {
 
   get #leads(): boolean {
     const { node } = this.#options;
-    return node.isServing && node.metadataGroup?.inspect().role === "leader";
+    return node.isServing && node.leadsCluster;
   }
 
   get #usefulNodes(): number {

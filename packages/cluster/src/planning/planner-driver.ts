@@ -11,6 +11,7 @@ import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../plann
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
 import { planCluster } from "../planner/planner.ts";
 import { type Placement, replicaNodes } from "../topology/placement.ts";
+import { tiedTo } from "../topology/publishing.ts";
 import type { Topology } from "../topology/topology.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
@@ -151,6 +152,7 @@ export class PlannerDriver {
           replicas: [...new Set(replicaNodes(placement))].map((node) => ({ node, isServing: serving.includes(node) })),
           isBusy:
             known.isBusy ||
+            tiedTo(topology.state, shard) !== undefined ||
             (placement.split ?? register.splitOf(shard) ?? map.splitOf(shard)) !== undefined ||
             (register.mergeOf(shard) ?? map.mergeOf(shard)) !== undefined ||
             (memory !== undefined && nowMs < memory.pausedUntilMs),

@@ -16,10 +16,9 @@ import {
 } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { VoidedCommands } from "@quipu/shard";
-import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
-import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { clusterMetadataDirectory, type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
 import { metadataKey } from "../metadata/register-names.ts";
 import { applyCommand, decodeCommand, decodeState, emptyState, type MetadataState } from "../metadata/registers.ts";

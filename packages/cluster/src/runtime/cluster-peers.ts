@@ -14,6 +14,7 @@ import { ControlChannel, type ReachedPeer } from "../peers/control-channel.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
 import { type NodeReport, reportAudience } from "../peers/node-report.ts";
 import { ClusterPlanning } from "../planning/cluster-planning.ts";
+import { nodeNamed } from "../topology/node-registry.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";
 import { Admissions } from "./admissions.ts";
 import { NodeRegistryController } from "./node-registry-controller.ts";
@@ -47,18 +48,21 @@ export class ClusterPeers {
     this.#registryController = new NodeRegistryController(options, own);
   }
 
-  /** Listens for peers at `listen`, connects to the known ones, and starts the background work. */
-  async open(listen: PeerAddress): Promise<void> {
+  /** Listens for peers at `listen`, connects to the known ones, and starts the background work. A node in a datastore already has an `identity`, and may have its `secret` from there. */
+  async open(listen: PeerAddress, identity = { cluster: 0, node: 0 }, secret?: string): Promise<void> {
     const { machine, operate } = this.#options;
     const { name: own, peers } = this.#own;
-    const transport = await machine.openLinks({
-      self: { name: own, cluster: 0, node: 0 },
-      listen,
-      peers: new Map([...peers].filter(([name]) => name !== own)),
-      onControl: (from, message) => this.#control.receive(from, message),
-      onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
-      admit: (hello) => this.#registryController.refusalOf(hello),
-    });
+    const transport = await machine.openLinks(
+      {
+        self: { name: own, ...identity },
+        listen,
+        peers: new Map([...peers].filter(([name]) => name !== own)),
+        onControl: (from, message) => this.#control.receive(from, message),
+        onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
+        admit: (hello) => this.#registryController.refusalOf(hello),
+      },
+      secret,
+    );
     this.#transport = transport;
     this.#control.attach(transport);
     this.#control.onReport = (from, report) => {
@@ -67,10 +71,11 @@ export class ClusterPeers {
     };
     this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
     this.#registryController.start(transport);
+    if (this.#own.datastore !== undefined) return;
     const joins = new AbandonedJoins(this.#options);
     this.#joins = everyReport(this.#options, "abandoned joins", () => {
       const node = this.#options.node();
-      const isLeading = node?.isServing === true && node.metadataGroup?.leadership.role === "leader";
+      const isLeading = node?.isServing === true && node.leadsCluster;
       const present = isLeading ? this.reportsNow : undefined;
       return joins
         .reconcile(isLeading ? this.#registryController.nodeRegistry : undefined, (name) => present?.has(name) === true)
@@ -165,7 +170,10 @@ export class ClusterPeers {
 
   /** Sends this node's report: to all peers after a change, and otherwise to the {@link reportAudience}. */
   sendReport(hasChanged: boolean = false): void {
-    const own = this.#options.ownReport();
+    const [own, { datastore }] = [this.#options.ownReport(), this.#own];
+    // Nodes come and go there all the time, and never return.
+    for (const name of datastore === undefined ? [] : this.reports.keys())
+      if (nodeNamed(datastore?.registry, name) === undefined) this.reports.delete(name);
     if (own === undefined) return;
     const others = this.peers.flatMap(({ name, reachable }) => (reachable ? [name] : []));
     const leader = own.leader === null ? undefined : this.nameOf(own.leader);

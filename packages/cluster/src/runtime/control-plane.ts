@@ -3,6 +3,7 @@
  * the other nodes, and executes admin requests. The server and the simulator both start a node with it:
  *
  *     startMode.begin → start → enter → new ClusterNode
+ *     start → enterDatastore → new ClusterNode
  */
 import { membersOf } from "@quipu/consensus";
 import { clusterText, type Disk, type PeerAddress, QuipuError, waitUntil } from "@quipu/core";
@@ -12,11 +13,12 @@ import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
 import { notReady } from "../admin/refusal.ts";
-import type { ClusterMember } from "../node/cluster-node-options.ts";
+import type { ClusterMember, DatastoreMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
 import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
 import { ShardLoads } from "../planning/shard-loads.ts";
 import type { ClusterPeers } from "./cluster-peers.ts";
+import type { DatastoreEntry } from "./datastore-start.ts";
 import { RemovalWatch } from "./removal-watch.ts";
 import { StartMode, type StartModeOptions } from "./start-mode.ts";
 
@@ -110,6 +112,18 @@ export class ControlPlane {
     return { disk, cluster, node, bootstrap, network: this.peers.network };
   }
 
+  /**
+   * Enters the cluster in a datastore as a new node, and creates it if the datastore is empty. It waits as long as the
+   * datastore does not answer. Rejects with SHUTTING_DOWN after {@link close}.
+   */
+  async enterDatastore(entry: DatastoreEntry): Promise<DatastoreMember> {
+    const { member, name } = await this.#startMode.enterDatastore(entry);
+    if (this.#signal.isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
+    this.#options.log.info({ cluster: clusterText(member.cluster), node: member.node, name }, "in the cluster");
+    this.#options.onWaiting("its shards, or the eviction of the nodes that had them");
+    return member;
+  }
+
   /** Stops the background work, and cancels any wait for other nodes. The links stay open for the node's last messages. */
   close(): void {
     this.#signal.isStopped = true;
@@ -118,10 +132,11 @@ export class ControlPlane {
     this.peers?.close();
   }
 
-  /** Closes the links. Call it after the node has stopped. */
+  /** Leaves a datastore, and closes the links. Call it after the node has stopped. */
   async closeLinks(): Promise<void> {
     // A node that was joining may have opened its links after `close`.
     this.close();
+    await this.#startMode.datastore?.close();
     await this.peers?.closeLinks();
   }
 
@@ -227,7 +242,10 @@ export class ControlPlane {
     }
     if (view.clusterLeader === undefined)
       throw new QuipuError("NOQUORUM", "the cluster has no leader at present; retry");
-    if (this.peers === undefined || view.clusterLeader === view.member) return this.#operateHere(request);
+    // In a datastore, any node can change the topology.
+    const isCutOff = this.#startMode.datastore && this.#options.node()?.reachable.includes(view.clusterLeader) !== true;
+    if (this.peers === undefined || view.clusterLeader === view.member || isCutOff === true)
+      return this.#operateHere(request);
     return await this.peers.ask(view.clusterLeader, request);
   }
 
@@ -238,9 +256,10 @@ export class ControlPlane {
     // A node may lead the metadata group before its shards are open.
     if (node?.openShards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
     log.info({ request }, "an operator asks");
+    const kind = this.#startMode.datastore === undefined ? "cluster" : "datastore";
     this.#admin ??= new AdminContext({
       ...{ node, clock, waitingFor },
-      kind: isExternalLog ? "external-log" : cluster === undefined ? "single" : "cluster",
+      kind: isExternalLog ? "external-log" : cluster === undefined ? "single" : kind,
       draft: () => this.peers?.planning?.draft(),
       // Operations pass on only the request that they were given.
       askLeader: (each) => this.#askLeader(each as LeaderRequest),

@@ -33,6 +33,7 @@ export class NodeRegistryController {
   readonly #own: OwnClusterSettings;
   /** Undefined until {@link start}. */
   #loop: Controller | undefined;
+  #watch: { close(): void } | undefined;
   readonly #addresses: PeerAddresses;
   /** The names of the initial members, in the order of their node numbers. Undefined on a node that joined later. */
   bootstrappedWith: readonly string[] | undefined;
@@ -92,15 +93,18 @@ export class NodeRegistryController {
 
   /** This node's copy of the node registry. Undefined until there is one. */
   get nodeRegistry(): NodeRegistry | undefined {
-    return this.#context.node()?.topology?.registry;
+    return (this.#own.datastore ?? this.#context.node()?.topology)?.registry;
   }
 
   /** Starts to follow the node registry. It needs the links, which are opened with {@link refusalOf}. */
   start(transport: PeerLinks): void {
     this.#loop = everyReport(this.#context, "node registry", () => this.#reconcile(transport));
+    this.#watch = this.#own.datastore?.watch(() => this.#connect(transport));
+    if (this.#watch !== undefined) this.#connect(transport);
   }
 
   close(): void {
+    this.#watch?.close();
     void this.#loop?.close();
   }
 
@@ -108,11 +112,11 @@ export class NodeRegistryController {
   #reconcile(transport: PeerLinks): void {
     const peers = this.#connect(transport);
     const node = this.#context.node();
-    if (node?.topology === undefined) return;
+    if (node?.topology === undefined || this.#own.datastore !== undefined) return;
     const { topology } = node;
     const { registry } = topology;
     if (registry !== undefined) this.#remember(node, registry);
-    if (!node.isServing || node.metadataGroup?.leadership.role !== "leader" || this.#isBeingWritten) return;
+    if (!node.isServing || !node.leadsCluster || this.#isBeingWritten) return;
     if (registry === undefined) this.#create(node, topology);
     // Labels come last, because a full registry refuses them.
     else if (!this.#writeChange(topology, registry, peers, false)) this.#writeChange(topology, registry, peers, true);
@@ -154,6 +158,7 @@ export class NodeRegistryController {
 
   /** Records the address, labels and readiness from another node's report. */
   takeReport(name: string, { member, peer, ready, labels = [] }: NodeReport): void {
+    if (this.#own.datastore !== undefined) return;
     if (ready) this.#served.add(name);
     const node = nodeOf(member as MemberId);
     if (peer !== undefined && nodeNamed(this.nodeRegistry, name) !== undefined) {
@@ -166,6 +171,9 @@ export class NodeRegistryController {
 
   /** Returns the nodes to connect to. */
   #known(): readonly NamedAddress[] {
+    // A dead node may still be registered at the address of this one.
+    if (this.#own.datastore !== undefined)
+      return (this.nodeRegistry?.nodes ?? []).filter(({ address }) => !isSameAddress(address, this.#address));
     for (const [name, { node }] of this.#newer) if (!this.#isNewer(node)) this.#newer.delete(name);
     const known = this.nodeRegistry?.nodes ?? this.#addresses.listed;
     return [...known, ...[...this.#newer.values()].filter(({ name }) => known.every((each) => each.name !== name))];
@@ -178,6 +186,13 @@ export class NodeRegistryController {
 
   /** Returns the reason to refuse a connection from another node, or undefined if it is accepted. */
   refusalOf({ name, cluster, node }: PeerSelf): string | undefined {
+    const { datastore } = this.#own;
+    if (datastore !== undefined) {
+      if (nodeNamed(datastore.registry, name)?.node === node) return undefined;
+      // It may have entered just now, and tries again in a moment.
+      datastore.sync().catch(() => undefined);
+      return `${name} is not in this cluster, or not yet`;
+    }
     if (cluster === 0 && node === 0 && isJoiningName(name)) return undefined;
     if (cluster !== 0 && cluster === this.cluster && this.#isNewer(node)) return undefined;
     if (this.nodeRegistry === undefined) {

@@ -2,16 +2,18 @@
  * Decides how a process becomes a node of a cluster, from its settings and its data directory:
  *
  *     no cluster settings            runs as a single node, which no other node can join
+ *     --datastore                    enters the cluster there as a new node, or creates it (datastore-start.ts)
  *     a member's data directory      restarts as that member, which knows where its peers are
  *     --cluster-peers                bootstraps a cluster together with the other listed nodes
  *     otherwise                      joins a cluster through --join, or waits for `quipu cluster init`
  *
- * No settings let a node with a cluster secret create a cluster by itself, since it would do so again after losing its disk.
+ * No settings let a node with an own log and a cluster secret create a cluster by itself, since it would do so again after losing its disk.
  */
 import {
   clusterText,
   type Disk,
   formatAddress,
+  invariant,
   isLoopback,
   newJoiningName,
   type PeerAddress,
@@ -31,6 +33,7 @@ import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { ControlChannel } from "../peers/control-channel.ts";
 import type { ClusterOptions, NodeContext, OwnClusterSettings } from "../peers/node-context.ts";
 import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
+import { type DatastoreEntry, enterDatastore, type EnteredDatastore } from "./datastore-start.ts";
 
 export interface StartModeOptions extends ClusterPeersOptions {
   /** Undefined for a single node. */
@@ -52,6 +55,8 @@ export class StartMode {
   /** Undefined if this is a single node, or has not joined its cluster yet. */
   clusterPeers: ClusterPeers | undefined;
   readonly #options: StartModeOptions;
+  /** Set once the node has entered a datastore. */
+  datastore: EnteredDatastore | undefined;
   #own: OwnClusterSettings | undefined;
   #directory: KnownDirectory = { identity: undefined, name: undefined, cluster: undefined };
   #entering: Promise<ClusterMembership> | undefined;
@@ -65,7 +70,7 @@ export class StartMode {
   }
 
   get name(): string {
-    return this.#own?.name ?? this.#options.cluster?.name ?? firstName;
+    return this.datastore?.name ?? this.#own?.name ?? this.#options.cluster?.name ?? firstName;
   }
 
   /** The peer addresses of the nodes that were known at the start, by name. */
@@ -98,6 +103,21 @@ export class StartMode {
     const membership = await this.#entering;
     this.#cluster = membership.cluster;
     return membership;
+  }
+
+  /** Takes the place of {@link begin} and {@link enter} in a datastore. */
+  async enterDatastore(entry: DatastoreEntry): Promise<EnteredDatastore> {
+    const { cluster, machine, signal } = this.#options;
+    invariant(cluster !== undefined, "a node in a datastore has a peer port");
+    const { advertise, listen } = cluster;
+    const address = advertise ?? { host: guessHost(listen.host, undefined, machine.ownHosts()), port: listen.port };
+    this.datastore = await enterDatastore(
+      { ...this.#options, cluster, address, isStopped: () => signal.isStopped },
+      entry,
+    );
+    this.clusterPeers = this.datastore.peers;
+    this.#cluster = this.datastore.member.cluster;
+    return this.datastore;
   }
 
   /**

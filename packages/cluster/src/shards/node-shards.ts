@@ -48,6 +48,8 @@ export interface NodeShardsOptions {
   readonly logs: ReadonlyMap<number, VirtualLog>;
   readonly store: StateStore;
   readonly linkOf: (shard: number) => ShardLink;
+  /** Only in a datastore: see {@link ShardOptions.checkpointLink}. */
+  readonly checkpointLinkOf?: ((shard: number) => ShardOptions["checkpointLink"]) | undefined;
   /** The options that all shards share. */
   readonly common: Omit<ShardOptions, "shard" | "log" | "store" | "link" | "groupCommit" | "trimLimit">;
   /** Returns the first position of the present segment of a log; 0 while the shard is the target of a merge. */
@@ -538,6 +540,7 @@ export class NodeShards implements ShardSet {
       log: observeLog === undefined ? log : observeLog(log, shard),
       store: this.#options.store,
       link: linkOf(shard),
+      checkpointLink: this.#options.checkpointLinkOf?.(shard),
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard))),
       onEvent: (event) => {
         if (this.find(shard) !== created) return;

@@ -268,10 +268,10 @@ export function slotsByLeader(
 ): ReadonlyMap<number, readonly SlotRange[]> {
   const led = new Map<number, readonly SlotRange[]>();
   const map = node.openShards?.map;
-  if (map === undefined || node.metadataGroup === undefined) return led;
+  if (map === undefined || node.view === undefined) return led;
   for (const shard of map.shards) {
-    // Every node writes to a service by itself.
-    if (node.logOf(shard).segmentMembers === "service" || map.rangesOf(shard).length === 0) continue;
+    const isWrittenByAll = node.logOf(shard).segmentMembers === "service" && node.topology?.isInDatastore !== true;
+    if (isWrittenByAll || map.rangesOf(shard).length === 0) continue;
     const { leader } = leadershipOf(node, shard, reports);
     if (leader !== undefined) led.set(nodeOf(leader), [...(led.get(nodeOf(leader)) ?? []), ...map.rangesOf(shard)]);
   }

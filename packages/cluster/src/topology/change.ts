@@ -2,9 +2,11 @@
 import { QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { type ChainChange, changeChain } from "./chain-changes.ts";
+import { changeDatastoreNode, type DatastoreNodeChange } from "./datastore-nodes.ts";
 import { violationsOf } from "./invariants.ts";
 import { changeNode, type NodeChange } from "./node-life.ts";
 import { isDeparting, type NodeRegistry } from "./node-registry.ts";
+import { changePublishing, type PublishingChange } from "./publishing.ts";
 import { changeMerge, changeShard, type MergeChange, type ShardChange } from "./shard-life.ts";
 import { busy, liveShards, noWrites, refuse, type TopologyState, type TopologyWrites, withWrites } from "./state.ts";
 
@@ -16,7 +18,9 @@ export type TopologyChange =
   | NodeChange
   | ShardChange
   | MergeChange
-  | ChainChange;
+  | ChainChange
+  | DatastoreNodeChange
+  | PublishingChange;
 
 /** The error for a change that the rules allow although it would break an invariant. It is always a bug. */
 export class TopologyViolation extends QuipuError {
@@ -72,6 +76,15 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
     case "retireGroups":
     case "storeChain":
       return changeChain(state, change);
+    case "enterNode":
+    case "suspectNode":
+    case "refuteSuspicion":
+    case "evictNode":
+      return changeDatastoreNode(state, change);
+    case "beginUpload":
+    case "abandonUpload":
+    case "publishCheckpoint":
+      return changePublishing(state, change);
     default:
       if (!("shard" in change || "id" in change || "source" in change)) return changeNode(state, change);
       if (map === undefined) throw busy("the cluster is new, and has no shards yet; retry in a moment");
@@ -85,8 +98,8 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
  */
 function shardsAffected(before: TopologyState, after: TopologyState, writes: TopologyWrites): readonly number[] {
   if (writes.registry !== undefined && concernsShards(before.registry, writes.registry)) return liveShards(after);
-  const { placements, chains, groups, map } = writes;
-  const written = [placements, chains, groups].flatMap((part) => [...(part?.keys() ?? [])]);
+  const { placements, chains, groups, published, map } = writes;
+  const written = [placements, chains, groups, published].flatMap((part) => [...(part?.keys() ?? [])]);
   const splitting = map?.splits.flatMap(({ shard, child }) => [shard, child]) ?? [];
   const merging = map?.merges.flatMap(({ source, target }) => [source, target]) ?? [];
   return [...new Set([...written, ...splitting, ...merging])];

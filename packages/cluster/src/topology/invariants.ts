@@ -7,6 +7,7 @@ import type { ShardMap } from "@quipu/routing";
 import { groupsOf, initialMembersIn, shardOfGroup } from "../metadata/group-numbers.ts";
 import { isDeparting, type NodeRegistry } from "./node-registry.ts";
 import { hasReplicaOn, isMoving, type Placement, replicaNodes, replicasMax } from "./placement.ts";
+import { publishedOf } from "./publishing.ts";
 import { liveShards, type TopologyState } from "./state.ts";
 
 /** Each entry is an invariant, and whether it holds. */
@@ -26,11 +27,12 @@ export function violationsOf(state: TopologyState, shards: readonly number[] = l
 function judgeNodes({ nodes, nextNode }: NodeRegistry): Verdicts {
   const departing = nodes.filter(isDeparting);
   return {
-    "T1, names and numbers are unique, and no number is used again":
+    "T1, names and numbers are unique, and numbers are given out in order":
       areDistinct(nodes.map(({ name }) => name)) &&
       areDistinct(nodes.map(({ node }) => node)) &&
       nodes.every(({ node }) => node < nextNode),
-    "T2, at most one node departs, and one stays": departing.length <= 1 && nodes.length > departing.length,
+    "T2, at most one node departs, and one stays":
+      departing.length === 0 || (departing.length === 1 && nodes.length > 1),
   };
 }
 
@@ -47,7 +49,8 @@ function judgeShard(state: TopologyState, map: ShardMap, shard: number): Verdict
     chain !== undefined && group > placement.settled.group ? initialMembersIn(chain, group).map(nodeOf) : [],
   );
   return {
-    "T3, its lists of nodes fit its phase": fitsPhase(placement) && (shard !== 0 || placement.phase === "everywhere"),
+    "T3, its lists of nodes fit its phase":
+      fitsPhase(state, placement) && (shard !== 0 || placement.phase === "everywhere"),
     "T4, it names only registered nodes": replicaNodes(placement).every(isRegistered),
     "T5, it is not placed on a node that is being removed": !placement.nodes.includes(removed?.node ?? 0),
     "T6, a split excludes moves, merges and other splits":
@@ -62,14 +65,39 @@ function judgeShard(state: TopologyState, map: ShardMap, shard: number): Verdict
     "T9, the groups since it last settled were founded by nodes that still have a replica": laterVoters.every(
       (node) => isRegistered(node) && hasReplicaOn(placement, node),
     ),
+    ...(state.datastore && judgePublished(state, shard)),
   };
 }
 
-function fitsPhase(placement: Placement): boolean {
+function judgePublished(state: TopologyState, shard: number): Verdicts {
+  const { checkpoints, lastUpload, uploader, child, parent } = publishedOf(state, shard);
+  const isChild = state.map?.originOf(shard) !== undefined;
+  const partner = child?.shard ?? parent;
+  const [own, other] = [state.placementOf(shard), state.placementOf(partner ?? shard)];
+  const [older, newer] = checkpoints;
+  return {
+    "T10, a split child has a checkpoint, or is tied to a parent whose checkpoints are from before the split":
+      (!isChild ||
+        checkpoints.length > 0 ||
+        (parent !== undefined && publishedOf(state, parent).child?.shard === shard)) &&
+      checkpoints.every(({ epoch }) => epoch < (child?.epoch ?? Infinity)),
+    "T11, tied shards have the same nodes, and neither move nor merge":
+      partner === undefined ||
+      (own.nodes.join() === other.nodes.join() && !isMoving(own) && state.map?.mergeOf(shard) === undefined),
+    "T12, its checkpoints ascend, and only a registered node uploads":
+      (newer === undefined ||
+        (older !== undefined && older.position < newer.position && older.upload < newer.upload)) &&
+      checkpoints.every(({ upload }) => upload <= lastUpload) &&
+      (uploader === undefined || state.nodes.includes(uploader)),
+  };
+}
+
+function fitsPhase({ datastore }: TopologyState, placement: Placement): boolean {
   const { phase, nodes, leaving, drained, origin } = placement;
   if (!areDistinct(replicaNodes(placement)) || (origin.length > 0 && phase !== "copying")) return false;
   if (phase === "everywhere") return nodes.length + drained.length === 0;
-  if (nodes.length < 1 || nodes.length > replicasMax) return false;
+  const mayBeEmpty = datastore !== undefined && phase === "placed";
+  if ((nodes.length < 1 && !mayBeEmpty) || nodes.length > replicasMax) return false;
   if (phase === "copying") return origin.every((node) => nodes.includes(node) || leaving.includes(node));
   return (phase === "placed") === (leaving.length + drained.length === 0);
 }

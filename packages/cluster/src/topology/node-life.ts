@@ -171,6 +171,8 @@ function mayDepart(
 
 /** Asks the logs on all nodes to release the node, or withdraws that request. */
 function askLogs(state: TopologyState, node: number, isAsked: boolean): TopologyWrites {
+  // A log in a datastore needs no node.
+  if (state.datastore !== undefined) return noWrites;
   const placements = new Map<number, Placement>();
   for (const shard of liveShards(state)) {
     const placement = state.placementOf(shard);
@@ -221,20 +223,25 @@ function admit(registry: NodeRegistry, { name, address, labels, running }: Admit
   return withNewNode(registry, { name: name ?? freeName(registry), ...reported, state: "joining" });
 }
 
-function withNode(registry: NodeRegistry, changed: RegisteredNode): TopologyWrites {
+export function withNode(registry: NodeRegistry, changed: RegisteredNode): TopologyWrites {
   const nodes = registry.nodes.map((each) => (each.node === changed.node ? changed : each));
   return { registry: { ...registry, nodes } };
 }
 
-function withNewNode({ nodes, nextNode }: NodeRegistry, entry: Omit<RegisteredNode, "node">): TopologyWrites {
+/** Numbers are given out in a circle, so one is used again only after hundreds of other nodes have come. */
+export function withNewNode({ nodes, nextNode }: NodeRegistry, entry: Omit<RegisteredNode, "node">): TopologyWrites {
   if (nodes.length >= clusterNodesMax) throw refuse(`the cluster has ${clusterNodesMax} nodes, which is the maximum`);
-  if (nextNode > nodeNumberMax)
+  if (nextNode > nodeNumberMax && entry.process === undefined)
     throw refuse(`the cluster has given out all ${nodeNumberMax} node numbers; that of a removed node is not reused`);
-  return { registry: { nodes: [...nodes, { ...entry, node: nextNode }], nextNode: nextNode + 1 } };
+  for (let count = nextNode; ; count++) {
+    const node = 1 + ((count - 1) % nodeNumberMax);
+    if (nodes.every((each) => each.node !== node))
+      return { registry: { nodes: [...nodes, { ...entry, node }], nextNode: count + 1 } };
+  }
 }
 
 /** Returns the default name of the next node, such as n4 for node 4, with a suffix if another node has that name. */
-function freeName(registry: NodeRegistry): string {
+export function freeName(registry: NodeRegistry): string {
   const base = `n${registry.nextNode}`;
   let name = base;
   for (let suffix = 2; nodeNamed(registry, name) !== undefined; suffix++) name = `${base}-${suffix}`;

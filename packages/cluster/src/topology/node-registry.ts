@@ -2,9 +2,9 @@
  * The node registry: the nodes that belong to the cluster, with their numbers and peer addresses.
  *
  * The registry does not say which nodes vote; the log's configuration does. It says which nodes may connect, under
- * which number and at which address. A node number is never reused.
+ * which number and at which address.
  */
-import { nodeNumberMax } from "@quipu/consensus";
+import { generationMax, nodeNumberMax } from "@quipu/consensus";
 import { type PeerAddress, QuipuError } from "@quipu/core";
 import { z } from "zod";
 
@@ -24,15 +24,38 @@ export interface RegisteredNode {
   readonly replacements?: number | undefined;
   /** Set while the node is departing only to be replaced: the address of the machine that takes its place. */
   readonly replacedAt?: PeerAddress | undefined;
+  /** Only in a datastore. */
+  readonly process?: NodeProcess | undefined;
+}
+
+/** The process of a node in a datastore (datastore-nodes.ts). */
+export interface NodeProcess {
+  /** Random. Together with the node's number, it makes the member id. */
+  readonly generation: number;
+  /** The memory that it may use. */
+  readonly memoryBytes: number;
+  readonly featureLevelMax: number;
+  /** The number of times that a peer has suspected it, and whether it has yet to refute the last suspicion. */
+  readonly suspicions: number;
+  readonly isSuspected: boolean;
 }
 
 export interface NodeRegistry {
   readonly nodes: readonly RegisteredNode[];
-  /** The next node that is added gets this number. */
+  /** Counts the nodes that were ever added, from 1. It is the number of the next one, until the numbers wrap around. */
   readonly nextNode: number;
 }
 
 const addressSchema = z.object({ host: z.string(), port: z.number().int() });
+
+const count = z.number().int().min(0);
+const processSchema = z.object({
+  generation: count.max(generationMax),
+  memoryBytes: count,
+  featureLevelMax: count,
+  suspicions: count,
+  isSuspected: z.boolean(),
+});
 
 export const registrySchema: z.ZodType<NodeRegistry> = z.object({
   nodes: z.array(
@@ -44,6 +67,7 @@ export const registrySchema: z.ZodType<NodeRegistry> = z.object({
       state: z.enum(nodeStates),
       replacements: z.number().int().optional(),
       replacedAt: addressSchema.optional(),
+      process: processSchema.optional(),
     }),
   ),
   nextNode: z.number().int().min(1),

@@ -28,6 +28,7 @@
  * the shard's log takes the other steps: see shard-steps.ts for a move, and the controllers of splits and merges.
  */
 import { unreachable } from "@quipu/core";
+import type { Chain } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import { groupsOf } from "../metadata/group-numbers.ts";
 import { toStoredMap } from "../metadata/stored-map.ts";
@@ -41,6 +42,7 @@ import {
   type SettledAt,
   type SplitRequest,
 } from "./placement.ts";
+import { requireUntied, tie } from "./publishing.ts";
 import { busy, noWrites, refuse, type TopologyState, type TopologyWrites } from "./state.ts";
 
 export interface MoveShard {
@@ -120,12 +122,12 @@ export function changeShard(state: TopologyState, map: ShardMap, change: ShardCh
     case "releaseNode":
       return map.hasEnded(shard) ? noWrites : takeStep(state, change);
     case "requestSplit":
-      return requestSplit(map, shard, placement, { leaving: change.leaving, isPlanned: change.isPlanned });
+      return requestSplit(state, map, shard, { leaving: change.leaving, isPlanned: change.isPlanned });
     case "cancelSplit":
       if (map.splitOf(shard) !== undefined) throw refuse(`it is too late to cancel the split of shard ${shard}`);
       return placement.split === undefined ? noWrites : placed(shard, { ...placement, split: undefined });
     case "announceSplit":
-      return announceSplit(map, shard, placement);
+      return announceSplit(state, map, shard);
     case "forgetShard":
       return { map: map.forget(shard) };
     case "finishSplit":
@@ -160,6 +162,7 @@ function move(state: TopologyState, map: ShardMap, change: MoveShard): TopologyW
     throw busy(`${replaced.name} is being replaced, and would lose the only copy of shard ${shard}; retry afterwards`);
   if (present.split !== undefined || map.splitOf(shard) !== undefined)
     throw busy(`shard ${shard} is being split, and cannot move before that is done; retry in a moment`);
+  requireUntied(state, shard);
   // A node that is registered may be about to join the log of a shard on all nodes, even if it is no member yet.
   const before = present.phase === "everywhere" ? state.nodes : [...present.nodes, ...present.leaving];
   return placed(shard, {
@@ -201,9 +204,14 @@ function cancelMove(state: TopologyState, map: ShardMap, shard: number, nowMs: n
 }
 
 /** Returns the placement once all its nodes have the data. */
-function copied(placement: Placement): Placement {
+export function copied(placement: Placement): Placement {
   const { leaving, drained } = placement;
   return { ...placement, phase: leaving.length + drained.length > 0 ? "releasing" : "placed", origin: [] };
+}
+
+/** True if the log has an earlier segment that only the old replicas of a move may have. */
+export function needsOldReplicas({ datastore }: TopologyState, { segments }: Chain): boolean {
+  return segments.length > 1 && datastore === undefined;
 }
 
 function takeStep(state: TopologyState, step: ShardStep): TopologyWrites {
@@ -218,8 +226,8 @@ function takeStep(state: TopologyState, step: ShardStep): TopologyWrites {
     const others = leaving.filter((node) => node !== step.node);
     return phase === "everywhere" ? placed(shard, { ...placement, leaving: others, settled }) : noWrites;
   }
-  // The old replicas stay until no earlier segment is needed, since only they may have it.
-  if (phase === "everywhere" || phase === "copying" || leaving.length > 0 || chain.segments.length > 1) return noWrites;
+  if (phase === "everywhere" || phase === "copying" || leaving.length > 0 || needsOldReplicas(state, chain))
+    return noWrites;
   const writes = placed(shard, { ...placement, phase: "placed", drained: [], settled: step.at });
   if (drained.length === 0) return writes;
   // The old nodes now delete all groups below the reserved ones. A group that was prepared with them must not be used.
@@ -229,16 +237,19 @@ function takeStep(state: TopologyState, step: ShardStep): TopologyWrites {
 
 // Splits
 
-function requestSplit(map: ShardMap, shard: number, placement: Placement, split: SplitRequest): TopologyWrites {
+function requestSplit(state: TopologyState, map: ShardMap, shard: number, split: SplitRequest): TopologyWrites {
+  const placement = state.placementOf(shard);
   if ((placement.split ?? map.splitOf(shard))?.leaving.equals(split.leaving) === true) return noWrites;
   if (isMoving(placement)) throw busy(`shard ${shard} is being moved; it can be split afterwards`);
   const refusal = map.refusalOfSplit(shard, split.leaving) ?? refusalWhileSplitting(shard, placement);
   if (refusal !== undefined) throw refuse(refusal);
+  requireUntied(state, shard);
   requireRoom(map.announce(shard, split.leaving));
   return placed(shard, { ...placement, split });
 }
 
-function announceSplit(map: ShardMap, shard: number, placement: Placement): TopologyWrites {
+function announceSplit(state: TopologyState, map: ShardMap, shard: number): TopologyWrites {
+  const placement = state.placementOf(shard);
   const { split, phase, nodes, leaving, sinceMs } = placement;
   if (split === undefined) return noWrites;
   const placements = new Map<number, Placement>([[shard, { ...placement, split: undefined }]]);
@@ -246,7 +257,8 @@ function announceSplit(map: ShardMap, shard: number, placement: Placement): Topo
   if (map.refusalOfSplit(shard, split.leaving) !== undefined) return { placements };
   const reason = `it was split from shard ${shard}`;
   placements.set(map.nextShard, { ...everywhere, phase, nodes, leaving, sinceMs, reason });
-  return { map: map.announce(shard, split.leaving, split.isPlanned), placements };
+  const tied = tie(state, shard, map.nextShard, map.epochOf(shard) + 1);
+  return { map: map.announce(shard, split.leaving, split.isPlanned), placements, ...tied };
 }
 
 function refusalWhileSplitting(shard: number, { split }: Placement): string | undefined {
@@ -269,6 +281,7 @@ export function changeMerge(state: TopologyState, map: ShardMap, change: MergeCh
     const splitting = [source, target].flatMap((shard) => refusalWhileSplitting(shard, state.placementOf(shard)) ?? []);
     const refusal = map.refusalOfMerge(source, target) ?? splitting[0];
     if (refusal !== undefined) throw refuse(refusal);
+    for (const shard of [source, target]) requireUntied(state, shard);
     // Another merge may have let one of the logs jump since `base` was computed.
     if (map.lastMergeId !== change.lastMergeId) throw busy("another merge has just begun; retry");
     return requireRoom(map.announceMerge(source, target, base));

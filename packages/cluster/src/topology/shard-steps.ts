@@ -4,7 +4,7 @@
  */
 import { isDraining, nameIn, nodeNumbered } from "./node-registry.ts";
 import type { Placement, SettledAt } from "./placement.ts";
-import type { MoveShard, ShardChange } from "./shard-life.ts";
+import { type MoveShard, needsOldReplicas, type ShardChange } from "./shard-life.ts";
 import { refuse, type TopologyState } from "./state.ts";
 
 /** A shard's log, as its leader sees it. All lists have node numbers. */
@@ -45,7 +45,7 @@ export function nextShardStep(state: TopologyState, log: ObservedLog): ShardChan
   if (phase === "copying") return isCopied ? { type: "finishCopy", ...step } : undefined;
   const gone = leaving.filter((node) => log.gone.includes(node));
   if (gone.length > 0) return { type: "markDrained", shard, nodes: gone };
-  if (leaving.length > 0 || !isCopied || chain.segments.length > 1 || chain.next !== undefined) return undefined;
+  if (leaving.length > 0 || !isCopied || needsOldReplicas(state, chain) || chain.next !== undefined) return undefined;
   if (group?.members.every((node) => nodes.includes(node)) !== true) return undefined;
   // A leader that did not know the placement yet may have added an old node again, which then waits for a later record.
   const isRecorded = phase === "placed" && settled.group === at.group && settled.index === at.index;

@@ -7,6 +7,7 @@ import type { Chain } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { NodeRegistry } from "./node-registry.ts";
 import type { Placement } from "./placement.ts";
+import type { Published } from "./publishing.ts";
 
 /**
  * The numbers that were issued for new groups of a shard's log, and may still enter its chain: `from` to `to`, both
@@ -29,6 +30,8 @@ export interface TopologyState {
   /** Undefined until the shard has a log. */
   chainOf(shard: number): Chain | undefined;
   groupsOf(shard: number): ReservedGroups;
+  /** Only in a datastore. */
+  readonly datastore?: { publishedOf(shard: number): Published } | undefined;
 }
 
 /** The parts of the topology that a transaction replaces. The maps are by shard. */
@@ -38,6 +41,7 @@ export interface TopologyWrites {
   readonly placements?: ReadonlyMap<number, Placement>;
   readonly chains?: ReadonlyMap<number, Chain>;
   readonly groups?: ReadonlyMap<number, ReservedGroups>;
+  readonly published?: ReadonlyMap<number, Published>;
 }
 
 /** The result of a change that is done already, or is out of date. */
@@ -45,7 +49,9 @@ export const noWrites: TopologyWrites = {};
 
 /** Returns the topology after the writes. It reads the rest from `state` on demand. */
 export function withWrites(state: TopologyState, writes: TopologyWrites): TopologyState {
+  const { datastore } = state;
   return {
+    datastore: datastore && { publishedOf: (shard) => writes.published?.get(shard) ?? datastore.publishedOf(shard) },
     registry: writes.registry ?? state.registry,
     map: writes.map ?? state.map,
     nodes: writes.registry?.nodes.map(({ node }) => node) ?? state.nodes,

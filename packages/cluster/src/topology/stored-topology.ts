@@ -1,12 +1,13 @@
 /** Converts between the topology and the registers of the cluster's metadata, in which it is stored. */
 import { decodeChain, encodeChain, type Register } from "@quipu/log";
 import { z } from "zod";
-import { chainKey, groupsKey, mapKey, placementKey, registryKey } from "../metadata/register-names.ts";
+import { chainKey, groupsKey, mapKey, placementKey, publishedKey, registryKey } from "../metadata/register-names.ts";
 import { decodeRegister, encodeRegister } from "../metadata/shared-register.ts";
 import { fromStoredMap, type StoredMap, toStoredMap } from "../metadata/stored-map.ts";
 import { noGroupsOf } from "./chain-changes.ts";
 import { registrySchema } from "./node-registry.ts";
 import { everywhere, fromStoredPlacement, toStoredPlacement } from "./placement.ts";
+import { nothingPublished, publishedSchema } from "./publishing.ts";
 import type { TopologyState, TopologyWrites } from "./state.ts";
 
 const mapFormat = { parse: (json: unknown) => fromStoredMap(json as StoredMap) };
@@ -20,10 +21,13 @@ const groupsFormat = z.object({ from: z.number().int(), to: z.number().int() });
 export function topologyIn(
   read: (key: string) => Register | undefined,
   members: () => readonly number[],
+  isInDatastore: boolean = false,
 ): TopologyState {
   const get = <Value>(key: string, format: { parse(json: unknown): Value }): Value | undefined =>
     decodeRegister(key, read(key), format);
+  const publishedOf = (shard: number) => get(publishedKey(shard), publishedSchema) ?? nothingPublished;
   return {
+    datastore: isInDatastore ? { publishedOf } : undefined,
     get registry() {
       return get(registryKey, registrySchema);
     },
@@ -50,19 +54,20 @@ export function registersOf(
   before: TopologyState,
   writes: TopologyWrites,
 ): ReadonlyMap<string, Uint8Array | undefined> {
-  const { registry, map, placements = [], chains = [], groups = [] } = writes;
+  const { registry, map, placements = [], chains = [], groups = [], published = [] } = writes;
   const values = new Map<string, Uint8Array | undefined>();
   const set = (key: string, json: unknown, format: { parse(json: unknown): unknown }): unknown =>
     values.set(key, encodeRegister(key, json, format));
   if (registry !== undefined) set(registryKey, registry, registrySchema);
   for (const [shard, placement] of placements) set(placementKey(shard), toStoredPlacement(placement), placementFormat);
   for (const [shard, reserved] of groups) set(groupsKey(shard), reserved, groupsFormat);
+  for (const [shard, each] of published) set(publishedKey(shard), each, publishedSchema);
   for (const [shard, chain] of chains) values.set(chainKey(shard), encodeChain(chain));
   if (map === undefined || map === before.map) return values;
   set(mapKey, toStoredMap(map), mapFormat);
   for (const { source } of before.map?.merged ?? []) {
     if (map.isForgotten(source))
-      for (const key of [placementKey, groupsKey, chainKey]) values.set(key(source), undefined);
+      for (const key of [placementKey, groupsKey, chainKey, publishedKey]) values.set(key(source), undefined);
   }
   return values;
 }

@@ -3,7 +3,7 @@
  * of the planner. All of it is in registers of the metadata group, so it has one order with the changes of the cluster's
  * members. This file stores it; change.ts has the rules (docs/design/topology.md).
  */
-import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { groupSettings, type Register, type Subscription } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
@@ -13,8 +13,9 @@ import { registryKey } from "../metadata/register-names.ts";
 import { decodeRegister, SharedRegister } from "../metadata/shared-register.ts";
 import { transact, type TransactionalStore } from "../metadata/transaction.ts";
 import { type TopologyChange, TopologyViolation, writesOf } from "./change.ts";
+import { clusterLeaderOf, memberOfNode, shardLeaderOf } from "./datastore-nodes.ts";
 import { isDraining, type NodeRegistry, registrySchema } from "./node-registry.ts";
-import { type Placement, withMembers } from "./placement.ts";
+import { ascending, type Placement, replicasMax, withMembers } from "./placement.ts";
 import { noPlanning, type Planning, planningSchema } from "./planning.ts";
 import { type TopologyState, withWrites } from "./state.ts";
 import { registersOf, topologyIn } from "./stored-topology.ts";
@@ -25,6 +26,8 @@ import { registersOf, topologyIn } from "./stored-topology.ts";
  */
 const replicaCounts: readonly number[] = [1, 3, 5, 7];
 const replicasDefault = 3;
+/** In a datastore, replicas are only warm spares, so there is no majority to keep. */
+const datastoreReplicasDefault = 2;
 
 /** The values with which a cluster begins. A recovered cluster takes them from the one that it replaces. */
 export interface InitialTopology {
@@ -59,7 +62,7 @@ export class Topology {
   /** This node's copy. It follows the changes, so it is consistent only within a turn of the event loop. */
   readonly state: TopologyState;
   readonly #metadata: TransactionalStore;
-  readonly #configuration: () => Configuration;
+  readonly #configuration: (() => Configuration) | "datastore";
   readonly #monitor: ControllerMonitor | undefined;
   #membership: Membership | undefined;
   /** A cache of the placements on all nodes, with the values from which each was computed. */
@@ -68,16 +71,24 @@ export class Topology {
   readonly #planning: SharedRegister<Planning>;
 
   /**
-   * `configuration` returns that of the metadata group, as the same object until it changes. `monitor` gets an alarm if a
-   * change would break an invariant.
+   * `configuration` returns that of the metadata group, as the same object until it changes. In a datastore, the
+   * registered nodes are the members. `monitor` gets an alarm if a change would break an invariant.
    */
-  constructor(metadata: TransactionalStore, configuration: () => Configuration, monitor?: ControllerMonitor) {
+  constructor(
+    metadata: TransactionalStore,
+    configuration: (() => Configuration) | "datastore",
+    monitor?: ControllerMonitor,
+  ) {
     this.#metadata = metadata;
     this.#configuration = configuration;
     this.#monitor = monitor;
-    this.state = topologyIn((key) => metadata.registers.get(key), this.#memberNodes);
+    this.state = topologyIn((key) => metadata.registers.get(key), this.#memberNodes, this.isInDatastore);
     this.#replicas = new SharedRegister(metadata, "replicas", z.number());
     this.#planning = new SharedRegister(metadata, "planning", planningSchema);
+  }
+
+  get isInDatastore(): boolean {
+    return this.#configuration === "datastore";
   }
 
   /**
@@ -89,7 +100,7 @@ export class Topology {
     if (change.type !== "storeChain") await this.sync();
     try {
       return await transact(this.#metadata, (read) => {
-        const state = topologyIn(read, this.#memberNodes);
+        const state = topologyIn(read, this.#memberNodes, this.isInDatastore);
         const writes = writesOf(state, change);
         return { values: registersOf(state, writes), result: withWrites(state, writes) };
       });
@@ -132,15 +143,34 @@ export class Topology {
   }
 
   get #present(): Membership {
-    const [{ registry }, configuration, known] = [this, this.#configuration(), this.#membership];
+    const [{ registry }, configuration, known] = [this, this.#groupConfiguration, this.#membership];
     if (known !== undefined && known.registry === registry && known.configuration === configuration) return known;
     const leaving = registry?.nodes.find(({ state }) => state === "leaving");
-    const members = leaving === undefined ? configuration : without(configuration, leaving.node);
+    const all = this.isInDatastore
+      ? { ...emptyConfiguration, voters: ascending(registry?.nodes.map(memberOfNode) ?? []) }
+      : configuration;
+    const members = leaving === undefined ? all : without(all, leaving.node);
     const draining = registry?.nodes.filter(isDraining).map(({ node }) => node) ?? [];
     return (this.#membership = { registry, configuration, members, draining });
   }
 
-  readonly #memberNodes = (): readonly number[] => [...new Set(membersOf(this.#configuration()).map(nodeOf))];
+  readonly #memberNodes = (): readonly number[] => [...new Set(membersOf(this.#groupConfiguration).map(nodeOf))];
+
+  get #groupConfiguration(): Configuration {
+    return this.#configuration === "datastore" ? emptyConfiguration : this.#configuration();
+  }
+
+  /** In a datastore: the member that runs the planner and operators' requests. Two nodes may disagree for a moment. */
+  get clusterLeader(): MemberId | undefined {
+    const leader = clusterLeaderOf(this.registry);
+    return leader && memberOfNode(leader);
+  }
+
+  /** In a datastore: the member that writes and maintains a shard's log. It is only a hint, and no lease. */
+  leaderOf(shard: number): MemberId | undefined {
+    const leader = shardLeaderOf(this.registry, this.placementOf(shard));
+    return leader && memberOfNode(leader);
+  }
 
   /** The node registry. Undefined on a single server, and until the leader of a new cluster has written it. */
   get registry(): NodeRegistry | undefined {
@@ -206,12 +236,12 @@ export class Topology {
 
   /** The default number of replicas of a shard, used unless an operator places it by hand. */
   get replicas(): number {
-    return this.#replicas.known ?? replicasDefault;
+    return this.#replicas.known ?? (this.isInDatastore ? datastoreReplicasDefault : replicasDefault);
   }
 
-  /** Sets {@link replicas}; the planner then adjusts the shards. Rejects with INVALID_ARGUMENT unless it is 1, 3, 5 or 7. */
+  /** Sets {@link replicas}; the planner then adjusts the shards. Rejects with INVALID_ARGUMENT unless it is 1, 3, 5 or 7, or in a datastore 1 to 7. */
   async setReplicas(replicas: number): Promise<void> {
-    if (!replicaCounts.includes(replicas)) {
+    if (this.isInDatastore ? replicas > replicasMax : !replicaCounts.includes(replicas)) {
       throw new QuipuError("INVALID_ARGUMENT", `a shard has ${replicaCounts.join(", ")} replicas, not ${replicas}`);
     }
     await this.#replicas.change(() => replicas);

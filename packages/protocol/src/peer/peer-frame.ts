@@ -51,6 +51,8 @@ function frameBytesBound(message: PeerMessage): number {
     for (const record of message.rpc.body.records) bytes += record.length + 8;
   } else if (message.type === "serviceAppend" && message.rpc.kind === "call") {
     for (const record of message.rpc.body) bytes += record.length + 8;
+  } else if (message.type === "serviceBatch") {
+    bytes += message.batch.length + message.token.length;
   } else if (message.type === "snapshotChunk") {
     bytes += message.logStart.length + message.data.length;
   } else if (message.type === "shardRequest" && message.rpc.kind === "call") {

@@ -33,6 +33,7 @@ export type PeerMessage =
   | DiskWatermarkSeen
   | ServiceAppend
   | ServiceAppendReply
+  | ServiceBatch
   | ShardRequest
   | ShardReply
   | EventsMessage;
@@ -292,10 +293,11 @@ export interface DiskWatermarkSeen {
   readonly alone: boolean;
 }
 
-/** An append to a log on an external service. The leader of the cluster writes it together with those of all nodes. */
+/** An append to a log on an external service. The shard's leader writes it together with those of all replicas. */
 export interface ServiceAppend {
   readonly type: "serviceAppend";
-  /** Identifies one of the node's logs: a checksum of the segment's parameters. */
+  readonly shard: number;
+  /** Identifies a segment of the shard's log: a checksum of its parameters. */
   readonly log: number;
   /** An ordered stream. Each call has at least one record. */
   readonly rpc: RpcRequest<readonly Uint8Array[]>;
@@ -303,8 +305,20 @@ export interface ServiceAppend {
 
 export interface ServiceAppendReply {
   readonly type: "serviceAppendReply";
+  readonly shard: number;
   readonly log: number;
   readonly rpc: RpcResponse<ServiceAppendOutcome>;
+}
+
+/** A batch that an external service has acknowledged to the sender. It saves the other replicas from reading it there. */
+export interface ServiceBatch {
+  readonly type: "serviceBatch";
+  readonly shard: number;
+  readonly log: number;
+  /** The batch as it is stored. */
+  readonly batch: Uint8Array;
+  /** The service's token for the head after this batch, in UTF-8. */
+  readonly token: Uint8Array;
 }
 
 export type ServiceAppendOutcome =

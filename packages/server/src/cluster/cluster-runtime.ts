@@ -17,6 +17,7 @@ import {
   type ClusterStatus,
   clusterStatus,
   ControlPlane,
+  type DatastoreMember,
   defaultPlannerSettings,
   leaderlessText,
   leadershipOf,
@@ -43,6 +44,7 @@ import {
   type Lineage,
   type PeerStatus,
   QuipuError,
+  type ServiceEngineName,
   version,
 } from "@quipu/core";
 import { type DataDirectory, takeDataDirectory, withAdvice } from "@quipu/platform/data-directory/data-directory";
@@ -85,7 +87,7 @@ class ClusterRuntime implements NodeRuntime {
   readonly #control: ControlPlane;
   /** Undefined unless this is an external-log node. */
   readonly #externalLog: ExternalLogBackend | undefined;
-  #membership: ClusterMember | undefined;
+  #membership: Pick<ClusterMember, "cluster" | "node"> | undefined;
   #node: ClusterNode | undefined;
   #services: ServiceEngines | undefined;
   #opened: ClusterHandler | undefined;
@@ -101,7 +103,8 @@ class ClusterRuntime implements NodeRuntime {
     const { configuration, ports, log, onFatal, settings, monitor, gate } = options;
     const { cluster } = configuration;
     this.#externalLog = externalLogBackendOf(configuration);
-    this.#start = new RuntimeStart(this.#externalLog?.location ?? (cluster === undefined ? "its log" : "the start"));
+    const location = configuration.datastore?.text ?? this.#externalLog?.location;
+    this.#start = new RuntimeStart(location ?? (cluster === undefined ? "its log" : "the start"));
     this.#control = new ControlPlane({
       ...{ cluster, log, onFatal, settings, monitor, gate, version },
       clock: ports.clock,
@@ -159,7 +162,10 @@ class ClusterRuntime implements NodeRuntime {
     this.dataDirectory = taken.path;
     closers.add("the data directory", () => taken.release());
     closers.add("the watch over the data directory", () => watch.stop());
-    if (this.#externalLog === undefined) await this.#control.startMode.begin(ports.openDisk(taken.path));
+    const hasOwnLog = this.#externalLog === undefined && configuration.datastore === undefined;
+    if (hasOwnLog) await this.#control.startMode.begin(ports.openDisk(taken.path));
+    // A node leaves its datastore when it closes its links.
+    closers.add("the connections to the service", async () => await this.#services?.close());
     closers.add("the links to other nodes", () => this.#control.closeLinks());
     closers.add("the node", () => this.#close());
     // This handles only failures of the start. Once the node serves, it reports failures as fatal itself.
@@ -355,9 +361,7 @@ class ClusterRuntime implements NodeRuntime {
     const { ports, configuration, watch } = this.#options;
     const disk = ports.openDisk(data.path);
     watch.start({ data, disk, onChange: (lost) => this.#onDirectory(lost) });
-    const backend = await (this.#externalLog === undefined
-      ? this.#joinCluster(data, disk)
-      : this.#openExternalLog(this.#externalLog, data, disk));
+    const backend = await this.#enter(data, disk);
     if (backend === undefined || this.#isClosed) return;
     const isArchived = (): boolean => this.#options.settings?.mayArchive === true;
     const bootTime = new BootTime(data.path, ports.clock);
@@ -384,6 +388,32 @@ class ClusterRuntime implements NodeRuntime {
     tellIgnoredSettings(this.#options.log, node, configuration);
   }
 
+  #enter(data: DataDirectory, disk: Disk): Promise<ClusterMember | DatastoreMember | ServiceMember | undefined> {
+    const { datastore } = this.#options.configuration;
+    if (datastore !== undefined) {
+      const entering = this.#enterDatastore(datastore.engine, data, disk);
+      this.#preparing = entering;
+      return entering;
+    }
+    return this.#externalLog === undefined
+      ? this.#joinCluster(data, disk)
+      : this.#openExternalLog(this.#externalLog, data, disk);
+  }
+
+  async #enterDatastore(engine: ServiceEngineName, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
+    const { configuration, log } = this.#options;
+    const service = await this.#openServices(undefined).service(engine);
+    const onDamage = ({ message }: QuipuError): void =>
+      log.error({ error: message }, "a log in the datastore is damaged");
+    const own = {
+      hasSecret: configuration.cluster?.secret !== undefined,
+      memoryBytes: Math.floor(memoryBytesOf(configuration)),
+    };
+    const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage } });
+    this.#membership = member;
+    return member;
+  }
+
   async #openExternalLog(
     externalLog: ExternalLogBackend,
     { store }: DataDirectory,
@@ -394,7 +424,7 @@ class ClusterRuntime implements NodeRuntime {
     return await opening;
   }
 
-  #openServices(owner: string): ServiceEngines {
+  #openServices(owner: string | undefined): ServiceEngines {
     const { configuration, ports, log, monitor, settings: shared } = this.#options;
     const { service: settings, engine } = configuration;
     const own = { owner, etcd: () => shared?.etcd, directory: this.dataDirectory, random: new CryptoRandom() };
@@ -504,7 +534,6 @@ class ClusterRuntime implements NodeRuntime {
     this.#opened?.transactions?.close();
     await this.#options.watch.check();
     await this.#node?.stop();
-    await this.#services?.close();
     await this.#externalLog?.close();
   }
 
@@ -567,9 +596,9 @@ function nodeMachine({ configuration, ports, log }: RuntimeOptions): MachinePort
   // Created at the first sample, so that the work of the start does not count as load.
   let meter: UsageMeter | undefined;
   return {
-    openLinks: (options) => {
-      invariant(configuration.cluster !== undefined, "a node without cluster settings opens a peer port");
-      const { secret, tls } = configuration.cluster;
+    openLinks: (options, stored) => {
+      const { secret = stored && new TextEncoder().encode(stored), tls } = configuration.cluster ?? {};
+      invariant(secret instanceof Uint8Array, "a node without a secret opens a peer port");
       return PeerTransport.start({ ...options, secret, tls, clock: ports.clock, random: new CryptoRandom(), log });
     },
     ownHosts,

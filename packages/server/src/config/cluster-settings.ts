@@ -14,7 +14,8 @@ const secretBytesMin = 16;
 
 /** The cluster settings that a process was started with. */
 export interface ClusterSettings extends ClusterOptions {
-  readonly secret: Uint8Array;
+  /** Undefined if the nodes use the one in their datastore. */
+  readonly secret: Uint8Array | undefined;
   /** Undefined if the nodes connect without TLS. */
   readonly tls: CertificateFiles | undefined;
 }

@@ -5,6 +5,7 @@ import { fileProblem } from "@quipu/platform/process/file-problem";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { type ClusterSettings, readSecret, readSecretFile } from "./cluster-settings.ts";
+import { datastoreSettings } from "./datastore-url.ts";
 import { endpointExamples, endpointsOf, type ServiceSettings } from "./service-settings.ts";
 import {
   type Configuration,
@@ -16,7 +17,7 @@ import {
   variableOf,
 } from "./settings.ts";
 import { suggestion } from "./suggest.ts";
-import { invalidConfiguration, parseToken, parseWebhookSecrets } from "./value-types.ts";
+import { invalidConfiguration, parseToken, parseWebhookSecrets, replicaCount } from "./value-types.ts";
 
 /** The distances of the default ports from the RESP port. A second server on a machine needs only `--resp-port`. */
 const portSteps = { http: 1, peers: 2, cluster: 3 };
@@ -24,19 +25,32 @@ const portSteps = { http: 1, peers: 2, cluster: 3 };
 const peerPortDefault = 7381;
 
 /** The settings that each make the server a node of a cluster. Without any, no other node can join it. */
-const makeCluster: readonly SettingName[] = ["cluster-secret-file", "cluster-secret", "join", "cluster-peers"];
+const makeCluster: readonly SettingName[] = [
+  "cluster-secret-file",
+  "cluster-secret",
+  "join",
+  "cluster-peers",
+  "datastore",
+];
 /** The settings that are refused without a cluster. Those that only say where to listen for peers are harmless. */
 const needCluster: readonly SettingName[] = ["name", "advertise", "label", "peer-tls"];
 /** The settings that a standby cannot have, because they would change or share its log. */
-const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
+const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards", "datastore"];
+/** The settings that only a cluster with an own log can have. */
+const notForDatastores: readonly SettingName[] = [
+  ...(["join", "cluster-peers", "engine", "endpoints", "engine-prefix"] as const),
+  ...(["engine-user", "engine-password", "engine-tls"] as const),
+];
 
 /** Merges and validates the settings. Throws a QuipuError with INVALID_CONFIGURATION or PUBLIC_BIND_REFUSED. */
 export function loadConfiguration(sources: ConfigurationSources): Configuration {
   const { values, given } = readValues(sources);
-  const { data, respPort, archive, archiveKeyFile } = values;
-  if (data === undefined) {
-    throw invalidConfiguration(`--data is required: ${settings.data.help} (or QUIPU_DATA, or data in the file)`);
+  const { data, respPort, archive, archiveKeyFile, datastore } = values;
+  if (data === undefined && datastore === undefined) {
+    const how = "(or QUIPU_DATA, or data in the file), unless --datastore names a PostgreSQL, etcd or ZooKeeper";
+    throw invalidConfiguration(`--data is required: ${settings.data.help} ${how}`);
   }
+  checkDatastore(values, given);
   const conflicting = values.standbyOf && firstGiven(given, notForStandbys);
   if (conflicting !== undefined) {
     throw invalidConfiguration(
@@ -46,7 +60,7 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
   const tls = clientTls(values, given);
   const configuration: Configuration = {
     ...values,
-    dataDirectory: data,
+    dataDirectory: data ?? "",
     httpPort: values.httpPort ?? portBeside(respPort, portSteps.http) ?? 0,
     clusterPort: values.clusterPort ?? portBeside(respPort, portSteps.cluster) ?? 0,
     tls,
@@ -55,13 +69,24 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
     adminSecrets: adminSecrets(values, given),
     cluster: clusterSettings(values, given, tls),
     commitProtocol: values.commitProtocol === "3pc" ? "three" : "two",
-    service: serviceSettings(values),
+    service: datastore
+      ? datastoreSettings(datastore, values.datastorePassword, values.datastoreTls)
+      : serviceSettings(values),
   };
   checkSecretsAlone(configuration, given);
   checkEngine(configuration);
   checkPorts(configuration);
   checkBind(configuration);
   return configuration;
+}
+
+function checkDatastore({ datastore, replicas = 1 }: SettingValues, given: Given): void {
+  const stray = firstGiven(given, datastore === undefined ? ["datastore-password", "datastore-tls"] : notForDatastores);
+  if (stray !== undefined) {
+    const why = "does not work with --datastore: the datastore has the log, and the nodes find each other there";
+    throw invalidConfiguration(`${stray} ${datastore === undefined ? "needs --datastore" : why}`);
+  }
+  if (datastore === undefined) replicaCount(replicas, given.get("replicas") ?? "--replicas");
 }
 
 /** Returns the source of the first of `names` that was given. */
@@ -120,7 +145,9 @@ function clusterSettings(values: SettingValues, given: Given, tls: ClientTls | u
   }
   const { name, join = [], label: labels = [], advertise: told } = values;
   const peers = initialPeers(values);
-  const secret = readSecret(values.clusterSecretFile, values.clusterSecret);
+  const { clusterSecretFile, clusterSecret, datastore } = values;
+  const isStored = datastore !== undefined && (clusterSecretFile ?? clusterSecret) === undefined;
+  const secret = isStored ? undefined : readSecret(clusterSecretFile, clusterSecret);
   const own = name === undefined ? undefined : peers.get(name);
   const port =
     values.peerPort ?? own?.port ?? told?.port ?? portBeside(values.respPort, portSteps.peers) ?? peerPortDefault;

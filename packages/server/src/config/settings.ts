@@ -19,6 +19,7 @@ import {
   parsePeerAddress,
   parsePeers,
 } from "./cluster-settings.ts";
+import { type DatastoreUrl, parseDatastoreUrl } from "./datastore-url.ts";
 import type { ServiceSettings } from "./service-settings.ts";
 import {
   checked,
@@ -32,7 +33,6 @@ import {
   parsed,
   parseToken,
   port,
-  replicaCount,
   text,
   type ValueType,
   webhookUrl,
@@ -67,7 +67,24 @@ class SettingTable {
     type: text,
     argument: "DIR",
     help: "data directory; created if needed",
-    details: "This setting is required. See [data directory](../operate/configuration.md#data-directory).",
+    details:
+      "It is required, except with `--datastore`, where it is only a cache and by default temporary. See [data directory](../operate/configuration.md#data-directory).",
+  };
+  readonly "datastore": Setting<DatastoreUrl | undefined> = {
+    type: parsed(parseDatastoreUrl),
+    argument: "URL",
+    help: "keep all data in postgres://user@host/database, etcd://host:2379 or zookeeper://host:2181. All nodes with the same URL form a cluster",
+    details: "See [run on PostgreSQL](../operate/datastore.md).",
+  };
+  readonly "datastore-password": Setting<string | undefined> = {
+    type: text,
+    isSecret: true,
+    help: "the password of the user in the URL of the datastore",
+  };
+  readonly "datastore-tls": Setting<string | undefined> = {
+    type: text,
+    argument: "DIR",
+    help: "directory with the ca.crt of the datastore, and tls.crt and tls.key if it wants a client certificate",
   };
   readonly "bind": Setting<string> = {
     type: text,
@@ -310,10 +327,10 @@ class SettingTable {
     details: "Give every node the same number. See [the planner](../design/sharding.md#planner).",
   };
   readonly "replicas": Setting<number | undefined> = {
-    type: replicaCount,
-    defaultText: "3",
+    type: integer(1, 7),
+    defaultText: "3, in a datastore 2",
     argument: "N",
-    help: "number of nodes of a new cluster that have each shard, once there are more nodes: 1, 3, 5 or 7",
+    help: "number of nodes of a new cluster that have each shard, once there are more nodes: 1, 3, 5 or 7, in a datastore 1 to 7",
     details: "Until then every node has every shard.",
   };
   readonly "commit-protocol": Setting<"2pc" | "3pc"> = {
@@ -431,6 +448,7 @@ export interface ArchiveSettings {
  * several rows.
  */
 export interface Configuration extends Omit<SettingValues, "tls" | "archive" | "commitProtocol"> {
+  /** Empty for a node in a datastore that has no `--data`. Its owner then sets a temporary one. */
   readonly dataDirectory: string;
   readonly httpPort: number;
   readonly clusterPort: number;

@@ -45,7 +45,7 @@ export interface ServiceEnginesOptions {
   /** Returns the limits on the use of etcd that are in effect. Without them, those of `@quipu/log-etcd` apply. */
   readonly etcd?: () => { readonly quotaBytes: number; readonly compactAfterMs: number } | undefined;
   /** The owner of the logs: see `ExternalEngineOptions`. */
-  readonly owner?: string;
+  readonly owner?: string | undefined;
   /**
    * The node's data directory, where it stores the marks of logs in PostgreSQL. If undefined, the marks are lost when
    * the node stops.

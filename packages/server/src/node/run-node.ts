@@ -1,4 +1,6 @@
 /** Runs `quipu start`: one durable node, until a signal ends it. */
+import { setTimeout } from "node:timers/promises";
+import { MustRejoin } from "@quipu/cluster";
 import { version } from "@quipu/core";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import { describeError, exitFailure } from "@quipu/platform/process/exit";
@@ -6,10 +8,13 @@ import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type Log } from "@quipu/platform/process/log";
 import { type EndingSignal, handleSignals } from "@quipu/platform/process/signals";
 import { loadConfiguration, readConfigurationFile } from "../config/load.ts";
-import { openNode, type QuipuServer } from "./node.ts";
+import { temporaryDirectory } from "../runtime/temporary-directory.ts";
+import { type NodeOptions, openNode, type QuipuServer } from "./node.ts";
 
 /** A cancelled startup has nothing to save, but gets this much time to close its files and connections. */
 const cancelledStartMsMax = 3_000;
+/** The pause before a node rejoins its cluster, in case the cause remains. */
+const rejoinPauseMs = 500;
 
 /**
  * Starts a node. `flags` has the settings by name, and `config`, the path of a configuration file. `ports` is for tests
@@ -18,23 +23,39 @@ const cancelledStartMsMax = 3_000;
 export async function runNode(flags: Readonly<Record<string, unknown>>, ports?: NodePorts): Promise<void> {
   const { config, ...settings } = flags;
   const file = typeof config === "string" ? await readConfigurationFile(config) : undefined;
-  const configuration = loadConfiguration({ flags: settings, environment: process.env, file });
-  const log = createLog(configuration.logLevel);
-  const abortion = new AbortController();
-  const { signal } = abortion;
-  const opening = openNode({
-    configuration,
-    log,
-    onFatal: (error) => endAtOnce(log, error),
-    signal,
-    ...(ports === undefined ? {} : { ports }),
-  });
+  const loaded = loadConfiguration({ flags: settings, environment: process.env, file });
+  const configuration = { ...loaded, dataDirectory: loaded.dataDirectory || temporaryDirectory() };
+  // `quipu dev` opens this channel to its nodes. If it is killed, the channel closes and the node stops.
+  process.once("disconnect", () => process.emit("SIGTERM"));
+  // Do not let the channel keep the process alive: after a failed start, the parent would wait for its end forever.
+  process.channel?.unref();
+  await serve({ configuration, log: createLog(configuration.logLevel), ...(ports === undefined ? {} : { ports }) });
+}
+
+/** Resolves when the node serves, or its start was cancelled. A node in a datastore may be replaced by a new one later. */
+async function serve(options: Pick<NodeOptions, "configuration" | "log" | "ports">): Promise<void> {
+  const { log } = options;
+  const [abortion, replacement] = [new AbortController(), new AbortController()];
+  const signal = AbortSignal.any([abortion.signal, replacement.signal]);
+  const replace = async ({ message }: MustRejoin): Promise<void> => {
+    if (signal.aborted) return;
+    replacement.abort();
+    log.warn({}, message);
+    await opening.then((node) => node.close()).catch(() => undefined);
+    await setTimeout(rejoinPauseMs);
+    if (!abortion.signal.aborted) await serve(options);
+  };
+  const onFatal = (error: unknown): void => {
+    if (error instanceof MustRejoin) replace(error).catch((failure: unknown) => endAtOnce(log, failure));
+    else endAtOnce(log, error);
+  };
+  const opening = openNode({ ...options, onFatal, signal });
   stopOnSignals(opening, log, abortion);
-  const node = await opening.catch((error: unknown) => {
+  const node = await opening.catch(async (error: unknown) => {
+    if (error instanceof MustRejoin) await replace(error);
     // A signal stopped the startup, for instance while the node waited for its cluster. The signal handler ends the
     // process.
-    if (signal.aborted) return undefined;
-    throw error;
+    else if (!signal.aborted) throw error;
   });
   if (node === undefined) return;
   const { resp, http, cluster } = node.endpoints;
@@ -63,7 +84,7 @@ function stopOnSignals(opening: Promise<QuipuServer>, log: Log, abortion: AbortC
   const end = async (signal: EndingSignal): Promise<void> => {
     log.info({ signal }, "stopping");
     abortion.abort();
-    const isTimedOut = isOpen ? undefined : new Promise((resolve) => setTimeout(resolve, cancelledStartMsMax));
+    const isTimedOut = isOpen ? undefined : setTimeout(cancelledStartMsMax);
     const closed = opening.then(
       (node) => node.close(),
       () => undefined,
@@ -75,8 +96,4 @@ function stopOnSignals(opening: Promise<QuipuServer>, log: Log, abortion: AbortC
     }
   };
   handleSignals({ end, log });
-  // `quipu dev` opens this channel to its nodes. If it is killed, the channel closes and the node stops.
-  process.once("disconnect", () => process.emit("SIGTERM"));
-  // Do not let the channel keep the process alive: after a failed start, the parent would wait for its end forever.
-  process.channel?.unref();
 }

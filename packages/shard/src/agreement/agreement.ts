@@ -29,6 +29,8 @@ export interface AgreementOptions extends Pick<ComparisonOptions, "shard" | "clo
    * replica, and differs again.
    */
   readonly onDiverged: (source: MemberId, mayFetch: boolean) => void;
+  /** Returns the highest feature level of a member, if that is known without a message from it. */
+  readonly featureLevelOf?: ((member: MemberId) => number | undefined) | undefined;
   readonly raise: (level: number) => void;
   /** Called when another replica reports that it has applied the log up to `position`. */
   readonly onProgress: (member: MemberId, position: number) => void;
@@ -139,7 +141,7 @@ export class Agreement {
     const configuration = this.#options.configuration();
     const machine = this.#machine;
     if (configuration === undefined || machine === undefined) return undefined;
-    const level = Math.min(this.#levels.common(configuration), machine.featureLevelMax);
+    const level = Math.min(this.#levels.common(configuration, this.#options.featureLevelOf), machine.featureLevelMax);
     return level > machine.featureLevel ? level : undefined;
   }
 }
@@ -166,9 +168,9 @@ class FeatureLevels {
   }
 
   /** The highest level that all members, including learners, have reported. */
-  common(configuration: Configuration): number {
+  common(configuration: Configuration, known: AgreementOptions["featureLevelOf"]): number {
     const members = membersOf(configuration);
     if (members.length === 0) return firstFeatureLevel;
-    return Math.min(...members.map((member) => this.#supported.get(member) ?? firstFeatureLevel));
+    return Math.min(...members.map((member) => known?.(member) ?? this.#supported.get(member) ?? firstFeatureLevel));
   }
 }

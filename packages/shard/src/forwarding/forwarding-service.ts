@@ -5,7 +5,7 @@
  *
  * It handles each request at most once, so that a record that it has refused can never appear in the log later.
  */
-import type { MemberId } from "@quipu/consensus";
+import { type MemberId, nodeOf } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { RpcServer, type VirtualLog } from "@quipu/log";
 import { forwardedBytesMax, type RpcResponse } from "@quipu/protocol";
@@ -142,7 +142,7 @@ export class ForwardingService implements RememberedListener {
   #append(asker: Asker, record: Uint8Array, remembered: RememberedRecords): void {
     const { machine, overloaded } = this.#handler;
     const id = readRecordId(record, machine.featureLevelMax);
-    if (id === undefined || !id.isRemote || id.node !== asker.forwarder) {
+    if (id === undefined || !id.isRemote || nodeOf(id.node as MemberId) !== nodeOf(asker.forwarder)) {
       const text =
         "a forwarding service appends records only for the node that has written them, in a format that it knows";
       return this.#refuse(asker, new QuipuError("INVALID_ARGUMENT", text));

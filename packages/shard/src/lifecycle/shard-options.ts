@@ -22,7 +22,7 @@ import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import type { VoidedCommands } from "../replica/voided-commands.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
-import type { ShardLink, SnapshotSettings } from "../snapshot/settings.ts";
+import type { ShardLink, SnapshotLink, SnapshotSettings } from "../snapshot/settings.ts";
 
 /** What a shard tells its node, at the moment when it happens (docs/design/shard-routes.md). */
 export type ReplicaEvent =
@@ -51,6 +51,13 @@ export interface ShardOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly link: ShardLink;
+  /**
+   * Only in a datastore: the link to the shard's published checkpoints. The replica then fetches its state from there and
+   * never from a peer. If that state is damaged or wrong, it calls `onFatal`, and the node starts again empty.
+   */
+  readonly checkpointLink?: SnapshotLink | undefined;
+  /** Returns the highest feature level of a member, if that is known without a message from it. */
+  readonly featureLevelOf?: ((member: MemberId) => number | undefined) | undefined;
   /**
    * Returns the writer identity of the next replica. Its incarnation is higher than all earlier ones and than `above`,
    * and is durable before the promise resolves.

@@ -37,7 +37,7 @@ import {
   type SnapshotFetcherStatistics,
 } from "../snapshot/fetcher.ts";
 import { installSnapshot, restoreLogStart } from "../snapshot/install.ts";
-import { defaultSnapshotSettings, type SnapshotSettings } from "../snapshot/settings.ts";
+import { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } from "../snapshot/settings.ts";
 import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
 import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
 import { damageText, refusalOfDamaged } from "./damage.ts";
@@ -121,7 +121,12 @@ export class Shard {
     );
     const common = { shard, link, clock, settings: this.#settings };
     this.#receiver = new SnapshotReceiver(options.store);
-    this.#fetcher = new SnapshotFetcher({ ...common, random, begin: (snapshot) => this.#receiver.begin(snapshot) });
+    this.#fetcher = new SnapshotFetcher({
+      ...common,
+      link: this.#sources,
+      random,
+      begin: (snapshot) => this.#receiver.begin(snapshot),
+    });
     this.#source = new SnapshotSource({
       ...common,
       make: (atLeast) => this.makeSnapshot(atLeast),
@@ -137,12 +142,13 @@ export class Shard {
       configuration: () => this.#replication?.configuration(),
       onDiverged: (source, mayFetch) => this.#diverged(source, mayFetch),
       onReport: (report) => options.onDivergence?.(report),
+      featureLevelOf: options.featureLevelOf,
       raise: (level) => this.#replica?.raiseFeatureLevel(level),
       onProgress: (member, position) => this.#source.onProgress(member, position),
     });
     link.handle("snapshotRequest", (from, message) => this.#source.onRequest(from, message));
-    link.handle("snapshotChunk", (from, message) => this.#fetcher.onChunk(from, message));
-    link.handle("snapshotRefused", (from, message) => this.#fetcher.onRefused(from, message));
+    this.#sources.handle("snapshotChunk", (from, message) => this.#fetcher.onChunk(from, message));
+    this.#sources.handle("snapshotRefused", (from, message) => this.#fetcher.onRefused(from, message));
   }
 
   get machine(): CounterMachine {
@@ -222,7 +228,8 @@ export class Shard {
       const { isAlone, isStoreMissing } = this.#options;
       await this.drain();
       // If the disk is full, the checkpoint fails, and the next start replays the log instead.
-      if (isStoreMissing?.() !== true) await this.#checkpointer?.lastCheckpoint(isAlone?.()).catch(() => undefined);
+      if (isStoreMissing?.() !== true && !this.#isDisposable)
+        await this.#checkpointer?.lastCheckpoint(isAlone?.()).catch(() => undefined);
     }
     await this.abandon();
   }
@@ -258,6 +265,16 @@ export class Shard {
     return this.#options.log.replication?.();
   }
 
+  /** The link to those from which this replica can fetch a state. */
+  get #sources(): SnapshotLink {
+    return this.#options.checkpointLink ?? this.#options.link;
+  }
+
+  /** True if nothing is repaired, because the node can start again from the datastore. */
+  get #isDisposable(): boolean {
+    return this.#options.checkpointLink !== undefined;
+  }
+
   /** True if other nodes write to the log too, or may at any moment. */
   get #isShared(): boolean {
     return this.#replication !== undefined && this.#options.isAlone?.() !== true;
@@ -277,6 +294,7 @@ export class Shard {
    * but its service has snapshots.
    */
   get #isOnlyCopy(): boolean {
+    if (this.#isDisposable) return false;
     const own = this.#options.link.member;
     const members = this.#replication === undefined ? [own] : membersOf(this.#replication.configuration());
     return members.length === 1 && members[0] === own;
@@ -404,7 +422,7 @@ export class Shard {
     } catch (error) {
       if (this.#isStopped) return undefined;
       // A stored log start that the log cannot decode counts as damage too.
-      if (!isDamage(error) || this.#isOnlyCopy) throw error;
+      if (!isDamage(error) || this.#isOnlyCopy || this.#isDisposable) throw error;
       this.#counts.storesRejected += 1;
       const next = "The state is fetched again from another replica. If none has it, restore a backup";
       this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${(error as Error).message}. ${next}`));
@@ -504,6 +522,7 @@ export class Shard {
     const { replica, checkpointer } = this.#incarnation;
     const error = diverged(this.machine.appliedLsn, mayFetch);
     checkpointer.abandon();
+    if (this.#isDisposable) return this.#fail(error);
     this.#source.forget();
     this.#enter({ type: "diverged", wanted: this.#wanted(source, 0), fatal: mayFetch ? undefined : error });
     replica.close(error);
@@ -534,12 +553,15 @@ export class Shard {
       replica.screenWith(undefined);
       return undefined;
     });
-    if (damage !== undefined) this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", damage));
+    if (damage === undefined) return;
+    const error = new QuipuError("STORE_CORRUPT", damage);
+    if (this.#isDisposable) this.#fail(error);
+    else this.#options.onGivenUp?.(error);
   }
 
   /** Fetches the files of another replica for a repair, while this one serves. The end of the incarnation aborts it. */
   async #fetchCopy(pins: Pins, signal: AbortSignal): Promise<Checkpoint | undefined> {
-    if (this.#isOnlyCopy) return undefined;
+    if (this.#isOnlyCopy || this.#isDisposable) return undefined;
     const { link } = this.#options;
     const cancel = (): void => this.#fetcher.cancel(stopping());
     signal.addEventListener("abort", cancel);
@@ -591,7 +613,7 @@ export class Shard {
   }
 
   #wanted(source: MemberId | undefined, atLeast: number): WantedSnapshot {
-    const { link } = this.#options;
+    const link = this.#sources;
     return {
       source: source ?? peerAfter(link.peers(), link.member),
       // Never go back behind a position that this node has reported.
@@ -646,7 +668,7 @@ export class Shard {
         if (isDamage(error)) {
           this.#counts.snapshotsRejected += 1;
           this.#receiver.distrustFiles();
-          source = peerAfter(this.#options.link.peers(), source);
+          source = peerAfter(this.#sources.peers(), source);
         } else if (error.code === "DISK_FULL") await this.#receiver.clear();
         else throw error;
         await this.#room.pause();

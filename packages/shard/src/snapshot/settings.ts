@@ -51,6 +51,9 @@ export type ShardMessageType =
   | "snapshotRefused"
   | "stateHash"
   | "stored"
+  | "serviceAppend"
+  | "serviceAppendReply"
+  | "serviceBatch"
   | "events"
   | "shardRequest"
   | "shardReply";
@@ -69,3 +72,6 @@ export interface ShardLink {
     handler: (from: MemberId, message: Extract<PeerMessage, { readonly type: Type }>) => void,
   ): void;
 }
+
+/** The part of a link over which a replica fetches snapshots. */
+export type SnapshotLink = Pick<ShardLink, "member" | "peers" | "send" | "handle">;

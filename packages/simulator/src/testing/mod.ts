@@ -4,3 +4,4 @@ export { PlacedCluster } from "./placed-cluster.ts";
 export { TestCluster, TestHost } from "./test-cluster.ts";
 export { clockOfProcess, EventClock, RunningClock } from "./clocks.ts";
 export { announceSplit, skipShardNumbers } from "./splits.ts";
+export { DatastoreCluster } from "./datastore-cluster.ts";

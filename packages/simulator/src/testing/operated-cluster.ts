@@ -1,14 +1,21 @@
 /**
  * A test cluster whose nodes have their control plane, as in a server: they bootstrap and join by themselves, take the
- * requests of operators, and keep links only to registered nodes. Host 1 is named n1, and so on. The planner is off.
+ * requests of operators, and keep links only to registered nodes. Host 1 is named n1, and so on. The planner is off by default.
  */
-import { type ClusterNodeOptions, type ClusterRequest, ControlPlane } from "@quipu/cluster";
+import {
+  type ClusterMember,
+  type ClusterNodeOptions,
+  type ClusterRequest,
+  ControlPlane,
+  type DatastoreMember,
+} from "@quipu/cluster";
 import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Network, QuipuError, SeededRandom } from "@quipu/core";
 import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { clockOfProcess } from "./clocks.ts";
 import { PlacedCluster } from "./placed-cluster.ts";
+import type { TestHost } from "./test-cluster.ts";
 
 const nowhere = { host: "0.0.0.0", port: 0 };
 const endpoints = { resp: nowhere, http: nowhere, cluster: nowhere };
@@ -19,6 +26,8 @@ export class OperatedCluster extends PlacedCluster {
   readonly waits: string[] = [];
   /** The addresses in `--join` of the nodes that start from now on, as host numbers. */
   joinsThrough: readonly number[] = [1];
+  /** True if the nodes that start from now on run the planner. */
+  plans = false;
   readonly #initialMembers: readonly number[];
   readonly #processes = new Map<number, { readonly control: ControlPlane; readonly incarnation: ProcessIncarnation }>();
   readonly #ports: PeerPorts;
@@ -63,15 +72,17 @@ export class OperatedCluster extends PlacedCluster {
   }
 
   override async stop(number: number): Promise<void> {
-    this.#processes.get(number)?.control.close();
+    const control = this.control(number);
+    control.close();
     await super.stop(number);
+    const { datastore } = control.startMode;
+    if (datastore !== undefined) await this.result(datastore.close());
     this.#end(number);
   }
 
   /** Sends an operator's request to a node. Resolves to the text of the answer, or to the error as `CODE: message`. */
   async request(through: number, request: ClusterRequest): Promise<string> {
-    const control = this.#processes.get(through)?.control;
-    if (control === undefined) throw new Error(`node ${through} is down`);
+    const control = this.control(through);
     try {
       return (await control.operate(request)).text;
     } catch (error) {
@@ -118,7 +129,7 @@ export class OperatedCluster extends PlacedCluster {
     const control = new ControlPlane({
       cluster: {
         listen: addressOf(number),
-        name: nameOf(number),
+        name: this.nameOf(number),
         peers: new Map(isInitial ? this.#initialMembers.map((each) => [nameOf(each), addressOf(each)]) : []),
         join: isInitial ? [] : this.joinsThrough.map(addressOf),
         advertise: undefined,
@@ -136,7 +147,7 @@ export class OperatedCluster extends PlacedCluster {
       },
       node: () => host.node,
       shards: undefined,
-      paces: { reportMs: 500, planner: { listenMs: Infinity } },
+      paces: { reportMs: 500, planner: { listenMs: this.plans ? 500 : Infinity } },
       version: "test",
       isExternalLog: false,
       hasLostFiles: () => false,
@@ -144,11 +155,31 @@ export class OperatedCluster extends PlacedCluster {
       onFatal: (error) => host.fatal.push(error),
     });
     this.#processes.set(number, { control, incarnation });
-    await control.startMode.begin(host.disk);
+    await this.begin(control, host);
     control.start();
     control.announce(endpoints, false);
-    await super.start(number, false, { ...(await control.enter(host.disk, host.store)), clock });
+    await super.start(number, false, { ...(await this.enter(control, host)), clock });
     control.announce(endpoints, true);
+  }
+
+  /** The control plane of a running node. */
+  control(number: number): ControlPlane {
+    const control = this.#processes.get(number)?.control;
+    if (control === undefined) throw new Error(`node ${number} is down`);
+    return control;
+  }
+
+  protected begin(control: ControlPlane, host: TestHost): Promise<void> {
+    return control.startMode.begin(host.disk);
+  }
+
+  protected enter(control: ControlPlane, host: TestHost): Promise<ClusterMember | DatastoreMember> {
+    return control.enter(host.disk, host.store);
+  }
+
+  /** Returns the value of `--name` for a host. */
+  protected nameOf(number: number): string | undefined {
+    return nameOf(number);
   }
 
   #end(number: number): void {

@@ -101,7 +101,7 @@ export class TestCluster {
           core: { ...raft.core, ...this.#options.settings?.raft?.core, ...options.settings?.raft?.core },
         },
       },
-    });
+    } as ClusterNodeOptions);
     host.node = node;
     const started = node.start();
     started.catch(() => undefined);

@@ -8,7 +8,7 @@
  * in the log, or the batch can never be written.
  */
 import { type Clock, invariant, lsn, QuipuError, type Random } from "@quipu/core";
-import type { Appended } from "../../loglet.ts";
+import type { Appended, BatchExchange } from "../../loglet.ts";
 import { type Batch, batchBytesMax, drawId, drawWord, encodeBatch } from "./batch.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { type Follower, isUnreachable } from "./follower.ts";
@@ -25,6 +25,7 @@ export interface AppendsOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
+  readonly onWritten: BatchExchange["onWritten"];
   readonly failpoint: ExternalFailpoint | undefined;
 }
 
@@ -223,6 +224,7 @@ export class Appends {
       const head = await this.#timed(() => log.append(sent.at, sent.bytes, tail));
       if (this.#closed !== undefined) return "refused";
       if (head !== undefined) {
+        this.#options.onWritten(sent.bytes, head.token);
         follower.appended(sent.batch, head);
         return "appended";
       }

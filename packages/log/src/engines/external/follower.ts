@@ -170,6 +170,22 @@ export class Follower implements ReaderSource {
     this.heads.learn(head);
   }
 
+  /** Takes a batch that the service has acknowledged to another node, and the token of the head after it. */
+  receive(bytes: Uint8Array, token: string): void {
+    const batch = this.batches.decodeIfOwn(bytes);
+    if (batch === undefined || this.#isClosed || batch.number < this.#nextBatch) return;
+    if (batch.number > this.#nextBatch || batch.first !== this.#end) return this.#hint(batch.number + 1);
+    const tail = lsn(batch.first + batch.records.length);
+    const head = { ...this.heads.newest, nextBatch: batch.number + 1, tail, token };
+    this.#options.log.learn?.(head);
+    this.#take(batch);
+    try {
+      this.heads.learn(head);
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
   fail(error: unknown): void {
     if (this.#isClosed) return;
     this.close();
@@ -384,10 +400,23 @@ class BatchReader {
     const found = await log.read(from, bytesMax);
     if (found.length > 0) return this.#decoded(from, found);
     if (!isWritten) return [];
+    // If another node has passed the batch on, this node's server may have been behind.
+    if (from < (await heads.fresh()).firstBatch) return [];
+    const again = await log.read(from, bytesMax);
+    if (again.length > 0) return this.#decoded(from, again);
     const head = await heads.fresh();
-    if (from >= head.firstBatch)
-      throw this.damage(from, `it is missing, but the log has batches up to ${head.nextBatch - 1}`);
-    return [];
+    if (from < head.firstBatch) return [];
+    throw this.damage(from, `it is missing, but the log has batches up to ${head.nextBatch - 1}`);
+  }
+
+  /** Returns undefined if the bytes are not a batch of this log. */
+  decodeIfOwn(bytes: Uint8Array): Batch | undefined {
+    try {
+      return decodeBatch(bytes, this.#options.checksumSeed);
+    } catch (error) {
+      if (error instanceof DecodeError) return undefined;
+      throw error;
+    }
   }
 
   /**

@@ -1,6 +1,6 @@
 /** A log on an external service as a loglet. Positions are dense, from 1. */
 import { type Clock, invariant, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import type { Appended, LogDelivery, Loglet, Subscription, Tail } from "../../loglet.ts";
+import type { Appended, BatchExchange, LogDelivery, Loglet, Subscription, Tail } from "../../loglet.ts";
 import { Appends } from "./appends.ts";
 import { checksumSeed } from "./batch.ts";
 import { Follower, isUnreachable } from "./follower.ts";
@@ -31,6 +31,10 @@ export interface ExternalLogletOptions {
 
 export class ExternalLoglet implements Loglet {
   readonly engine: string;
+  readonly batches: BatchExchange = {
+    onWritten: () => undefined,
+    receive: (batch, token) => this.#follower.receive(batch, token),
+  };
   readonly #options: ExternalLogletOptions;
   readonly #follower: Follower;
   readonly #appends: Appends;
@@ -48,7 +52,8 @@ export class ExternalLoglet implements Loglet {
       onFailure: (error) => this.#fail(error),
     });
     this.#follower = follower;
-    this.#appends = new Appends({ ...options, follower, checksumSeed: checksumSeed(options.name) });
+    const onWritten = (batch: Uint8Array, token: string): void => this.batches.onWritten(batch, token);
+    this.#appends = new Appends({ ...options, follower, onWritten, checksumSeed: checksumSeed(options.name) });
   }
 
   get needsRollover(): boolean {

@@ -91,6 +91,8 @@ export interface ExternalLog {
    * written.
    */
   append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined>;
+  /** Takes note of a head that the service has returned to another node. */
+  learn?(head: LogHead): void;
   /**
    * Returns consecutive batches from number `from` on, about `bytesMax` bytes, and at least one unless `from` is not
    * written yet or is trimmed. Covers every head that this handle has returned, and never returns uncommitted data; so

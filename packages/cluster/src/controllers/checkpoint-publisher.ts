@@ -1,0 +1,164 @@
+/**
+ * Publishes checkpoints of the shards that this node leads in the datastore, one upload at a time, and removes the blobs
+ * that no checkpoint needs any more. topology/publishing.ts has the rules, which hold whoever leads.
+ */
+import { nodeOf } from "@quipu/consensus";
+import { QuipuError } from "@quipu/core";
+import { type BlobCheckpoints, Controller, type Shard } from "@quipu/shard";
+import type { Datastore } from "../datastore/datastore.ts";
+import { mayPublish, type Published, publishedOf, uploadsInUse } from "../topology/publishing.ts";
+import type { ClusterControllerContext } from "./controller-context.ts";
+
+export interface PublishingSettings {
+  /** A checkpoint is published after this many bytes of records, or after a share of the last one if that is more. */
+  readonly logBytesMin: number;
+  /** It is also published after this many records, because many small ones take long to read. It grows in the same way. */
+  readonly logRecordsMin: number;
+  readonly checkIntervalMs: number;
+}
+
+export interface CheckpointPublisherOptions extends ClusterControllerContext {
+  readonly datastore: Datastore;
+  readonly settings?: Partial<PublishingSettings> | undefined;
+}
+
+const defaultSettings: PublishingSettings = {
+  // A new node reads this much log in a second or two. ZooKeeper holds all of it in memory, twice.
+  logBytesMin: 8 * 1024 * 1024,
+  logRecordsMin: 20_000,
+  checkIntervalMs: 250,
+};
+
+/**
+ * The log after which a large checkpoint is replaced, as a share of its size. The node that has published it uploads only
+ * its new files. Another node has other files, and may have to upload all of them.
+ */
+const ownLogShare = 1 / 8;
+const otherLogShare = 1 / 2;
+/** The time after which the leader takes over from a former one that is still uploading. */
+const uploadMsMax = 600_000;
+
+/** What this node remembers about one of its replicas. */
+interface Tracked {
+  readonly blobs: BlobCheckpoints;
+  /** The shard's register at the last check, and the time since which it has had this value. */
+  seen: Published | undefined;
+  seenMs: number;
+  /** The bytes of records that the replica had applied when the newest checkpoint appeared. */
+  recordBytesBefore: number;
+  /** The last upload of this node. */
+  ownUpload: number | undefined;
+  /** The register for which the blobs were last collected. */
+  collected: Published | undefined;
+}
+
+export class CheckpointPublisher {
+  readonly #options: CheckpointPublisherOptions;
+  readonly #settings: PublishingSettings;
+  readonly #loop: Controller;
+  readonly #tracked = new WeakMap<Shard, Tracked>();
+  /** The merged shards whose checkpoints this node has removed. */
+  #cleared: readonly number[] = [];
+  readonly #closed = new AbortController();
+
+  constructor(options: CheckpointPublisherOptions) {
+    this.#options = options;
+    this.#settings = { ...defaultSettings, ...options.settings };
+    const { checkIntervalMs: intervalMs } = this.#settings;
+    this.#loop = new Controller(options, { name: "publishing", intervalMs, reconcile: () => this.#reconcile() });
+  }
+
+  /** Stops the controller. It does not wait for the datastore, which may be away. */
+  close(): void {
+    this.#closed.abort(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
+    void this.#loop.close();
+  }
+
+  async #reconcile(): Promise<void> {
+    const { shards, topology, datastore, member } = this.#options;
+    for (const [shard, replica] of shards.entries()) {
+      if (this.#loop.isClosed) return;
+      if (topology.map?.hasEnded(shard) === false && shards.find(shard) === replica)
+        await this.#loop.attempt(() => this.#maintain(shard, replica), shard);
+    }
+    if (topology.clusterLeader !== member) return;
+    const ended = topology.map?.merged.map(({ source }) => source) ?? [];
+    for (const shard of ended)
+      if (!this.#cleared.includes(shard)) await datastore.checkpointsOf(shard).collect([], Infinity);
+    this.#cleared = ended;
+  }
+
+  async #maintain(shard: number, replica: Shard): Promise<void> {
+    const { topology, member, clock } = this.#options;
+    const [published, node] = [publishedOf(topology.state, shard), nodeOf(member)];
+    const tracked = this.#track(shard, replica, published);
+    const { uploader, lastUpload: upload } = published;
+    // No upload runs between two passes, so this one has failed.
+    if (uploader === node) return void (await topology.change({ type: "abandonUpload", shard, node, upload }));
+    if (topology.leaderOf(shard) !== member) return;
+    // This comes first, because a full datastore may need the room.
+    if (tracked.collected !== published && upload > 0) {
+      const { kept, below } = uploadsInUse(published);
+      await tracked.blobs.collect(kept, below);
+      tracked.collected = published;
+    }
+    const isTaken = uploader !== undefined && clock.monotonicMs() - tracked.seenMs < uploadMsMax;
+    if (!isTaken && this.#isDue(replica, published, tracked)) await this.#publish(shard, replica, upload + 1, tracked);
+  }
+
+  #track(shard: number, replica: Shard, published: Published): Tracked {
+    const { datastore, clock } = this.#options;
+    const tracked = this.#tracked.get(replica) ?? {
+      ...{ blobs: datastore.checkpointsOf(shard), seen: published, seenMs: clock.monotonicMs() },
+      ...{ recordBytesBefore: 0, ownUpload: undefined, collected: undefined },
+    };
+    this.#tracked.set(replica, tracked);
+    const recordBytes = replica.applied?.recordBytes ?? 0;
+    const isNew = published.checkpoints.at(-1)?.upload !== tracked.seen?.checkpoints.at(-1)?.upload;
+    // A replica that has started again counts from 0.
+    if (isNew || recordBytes < tracked.recordBytesBefore) tracked.recordBytesBefore = recordBytes;
+    if (published !== tracked.seen) [tracked.seen, tracked.seenMs] = [published, clock.monotonicMs()];
+    return tracked;
+  }
+
+  #isDue({ applied, machine }: Shard, published: Published, tracked: Tracked): boolean {
+    const { epoch, isFrozen, isSplitting } = machine;
+    if (applied === undefined || isFrozen || isSplitting || !mayPublish(published, { ...applied, epoch })) return false;
+    const newest = published.checkpoints.at(-1);
+    // After a split or a merge, a new node should not have to repeat it.
+    if (published.parent !== undefined || epoch > (newest?.epoch ?? 1)) return true;
+    const { logBytesMin, logRecordsMin } = this.#settings;
+    const share = tracked.ownUpload === newest?.upload ? ownLogShare : otherLogShare;
+    const factor = Math.max(1, (share * (newest?.bytes ?? 0)) / logBytesMin);
+    const [bytes, records] = [
+      applied.recordBytes - tracked.recordBytesBefore,
+      applied.position - (newest?.position ?? 0),
+    ];
+    return bytes >= logBytesMin * factor || records >= logRecordsMin * factor;
+  }
+
+  async #publish(shard: number, replica: Shard, upload: number, tracked: Tracked): Promise<void> {
+    const { topology, member } = this.#options;
+    const own = { shard, node: nodeOf(member), upload };
+    const { machine } = replica;
+    const { epoch } = machine;
+    const snapshot = await replica.makeSnapshot(0);
+    if (snapshot === undefined) return;
+    try {
+      if (replica.machine !== machine || machine.epoch !== epoch) return;
+      const begun = publishedOf(await topology.change({ type: "beginUpload", ...own }), shard);
+      if (begun.lastUpload !== upload || begun.uploader !== own.node) return;
+      await tracked.blobs.write(upload, snapshot, begun.checkpoints.at(-1)?.upload, this.#closed.signal);
+      // Its peers may have found meanwhile that this state is wrong.
+      if (replica.machine !== machine || !replica.isServing) return;
+      const { position, totalBytes: bytes } = snapshot.bytes;
+      const memoryBytes = Math.ceil(machine.memoryBytes + machine.filterBytes);
+      tracked.ownUpload = upload;
+      await topology.change({ type: "publishCheckpoint", ...own, position, epoch, bytes, memoryBytes });
+    } finally {
+      snapshot.bytes.close();
+    }
+    // A checkpoint trims the log, so that a full datastore takes writes again as soon as possible.
+    await replica.checkpoint();
+  }
+}

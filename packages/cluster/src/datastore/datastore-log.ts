@@ -1,0 +1,124 @@
+/** The virtual log of one shard on a node in a datastore. A node without a replica knows its chain, but reads no records. */
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import { type Clock, lsn, type Random } from "@quipu/core";
+import { type LogletEngine, type LogletName, type MetadataStore, openVirtualLog, type VirtualLog } from "@quipu/log";
+import type { ShardLink } from "@quipu/shard";
+import { OneWriter } from "../logs/one-writer.ts";
+import { placedMembers } from "../logs/placed-members.ts";
+import { chainStoreOf, emptyLoglet, onlyWithReplica, type ShardLog } from "../logs/shard-log.ts";
+import { StoredPositions, type StoredReplica } from "../logs/stored-positions.ts";
+import { chainKey } from "../metadata/register-names.ts";
+import { awaitsReplicas, hasReplicaOn } from "../topology/placement.ts";
+import { publishedOf, trimLimitOf } from "../topology/publishing.ts";
+import type { Datastore } from "./datastore.ts";
+
+export interface DatastoreLogOptions {
+  readonly shard: number;
+  readonly datastore: Datastore;
+  readonly link: ShardLink;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** True if the archive no longer needs a sealed segment that ends at this position. */
+  readonly mayDrop: (upTo: number) => boolean;
+}
+
+export class DatastoreLog implements ShardLog {
+  readonly groups = undefined;
+  readonly store: MetadataStore;
+  hasReplica: boolean;
+  isClosed = false;
+  readonly #options: DatastoreLogOptions;
+  readonly #engine: LogletEngine;
+  /** Only a move needs these reports: its old replicas serve until the new ones do. */
+  readonly #replicas: StoredPositions;
+  #log: VirtualLog | undefined;
+
+  constructor(options: DatastoreLogOptions) {
+    this.#options = options;
+    const { shard, datastore, link, clock, random } = options;
+    const { metadata, topology, engine } = datastore;
+    this.store = chainStoreOf(shard, metadata, topology);
+    this.hasReplica = hasReplicaOn(topology.placementOf(shard), nodeOf(link.member));
+    const writer = new OneWriter({ shard, link, clock, random, leader: () => topology.leaderOf(shard) });
+    this.#engine = onlyWithReplica(writer.over(engine), () => this.hasReplica);
+    this.#replicas = new StoredPositions({
+      ...{ shard, link, clock },
+      configuration: () => placedMembers(topology.members, topology.placementOf(shard)),
+      isNeeded: () => this.hasReplica && awaitsReplicas(topology.placementOf(shard)),
+    });
+  }
+
+  get isLeader(): boolean {
+    const { shard, datastore, link } = this.#options;
+    return this.#log !== undefined && this.hasReplica && datastore.topology.leaderOf(shard) === link.member;
+  }
+
+  get base(): number {
+    return this.#log?.chain().segments.at(-1)?.base ?? 1;
+  }
+
+  /** The position up to which the log may be trimmed, whatever the nodes have on their disks. */
+  get trimLimit(): number {
+    return trimLimitOf(publishedOf(this.#options.datastore.topology.state, this.#options.shard));
+  }
+
+  serves(member: MemberId): boolean {
+    return this.#replicas.serves(member, 0);
+  }
+
+  hasStored(member: MemberId): boolean {
+    return this.#replicas.hasStored(member, 0);
+  }
+
+  isAlive(member: MemberId): boolean {
+    return this.#replicas.isAlive(member);
+  }
+
+  follow(replica: StoredReplica | undefined): void {
+    this.#replicas.follow(replica);
+  }
+
+  report(): void {
+    this.#replicas.report();
+  }
+
+  /** Opens the virtual log, and waits as long as the datastore does not answer. */
+  async open(): Promise<VirtualLog> {
+    const { shard, datastore, mayDrop } = this.#options;
+    const { topology, service } = datastore;
+    const log = await datastore.untilAnswered(() =>
+      openVirtualLog({
+        metadata: this.store,
+        key: chainKey(shard),
+        engines: { [service.engine]: this.#engine },
+        initialEngine: service.engine,
+        members: {
+          configuration: () => placedMembers(topology.members, topology.placementOf(shard)),
+          agreed: (upTo) => lsn(Math.min(upTo, this.trimLimit)),
+          storedElsewhere: () => lsn(this.trimLimit),
+          mayDrop,
+        },
+      }),
+    );
+    this.#log = log;
+    if (this.isClosed) await log.close();
+    return log;
+  }
+
+  async reopen(hasReplica: boolean): Promise<VirtualLog> {
+    await this.#log?.close();
+    this.hasReplica = hasReplica;
+    if (!hasReplica) this.follow(undefined);
+    return await this.open();
+  }
+
+  emptyInService({ parameters }: LogletName): Promise<void> {
+    return emptyLoglet(this.#options.datastore.engine, parameters);
+  }
+
+  async close(): Promise<void> {
+    this.isClosed = true;
+    this.#replicas.close();
+    await this.#log?.close();
+  }
+}

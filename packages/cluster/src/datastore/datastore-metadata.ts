@@ -1,0 +1,124 @@
+/**
+ * The metadata store of a cluster in a datastore. Its log is there too, and so is a checkpoint of the registers, from
+ * which a new node starts:
+ *
+ *     register metadata              the position and the checksum of the checkpoint
+ *     blobs metadata/POSITION/N      its chunks
+ *
+ * The state at a position is the same on all nodes, so any of them may write a checkpoint, at any time.
+ */
+import { crc32 } from "node:zlib";
+import { lsn, QuipuError } from "@quipu/core";
+import type { ExternalService } from "@quipu/log";
+import { z } from "zod";
+import { type AppliedRegisters, MetadataLog, type MetadataLogOptions } from "../metadata/metadata-log.ts";
+import { decodeState, emptyState, encodeState } from "../metadata/registers.ts";
+import { SharedRegister } from "../metadata/shared-register.ts";
+
+export interface DatastoreMetadataOptions extends MetadataLogOptions {
+  readonly service: ExternalService;
+  /** Retries while the datastore is away. */
+  readonly untilAnswered: <Result>(action: () => Promise<Result>) => Promise<Result>;
+}
+
+const count = z.number().int().min(0);
+const checkpointSchema = z.object({ position: count, chunks: count, checksum: count });
+type CheckpointRegister = SharedRegister<z.infer<typeof checkpointSchema>>;
+
+const blobPrefix = "metadata/";
+
+export class DatastoreMetadata extends MetadataLog {
+  readonly #options: DatastoreMetadataOptions;
+  /** The position of the newest checkpoint that this node knows. */
+  #checkpointed: number;
+
+  private constructor(options: DatastoreMetadataOptions, state: AppliedRegisters) {
+    super(options, state);
+    this.#options = options;
+    this.#checkpointed = state.position;
+  }
+
+  /** Resolves when the store has every change so far. Rejects with LOG_CORRUPT if its checkpoint is damaged. */
+  static async open(options: DatastoreMetadataOptions): Promise<DatastoreMetadata> {
+    const metadata = new DatastoreMetadata(options, await options.untilAnswered(() => load(options.service)));
+    metadata.follow();
+    return metadata;
+  }
+
+  /** The reason why the datastore has been unreachable for a while. Undefined if it answers. */
+  get problem(): string | undefined {
+    return this.#options.log.problem;
+  }
+
+  /** The number of records that a new node has to apply, at most. */
+  get recordsSinceCheckpoint(): number {
+    return this.position - this.#checkpointed;
+  }
+
+  /** Writes a checkpoint, and removes what it replaces. Rejects with the errors of the datastore. */
+  async checkpoint(): Promise<void> {
+    const { service, log } = this.#options;
+    const { blobs, valueBytesMax } = service;
+    const [{ position, registers }, previous] = [this, this.#checkpointed];
+    const bytes = encodeState({ position, registers, logStart: new Uint8Array() });
+    const own = { position, chunks: Math.ceil(bytes.length / valueBytesMax), checksum: crc32(bytes) };
+    for (let chunk = 0; chunk < own.chunks; chunk++)
+      await blobs.put(chunkName(position, chunk), bytes.subarray(chunk * valueBytesMax, (chunk + 1) * valueBytesMax));
+    const newest = await registerIn(service).change((found) => (found && found.position >= position ? found : own));
+    this.#checkpointed = newest.position;
+    // Nodes that are only a moment behind should not need the checkpoint.
+    await log.trim(lsn(previous));
+    for (const name of await blobs.list(blobPrefix))
+      if (Number.parseInt(name.slice(blobPrefix.length), 10) < newest.position) await blobs.remove(name);
+  }
+
+  protected override onApplied(): void {
+    this.show(this.snapshot());
+  }
+
+  protected override onGap(trimmedUpTo: number): void {
+    const { service, untilAnswered, onFatal } = this.#options;
+    const resume = (state: AppliedRegisters): void => {
+      if (this.isClosed) return;
+      if (state.position < trimmedUpTo)
+        throw damaged(service, `its log begins after ${trimmedUpTo}, and no checkpoint reaches there`);
+      this.#checkpointed = state.position;
+      this.skipTo(state);
+      this.onApplied();
+      this.follow();
+    };
+    untilAnswered(() => load(service))
+      .then(resume)
+      .catch((error: unknown) => this.isClosed || onFatal(error));
+  }
+}
+
+function registerIn({ registers }: ExternalService): CheckpointRegister {
+  return new SharedRegister(registers, "metadata", checkpointSchema);
+}
+
+function chunkName(position: number, chunk: number): string {
+  return `${blobPrefix}${position}/${chunk}`;
+}
+
+async function load(service: ExternalService): Promise<AppliedRegisters> {
+  for (let failedAt: number | undefined; ;) {
+    const checkpoint = await registerIn(service).get();
+    if (checkpoint === undefined) return emptyState;
+    const { position, chunks, checksum } = checkpoint;
+    // If another node has replaced the checkpoint meanwhile, its chunks may be gone.
+    if (position === failedAt)
+      throw damaged(service, `the blobs ${chunkName(position, 0)} and following are missing or changed`);
+    const names = Array.from({ length: chunks }, (_, chunk) => chunkName(position, chunk));
+    const found = await Promise.all(names.map((name) => service.blobs.get(name)));
+    const bytes = Buffer.concat(found.filter((chunk) => chunk !== undefined));
+    if (bytes.length > 0 && crc32(bytes) === checksum)
+      return decodeState("the cluster's metadata", new Uint8Array(bytes));
+    failedAt = position;
+  }
+}
+
+function damaged({ description }: ExternalService, what: string): QuipuError {
+  const advice = "Put the deleted or changed data back, or restore a backup into an empty datastore";
+  return new QuipuError("LOG_CORRUPT", `the cluster's metadata in ${description} is damaged: ${what}. ${advice}`);
+}

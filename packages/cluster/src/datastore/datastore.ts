@@ -1,0 +1,126 @@
+/**
+ * A process' connection to the cluster in a datastore: its root, its metadata and its topology. A node enters the cluster
+ * through it, and a restore fills it (docs/design/datastore.md).
+ */
+import { type Clock, QuipuError, type Random, sleep } from "@quipu/core";
+import {
+  externalEngine,
+  type ExternalEngineOptions,
+  type ExternalService,
+  type Loglet,
+  type LogletEngine,
+} from "@quipu/log";
+import { BlobCheckpoints, type ControllerMonitor, isTemporary } from "@quipu/shard";
+import { OneWriter, type OneWriterOptions } from "../logs/one-writer.ts";
+import { metadataShard } from "../metadata/cluster-metadata.ts";
+import { Topology } from "../topology/topology.ts";
+import { DatastoreMetadata } from "./datastore-metadata.ts";
+import { metadataLogOf, type Root } from "./root.ts";
+
+export interface DatastoreOptions {
+  /** The owner closes it after the node has stopped. */
+  readonly service: ExternalService;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly monitor?: ControllerMonitor | undefined;
+  /** Returns true when the process is stopping, which ends all waiting. */
+  readonly isStopped: () => boolean;
+  /** Called before each retry while the datastore is unreachable or full. */
+  readonly onWaiting: (cause: QuipuError) => void;
+  readonly onFatal: (error: unknown) => void;
+  readonly engine?: Pick<ExternalEngineOptions, "settings" | "onDamage" | "failpoint">;
+}
+
+/** The pause before retrying a datastore that does not answer. */
+const retryMs = 500;
+/** Nodes pass their batches on to each other, so polls are only the fallback. */
+const pollMs = 1_000;
+
+export class Datastore {
+  readonly root: Root;
+  readonly service: ExternalService;
+  /** The engine of all logs. Chains name it like the service. */
+  readonly engine: LogletEngine<Loglet>;
+  readonly metadata: DatastoreMetadata;
+  readonly topology: Topology;
+  readonly #options: DatastoreOptions;
+  readonly #metadataLog: Loglet;
+  #isClosed = false;
+
+  private constructor(
+    options: DatastoreOptions,
+    root: Root,
+    engine: LogletEngine<Loglet>,
+    log: Loglet,
+    metadata: DatastoreMetadata,
+  ) {
+    this.#options = options;
+    this.root = root;
+    this.service = options.service;
+    this.engine = engine;
+    this.#metadataLog = log;
+    this.metadata = metadata;
+    this.topology = new Topology(metadata, "datastore", options.monitor);
+  }
+
+  /** Waits as long as the datastore does not answer. Rejects with SHUTTING_DOWN if the process is stopped first. */
+  static async open(options: DatastoreOptions, root: Root): Promise<Datastore> {
+    const { service, clock, random } = options;
+    const settings = { pollMs, ...options.engine?.settings };
+    const engine = externalEngine({ service, clock, random, ...options.engine, settings });
+    const patiently = <Result>(action: () => Promise<Result>): Promise<Result> => untilAnswered(options, action);
+    const log = await patiently(() => engine.open(metadataParameters(root)));
+    try {
+      const metadata = await DatastoreMetadata.open({ ...options, log, untilAnswered: patiently });
+      return new Datastore(options, root, engine, log, metadata);
+    } catch (error) {
+      await log.close();
+      throw error;
+    }
+  }
+
+  /** Makes the nodes pass changes of the metadata on to each other. Every node still writes its own. */
+  shareMetadata(link: OneWriterOptions["link"]): void {
+    const { clock, random } = this.#options;
+    const writer = new OneWriter({ shard: metadataShard, link, clock, random, leader: () => undefined });
+    writer.add(this.#metadataLog, metadataParameters(this.root));
+  }
+
+  /** Returns a new handle on the blobs of a shard's checkpoints. */
+  checkpointsOf(shard: number): BlobCheckpoints {
+    const { blobs, valueBytesMax } = this.service;
+    return new BlobCheckpoints({ blobs, valueBytesMax, prefix: `shard/${shard}/`, clock: this.#options.clock });
+  }
+
+  /** Retries while the datastore is unreachable or full. Rejects with SHUTTING_DOWN if the process is stopped first. */
+  untilAnswered<Result>(action: () => Promise<Result>): Promise<Result> {
+    return untilAnswered({ ...this.#options, isStopped: () => this.#isClosed || this.#options.isStopped() }, action);
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.metadata.close();
+    await this.#metadataLog.close();
+  }
+}
+
+function metadataParameters(root: Root): string {
+  return JSON.stringify({ log: metadataLogOf(root) });
+}
+
+/** Like {@link Datastore.untilAnswered}. */
+export async function untilAnswered<Result>(
+  { clock, isStopped, onWaiting }: Pick<DatastoreOptions, "clock" | "isStopped" | "onWaiting">,
+  action: () => Promise<Result>,
+): Promise<Result> {
+  for (;;) {
+    if (isStopped()) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
+    try {
+      return await action();
+    } catch (error) {
+      if (!(error instanceof QuipuError) || (error.code !== "LOG_FULL" && !isTemporary(error))) throw error;
+      onWaiting(error);
+    }
+    await sleep(clock, retryMs);
+  }
+}

@@ -1,0 +1,225 @@
+/**
+ * Keeps a node in its cluster in a datastore, and evicts the nodes that have died (topology/datastore-nodes.ts). Peers
+ * suspect, and the datastore decides: a node that still reaches it refutes the suspicion, whatever its links.
+ *
+ * The timeouts only affect speed. A node that is evicted by mistake loses nothing, and starts again as a new one.
+ */
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import { type Clock, type Logger, QuipuError, sleep, withTimeout } from "@quipu/core";
+import { Controller, type ControllerContext } from "@quipu/shard";
+import { clusterLeaderOf, type EnterNode, enteredBy, memberOfNode, registeredAs } from "../topology/datastore-nodes.ts";
+import { nodeNamed, type RegisteredNode } from "../topology/node-registry.ts";
+import type { Datastore } from "./datastore.ts";
+
+export interface MembershipSettings {
+  /** The time for which a new node may lack a link before it is suspected. */
+  readonly linkMs: number;
+  /** The time that a node has to refute a suspicion. It polls the datastore once a second. */
+  readonly refuteMs: number;
+  /** The time after a refutation before the node is suspected again. Some platforms never allow links. */
+  readonly trustMs: number;
+  /** The time after an outage of the datastore in which nobody is evicted, because nodes need it to connect again. */
+  readonly calmMs: number;
+  /** The number of changes after which the metadata gets a new checkpoint. */
+  readonly checkpointRecords: number;
+}
+
+export const defaultMembershipSettings: MembershipSettings = {
+  linkMs: 2_000,
+  refuteMs: 4_000,
+  trustMs: 30_000,
+  calmMs: 20_000,
+  checkpointRecords: 256,
+};
+
+export interface MembershipOptions extends Omit<ControllerContext, "random"> {
+  readonly datastore: Datastore;
+  readonly self: RegisteredNode;
+  readonly clock: Clock;
+  readonly log: Logger;
+  readonly settings: MembershipSettings;
+  /** Returns the names of the nodes that this one can reach. */
+  readonly reachable: () => readonly string[];
+  readonly isServing: () => boolean;
+  /** True if the node had to wait for the datastore while it started. */
+  readonly hasWaited: boolean;
+  readonly onFatal: (error: unknown) => void;
+}
+
+/** The node cannot go on as it is. No data is lost: its owner stops it, and starts a new node in its place. */
+export class MustRejoin extends QuipuError {
+  constructor(why: string, cause?: unknown) {
+    super("NOT_READY", `${why}; it rejoins its cluster as a new node`, { cause });
+  }
+}
+
+/** What a node has seen of another. All times are monotonic. */
+interface Watched {
+  /** The time from which it may be suspected. */
+  trustedUntilMs: number;
+  /** The suspicion that it has not refuted yet. */
+  open: { readonly suspicion: number; readonly sinceMs: number } | undefined;
+  /** The number of its suspicions at the last check. */
+  suspicions: number;
+}
+
+const checkIntervalMs = 100;
+/** A datastore that takes longer to answer counts as away. */
+const slowMs = 2_000;
+/** The longest wait for the datastore in each step of a stop. */
+const stopMsMax = 1_000;
+
+export class Membership {
+  readonly member: MemberId;
+  readonly #options: MembershipOptions;
+  readonly #loops: readonly Controller[];
+  #watched = new Map<MemberId, Watched>();
+  /** The time at which the datastore was last away. */
+  #awayMs: number;
+  /** The time at which it last confirmed this node's copy of the topology. */
+  #syncedMs = -Infinity;
+
+  constructor(options: MembershipOptions) {
+    this.#options = options;
+    this.member = memberOfNode(options.self);
+    this.#awayMs = options.hasWaited ? options.clock.monotonicMs() : -Infinity;
+    const every = (name: string, intervalMs: number, reconcile: () => Promise<void>): Controller =>
+      new Controller(options, { name, intervalMs, reconcile });
+    this.#loops = [
+      every("membership", checkIntervalMs, () => this.#stayIn()),
+      every("evictions", checkIntervalMs, () => this.#watchOthers()),
+      every("metadata checkpoints", 10 * checkIntervalMs, () => this.#checkpoint()),
+    ];
+  }
+
+  /** Gives this node's leaderships to others. Never rejects with an error of the datastore. */
+  async beginStop(): Promise<void> {
+    const { datastore } = this.#options;
+    for (const loop of this.#loops) void loop.close();
+    if (registeredAs(datastore.topology.registry, this.member) === undefined) return;
+    await this.#briefly(datastore.topology.change({ type: "drainNode", node: nodeOf(this.member) }));
+  }
+
+  /** Takes this node out of the cluster. If that fails, the others evict it a little later. */
+  async leave(): Promise<void> {
+    for (const loop of this.#loops) void loop.close();
+    await this.#briefly(this.#options.datastore.topology.change({ type: "evictNode", member: this.member }));
+  }
+
+  async #briefly(change: Promise<unknown>): Promise<void> {
+    const done = change.catch((error: unknown) => {
+      if (!(error instanceof QuipuError)) this.#options.onFatal(error);
+    });
+    await withTimeout(this.#options.clock, stopMsMax, done);
+  }
+
+  async #stayIn(): Promise<void> {
+    const { datastore, self, isServing, onFatal } = this.#options;
+    const { topology } = datastore;
+    const own = registeredAs(topology.registry, this.member);
+    if (own === undefined) {
+      for (const loop of this.#loops) void loop.close();
+      return onFatal(new MustRejoin(`${self.name} did not answer for a while, and was evicted`));
+    }
+    if (own.process?.isSuspected === true) await topology.change({ type: "refuteSuspicion", member: this.member });
+    if (own.state !== "joining" || !isServing()) return;
+    const { node, address, labels = [] } = own;
+    await topology.change({ type: "updateNode", node, from: address, address, labels, hasServed: true });
+  }
+
+  async #watchOthers(): Promise<void> {
+    const { datastore, clock, settings } = this.#options;
+    const others = (datastore.topology.registry?.nodes ?? []).filter((each) => memberOfNode(each) !== this.member);
+    const [nowMs, reachable] = [clock.monotonicMs(), this.#options.reachable()];
+    if (datastore.metadata.problem !== undefined) this.#awayMs = nowMs;
+    this.#watched = new Map(
+      others.map((each) => [memberOfNode(each), this.#update(each, reachable.includes(each.name), nowMs)]),
+    );
+    const watched = [...this.#watched];
+    const missed = watched.filter(([, { open, trustedUntilMs }]) => !open && nowMs >= trustedUntilMs);
+    for (const [member, { suspicions }] of missed)
+      await this.#timed(datastore.topology.change({ type: "suspectNode", member, suspicion: suspicions + 1 }));
+    if (watched.every(([, { open }]) => open === undefined)) return;
+    // A suspected node cannot answer while the datastore is away, so this node has to notice even a short outage.
+    if (nowMs - this.#syncedMs >= slowMs / 4) await this.#timed(datastore.topology.sync());
+    for (const other of others) {
+      const { open } = this.#watched.get(memberOfNode(other)) ?? {};
+      const dueMs = Math.max((open?.sinceMs ?? Infinity) + settings.refuteMs, this.#awayMs + settings.calmMs);
+      if (open !== undefined && nowMs >= dueMs) await this.#evict(other, open.suspicion);
+    }
+  }
+
+  #update(node: RegisteredNode, isReachable: boolean, nowMs: number): Watched {
+    const { linkMs, trustMs } = this.#options.settings;
+    const member = memberOfNode(node);
+    const { suspicions = 0, isSuspected = false } = node.process ?? {};
+    const watched = this.#watched.get(member) ?? { trustedUntilMs: nowMs + linkMs, open: undefined, suspicions };
+    const hasRefuted = !isSuspected && (watched.open !== undefined || suspicions > watched.suspicions);
+    // Until the next check.
+    if (isReachable) watched.trustedUntilMs = nowMs + 1;
+    else if (hasRefuted) watched.trustedUntilMs = nowMs + trustMs;
+    if (!isSuspected) watched.open = undefined;
+    else if (watched.open?.suspicion !== suspicions) watched.open = { suspicion: suspicions, sinceMs: nowMs };
+    watched.suspicions = suspicions;
+    return watched;
+  }
+
+  async #evict(node: RegisteredNode, suspicion: number): Promise<void> {
+    const { datastore, log } = this.#options;
+    const member = memberOfNode(node);
+    const { registry } = await this.#timed(datastore.topology.change({ type: "evictNode", member, suspicion }));
+    if (registeredAs(registry, member) === undefined)
+      log.info({ node: node.name }, `${node.name} does not answer, and was evicted; other nodes take over its shards`);
+  }
+
+  async #timed<Result>(request: Promise<Result>): Promise<Result> {
+    const { clock } = this.#options;
+    const sinceMs = clock.monotonicMs();
+    try {
+      const result = await request;
+      this.#syncedMs = clock.monotonicMs();
+      if (this.#syncedMs - sinceMs >= slowMs) this.#awayMs = this.#syncedMs;
+      return result;
+    } catch (error) {
+      this.#awayMs = clock.monotonicMs();
+      throw error;
+    }
+  }
+
+  async #checkpoint(): Promise<void> {
+    const { metadata, topology } = this.#options.datastore;
+    const leader = clusterLeaderOf(topology.registry);
+    if (leader === undefined || memberOfNode(leader) !== this.member) return;
+    if (metadata.recordsSinceCheckpoint >= this.#options.settings.checkpointRecords) await metadata.checkpoint();
+  }
+}
+
+/**
+ * Registers this process as a new node. If its name is taken, it waits whether that node answers. Rejects with
+ * INVALID_CONFIGURATION if it does, and with SHUTTING_DOWN if the process is stopped first.
+ */
+export async function enterCluster(
+  datastore: Datastore,
+  request: EnterNode,
+  { clock, settings }: Pick<MembershipOptions, "clock" | "settings">,
+): Promise<RegisteredNode> {
+  const { topology } = datastore;
+  return await datastore.untilAnswered(async () => {
+    await topology.sync();
+    const namesake = request.name === null ? undefined : nodeNamed(topology.registry, request.name);
+    if (namesake?.process !== undefined && enteredBy(topology.registry, request) === undefined) {
+      const [member, { isSuspected, suspicions }] = [memberOfNode(namesake), namesake.process];
+      const suspicion = isSuspected ? suspicions : suspicions + 1;
+      await topology.change({ type: "suspectNode", member, suspicion });
+      await sleep(clock, settings.refuteMs);
+      const { registry } = await topology.change({ type: "evictNode", member, suspicion });
+      if (registeredAs(registry, member) !== undefined) {
+        const advice = "Start this one with another --name, or without --name";
+        throw new QuipuError("INVALID_CONFIGURATION", `a node named ${namesake.name} is running. ${advice}`);
+      }
+    }
+    const entered = enteredBy((await topology.change(request)).registry, request);
+    if (entered === undefined) throw new QuipuError("OVERLOADED", "the node was not registered");
+    return entered;
+  });
+}

@@ -1,0 +1,109 @@
+/** Makes a process a node of the cluster in a datastore: it creates that if necessary, enters it, and links to its peers. */
+import { generationMax } from "@quipu/consensus";
+import type { Disk, PeerAddress } from "@quipu/core";
+import { featureLevelMax } from "@quipu/state";
+import type { StateStore } from "@quipu/store";
+import { drawCluster } from "../bootstrap/protocol.ts";
+import { openCacheDirectory } from "../datastore/cache-directory.ts";
+import { Datastore, type DatastoreOptions, untilAnswered } from "../datastore/datastore.ts";
+import {
+  defaultMembershipSettings,
+  enterCluster,
+  Membership,
+  type MembershipSettings,
+} from "../datastore/membership.ts";
+import { openRoot } from "../datastore/root.ts";
+import type { DatastoreMember } from "../node/cluster-node-options.ts";
+import type { ClusterOptions } from "../peers/node-context.ts";
+import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
+
+/** What the owner of a node knows about its datastore. */
+export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engine"> {
+  readonly disk: Disk;
+  readonly store: StateStore;
+  /** True if the operator has given the nodes a secret for their links. Otherwise they use the one in the datastore. */
+  readonly hasSecret: boolean;
+  /** The memory that the node may use. */
+  readonly memoryBytes: number;
+  readonly settings?: Partial<MembershipSettings> | undefined;
+}
+
+export interface DatastoreStartOptions extends ClusterPeersOptions {
+  readonly cluster: ClusterOptions;
+  /** The address at which other nodes reach this one. */
+  readonly address: PeerAddress;
+  readonly isStopped: () => boolean;
+}
+
+/** The parts of a node that has entered a datastore. */
+export interface EnteredDatastore {
+  readonly name: string;
+  readonly peers: ClusterPeers;
+  readonly member: DatastoreMember;
+  /** Leaves the cluster, and closes the metadata. Call it after the node has stopped, and before its links are closed. */
+  close(): Promise<void>;
+}
+
+/**
+ * Waits as long as the datastore does not answer. Rejects as {@link openRoot} and {@link enterCluster} do, and with
+ * PORT_IN_USE.
+ */
+export async function enterDatastore(options: DatastoreStartOptions, entry: DatastoreEntry): Promise<EnteredDatastore> {
+  const { clock, random, cluster, address, node } = options;
+  const settings = { ...defaultMembershipSettings, ...entry.settings };
+  let hasWaited = false;
+  const onWaiting = ({ message }: Error): void => {
+    hasWaited = true;
+    options.onWaiting(`the datastore: ${message}`);
+  };
+  const datastore = await open({ ...options, ...entry, onWaiting }, entry);
+  let [membership, peers]: [Membership?, ClusterPeers?] = [];
+  const close = async (): Promise<void> => {
+    await membership?.leave();
+    await datastore.close();
+  };
+  try {
+    const { name = null, labels } = cluster;
+    const process = { generation: 1 + random.below(generationMax), memoryBytes: entry.memoryBytes, featureLevelMax };
+    const request = { type: "enterNode", name, address, labels, ...process } as const;
+    const self = await enterCluster(datastore, request, { clock, settings });
+    const reachable = (): readonly string[] => peers?.peers.flatMap((peer) => (peer.reachable ? peer.name : [])) ?? [];
+    const isServing = (): boolean => node()?.isServing === true;
+    const { log, monitor, onFatal } = options;
+    membership = new Membership({
+      clock,
+      log,
+      monitor,
+      onFatal,
+      datastore,
+      self,
+      settings,
+      reachable,
+      isServing,
+      hasWaited,
+    });
+    const own = { name: self.name, peers: new Map([[self.name, address]]), initialMembers: [], labels };
+    peers = new ClusterPeers(options, { ...own, datastore: datastore.topology });
+    const identity = { cluster: datastore.root.cluster, node: self.node };
+    await peers.open(cluster.listen, identity, entry.hasSecret ? undefined : datastore.root.secret);
+    const member = { ...identity, network: peers.network, datastore, membership };
+    return { name: self.name, peers, member, close };
+  } catch (error) {
+    peers?.close();
+    await close();
+    throw error;
+  }
+}
+
+async function open(options: DatastoreOptions, { disk, store, hasSecret }: DatastoreEntry): Promise<Datastore> {
+  const { service, random, onFatal } = options;
+  const cache = await openCacheDirectory(disk, store, onFatal);
+  try {
+    const wanted = { service, random, hasSecret, newCluster: drawCluster(random), cachedCluster: cache.cluster };
+    const root = await untilAnswered(options, () => openRoot(wanted));
+    await cache.claim(root.cluster);
+    return await Datastore.open(options, root);
+  } finally {
+    await cache.close();
+  }
+}

@@ -1,0 +1,185 @@
+/**
+ * The life of a node in a datastore, and who leads there. Pure. A node is one process: it enters by itself, and it never
+ * comes back. Since the datastore has all data, any node can be evicted at any moment.
+ *
+ *      enterNode             updateNode             drainNode
+ *     ───────────► joining ────────────► active ───────────────► draining     (it is stopping)
+ *                     └─────────────────────┴───────────────────────┘
+ *                       suspectNode │ ▲ refuteSuspicion             │
+ *                                   ▼ │                             │ evictNode, by itself
+ *                                 suspected ──────────────────► not registered
+ *                                             evictNode, by a peer that has waited in vain
+ *
+ * A shard whose last node was evicted is an *orphan*. It goes to a node with room for it as soon as there is one.
+ */
+import { type MemberId, memberOf } from "@quipu/consensus";
+import { isSameAddress, type PeerAddress, unreachable } from "@quipu/core";
+import { freeName, withNewNode, withNode } from "./node-life.ts";
+import { type NodeProcess, nodeNamed, nodeNumbered, type NodeRegistry, type RegisteredNode } from "./node-registry.ts";
+import { type Placement, replicaNodes } from "./placement.ts";
+import { type Published, publishedOf } from "./publishing.ts";
+import { copied } from "./shard-life.ts";
+import { busy, liveShards, noWrites, type TopologyState, type TopologyWrites, withWrites } from "./state.ts";
+
+export interface EnterNode extends Pick<NodeProcess, "generation" | "memoryBytes" | "featureLevelMax"> {
+  readonly type: "enterNode";
+  /** The name of the new node, or null to let the cluster choose one. */
+  readonly name: string | null;
+  readonly address: PeerAddress;
+  readonly labels: readonly string[];
+}
+
+/** The changes of a member have no effect on a later process with its node number. */
+export type DatastoreNodeChange =
+  | EnterNode
+  | { readonly type: "refuteSuspicion"; readonly member: MemberId }
+  /** `suspicion` counts the suspicions of the member, from 1. */
+  | { readonly type: "suspectNode"; readonly member: MemberId; readonly suspicion: number }
+  /** With a `suspicion`, it has no effect once the member has refuted that. */
+  | { readonly type: "evictNode"; readonly member: MemberId; readonly suspicion?: number };
+
+/** The share of a node's memory that orphans may fill. */
+const memoryShareMax = 0.8;
+
+export function memberOfNode({ node, process }: RegisteredNode): MemberId {
+  return memberOf(node, process?.generation ?? 0);
+}
+
+export function registeredAs(registry: NodeRegistry | undefined, member: MemberId): RegisteredNode | undefined {
+  return registry?.nodes.find((each) => memberOfNode(each) === member);
+}
+
+/** Returns the entry that this request has made, if it has taken effect. */
+export function enteredBy(registry: NodeRegistry | undefined, request: EnterNode): RegisteredNode | undefined {
+  const isIt = ({ process, address }: RegisteredNode): boolean =>
+    process?.generation === request.generation && isSameAddress(address, request.address);
+  return registry?.nodes.find(isIt);
+}
+
+/** Returns the writes of a change of the nodes in a datastore. Throws as {@link writesOf} describes. */
+export function changeDatastoreNode(state: TopologyState, change: DatastoreNodeChange): TopologyWrites {
+  const registry = state.registry ?? { nodes: [], nextNode: 1 };
+  if (change.type === "enterNode") return withOrphansPlaced(state, enter(registry, change));
+  const node = registeredAs(registry, change.member);
+  if (node?.process === undefined) return noWrites;
+  const { process } = node;
+  switch (change.type) {
+    case "suspectNode":
+      if (process.isSuspected || change.suspicion !== process.suspicions + 1) return noWrites;
+      return withNode(registry, { ...node, process: { ...process, isSuspected: true, suspicions: change.suspicion } });
+    case "refuteSuspicion":
+      if (!process.isSuspected) return noWrites;
+      return withOrphansPlaced(state, withNode(registry, { ...node, process: { ...process, isSuspected: false } }));
+    case "evictNode": {
+      const isRefuted = !process.isSuspected || change.suspicion !== process.suspicions;
+      if (change.suspicion !== undefined && isRefuted) return noWrites;
+      return withOrphansPlaced(state, evict(state, registry, node));
+    }
+    default:
+      return unreachable(change);
+  }
+}
+
+/** Addresses need not differ: on some platforms, all instances have the same one and cannot reach each other. */
+function enter(registry: NodeRegistry, request: EnterNode): TopologyWrites {
+  const { name, address, labels, generation, memoryBytes, featureLevelMax } = request;
+  if (enteredBy(registry, request) !== undefined) return noWrites;
+  if (name !== null && nodeNamed(registry, name) !== undefined) throw busy(`another node is named ${name}`);
+  return withNewNode(registry, {
+    name: name ?? freeName(registry),
+    address,
+    labels: labels.length === 0 ? undefined : labels,
+    state: "joining",
+    process: { generation, memoryBytes, featureLevelMax, suspicions: 0, isSuspected: false },
+  });
+}
+
+function evict(state: TopologyState, registry: NodeRegistry, evicted: RegisteredNode): TopologyWrites {
+  const [placements, published] = [new Map<number, Placement>(), new Map<number, Published>()];
+  for (const shard of liveShards(state)) {
+    const [placement, present] = [state.placementOf(shard), publishedOf(state, shard)];
+    if (replicaNodes(placement).includes(evicted.node)) placements.set(shard, withoutNode(placement, evicted));
+    if (present.uploader === evicted.node) published.set(shard, { ...present, uploader: undefined });
+  }
+  return { registry: { ...registry, nodes: registry.nodes.filter((each) => each !== evicted) }, placements, published };
+}
+
+function withoutNode(placement: Placement, { node, name }: RegisteredNode): Placement {
+  const others = (nodes: readonly number[]): readonly number[] => nodes.filter((each) => each !== node);
+  const { nodes, leaving, drained, origin, revision } = placement;
+  const lists = { nodes: others(nodes), leaving: others(leaving), drained: others(drained), origin: others(origin) };
+  const rest = { ...placement, ...lists, revision: revision + 1 };
+  if (rest.nodes.length > 0) return rest.phase === "copying" ? rest : copied(rest);
+  // A move has lost all its targets. One of the old replicas, which are still warm, keeps the shard.
+  const [keeper] = [...rest.leaving, ...rest.drained];
+  const isOther = (each: number): boolean => each !== keeper;
+  return copied({
+    ...rest,
+    nodes: keeper === undefined ? [] : [keeper],
+    leaving: rest.leaving.filter(isOther),
+    drained: rest.drained.filter(isOther),
+    reason: `${name} has left`,
+  });
+}
+
+export function isOrphan({ phase, nodes }: Placement): boolean {
+  return phase === "placed" && nodes.length === 0;
+}
+
+/** Adds to `writes` a node for each orphan that fits on one. The node with the fewest shards comes first. */
+function withOrphansPlaced(before: TopologyState, writes: TopologyWrites): TopologyWrites {
+  if (writes === noWrites) return writes;
+  const state = withWrites(before, writes);
+  const shards = liveShards(state);
+  const orphans = shards.filter((shard) => isOrphan(state.placementOf(shard)));
+  if (orphans.length === 0) return writes;
+  const bytesOf = (shard: number): number => publishedOf(state, shard).checkpoints.at(-1)?.memoryBytes ?? 0;
+  const able = (state.registry?.nodes ?? []).flatMap(({ node, state: life, process }) => {
+    if (process === undefined || process.isSuspected || life === "draining") return [];
+    const own = shards.filter((shard) => hasOrGets(state.placementOf(shard), node));
+    const freeBytes = own.reduce((free, shard) => free - bytesOf(shard), memoryShareMax * process.memoryBytes);
+    return { node, freeBytes, shards: own.length };
+  });
+  const placements = new Map(writes.placements);
+  for (const shard of orphans) {
+    if (parentOf(state, shard) !== undefined) continue;
+    const [target] = able
+      .filter(({ freeBytes }) => freeBytes >= bytesOf(shard))
+      .toSorted((left, right) => left.shards - right.shards || right.freeBytes - left.freeBytes);
+    if (target === undefined) continue;
+    for (const each of [shard, ...orphans.filter((other) => parentOf(state, other) === shard)]) {
+      const placement = state.placementOf(each);
+      const reason = "all its nodes had left";
+      placements.set(each, { ...placement, nodes: [target.node], revision: placement.revision + 1, reason });
+      target.freeBytes -= bytesOf(each);
+      target.shards += 1;
+    }
+  }
+  return { ...writes, placements };
+}
+
+function hasOrGets(placement: Placement, node: number): boolean {
+  return placement.phase === "everywhere" || placement.nodes.includes(node);
+}
+
+/** Returns the shard whose nodes a new shard must have (T7, T10). */
+function parentOf(state: TopologyState, shard: number): number | undefined {
+  return publishedOf(state, shard).parent ?? state.map?.splits.find(({ child }) => child === shard)?.shard;
+}
+
+/** Returns the node that leads the cluster: the oldest of the fittest. */
+export function clusterLeaderOf(registry: NodeRegistry | undefined): RegisteredNode | undefined {
+  return fittestOf(registry?.nodes ?? []);
+}
+
+/** Returns the node that leads a shard: the first of the fittest. `placement` must list its nodes, even if it is on all. */
+export function shardLeaderOf(registry: NodeRegistry | undefined, placement: Placement): RegisteredNode | undefined {
+  const { origin, nodes, leaving } = placement;
+  return fittestOf([...origin, ...nodes, ...leaving].flatMap((node) => nodeNumbered(registry, node) ?? []));
+}
+
+function fittestOf(nodes: readonly RegisteredNode[]): RegisteredNode | undefined {
+  const trusted = nodes.filter(({ process }) => process?.isSuspected !== true);
+  const inState = (wanted: RegisteredNode["state"]) => trusted.find(({ state }) => state === wanted);
+  return inState("active") ?? inState("joining") ?? trusted[0] ?? nodes[0];
+}

@@ -1,0 +1,127 @@
+/**
+ * The checkpoints that a shard has published in a datastore, and every change of them. Pure. A node's disk counts for
+ * nothing there, so the datastore must always be able to rebuild each shard alone (docs/design/datastore.md#publishing).
+ *
+ *             beginUpload                 publishCheckpoint
+ *     ● ─────────────────────► uploading ───────────────────► ● with the new checkpoint, and the one before it
+ *       ◄─────────────────────
+ *        abandonUpload, its node's eviction, or a later beginUpload
+ *
+ * A split child has no checkpoint at first, and only its parent's log can rebuild it. Until it has published one, the two
+ * are *tied*: they keep the same nodes, begin no other work, and the parent publishes nothing from after the split.
+ */
+import { z } from "zod";
+import { busy, noWrites, type TopologyState, type TopologyWrites } from "./state.ts";
+
+export interface PublishedCheckpoint {
+  /** The number of the upload that has its blobs. */
+  readonly upload: number;
+  /** The position and the epoch of its state. */
+  readonly position: number;
+  readonly epoch: number;
+  /** Its size in the datastore, and in a node's memory. */
+  readonly bytes: number;
+  readonly memoryBytes: number;
+}
+
+/** What the datastore has of a shard, apart from its log. */
+export interface Published {
+  /** The last two checkpoints, oldest first. */
+  readonly checkpoints: readonly PublishedCheckpoint[];
+  /** The number of the latest upload; 0 before the first. No number is used twice. */
+  readonly lastUpload: number;
+  /** The node that is writing that upload. Absent if it has ended. */
+  readonly uploader?: number | undefined;
+  /** On a tied parent: its child, and the epoch that the split gives the parent. */
+  readonly child?: { readonly shard: number; readonly epoch: number } | undefined;
+  /** On a tied child: its parent. */
+  readonly parent?: number | undefined;
+}
+
+export const nothingPublished: Published = { checkpoints: [], lastUpload: 0 };
+
+const count = z.number().int().min(0);
+export const publishedSchema: z.ZodType<Published> = z.object({
+  checkpoints: z.array(z.object({ upload: count, position: count, epoch: count, bytes: count, memoryBytes: count })),
+  lastUpload: count,
+  uploader: count.optional(),
+  child: z.object({ shard: count, epoch: count }).optional(),
+  parent: count.optional(),
+});
+
+/** Each has no effect unless `upload` is the next upload, or the one that `node` is writing. */
+export type PublishingChange = { readonly shard: number; readonly node: number; readonly upload: number } & (
+  | { readonly type: "beginUpload" | "abandonUpload" }
+  | ({ readonly type: "publishCheckpoint" } & PublishedCheckpoint)
+);
+
+export function publishedOf(state: TopologyState, shard: number): Published {
+  return state.datastore?.publishedOf(shard) ?? nothingPublished;
+}
+
+/** Returns the writes of a step of an upload. */
+export function changePublishing(state: TopologyState, change: PublishingChange): TopologyWrites {
+  const { shard, node, upload } = change;
+  const present = publishedOf(state, shard);
+  if (state.map?.hasEnded(shard) !== false) return noWrites;
+  if (change.type === "beginUpload") {
+    if (upload !== present.lastUpload + 1 || !state.nodes.includes(node)) return noWrites;
+    return { published: new Map([[shard, { ...present, lastUpload: upload, uploader: node }]]) };
+  }
+  if (upload !== present.lastUpload || node !== present.uploader) return noWrites;
+  const published = new Map<number, Published>([[shard, { ...present, uploader: undefined }]]);
+  if (change.type !== "publishCheckpoint" || !mayPublish(present, change)) return { published };
+  const { position, epoch, bytes, memoryBytes } = change;
+  const checkpoints = [...present.checkpoints.slice(-1), { upload, position, epoch, bytes, memoryBytes }];
+  published.set(shard, { checkpoints, lastUpload: upload, child: present.child });
+  if (present.parent !== undefined)
+    published.set(present.parent, { ...publishedOf(state, present.parent), child: undefined });
+  return { published };
+}
+
+/** True if a state is newer than the last checkpoint, and still has the keys of a tied child. */
+export function mayPublish(
+  { checkpoints, child }: Published,
+  { position, epoch }: Pick<PublishedCheckpoint, "position" | "epoch">,
+): boolean {
+  return position > (checkpoints.at(-1)?.position ?? 0) && epoch < (child?.epoch ?? Infinity);
+}
+
+/** Returns the position up to which the log may be trimmed. The older checkpoint stays usable, in case the newer is damaged. */
+export function trimLimitOf({ checkpoints }: Published): number {
+  return checkpoints.at(-2)?.position ?? 0;
+}
+
+/**
+ * Returns the uploads whose blobs are needed: those that are `kept`, with what their manifests name, and all from
+ * `below` on. The result stays safe to act on, however old: a later checkpoint shares blobs only with these.
+ */
+export function uploadsInUse({ checkpoints, lastUpload, uploader }: Published): {
+  readonly kept: readonly number[];
+  readonly below: number;
+} {
+  return { kept: checkpoints.map(({ upload }) => upload), below: uploader === undefined ? lastUpload + 1 : lastUpload };
+}
+
+/** Returns the shard to which this one is tied, if any. */
+export function tiedTo(state: TopologyState, shard: number): number | undefined {
+  const { child, parent } = publishedOf(state, shard);
+  return child?.shard ?? parent;
+}
+
+/** Returns the writes that tie a shard to the child of its announced split. None are needed with an own log. */
+export function tie(state: TopologyState, shard: number, child: number, epoch: number): TopologyWrites {
+  if (state.datastore === undefined) return noWrites;
+  const ofParent = { ...publishedOf(state, shard), child: { shard: child, epoch } };
+  return {
+    published: new Map<number, Published>().set(shard, ofParent).set(child, { ...nothingPublished, parent: shard }),
+  };
+}
+
+/** Throws OVERLOADED if the shard is tied. */
+export function requireUntied(state: TopologyState, shard: number): void {
+  if (tiedTo(state, shard) === undefined) return;
+  throw busy(
+    `shard ${shard} was just split, and the datastore has no checkpoint of the new shard yet; retry in a moment`,
+  );
+}

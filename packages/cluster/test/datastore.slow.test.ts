@@ -1,0 +1,276 @@
+/** A cluster in a datastore: its nodes come and go by themselves, and the datastore alone has every acknowledged change. */
+import { SlotSet } from "@quipu/routing";
+import { DatastoreCluster } from "@quipu/simulator/testing";
+import { describe, expect, test } from "vitest";
+import { MustRejoin } from "../src/datastore/membership.ts";
+import { publishedOf, type Published } from "../src/topology/publishing.ts";
+
+function published(cluster: DatastoreCluster, shard: number, host = 1): Published {
+  return publishedOf(cluster.host(host).up.topology!.state, shard);
+}
+
+async function countTimes(cluster: DatastoreCluster, host: number, key: string, times: number): Promise<string> {
+  let last = "";
+  for (let time = 0; time < times; time++) last = await cluster.count(host, key);
+  return last;
+}
+
+function blobsOf(cluster: DatastoreCluster, prefix: string): readonly string[] {
+  return [...cluster.datastore.blobs.keys()].filter((name) => name.startsWith(prefix));
+}
+
+/** Makes the datastore hold the uploads of a shard, until the returned function is called. */
+function holdUploads(cluster: DatastoreCluster, shard: number): () => void {
+  let release = (): void => undefined;
+  const held = new Promise<void>((resolve) => (release = resolve));
+  cluster.wrap = (service) => {
+    const { blobs } = service;
+    const put = blobs.put.bind(blobs);
+    blobs.put = async (name, bytes) => {
+      if (name.startsWith(`shard/${shard}/`)) await held;
+      await put(name, bytes);
+    };
+    return service;
+  };
+  return release;
+}
+
+describe("the loss of all nodes", () => {
+  test("loses nothing, although the log is trimmed", async () => {
+    const cluster = new DatastoreCluster(3);
+    await cluster.startEach(1, 2);
+    await countTimes(cluster, 1, "k", 30);
+    await cluster.run(2_000);
+    expect(await countTimes(cluster, 2, "k", 12)).toMatch(/\b42$/);
+    const trimmed = [...cluster.datastore.logs].filter(
+      ([name, log]) => !name.startsWith("meta") && log.head().trimmedUpTo > 0,
+    );
+    expect(trimmed).toHaveLength(1);
+    cluster.lose(1, 2);
+    await cluster.startEach(3);
+    expect(await cluster.count(3, "k")).toMatch(/\b43$/);
+    expect(cluster.host(3).up.shard.status.snapshotsInstalled).toBe(1);
+    await cluster.until(() => cluster.registered(3).join() === "n3");
+    cluster.allFine();
+  });
+
+  test("gives the shards that were on other nodes to the first new one, before it is ready", async () => {
+    const cluster = new DatastoreCluster(4, { shards: 3 });
+    await cluster.startEach(1, 2, 3);
+    await cluster.place(1, [2, 3]);
+    await cluster.place(2, [3]);
+    await cluster.untilMoved(2, [3]);
+    const keys = [0, 1, 2].map((shard) => cluster.keyOf(shard));
+    for (const key of keys) await countTimes(cluster, 1, key, 12);
+    cluster.lose(1, 2, 3);
+    await cluster.startEach(4);
+    expect([0, 1, 2].map((shard) => cluster.serving(shard))).toEqual([[4], [4], [4]]);
+    for (const key of keys) expect(await cluster.count(4, key)).toMatch(/\b13$/);
+    cluster.allFine();
+  });
+
+  test("in a split whose child is not published yet, rebuilds the child from its parent", async () => {
+    const cluster = new DatastoreCluster(3, { shards: 2 });
+    holdUploads(cluster, 2);
+    await cluster.startEach(1, 2);
+    await cluster.place(1, [1, 2]);
+    await cluster.until(() => cluster.placement(1).phase === "placed");
+    const keys = Array.from({ length: 6 }, (_, at) => cluster.keyOf(1, `key ${at}`));
+    for (const key of keys) await countTimes(cluster, 1, key, 3);
+    const leaving = SlotSet.of([[12_000, 16_383]]);
+    await cluster.result(
+      cluster.host(1).up.topology?.change({ type: "requestSplit", shard: 1, leaving, isPlanned: false }),
+    );
+    await cluster.until(() => cluster.serving(2).length === 2);
+    expect(new Set(keys.map((key) => cluster.shardOf(key)))).toEqual(new Set([1, 2]));
+    for (const key of keys) await countTimes(cluster, 2, key, 7);
+    await cluster.run(3_000);
+    await expect(cluster.place(2, [1])).rejects.toThrow("has no checkpoint of the new shard yet");
+    cluster.lose(1, 2);
+    cluster.wrap = (service) => service;
+    await cluster.startEach(3);
+    for (const key of keys) expect(await cluster.count(3, key)).toMatch(/\b11$/);
+    await cluster.until(() => published(cluster, 2, 3).checkpoints.length > 0);
+    await cluster.until(() => published(cluster, 1, 3).checkpoints.at(-1)?.epoch === 2);
+    cluster.allFine();
+  });
+
+  test("after a merge, needs nothing of its source", async () => {
+    const cluster = new DatastoreCluster(3, { shards: 2 });
+    await cluster.startEach(1, 2);
+    const keys = [0, 1].map((shard) => cluster.keyOf(shard));
+    for (const key of keys) await countTimes(cluster, 2, key, 12);
+    await cluster.until(() => blobsOf(cluster, "shard/1/").length > 0);
+    expect(await cluster.operate(2, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
+    await cluster.until(() => blobsOf(cluster, "shard/1/").length === 0);
+    cluster.lose(1, 2);
+    await cluster.startEach(3);
+    for (const key of keys) expect(await cluster.count(3, key)).toMatch(/\b13$/);
+    cluster.allFine();
+  });
+
+  test.each(["missing", "changed"])(
+    "falls back on the older checkpoint if a chunk of the newer one is %s",
+    async (damage) => {
+      const cluster = new DatastoreCluster(2);
+      await cluster.startEach(1);
+      let count = 0;
+      for (; published(cluster, 0).checkpoints.length < 2 || count < 30; count++) await cluster.count(1, "k");
+      await cluster.run(2_000);
+      const name = `shard/0/${published(cluster, 0).checkpoints.at(-1)?.upload}/000000`;
+      cluster.lose(1);
+      const { blobs } = cluster.datastore;
+      if (damage === "missing") blobs.delete(name);
+      else
+        blobs.set(
+          name,
+          blobs.get(name)!.map((byte, at, { length }) => (at === length - 20 ? byte ^ 1 : byte)),
+        );
+      await cluster.startEach(2);
+      expect(await cluster.count(2, "k")).toMatch(new RegExp(`\\b${count + 1}$`));
+    },
+  );
+
+  test("leaves a shard without a node until one has room for it", async () => {
+    const cluster = new DatastoreCluster(3, { shards: 2 });
+    await cluster.startEach(1);
+    await cluster.place(1, [1]);
+    const key = cluster.keyOf(1);
+    await countTimes(cluster, 1, key, 12);
+    await cluster.until(() => published(cluster, 1).checkpoints.length > 0);
+    cluster.lose(1);
+    cluster.memoryBytes = 1;
+    await cluster.startEach(2);
+    expect(cluster.placement(1, 2).nodes).toEqual([]);
+    cluster.memoryBytes = 2 ** 30;
+    await cluster.startEach(3);
+    await cluster.run(1_000);
+    expect(await cluster.count(2, key)).toMatch(/\b13$/);
+  });
+});
+
+describe("nodes", () => {
+  test.each([1, 2])("of two, node %i may die, and the other one writes again within a second", async (dying) => {
+    const cluster = new DatastoreCluster(2);
+    await cluster.startEach(1, 2);
+    await cluster.run(3_000);
+    const other = 3 - dying;
+    await countTimes(cluster, other, "k", 3);
+    cluster.lose(dying);
+    const sinceMs = cluster.clock.monotonicMs();
+    expect(await cluster.count(other, "k")).toMatch(/\b4$/);
+    await cluster.until(() => cluster.host(other).up.leads(0));
+    expect(cluster.clock.monotonicMs() - sinceMs).toBeLessThan(1_000);
+  });
+
+  test("one that is stopped leaves at once, and its shards go to the others", async () => {
+    const cluster = new DatastoreCluster(2, { shards: 2 });
+    await cluster.startEach(1, 2);
+    await cluster.place(1, [1]);
+    await cluster.untilMoved(1, [1]);
+    await cluster.count(2, cluster.keyOf(1));
+    await cluster.stop(1);
+    await cluster.until(() => cluster.serving(1).join() === "2", 1_500);
+    expect(cluster.registered(2)).toEqual(["n2"]);
+    expect(await cluster.count(2, cluster.keyOf(1))).toMatch(/\b2$/);
+    cluster.allFine();
+  });
+
+  test("without any link between them, all serve and none is evicted", async () => {
+    const cluster = new DatastoreCluster(2);
+    for (const host of cluster.hosts) host.isCut = true;
+    await cluster.startEach(1, 2);
+    for (let round = 1; round <= 8; round++) {
+      await cluster.run(5_000);
+      expect(await cluster.count(1 + (round % 2), "k")).toMatch(new RegExp(`\\b${round}$`));
+    }
+    expect(cluster.registered(1)).toEqual(["n1", "n2"]);
+    expect(cluster.host(1).up.machine.featureLevel).toBe(cluster.host(1).up.machine.featureLevelMax);
+    cluster.allFine();
+  });
+
+  test("none is evicted while the datastore is away, or has just come back", async () => {
+    const cluster = new DatastoreCluster(2);
+    await cluster.startEach(1, 2);
+    await cluster.run(1_000);
+    cluster.datastore.isDown = true;
+    cluster.lose(2);
+    await cluster.run(20_000);
+    expect(cluster.control(1).isServing).toBe(false);
+    cluster.datastore.isDown = false;
+    await cluster.run(15_000);
+    expect(await cluster.count(1, "k")).toMatch(/\b1$/);
+    expect(cluster.registered(1)).toEqual(["n1", "n2"]);
+    await cluster.until(() => cluster.registered(1).length === 1, 15_000);
+    cluster.allFine();
+  });
+
+  test("one that was evicted asks to start again as a new node", async () => {
+    const cluster = new DatastoreCluster(2);
+    await cluster.startEach(1, 2);
+    await cluster.result(cluster.host(1).up.topology?.change({ type: "evictNode", member: cluster.host(2).up.member }));
+    await cluster.until(() => cluster.host(2).fatal.length > 0, 2_000);
+    expect(cluster.host(2).fatal).toEqual([expect.any(MustRejoin)]);
+  });
+
+  test("a name is taken over from a dead node, but not from a running one", async () => {
+    const cluster = new DatastoreCluster(3);
+    for (const host of [1, 2, 3]) cluster.names.set(host, "a");
+    await cluster.startEach(1);
+    await expect(cluster.startEach(2)).rejects.toThrow("a node named a is running");
+    cluster.lose(1);
+    await cluster.startEach(3);
+    expect(cluster.registered(3)).toEqual(["a"]);
+  });
+
+  test("the planner gives a shard a second replica again after its node has died", async () => {
+    const cluster = new DatastoreCluster(3, { shards: 2 });
+    cluster.plans = true;
+    await cluster.startEach(1, 2, 3);
+    await cluster.until(() => cluster.placement(1).phase === "placed");
+    const [first = 0] = cluster.placement(1).nodes;
+    await cluster.count(1, cluster.keyOf(1));
+    cluster.lose(first);
+    await cluster.until(() => cluster.serving(1).length === 2);
+    expect(await cluster.count(first === 1 ? 2 : 1, cluster.keyOf(1))).toMatch(/\b2$/);
+    cluster.allFine();
+  });
+});
+
+describe("the datastore", () => {
+  test("keeps only two checkpoints of a shard, and one of the metadata", async () => {
+    const cluster = new DatastoreCluster(1);
+    await cluster.startEach(1);
+    while (published(cluster, 0).lastUpload < 12) await cluster.count(1, "k");
+    await cluster.run(3_000);
+    expect(blobsOf(cluster, "shard/0/").filter((name) => name.endsWith("manifest"))).toHaveLength(2);
+    expect(blobsOf(cluster, "shard/0/").length).toBeLessThanOrEqual(4);
+    expect(blobsOf(cluster, "metadata/")).toHaveLength(1);
+  });
+
+  test("is not taken for a new one if its root was deleted", async () => {
+    const cluster = new DatastoreCluster(2);
+    await cluster.startEach(1);
+    cluster.lose(1);
+    cluster.wrap = (service) => {
+      service.registers.get = () => Promise.resolve(undefined);
+      return service;
+    };
+    await expect(cluster.startEach(2)).rejects.toThrow('no register "cluster": was it deleted?');
+  });
+
+  test("is refused if it is a copy, or not the one that the data directory belongs to", async () => {
+    const cluster = new DatastoreCluster(2);
+    await cluster.startEach(1);
+    await cluster.stop(1);
+    cluster.wrap = (service) => Object.assign(service, { fingerprint: () => Promise.resolve("another") });
+    await expect(cluster.startEach(2)).rejects.toThrow("is a copy of cluster");
+    cluster.wrap = (service) => {
+      service.registers.get = () => Promise.resolve(undefined);
+      return service;
+    };
+    await expect(cluster.startEach(1)).rejects.toThrow(
+      /the data directory belongs to cluster \w+, but model has no cluster/,
+    );
+  });
+});

@@ -1,0 +1,86 @@
+/**
+ * The URL in `--datastore`. Each form may list several servers, separated by commas:
+ *
+ *     postgres://user:password@host:5432/database?schema=quipu&sslmode=verify-full
+ *     etcd://user:password@host:2379/prefix
+ *     zookeeper://user:password@host:2181/prefix
+ */
+import type { ServiceEngineName } from "@quipu/core";
+import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import type { ServiceSettings } from "./service-settings.ts";
+import { invalidConfiguration } from "./value-types.ts";
+
+export interface DatastoreUrl {
+  readonly engine: ServiceEngineName;
+  /** The URL without its password, for messages. */
+  readonly text: string;
+  /** The servers, in the form that the engine's client takes. They have no password. */
+  readonly endpoints: readonly string[];
+  /** The schema in PostgreSQL, or the prefix of all keys. Undefined for the default. */
+  readonly prefix: string | undefined;
+  readonly user: string | undefined;
+  readonly password: string | undefined;
+}
+
+const schemes: Readonly<Record<string, { readonly engine: ServiceEngineName; readonly port: number }>> = {
+  postgres: { engine: "postgresql", port: 5432 },
+  postgresql: { engine: "postgresql", port: 5432 },
+  etcd: { engine: "etcd", port: 2379 },
+  zookeeper: { engine: "zookeeper", port: 2181 },
+};
+
+/** `URL` cannot parse a list of hosts. */
+const urlPattern = /^([a-z]+):\/\/(?:([^:@/]*)(?::(.*))?@)?([^@/?#]+)(\/[^?#]*)?(?:\?([^#]*))?$/;
+const hostPattern = /^(\[[0-9A-Fa-f:.]+\]|[\w.%-]+)(?::(\d{1,5}))?$/;
+
+/** Throws INVALID_CONFIGURATION, whose message never shows the password. */
+export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
+  const [, scheme = "", user, password, hostList = "", path = "", query = ""] = urlPattern.exec(url.trim()) ?? [];
+  const { engine, port: defaultPort } = (Object.hasOwn(schemes, scheme) ? schemes[scheme] : undefined) ?? {};
+  const hosts = hostList.split(",").map((host) => hostPattern.exec(host));
+  if (engine === undefined || hosts.includes(null)) {
+    const forms = "postgres://user@host/database, etcd://host:2379 or zookeeper://host:2181";
+    throw invalidConfiguration(`${where} is not the URL of a datastore: expected ${forms}`);
+  }
+  const decoded = (part: string | undefined): string | undefined => {
+    try {
+      return part === undefined || part === "" ? undefined : decodeURIComponent(part);
+    } catch {
+      throw invalidConfiguration(`${where}: write a % in the user or the password as %25`);
+    }
+  };
+  const servers = hosts.map((host) => `${host?.[1]}:${host?.[2] ?? defaultPort}`);
+  const login = user === undefined ? "" : `${user}@`;
+  const common = {
+    engine,
+    text: `${scheme}://${login}${hostList}${path}`,
+    user: decoded(user),
+    password: decoded(password),
+  };
+  if (engine !== "postgresql") {
+    if (query !== "") throw invalidConfiguration(`${where}: the URL of ${engine} takes no parameters`);
+    return { ...common, endpoints: servers, prefix: path.length > 1 ? path : undefined };
+  }
+  const parameters = new URLSearchParams(query);
+  const prefix = parameters.get("schema") ?? undefined;
+  parameters.delete("schema");
+  const rest = parameters.size === 0 ? "" : `?${parameters.toString()}`;
+  return { ...common, endpoints: servers.map((server) => `postgres://${login}${server}${path}${rest}`), prefix };
+}
+
+/** Returns the settings for connecting to a datastore. `password` and `tls` are those of the other settings. */
+export function datastoreSettings(
+  url: DatastoreUrl,
+  password: string | undefined = url.password,
+  tls?: string,
+): ServiceSettings {
+  const { engine, endpoints, prefix, user: name } = url;
+  if (engine !== "postgresql" && (name === undefined) !== (password === undefined))
+    throw invalidConfiguration(`a login to ${engine} needs both a user in the URL and QUIPU_DATASTORE_PASSWORD`);
+  return {
+    endpoints,
+    prefix,
+    user: name === undefined || password === undefined ? undefined : { name, password },
+    tls: tls === undefined ? undefined : new CertificateFiles(tls, "--datastore-tls", { certificate: false, ca: true }),
+  };
+}

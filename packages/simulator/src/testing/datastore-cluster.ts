@@ -1,0 +1,80 @@
+/**
+ * A test cluster in a model of a datastore. Each start on a host makes a new node, so hosts and node numbers agree only
+ * until the first restart.
+ */
+import type { ClusterNodeOptions, ControlPlane, DatastoreMember } from "@quipu/cluster";
+import { nodeOf } from "@quipu/consensus";
+import { SeededRandom } from "@quipu/core";
+import type { ExternalService } from "@quipu/log";
+import { ModelEnsemble } from "../external/model-service.ts";
+import { OperatedCluster } from "./operated-cluster.ts";
+import type { TestHost } from "./test-cluster.ts";
+
+const settings = {
+  checkpoints: { intervalMs: 500 },
+  publisher: { logRecordsMin: 5, checkIntervalMs: 100 },
+  merges: { keepMs: 500 },
+};
+
+export class DatastoreCluster extends OperatedCluster {
+  datastore: ModelEnsemble = new ModelEnsemble({
+    clock: this.clock,
+    random: new SeededRandom(7),
+    faults: { delayMsMax: 1 },
+  });
+  /** The memory of the nodes that start from now on. */
+  memoryBytes: number = 2 ** 30;
+  /** The values of `--name`, by host. */
+  readonly names: Map<number, string> = new Map();
+  /** Wraps the connections of the nodes that start from now on, for example to hold their requests. */
+  wrap: (service: ExternalService, host: number) => ExternalService = (service) => service;
+  readonly #services = new Map<number, ExternalService>();
+
+  constructor(hosts: number, options: Partial<ClusterNodeOptions> = {}) {
+    super(hosts, { shards: 1, settings, ...options }, 0);
+  }
+
+  /** Starts these hosts one after another, each when the one before serves. */
+  async startEach(...hosts: readonly number[]): Promise<void> {
+    for (const host of hosts) await this.result(this.start(host));
+  }
+
+  /** Kills the processes, and deletes their directories. */
+  lose(...hosts: readonly number[]): void {
+    for (const host of hosts) {
+      this.crash(host);
+      this.host(host).wipe();
+    }
+  }
+
+  override crash(number: number): void {
+    void this.#services.get(number)?.close();
+    super.crash(number);
+  }
+
+  /** Returns the number of the node that runs on a host. */
+  nodeOn(host: number): number {
+    return nodeOf(this.host(host).up.member);
+  }
+
+  /** Returns the names of the cluster's nodes, as a host knows them. */
+  registered(host: number): readonly string[] {
+    return this.host(host).up.topology?.registry?.nodes.map(({ name }) => name) ?? [];
+  }
+
+  protected override begin(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  protected override enter(control: ControlPlane, { number, disk, store }: TestHost): Promise<DatastoreMember> {
+    const service = this.datastore.connect();
+    this.#services.set(number, service);
+    const { memoryBytes } = this;
+    const own = { disk, store, memoryBytes, hasSecret: false, settings: { checkpointRecords: 8 } };
+    return control.enterDatastore({ service: this.wrap(service, number), ...own });
+  }
+
+  protected override nameOf(number: number): string | undefined {
+    return this.names.get(number);
+  }
+}
