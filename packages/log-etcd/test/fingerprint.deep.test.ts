@@ -8,7 +8,8 @@ test.skipIf(etcdMissing() !== undefined)("the fingerprint survives a restart, an
   onTestFinished(async () => void (await Promise.all([original.stop(), other.stop()])));
   const fingerprintOf = async (endpoints: readonly string[], prefix: string): Promise<string> => {
     const { service } = makeNode({ endpoints, prefix });
-    return await service.fingerprint().finally(() => service.close());
+    onTestFinished(() => service.close());
+    return await service.fingerprint();
   };
   const fingerprint = await fingerprintOf(original.endpoints, "/a/");
   // The same keys with the same revisions, as in a restored snapshot.

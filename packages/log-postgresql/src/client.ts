@@ -35,6 +35,8 @@ export interface FromServer {
  */
 type Lane = "own" | "blobs" | "others";
 
+type Send<Row> = (client: ClientBase) => Promise<readonly Row[]>;
+
 type Answer<Row> =
   | { readonly ok: true; readonly rows: readonly Row[] }
   | { readonly ok: false; readonly failure: Failure };
@@ -99,15 +101,20 @@ export class PostgresqlClient {
     values: readonly unknown[],
     lane: Lane = "others",
   ): Promise<readonly Row[]> {
-    const run = (): Promise<readonly Row[]> => this.#run<Row>(kind, text, values);
-    return lane === "own" ? run() : this.#shared.use(lane, run);
+    const send: Send<Row> = async (client) => (await client.query<Row>(text, [...values])).rows;
+    return lane === "own" ? this.#run(kind, send) : this.#shared.use(lane, () => this.#run(kind, send));
   }
 
-  async #run<Row extends QueryResultRow & FromServer>(
-    kind: StatementKind,
-    text: string,
-    values: readonly unknown[],
-  ): Promise<readonly Row[]> {
+  /**
+   * Reads a large value. `first` is a SELECT of one row; `query` follows in the same transaction, and selects at most
+   * one bytea. Neither has parameters.
+   */
+  async readLarge(first: string, query: string): Promise<Uint8Array | undefined> {
+    const [row] = await this.#shared.use("blobs", () => this.#run("read", (client) => copyOut(client, first, query)));
+    return row?.value;
+  }
+
+  async #run<Row extends FromServer>(kind: StatementKind, send: Send<Row>): Promise<readonly Row[]> {
     const { clock, requestTimeoutMs = requestTimeoutMsDefault } = this.#options;
     const untilMs = clock.monotonicMs() + requestTimeoutMs;
     const failures: Failure[] = [];
@@ -115,7 +122,7 @@ export class PostgresqlClient {
       if (this.#isClosed) throw new QuipuError("NOQUORUM", "postgresql: the connection is closed");
       const index = this.#current;
       const server = this.#servers[index] as Server;
-      const answer = await this.#attempt<Row>(server, text, values, Math.max(untilMs - clock.monotonicMs(), 1));
+      const answer = await this.#attempt<Row>(server, send, Math.max(untilMs - clock.monotonicMs(), 1));
       if (answer.ok) return answer.rows;
       const { failure } = answer;
       const isConflict = conflicts.includes(failure.state ?? "");
@@ -157,12 +164,7 @@ export class PostgresqlClient {
     return pool;
   }
 
-  async #attempt<Row extends QueryResultRow & FromServer>(
-    server: Server,
-    text: string,
-    values: readonly unknown[],
-    timeoutMs: number,
-  ): Promise<Answer<Row>> {
+  async #attempt<Row extends FromServer>(server: Server, send: Send<Row>, timeoutMs: number): Promise<Answer<Row>> {
     let client: PoolClient;
     try {
       client = await server.pool.connect();
@@ -172,7 +174,7 @@ export class PostgresqlClient {
     const statement = new Statement(client, server, this.#options.clock, timeoutMs);
     try {
       const sentAtMs = this.#options.clock.monotonicMs();
-      const { rows } = await client.query<Row>(text, [...values]);
+      const rows = await send(client);
       if (statement.isUnreplicated) return { ok: false, failure: unreplicated(server.endpoint) };
       if (rows[0]?.standby === true) {
         // After a failover, the same name leads to the new primary, but only on a new connection.
@@ -243,6 +245,33 @@ class Statement {
     // A closed connection may still report errors.
     if (!isLost) this.#client.off("error", this.#onError);
   }
+}
+
+/** The first message of a binary COPY has a header and the first row: its number of columns, a length and the value. */
+const copyValueOffset = 19 + 2 + 4;
+
+/**
+ * node-postgres decodes all columns as text, so a bytea has to arrive in hex digits. Only COPY delivers plain bytes,
+ * which is three times as fast.
+ */
+function copyOut(
+  client: ClientBase,
+  first: string,
+  query: string,
+): Promise<(FromServer & { value: Uint8Array | undefined })[]> {
+  return new Promise((resolve, reject) => {
+    let value: Uint8Array | undefined;
+    const copy = new pg.Query(`${first}; COPY (${query}) TO STDOUT (FORMAT binary)`);
+    let row: FromServer = {};
+    copy.on("row", (selected: FromServer) => (row = selected));
+    copy.on("error", reject);
+    copy.on("end", () => resolve([{ ...row, value }]));
+    const handleCopyData = ({ chunk }: { readonly chunk: Buffer }): void => {
+      // Shorter messages have no row. The driver reuses the memory of a chunk.
+      if (chunk.length >= copyValueOffset) value = Buffer.from(chunk.subarray(copyValueOffset));
+    };
+    client.query(Object.assign(copy, { handleCopyData }));
+  });
 }
 
 const always = (): boolean => true;

@@ -49,6 +49,7 @@ const advice: Readonly<Record<string, string>> = {
   "25006":
     "use the address of the primary, or turn default_transaction_read_only off; a full disk may have turned it on",
   "53100": "give the database more disk space; writes then continue",
+  "55000": "let the restore of the dump finish; it ends with REFRESH MATERIALIZED VIEW",
   "53300": "each node needs four connections: raise the limit, or use PgBouncer",
 };
 

@@ -2,6 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { invariant, QuipuError } from "@quipu/core";
 import type { BlobStore, ExternalLog, ExternalService, MetadataStore } from "@quipu/log";
+import pg from "pg";
 import { type FromServer, PostgresqlClient } from "./client.ts";
 import { chainBytes, PostgresqlLog } from "./log.ts";
 import { type LogStatements, logStatements } from "./log-statements.ts";
@@ -200,9 +201,10 @@ function blobsOn(options: ValuesOptions): BlobStore {
     },
     async get(name) {
       await ready();
-      const text = `SELECT s.*, b.value ${one} ${table} b ON b.name = $1`;
-      const [row] = await client.run<ValueRow>("read", text, [name], "blobs");
-      return row?.value ?? undefined;
+      // COPY has no parameters, and with the name in its text, each blob would get an entry in pg_stat_statements.
+      const first = `SELECT pg_is_in_recovery() AS standby, ${confirmed("true")},
+        set_config('quipu.blob', ${pg.escapeLiteral(name)}, true)`;
+      return await client.readLarge(first, `SELECT value FROM ${table} WHERE name = current_setting('quipu.blob')`);
     },
     async remove(name) {
       await ready();

@@ -1,10 +1,10 @@
 /** Standbys that are killed or promoted, and servers that are rolled back to an older state. */
-import { type QuipuError } from "@quipu/core";
-import type { Loglet, Mark, MarkStore } from "@quipu/log";
+import { type Clock, lsn, type QuipuError, SeededRandom } from "@quipu/core";
+import { externalEngine, type Loglet, type Mark, type MarkStore } from "@quipu/log";
 import { type Postgres, postgresMissing, type PostgresOptions, startPostgres } from "@quipu/processes";
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { PostgresqlOptions } from "../src/mod.ts";
-import { ask, bytes, makeNode, type Node, textsOf } from "./harness.ts";
+import { ask, bytes, clock, makeNode, type Node, textsOf } from "./harness.ts";
 
 /** An in-memory version of the marks that a data directory stores. */
 function marksInMemory(): MarkStore {
@@ -91,6 +91,32 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql that fails", { time
     await servers.promote();
     await log.append([bytes("there")]);
     expect(await textsOf(log)).toEqual([...acknowledged, "there"]);
+  });
+
+  test("after two minutes without a primary, a writer and a reader go on by themselves", async () => {
+    const servers = await start({ hasReplica: true });
+    const fast: Clock = {
+      ...clock,
+      monotonicMs: () => 100 * clock.monotonicMs(),
+      setTimer: (delayMs, callback) => clock.setTimer(delayMs / 100, callback),
+    };
+    const parameters = await open(servers).engine.prepare();
+    const openLog = async (seed: number): Promise<Loglet> => {
+      const options = { clock: fast, random: new SeededRandom(seed), settings: { pollMs: 1000 } };
+      const log = await externalEngine({ service: open(servers).service, ...options }).open(parameters);
+      onTestFinished(() => log.close());
+      return log;
+    };
+    const [writer, reader] = [await openLog(1), await openLog(2)];
+    const delivered = new Promise((resolve) => reader.read(lsn(1), resolve));
+    await servers.kill(0);
+    for (const untilMs = fast.monotonicMs() + 120_000; fast.monotonicMs() < untilMs;) {
+      await expect(writer.append([bytes("during")])).rejects.toThrow(/postgresql/);
+    }
+    await servers.promote();
+    while ((await writer.append([bytes("after")]).catch(() => undefined)) === undefined);
+    expect(await delivered).toMatchObject({ type: "records" });
+    expect(await textsOf(await open(servers).engine.open(parameters))).toContain("after");
   });
 
   test("a standby that lacks acknowledged changes is refused, also after a restart of the node", async () => {
