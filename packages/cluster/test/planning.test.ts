@@ -126,7 +126,7 @@ test("each report is read once, however many shards there are", () => {
 test("limits that the cluster cannot keep are refused", async () => {
   const admin = {
     topology: { replicas: 3 },
-    requireLeader: () => undefined,
+    requireInCharge: () => undefined,
   } as unknown as AdminContext;
   const ask = async (min: number, max: number): Promise<unknown> =>
     await autoscale.run({ type: "autoscale", limits: { min, max, calmSeconds: 1 } }, admin);

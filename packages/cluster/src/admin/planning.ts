@@ -2,6 +2,7 @@
 import { nodeNumberMax } from "@quipu/consensus";
 import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
+import { isNumberFrom, nodeNumberAt } from "../topology/node-registry.ts";
 import { replicasMax } from "../topology/placement.ts";
 import { type Planning, type ReleasedMachine, releasedMachineSchema } from "../topology/planning.ts";
 import { refuse } from "../topology/state.ts";
@@ -113,7 +114,7 @@ export interface MachineOrder {
   /** Identifies the run of the provisioner. The same run may repeat its order. */
   readonly id: string;
   /**
-   * The highest node number that the provisioner knows. If there is a newer node, the provisioner has to count the
+   * The number of the newest node that the provisioner knows. If there is a newer node, the provisioner has to count the
    * nodes again.
    */
   readonly newest: number;
@@ -170,7 +171,8 @@ export function withOrder(
 ): Planning {
   const { order } = present;
   if (isOver) return order?.id === id ? { ...present, order: undefined } : present;
-  if (nodes.some(({ node }) => node > newest)) {
+  const last = nodes.at(-1)?.node;
+  if (last !== undefined && isNumberFrom(last, nodeNumberAt(newest + 1))) {
     throw new QuipuError("PRECONDITION_FAILED", "a node has just joined the cluster, which may need no other one");
   }
   const waitMs = waitSeconds * 1_000;

@@ -5,8 +5,8 @@
  *
  * The registry arrives from the leader of the metadata group. That leader may have joined while this node
  * was down, or before this node had a registry at all. So this node also accepts nodes with numbers newer than its copy
- * of the registry, and connects to them when their reports arrive. Numbers are never reused, so this does not readmit a
- * removed node.
+ * of the registry, and connects to them when their reports arrive. That does not make a node a member, so it does no harm if
+ * it was removed so long ago that its number is about to be used again.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import {
@@ -25,7 +25,14 @@ import type { ClusterNode } from "../node/cluster-node.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import { type NamedAddress, PeerAddresses } from "../peers/peer-addresses.ts";
-import { nodeNamed, type NodeRegistry, type RegisteredNode } from "../topology/node-registry.ts";
+import {
+  isNumberFrom,
+  nodeNamed,
+  nodeNumberAt,
+  nodeNumbered,
+  type NodeRegistry,
+  type RegisteredNode,
+} from "../topology/node-registry.ts";
 import type { Topology } from "../topology/topology.ts";
 
 export class NodeRegistryController {
@@ -181,7 +188,9 @@ export class NodeRegistryController {
 
   /** True if this node number was assigned after the local copy of the node registry was written. */
   #isNewer(node: number): boolean {
-    return node >= (this.nodeRegistry?.nextNode ?? 1);
+    const registry = this.nodeRegistry;
+    if (registry === undefined || node === 0) return node > 0;
+    return nodeNumbered(registry, node) === undefined && isNumberFrom(node, nodeNumberAt(registry.nextNode));
   }
 
   /** Returns the reason to refuse a connection from another node, or undefined if it is accepted. */

@@ -64,16 +64,16 @@ function reportsNow({ own, reports, peers }: ClusterStatusParts): readonly NodeR
   return own === undefined ? others : [own, ...others];
 }
 
-/** Lists the nodes in the node registry or, until there is one, the nodes that this process was started with. */
+/** Lists the nodes in the node registry, oldest first, or, until there is one, the nodes that this process was started with. */
 function nodesOf(parts: ClusterStatusParts): readonly ClusterPeerStatus[] {
   const { node, listed, peers } = parts;
   const nodeRegistry = node?.topology?.registry;
   const links = new Map(peers.map((peer) => [peer.name, peer]));
   const known =
     nodeRegistry?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
-  return known
-    .map((each) => nodeStatus(parts, each, links.get(each.name)))
-    .toSorted((left, right) => (left.node ?? 0) - (right.node ?? 0) || left.name.localeCompare(right.name));
+  const nodes = known.map((each) => nodeStatus(parts, each, links.get(each.name)));
+  if (nodeRegistry !== undefined) return nodes;
+  return nodes.toSorted((left, right) => (left.node ?? 0) - (right.node ?? 0) || left.name.localeCompare(right.name));
 }
 
 function nodeStatus(

@@ -26,11 +26,11 @@
  * A shard that is on all nodes never moves, but its log may need a node for its majority or its data. So each step of
  * a drain or a removal enters the node in `leaving` of these shards, and the leader of each log releases it from there.
  */
-import { nodeNumberMax } from "@quipu/consensus";
 import { clusterNodesMax, formatAddress, isLoopback, isSameAddress, type PeerAddress, unreachable } from "@quipu/core";
 import {
   isDeparting,
   nodeNamed,
+  nodeNumberAt,
   nodeNumbered,
   type NodeRegistry,
   noRegistry,
@@ -231,10 +231,8 @@ export function withNode(registry: NodeRegistry, changed: RegisteredNode): Topol
 /** Numbers are given out in a circle, so one is used again only after hundreds of other nodes have come. */
 export function withNewNode({ nodes, nextNode }: NodeRegistry, entry: Omit<RegisteredNode, "node">): TopologyWrites {
   if (nodes.length >= clusterNodesMax) throw refuse(`the cluster has ${clusterNodesMax} nodes, which is the maximum`);
-  if (nextNode > nodeNumberMax && entry.process === undefined)
-    throw refuse(`the cluster has given out all ${nodeNumberMax} node numbers; that of a removed node is not reused`);
   for (let count = nextNode; ; count++) {
-    const node = 1 + ((count - 1) % nodeNumberMax);
+    const node = nodeNumberAt(count);
     if (nodes.every((each) => each.node !== node))
       return { registry: { nodes: [...nodes, { ...entry, node }], nextNode: count + 1 } };
   }

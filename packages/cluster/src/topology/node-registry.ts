@@ -41,6 +41,7 @@ export interface NodeProcess {
 }
 
 export interface NodeRegistry {
+  /** Oldest first. */
   readonly nodes: readonly RegisteredNode[];
   /** Counts the nodes that were ever added, from 1. It is the number of the next one, until the numbers wrap around. */
   readonly nextNode: number;
@@ -72,6 +73,16 @@ export const registrySchema: z.ZodType<NodeRegistry> = z.object({
   ),
   nextNode: z.number().int().min(1),
 });
+
+/** Returns the node number for a value of {@link NodeRegistry.nextNode}. After the highest number comes 1 again. */
+export function nodeNumberAt(count: number): number {
+  return 1 + ((count - 1) % nodeNumberMax);
+}
+
+/** True if a number is `from`, or follows it within half a circle. */
+export function isNumberFrom(node: number, from: number): boolean {
+  return (node - from + nodeNumberMax) % nodeNumberMax < nodeNumberMax / 2;
+}
 
 export function nodeNamed(nodeRegistry: NodeRegistry | undefined, name: string): RegisteredNode | undefined {
   return nodeRegistry?.nodes.find((node) => node.name === name);

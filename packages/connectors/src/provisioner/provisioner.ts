@@ -129,7 +129,7 @@ export class Provisioner {
     if (staying.length === wanted) return;
     this.#tell(`the cluster has ${staying.length} nodes and wants ${wanted}: ${reason}`);
     // Always remove the newest node: clients know the first ones, and some providers can stop only their last machine.
-    const [newest] = staying.toSorted((left, right) => (right.node ?? 0) - (left.node ?? 0));
+    const newest = staying.at(-1);
     if (newest !== undefined) await this.#giveBack(newest);
   }
 
@@ -157,7 +157,7 @@ export class Provisioner {
   }
 
   #orderOf(present: readonly ClusterPeerStatus[], isOver: boolean, extraMs: number = 0): ClusterRequest {
-    const newest = Math.max(0, ...present.map(({ node }) => node ?? 0));
+    const newest = present.at(-1)?.node ?? 0;
     return {
       type: "order",
       id: this.#id,
