@@ -8,7 +8,7 @@ import { CapacityWatch } from "../src/mod.ts";
 const mebibyte = 1024 ** 2;
 
 /** The sizes of the memory, the process and the state are given in MiB. */
-function watched() {
+function watched(room?: { usedBytes: number; bytesMax: number }) {
   const [clock, gate] = [new ManualClock(), new WriteGate()];
   const readings = {
     memoryBytes: 1000,
@@ -28,7 +28,15 @@ function watched() {
       residentBytes: readings.residentBytes * mebibyte,
     });
   const monitor = new ControllerMonitor(clock, () => undefined);
-  const watch = new CapacityWatch({ clock, gate, log, read, monitor, standbyStates: () => [replica.machine] });
+  const watch = new CapacityWatch({
+    clock,
+    gate,
+    log,
+    read,
+    monitor,
+    datastoreRoom: () => room,
+    standbyStates: () => [replica.machine],
+  });
   void watch.close();
   const shortagesAt = async (
     changes: Partial<typeof readings>,
@@ -103,4 +111,15 @@ test("steady growth gives a forecast, and one step does not", async () => {
   for (let step = 1; step <= 30; step++)
     await shortagesAt({ freeDiskBytes: 90_000 - 100 * step, residentBytes: step < 15 ? 100 : 500 });
   expect(watch.status.map(({ fullInSeconds }) => fullInSeconds)).toEqual([null, 8_200]);
+});
+
+test("a datastore refuses growth while it still has room for another checkpoint", async () => {
+  const room = { usedBytes: 60, bytesMax: 100 };
+  const { monitor, shortagesAt } = watched(room);
+  expect(await shortagesAt({})).toBe(0);
+  room.usedBytes = 66;
+  expect(await shortagesAt({})).toBe(shortageBits.disk);
+  expect(monitor.healthOf("capacity").status().lastError).toContain("the datastore is nearly full");
+  room.usedBytes = 30;
+  expect(await shortagesAt({})).toBe(0);
 });

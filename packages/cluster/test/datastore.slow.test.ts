@@ -248,6 +248,18 @@ describe("the datastore", () => {
     expect(blobsOf(cluster, "metadata/")).toHaveLength(1);
   });
 
+  test("gets checkpoints before they are due while it is nearly full, because only they free room", async () => {
+    const cluster = new DatastoreCluster(1, { settings: {} });
+    const room = { usedBytes: 0, bytesMax: 100 };
+    cluster.wrap = (service) => Object.defineProperty(service, "room", { value: room });
+    await cluster.startEach(1);
+    await cluster.count(1, "k");
+    await cluster.run(31_000);
+    expect(published(cluster, 0).checkpoints).toEqual([]);
+    room.usedBytes = 70;
+    await cluster.until(() => published(cluster, 0).checkpoints.length === 1, 1_000);
+  });
+
   test("is not taken for a new one if its root was deleted", async () => {
     const cluster = new DatastoreCluster(2);
     await cluster.startEach(1);

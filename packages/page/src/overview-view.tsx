@@ -252,7 +252,7 @@ function Capacity({ cluster: { capacity } }: { readonly cluster: ClusterSection 
         <tbody>
           {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (
             <tr key={resource}>
-              <th scope="row">{resource === "disk" ? "Disk" : "Memory"}</th>
+              <th scope="row">{{ memory: "Memory", disk: "Disk", datastore: "Datastore" }[resource]}</th>
               <td>
                 {size(usedBytes / 1024 ** 2)} of {size(limitBytes / 1024 ** 2)}
                 {fullInSeconds !== null && fullInSeconds > 0 && (

@@ -30,7 +30,7 @@ export interface ClusterSection {
   readonly respHost: string;
   /** The memory and the disk of the node that answers. At the limit, it refuses new keys. */
   readonly capacity: readonly {
-    readonly resource: "memory" | "disk";
+    readonly resource: "memory" | "disk" | "datastore";
     readonly usedBytes: number;
     readonly limitBytes: number;
     /** At the growth of the last hour. Null without growth. */

@@ -3,9 +3,11 @@
  * has the node's replicas report a shortage before the operating system would end the process or refuse a write.
  */
 import type { Clock, Logger } from "@quipu/core";
+import type { ExternalService } from "@quipu/log";
 import { Controller, type ControllerMonitor, type WriteGate } from "@quipu/shard";
 import { type CounterMachine, shortageBits, shortageMs } from "@quipu/state";
 import { diskReserveBytes } from "@quipu/store";
+import { datastoreShareMax } from "./checkpoint-publisher.ts";
 
 /** What the operating system reports, in bytes. */
 export interface MachineReadings {
@@ -19,9 +21,9 @@ export interface MachineReadings {
   readonly freeDiskBytes: number;
 }
 
-/** The use of the memory or the disk of a node. */
+/** The use of the memory or the disk of a node, or of its datastore. */
 export interface Capacity {
-  readonly resource: "memory" | "disk";
+  readonly resource: "memory" | "disk" | "datastore";
   readonly usedBytes: number;
   /** At this size, the node's shards refuse what would take more. */
   readonly limitBytes: number;
@@ -34,6 +36,8 @@ export interface CapacityWatchOptions {
   readonly log: Logger;
   readonly gate: WriteGate;
   readonly read: () => Promise<MachineReadings>;
+  /** Returns how full the node's datastore is, if that has a known limit. */
+  readonly datastoreRoom?: () => ExternalService["room"];
   /** Returns the states of a standby, which has no replicas. */
   readonly standbyStates?: () => readonly Pick<CounterMachine, "memoryBytes" | "filterBytes">[];
   readonly monitor?: ControllerMonitor | undefined;
@@ -55,6 +59,8 @@ const advice = {
   memory:
     "the memory is full, so new keys and holds are refused: delete keys, or give the node more memory, or add nodes",
   disk: "the disk is nearly full, so new keys, holds and idempotency keys are refused: free some space, or enlarge the volume",
+  datastore:
+    "the datastore is nearly full, so new keys, holds and idempotency keys are refused: delete keys, or raise its limit",
   filters:
     "the memory is used up, so new idempotency keys are refused too: give the node more memory, or keep them for a shorter time, or delete keys and restart it",
 } as const;
@@ -64,13 +70,11 @@ export class CapacityWatch {
   status: readonly Capacity[] = [];
   readonly #options: CapacityWatchOptions;
   readonly #controller: Controller;
-  readonly #trends = { memory: new Trend(), disk: new Trend() };
+  readonly #trends = { memory: new Trend(), disk: new Trend(), datastore: new Trend() };
   /** The size of the state when the process had its highest memory so far. */
   #peak = { processBytes: 0, stateBytes: 0 };
   /** The smallest state since then, and the highest memory of the process before the state grew again. */
   #low = this.#peak;
-  /** The bits of the resources that were full at the last check. */
-  #shortages = 0;
   #reportedMs = -Infinity;
 
   constructor(options: CapacityWatchOptions) {
@@ -98,21 +102,23 @@ export class CapacityWatch {
     if (readings === undefined) return;
     const { diskBytes, freeDiskBytes } = readings;
     const reserveBytes = diskReserveBytes(diskBytes);
+    const [before, room] = [this.status, this.#options.datastoreRoom?.()];
     this.status = [
       this.#memory(readings),
       // Some file systems report no size.
       ...(diskBytes > 0 ? [this.#capacity("disk", diskBytes - freeDiskBytes, diskBytes - reserveBytes)] : []),
+      ...(room === undefined ? [] : [this.#capacity("datastore", room.usedBytes, datastoreShareMax * room.bytesMax)]),
     ];
     let shortages = 0;
     for (const { resource, fullInSeconds, usedBytes, limitBytes } of this.status) {
-      const [isFull, wasFull] = [fullInSeconds === 0, (this.#shortages & shortageBits[resource]) !== 0];
+      const isFull = fullInSeconds === 0;
+      const wasFull = before.some((each) => each.resource === resource && each.fullInSeconds === 0);
       if (isFull && !wasFull) log.warn({ usedBytes, limitBytes }, advice[resource]);
       if (wasFull && !isFull) log.info({ usedBytes, limitBytes }, `the ${resource} has room again`);
       if (!isFull) continue;
-      shortages |= shortageBits[resource];
+      shortages |= resource === "memory" ? shortageBits.memory : shortageBits.disk;
       this.#controller.alarm(advice[resource]);
     }
-    this.#shortages = shortages;
     if (this.#haveFiltersNoRoom(readings)) {
       // Only the shortage of the disk refuses idempotency keys.
       shortages = shortageBits.memory | shortageBits.disk;

@@ -35,6 +35,10 @@ const defaultSettings: PublishingSettings = {
  */
 const ownLogShare = 1 / 8;
 const otherLogShare = 1 / 2;
+/** The share of a datastore's limit at which the data stops growing. The rest is for the log and for the next upload. */
+export const datastoreShareMax = 0.65;
+/** The pause between two checkpoints while the datastore is that full. Only they free the room of logs and deleted keys. */
+const fullPauseMs = 30_000;
 /** The time after which the leader takes over from a former one that is still uploading. */
 const uploadMsMax = 600_000;
 
@@ -127,6 +131,9 @@ export class CheckpointPublisher {
     const newest = published.checkpoints.at(-1);
     // After a split or a merge, a new node should not have to repeat it.
     if (published.parent !== undefined || epoch > (newest?.epoch ?? 1)) return true;
+    const { datastore, clock } = this.#options;
+    const { usedBytes = 0, bytesMax = Infinity } = datastore.service.room ?? {};
+    if (usedBytes >= datastoreShareMax * bytesMax && clock.monotonicMs() - tracked.seenMs >= fullPauseMs) return true;
     const { logBytesMin, logRecordsMin } = this.#settings;
     const share = tracked.ownUpload === newest?.upload ? ownLogShare : otherLogShare;
     const factor = Math.max(1, (share * (newest?.bytes ?? 0)) / logBytesMin);

@@ -335,6 +335,10 @@ class ClusterRuntime implements NodeRuntime {
     return lineageOf(clusterIdOf(node, this.#membership?.cluster), node.openShard?.machine);
   }
 
+  get datastoreRoom(): NodeRuntime["datastoreRoom"] {
+    return this.#control.startMode.datastore?.member.datastore.service.room;
+  }
+
   get replaced(): QuipuError | undefined {
     return this.#options.gate?.replaced;
   }

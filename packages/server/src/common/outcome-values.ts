@@ -125,7 +125,7 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return "the result depends on the time, and the server does not trust its clock yet; nothing was done. Retry within a minute; quipu status shows the wait";
     case "userLimit": {
       if ((detail.resources & shortageBits.disk) !== 0) {
-        return "the disk of a node is nearly full, or its memory is used up, so new keys, holds and idempotency keys are refused; nothing was done. See quipu status";
+        return "the disk of a node is nearly full, or the datastore, or the memory is used up, so new keys, holds and idempotency keys are refused; nothing was done. See quipu status";
       }
       if ((detail.resources & shortageBits.memory) !== 0) {
         return "the memory of a node is full, so new keys and holds are refused; nothing was done. Existing counters still count. See quipu status";

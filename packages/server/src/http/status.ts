@@ -211,7 +211,7 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
     capacity: z
       .array(
         z.object({
-          resource: z.enum(["memory", "disk"]),
+          resource: z.enum(["memory", "disk", "datastore"]),
           usedBytes: z.number(),
           limitBytes: z.number().describe("At this size, new keys are refused"),
           fullInSeconds: z.number().nullable().describe("0 if it is full; null if it does not grow"),

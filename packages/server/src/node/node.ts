@@ -190,6 +190,7 @@ async function watchCapacity(
   const spare = new SpareFile(directory);
   const capacity = new CapacityWatch({
     ...parts,
+    datastoreRoom: () => runtime.datastoreRoom,
     standbyStates: () => runtime.watched?.map.shards.flatMap((shard) => runtime.watched?.machineOf(shard) ?? []) ?? [],
     read: async () => {
       await spare.refill();

@@ -5,6 +5,7 @@
 import type { NodeBackupSource } from "@quipu/backup";
 import type { ClusterAnswer, ClusterRequest, NodeEndpoints, NodeStatus } from "@quipu/cluster";
 import type { Lineage, PeerStatus, QuipuError } from "@quipu/core";
+import type { ExternalService } from "@quipu/log";
 import type { RequestHandler, WatchedShards } from "@quipu/shard";
 import type { OpenTransactions } from "../common/open-transactions.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
@@ -27,6 +28,8 @@ export type RuntimeStatus = Pick<
 >;
 
 export interface NodeRuntime {
+  /** How full the node's datastore is. Undefined without one, or if it has no known limit. */
+  readonly datastoreRoom?: ExternalService["room"];
   readonly dataDirectory: string;
   /** The handler of clients' requests. It refuses them until the runtime serves. */
   readonly handler: RequestHandler;
