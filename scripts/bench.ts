@@ -13,7 +13,8 @@ import { benchmarkClients, benchmarkLatency } from "./bench/groups/clients.ts";
 import { benchmarkOutbox } from "./bench/groups/outbox.ts";
 import { benchmarkCpu } from "./bench/groups/cpu.ts";
 import { benchmarkEngineSwitch } from "./bench/groups/engine-switch.ts";
-import { benchmarkPaxos, benchmarkPostgresql, benchmarkServices } from "./bench/groups/engines.ts";
+import { benchmarkPaxos, benchmarkServices } from "./bench/groups/engines.ts";
+import { benchmarkDatastore, benchmarkDatastoreNodes, benchmarkDatastoreStart } from "./bench/groups/datastore.ts";
 import { benchmarkForwarding } from "./bench/groups/forwarding.ts";
 import { benchmarkGrowth, benchmarkPlannedGrowth } from "./bench/groups/growth.ts";
 import { benchmarkBounds, benchmarkOnce } from "./bench/groups/guarantees.ts";
@@ -81,7 +82,9 @@ const groups = {
   moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
   scale: [benchmarkScale, "1, 3 and 5 nodes, beside what the cost model predicts"],
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos beside Raft"],
-  "engine-postgresql": [benchmarkPostgresql, "a log in PostgreSQL, beside rows there"],
+  datastore: [benchmarkDatastore, "a cluster on PostgreSQL, beside plain SQL there"],
+  "datastore-nodes": [benchmarkDatastoreNodes, "commits and statements of its nodes, and their replacement"],
+  "datastore-start": [benchmarkDatastoreStart, "its start on an empty disk with ten million counters, beside Redis"],
   "engine-services": [
     benchmarkServices,
     "logs in etcd and ZooKeeper, beside a lock per key there (a target was missed when last measured)",
@@ -120,9 +123,9 @@ type GroupName = keyof typeof groups;
 const sections: Readonly<Record<string, readonly GroupName[]>> = {
   "Single server": ["incr", "get", "bounded", "once", "scripts", "sorted-sets"],
   Cluster: ["cluster", "cluster-sdk"],
-  PostgreSQL: ["cluster-postgres"],
+  PostgreSQL: ["cluster-postgres", "datastore"],
   Failover: ["cluster-failover"],
-  Engines: ["engine-paxos", "engine-postgresql"],
+  Engines: ["engine-paxos"],
   Transactions: ["transfers", "transfers-others"],
 };
 

@@ -4,6 +4,7 @@
  */
 import { randomUUID } from "node:crypto";
 import { Redis } from "ioredis";
+import { Pool } from "pg";
 import { connect } from "quipudb-client";
 import { fill } from "../fill.ts";
 import { quipuAddress } from "../peers/quipu-cluster.ts";
@@ -112,5 +113,40 @@ export async function openRedisJobs(ports: readonly number[], customers: Custome
     },
     used: () => usedOf(customers, (key) => redis.hget(key, "used")),
     close: () => redis.quit(),
+  };
+}
+
+// The check constraint refuses a hold above a limit. Rows are locked in one order, so jobs do not deadlock.
+const postgresSchema = `
+  CREATE TABLE budget (
+    name text PRIMARY KEY, used bigint NOT NULL DEFAULT 0, held bigint NOT NULL DEFAULT 0, max bigint NOT NULL,
+    CHECK (used + held <= max)
+  ) WITH (fillfactor = 70);
+  CREATE TABLE job (id uuid PRIMARY KEY, names text[] NOT NULL, amount bigint NOT NULL, ends_at timestamptz NOT NULL)`;
+const lockedInOrder = "name IN (SELECT name FROM budget WHERE name = ANY($2) ORDER BY name FOR UPDATE)";
+const postgresHold = `
+  WITH made AS (INSERT INTO job VALUES ($1, $2, $3, now() + interval '${holdMs} ms'))
+  UPDATE budget SET held = held + $3 WHERE ${lockedInOrder}`;
+const postgresSettle = `
+  WITH ended AS (DELETE FROM job WHERE id = $1 RETURNING amount)
+  UPDATE budget SET held = held - amount, used = used + $3 FROM ended WHERE ${lockedInOrder} RETURNING used`;
+
+/** One statement for the hold and one for the settlement, over a pool of connections. */
+export async function openPostgresJobs(ports: readonly number[], customers: Customers): Promise<JobClient> {
+  const pool = new Pool({ host: "127.0.0.1", port: ports[0] ?? 0, user: "postgres", max: 32 });
+  const names = new Set(Array.from({ length: customers.count }, (_, at) => keysOf(customers, at)).flat());
+  await pool.query(postgresSchema);
+  await pool.query("INSERT INTO budget (name, max) SELECT unnest($1::text[]), $2", [[...names], plenty]);
+  await pool.query("VACUUM ANALYZE budget");
+  const read = async (name: string): Promise<unknown> =>
+    (await pool.query<{ readonly used: string }>("SELECT used FROM budget WHERE name = $1", [name])).rows[0]?.used;
+  return {
+    async run(customer) {
+      const job = [randomUUID(), keysOf(customers, customer)];
+      await pool.query({ name: "hold", text: postgresHold, values: [...job, estimate] });
+      await pool.query({ name: "settle", text: postgresSettle, values: [...job, usedByJob] });
+    },
+    used: () => usedOf(customers, read),
+    close: () => pool.end(),
   };
 }

@@ -13,7 +13,7 @@ const callers = 64;
 const secondsPerRun = 5;
 
 /** Runs jobs of random customers, and checks that each was counted once. */
-async function perSecond(client: JobClient, customers: number, seconds: number): Promise<number> {
+export async function jobsPerSecond(client: JobClient, customers: number, seconds: number): Promise<number> {
   const before = await client.used();
   const startMs = performance.now();
   let jobs = 0;
@@ -49,8 +49,11 @@ export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<
       try {
         const ours = await openQuipuJobs(cluster.ports, { count, isTagged });
         // Node.js compiles the code of each node first, and the nodes write the checkpoint of the customers.
-        await perSecond(ours, count, nodes * seconds);
-        const [ofOurs, ofTheirs] = [() => perSecond(ours, count, seconds), () => perSecond(theirs, count, seconds)];
+        await jobsPerSecond(ours, count, nodes * seconds);
+        const [ofOurs, ofTheirs] = [
+          () => jobsPerSecond(ours, count, seconds),
+          () => jobsPerSecond(theirs, count, seconds),
+        ];
         row(name, await interleaved(pairs, ofOurs, ofTheirs), target);
         await ours.close();
       } finally {

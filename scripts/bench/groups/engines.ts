@@ -1,12 +1,12 @@
 /**
- * The SDK on clusters with different engines: Multi-Paxos beside Raft; a log on etcd and on ZooKeeper beside a client
- * that uses a lock per key on the same service; and one on PostgreSQL beside a row there. The runs are interleaved, and
+ * The SDK on clusters with different engines: Multi-Paxos beside Raft, and a cluster in etcd and in ZooKeeper beside a client
+ * that uses a lock per key on the same service. The runs are interleaved, and
  * all counters are checked.
  */
 import { type ClientLoad, runLoad } from "../load-report.ts";
 import { interleaved } from "../pairs.ts";
 import { startCluster } from "../peers/quipu-cluster.ts";
-import { type Peer, startEtcd, startPostgresWithReplica, startZooKeeper } from "../peers/services.ts";
+import { type Peer, startEtcd, startZooKeeper } from "../peers/services.ts";
 import { type BenchOptions, heading, row } from "../report.ts";
 import type { ClientKind } from "../clients/open-client.ts";
 
@@ -17,32 +17,6 @@ const callers = 64;
 export async function benchmarkServices(options: BenchOptions): Promise<void> {
   await besideLocks("etcd", startEtcd, "etcd-lock", options);
   await besideLocks("zookeeper", startZooKeeper, "zookeeper-lock", options);
-}
-
-/**
- * Group `engine-postgresql`: one node that stores its log in PostgreSQL beside `UPDATE … RETURNING` of a row on the
- * same server.
- */
-export async function benchmarkPostgresql(options: BenchOptions): Promise<void> {
-  const peer = await startPostgresWithReplica();
-  const quipu = await startCluster(1, { name: "postgresql", ports: peer.ports });
-  try {
-    heading(`SDK on ${quipu.name}, ${callers} callers, the same ${peer.name} below`, "a row for each counter");
-    for (const [keys, target] of [
-      [1, "≥ 10"],
-      [1000, "–"],
-    ] as const) {
-      const summary = await interleaved(
-        options.pairs,
-        () => perSecond("sdk", quipu, callers, keys, options),
-        () => perSecond("postgres", peer, callers, keys, options),
-      );
-      row(countersText(keys), summary, target);
-    }
-  } finally {
-    await quipu.stop();
-    await peer.stop();
-  }
 }
 
 /** Group `engine-paxos`: Multi-Paxos beside Raft. */

@@ -3,6 +3,7 @@ import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { ClusterShardStatus } from "@quipu/cluster";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
+import { freePort } from "@quipu/platform/process/free-port";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
 import { slotCount } from "@quipu/routing";
 import type { Peer } from "./services.ts";
@@ -15,8 +16,11 @@ const initialMembersMax = 7;
 /** The engine that stores a cluster's log. */
 export interface Engine {
   readonly name: "raft" | "multi-paxos" | "etcd" | "zookeeper" | "postgresql";
-  /** Client ports of the service. */
+  /** Client ports of the datastore. */
   readonly ports?: readonly number[];
+  readonly schema?: string;
+  /** False if the datastore names the nodes. A killed node then starts again without waiting for its name. */
+  readonly hasNames?: boolean | undefined;
 }
 
 /** The address of these servers for the SDK. */
@@ -28,8 +32,9 @@ function endpointsOf(ports: readonly number[]): string {
   return ports.map((port) => `127.0.0.1:${port}`).join(",");
 }
 
-function serviceEndpointsOf(engine: Engine["name"], ports: readonly number[]): string {
-  return engine === "postgresql" ? `postgres://postgres@127.0.0.1:${ports[0]}/postgres` : endpointsOf(ports);
+function datastoreUrlOf({ name, ports = [], schema = "quipu" }: Engine): string {
+  if (name !== "postgresql") return `${name}://${endpointsOf(ports)}`;
+  return `postgres://postgres@${endpointsOf(ports)}/postgres?schema=${schema}`;
 }
 
 /** Starts a cluster, or a server without peers if `nodes` is 1. `settings` are further arguments for each node. */
@@ -41,13 +46,18 @@ export async function startCluster(
 ): Promise<QuipuCluster> {
   const directory = new TemporaryDirectory("bench");
   const extraArguments = [
-    ...(engine === undefined ? [] : ["--engine", engine.name]),
-    ...(engine?.ports === undefined ? [] : ["--endpoints", serviceEndpointsOf(engine.name, engine.ports)]),
+    ...(engine === undefined ? [] : engine.ports ? ["--datastore", datastoreUrlOf(engine)] : ["--engine", engine.name]),
     ...(shards === 1 ? [] : ["--shards", String(shards)]),
     ...[...settings, "--log-level", "warn"],
   ];
   const servers = new Map<string, ChildServer>();
-  if (nodes === 1) {
+  if (engine?.ports !== undefined) {
+    for (const name of Array.from({ length: nodes }, (_, at) => `n${at + 1}`)) {
+      const own = ["--peer-port", String(await freePort()), ...(engine.hasNames === false ? [] : ["--name", name])];
+      const options = { dataDirectory: path.join(directory.path, name), startTimeoutMs: wholeTimeoutMs };
+      servers.set(name, await ChildServer.prepare({ ...options, extraArguments: [...extraArguments, ...own] }));
+    }
+  } else if (nodes === 1) {
     servers.set("n1", await ChildServer.prepare({ dataDirectory: path.join(directory.path, "n1"), extraArguments }));
   } else {
     const initial = Math.min(nodes, initialMembersMax);
@@ -213,17 +223,17 @@ export class QuipuCluster implements Peer {
   }
 
   /**
-   * Divides the only shard, so that each node leads an equal share, whose replicas are on the next two nodes. With more
-   * than three nodes the first shard keeps one slot, because it is on all of them.
+   * Divides the only shard, so that each node leads an equal share, whose replicas are on the next nodes. With more
+   * nodes than replicas, the first shard keeps one slot, because it is on all of them.
    */
-  async giveEachNodeAShard(): Promise<void> {
+  async giveEachNodeAShard(replicas = 3): Promise<void> {
     const { names } = this;
     await this.#request({ type: "planner", isPaused: true }, names[0] ?? "");
     const start = (share: number): number => Math.max(1, Math.round((share * slotCount) / names.length));
     const moves: Promise<void>[] = [];
-    for (let share = names.length > 3 ? 0 : 1; share < names.length; share++) {
+    for (let share = names.length > replicas ? 0 : 1; share < names.length; share++) {
       const shard = await this.splitShard(0, { first: start(share), last: start(share + 1) - 1 });
-      const to = [0, 1, 2].map((next) => names[(share + next) % names.length] ?? "");
+      const to = Array.from({ length: replicas }, (_, next) => names[(share + next) % names.length] ?? "");
       moves.push(this.moveShard(shard, to));
     }
     await Promise.all(moves);
