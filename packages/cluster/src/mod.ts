@@ -25,7 +25,7 @@ export type { ClusterMembership } from "./bootstrap/membership.ts";
 export { prepareCluster, type PrepareClusterOptions } from "./bootstrap/prepare.ts";
 export { drawCluster } from "./bootstrap/protocol.ts";
 export { BootstrapResponder, type BootstrapResponderOptions } from "./bootstrap/responder.ts";
-export { MustRejoin } from "./datastore/membership.ts";
+export { defaultMembershipSettings, MustRejoin } from "./datastore/membership.ts";
 export type { ReachedPeer } from "./peers/control-channel.ts";
 export type { ClusterOptions, ControlPaces, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
 export {
@@ -81,6 +81,9 @@ export {
   type StoppedNode,
   type SurvivingLog,
 } from "./recovery/stopped-node.ts";
+export { violationsOf } from "./topology/invariants.ts";
+export type { TopologyState } from "./topology/state.ts";
+export { topologyIn } from "./topology/stored-topology.ts";
 export { type RegisteredNode, unknownNodeText } from "./topology/node-registry.ts";
 export { type ReleasedMachine, noPlanning, type Planning } from "./topology/planning.ts";
 export { SystemEntry } from "./metadata/system-entry.ts";

@@ -39,7 +39,13 @@ export type Effect =
   | "standby switched over"
   | "lost majority recovered"
   | "healed cluster recovered"
-  | "published snapshot installed"
+  | "published checkpoint loaded"
+  | "log trimmed in the datastore"
+  | "evicted node rejoined"
+  | "all nodes lost"
+  | "all nodes lost in a split"
+  | "all nodes lost in a merge"
+  | "all nodes lost in a transaction"
   | "lost batches refused"
   | "rules changed"
   | "rule refused for a counter"
@@ -103,6 +109,11 @@ export class Effects {
 
   count(effect: Effect): void {
     this.#counts.set(effect, this.get(effect) + 1);
+  }
+
+  /** Counts a state, which many checks may see. */
+  countOnce(effect: Effect): void {
+    this.#counts.set(effect, 1);
   }
 
   get(effect: Effect): number {

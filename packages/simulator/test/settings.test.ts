@@ -5,6 +5,7 @@ import { isPossible } from "../src/cluster/features.ts";
 import { clusterFailpointCases, settingsOfSeed } from "../src/mod.ts";
 
 const drawn = Array.from({ length: 2_000 }, (_, seed) => settingsOfSeed(seed));
+const withOwnLog = drawn.filter(({ isInDatastore }) => !isInDatastore);
 const testdata = (name: string): string => readFileSync(new URL(`../testdata/${name}`, import.meta.url), "utf8");
 
 test.each(Object.entries(isPossible))("at least one seed in thirty allows: %s", (_, allows) => {
@@ -12,8 +13,8 @@ test.each(Object.entries(isPossible))("at least one seed in thirty allows: %s", 
 });
 
 test("every two features meet in some seed, except that a service loses batches only where logs stay and nobody archives", () => {
-  // External-log nodes lack many features of a cluster (external-log-swarm.ts).
-  const effects = Object.entries(isPossible).filter(([name]) => name !== "published snapshot installed");
+  // A datastore lacks the features of an own log: see the next test.
+  const effects = Object.entries(isPossible).filter(([, allows]) => withOwnLog.some(allows));
   const apart = effects.flatMap(([name, allows], at) => {
     const others = effects.slice(at + 1).filter(([, also]) => !drawn.some((swarm) => allows(swarm) && also(swarm)));
     return others.map(([other]) => `${name} / ${other}`);
@@ -44,6 +45,22 @@ test("every two features meet in some seed, except that a service loses batches 
     "lost batches refused / paged set met a merge",
     "lost batches refused / set found in a restore",
     "lost batches refused / request repeated after a merge",
+  ]);
+});
+
+test("the loss of all nodes in a datastore meets every feature that does not need an own log", () => {
+  const losing = drawn.filter(({ losesAllNodes }) => losesAllNodes);
+  expect(Object.entries(isPossible).flatMap(([name, allows]) => (losing.some(allows) ? [] : name))).toEqual([
+    "cluster bootstrapped",
+    "node joined",
+    "operator switched the engine",
+    "operator chose the leader",
+    "drain cancelled",
+    "damaged file repaired",
+    "recovered across a merge",
+    "lost majority recovered",
+    "healed cluster recovered",
+    "lost batches refused",
   ]);
 });
 

@@ -50,7 +50,7 @@ export class SimulatedArchive {
   readonly files: Files = new Map();
   readonly #options: ArchiveLocationOptions;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly positions: readonly number[] })[] = [];
-  /** The archive progress that the nodes have reported, keyed by node and shard. */
+  /** The archive progress that the nodes have reported, keyed by file and shard. */
   readonly #reaches = new Map<string, ArchiveReach>();
   #awayUntilUs = 0;
 
@@ -64,7 +64,7 @@ export class SimulatedArchive {
     const location = locationOn(this.files, {
       ...{ clock, random },
       request: (action) => this.#request(clock, action),
-      onPut: (name, bytes) => guard(() => this.#observe(node, name, bytes)),
+      onPut: (name, bytes) => guard(() => this.#observe(name, bytes)),
     });
     const report = ({ shard, error }: Readonly<Record<string, unknown>>, message: string): void =>
       guard(() => {
@@ -80,13 +80,13 @@ export class SimulatedArchive {
   }
 
   /** Reads a piece or a reach file that a node has stored. */
-  #observe(node: number, name: string, bytes: Uint8Array): void {
+  #observe(name: string, bytes: Uint8Array): void {
     if (!name.startsWith("log/")) return;
     const chunks = [...chunksOfPart(name, bytes, undefined)];
     const [, shard, after, end] = /shard-(\d+)\/(\d+)-(\d+)$/.exec(name) ?? [];
     if (shard !== undefined) return this.#store(Number(shard), { after: Number(after), end: Number(end) }, chunks);
     const reaches = JSON.parse(Buffer.concat(chunks).toString()) as readonly ArchiveReach[];
-    for (const reach of reaches) this.#reaches.set(`${node}/${reach.shard}`, reach);
+    for (const reach of reaches) this.#reaches.set(`${name}/${reach.shard}`, reach);
   }
 
   /** Runs `action` as a request with latency and outages. A request that fails may have taken effect. */

@@ -34,6 +34,8 @@ export interface ChainCheckerOptions {
   /** True if the shard is a split child, whose log begins above that of its parent. */
   readonly isSplit: boolean;
   readonly checkerOf: (group: number) => ConsensusChecker | undefined;
+  /** Returns a record of a log on the service, or "unknown" if the run does not keep those. */
+  readonly recordOnService: (log: string, index: number) => Uint8Array | "unknown" | undefined;
   /** Returns the log position up to which the member's store has the state. */
   readonly stateUpTo: (member: MemberId) => number;
   /** True if the shard has a placement, and all its nodes have the state up to `upTo`. */
@@ -153,13 +155,14 @@ export class ChainChecker {
   }
 
   /**
-   * Returns the committed record at `position`, "unknown" if no group of this cluster stores it, or undefined if there
+   * Returns the committed record at `position`, "unknown" if no checker follows its segment, or undefined if there
    * is none.
    */
   recordAt(position: number): Uint8Array | "unknown" | undefined {
     if (!this.isCommitted(position)) return undefined;
     const segment = this.segmentAt(position);
-    if (segment?.group === undefined) return "unknown";
+    if (segment === undefined || isLocal(segment)) return "unknown";
+    if (segment.group === undefined) return this.#options.recordOnService(logOf(segment), indexIn(segment, position));
     const entry = this.#options.checkerOf(segment.group)?.registry.committedEntry(indexIn(segment, position));
     return entry?.kind === "record" ? entry.data : undefined;
   }
@@ -283,7 +286,8 @@ export class ChainChecker {
   }
 }
 
-function indexIn({ base, jumpsTo = base }: TrackedSegment, position: number): number {
+/** Converts a position of the log to an index in a segment. The result is below 1 before the segment. */
+export function indexIn({ base, jumpsTo = base }: TrackedSegment, position: number): number {
   return position < base ? position - base + 1 : Math.max(0, position - jumpsTo + 1);
 }
 
@@ -299,7 +303,7 @@ function isLocal({ engine }: StoredName): boolean {
 }
 
 /** Returns the name of a segment's log on the external service. */
-function logOf({ parameters }: StoredName): string {
+export function logOf({ parameters }: StoredName): string {
   return (JSON.parse(parameters) as { log: string }).log;
 }
 

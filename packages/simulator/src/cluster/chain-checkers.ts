@@ -8,7 +8,7 @@ import { MetadataChecker, metadataGroup } from "./metadata-checker.ts";
 import { PlacementChecker } from "./placement-checker.ts";
 import type { RegisteredNode, StoredMap } from "@quipu/cluster";
 
-export interface ChainCheckersOptions extends Pick<ChainCheckerOptions, "checkerOf"> {
+export interface ChainCheckersOptions extends Pick<ChainCheckerOptions, "checkerOf" | "recordOnService"> {
   readonly shards: number;
   readonly effects: Effects;
   /** True if splits can add shards. */
@@ -54,11 +54,10 @@ export class ChainCheckers {
       const upTo = member === undefined ? nodeUpTo(node, shard) : stateUpTo(member, shard);
       return upTo >= (segment?.base ?? 1) - 1;
     });
-    this.metadata = new MetadataChecker((key, version, value) => this.stored(key, version, value));
+    this.metadata = new MetadataChecker((key, version, value) => this.#stored(key, version, value));
   }
 
-  /** Takes a changed register: of the metadata group, or of the service if the nodes are external-log nodes. */
-  stored(key: string, version: number, value: Uint8Array): void {
+  #stored(key: string, version: number, value: Uint8Array): void {
     if (key.startsWith(placementKeys)) this.placements.stored(Number(key.slice(placementKeys.length)), value);
     if (key === registryKey) {
       const { nodes = [] } = JSON.parse(new TextDecoder().decode(value)) as { nodes?: readonly RegisteredNode[] };
@@ -109,9 +108,10 @@ export class ChainCheckers {
   }
 
   #makeChain(shard: number): ChainChecker {
-    const { shards, checkerOf, stateUpTo, nodeUpTo } = this.#options;
+    const { shards, checkerOf, recordOnService, stateUpTo, nodeUpTo } = this.#options;
     return new ChainChecker({
       checkerOf,
+      recordOnService,
       isSplit: shard >= shards,
       stateUpTo: (member) => stateUpTo(member, shard),
       isOnAllPlaced: (upTo) => this.placements.of(shard)?.nodes.every((node) => nodeUpTo(node, shard) >= upTo) === true,

@@ -13,7 +13,6 @@ import type { ClusterHost } from "./host.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import type { GroupUnderTest } from "./node-under-test.ts";
 import { type DirectedLink, drawPartition, shuffled } from "./partitions.ts";
-import { nameOf } from "./peer-ports.ts";
 import type { ClusterService } from "./service.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
@@ -225,7 +224,7 @@ export class Chaos {
   }
 
   #damageBlock(host: ClusterHost): void {
-    if (this.#options.mayDamage(host)) host.damageBlock();
+    if (this.#options.mayDamage(host) && !host.isUnsound) host.damageBlock();
   }
 
   #anyHost(): ClusterHost {
@@ -446,7 +445,7 @@ export class Chaos {
     const present = running.length >= count && random.chance(3, 4) ? running : joined;
     const to = shuffled(present, random)
       .slice(0, count)
-      .map(({ node }) => nameOf(node));
+      .map(({ name }) => name);
     host.operate("move of a shard", { type: "moveShard", shard, to });
     this.#mayCancel(shard);
   }
@@ -510,7 +509,7 @@ export class Chaos {
       this.#nextSwitchRequestUs = 1.5 * scheduler.nowUs;
       host.operate("request to switch", { type: "switchEngine", engine }, "operator switched the engine");
     } else {
-      const to = nameOf(this.#anyHost().node);
+      const to = this.#anyHost().name;
       host.operate("request to transfer", { type: "transferLeadership", to }, "operator chose the leader");
     }
   }
@@ -518,9 +517,33 @@ export class Chaos {
   #outage(): void {
     const { service, scheduler, random, swarm } = this.#options;
     if (service === undefined) return;
-    const fault = swarm.isExternalLog && random.chance(1, 3) ? "isFull" : "isDown";
+    if (swarm.isInDatastore && random.chance(1, 2)) return this.#cutOff(service, this.#anyHost());
+    const fault = swarm.isInDatastore && random.chance(1, 3) ? "isFull" : "isDown";
+    for (const host of swarm.isInDatastore ? this.#options.hosts : [])
+      host.metOften(fault === "isFull" ? "datastore full" : "datastore down");
     service[fault] = true;
     scheduler.schedule(random.below(outageUsMax), undefined, () => (service[fault] = false));
+  }
+
+  /** Cuts one node off from the datastore, and mostly from its peers too, or pauses it. The peers then evict it. */
+  #cutOff({ cutOff }: ClusterService, host: ClusterHost): void {
+    const { random, network, hosts, scheduler } = this.#options;
+    const [way, { node, incarnation }] = [random.below(4), host];
+    const others = way === 0 ? [] : hosts.filter((other) => other !== host);
+    const links = others.flatMap((other): DirectedLink[] => [
+      [node, other.node],
+      [other.node, node],
+    ]);
+    host.met(way === 1 ? "paused and cut off" : "cut off from the datastore");
+    if (way === 1) host.pause();
+    cutOff.add(node);
+    network.setCut(links, true);
+    scheduler.schedule(random.below(2 * outageUsMax), undefined, () => {
+      if (!this.#options.isOn()) return;
+      cutOff.delete(node);
+      network.setCut(links, false);
+      if (host.incarnation === incarnation) host.resume();
+    });
   }
 
   #orderlyStop(host: ClusterHost): void {

@@ -1,7 +1,7 @@
 /** Draws all settings of a run from its seed: first the features, then the sizes and faults that suit them. */
 import { type Random, SeededRandom } from "@quipu/core";
 import { defaultLimits } from "@quipu/state";
-import { drawExternalLogSwarm } from "./external-log-swarm.ts";
+import { drawDatastore, drawDatastoreSwarm } from "./datastore-swarm.ts";
 import { drawFeatures } from "./features.ts";
 import { drawLoneSwarm } from "./lone-swarm.ts";
 import { drawGrowingSwarm, drawPlacedSwarm } from "./placed-swarm.ts";
@@ -22,7 +22,7 @@ const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
 const plannerSeed = 0x91a2;
 const resolutionSeed = 0x2e501;
-const externalLogSeed = 0xe871;
+const datastoreSeed = 0xe871;
 
 /** A transaction over shards may have several copies of a set in one record. */
 const roomForSets = { frameBytesMax: 1024 * 1024, segmentBytes: 3 * 1024 * 1024, linkBytesMax: 1024 * 1024 };
@@ -33,7 +33,8 @@ const roomForSets = { frameBytesMax: 1024 * 1024, segmentBytes: 3 * 1024 * 1024,
  * whatever would have been drawn.
  */
 export function drawSettings(seed: number, split: () => Random, given: Partial<ClusterSwarm>): ClusterSwarm {
-  const fixed = { ...drawExternalLogSwarm(new SeededRandom((seed ^ externalLogSeed) >>> 0), given), ...given };
+  const ofDatastore = new SeededRandom((seed ^ datastoreSeed) >>> 0);
+  const fixed = { ...drawDatastore(ofDatastore, given), ...given };
   const random = new SeededRandom((seed ^ featureSeed) >>> 0);
   const others = drawFeatures(random, fixed);
   // If a service loses batches, the run ends early, and the archive may have records that the log no longer has.
@@ -47,11 +48,13 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
   const features: Features = {
     ...others,
     archives,
-    isExternalLog: false,
-    badBlocks: hasBadBlocks && fixed.isExternalLog !== true && fixed.nodes !== 1 ? 5_000 : 0,
+    badBlocks: hasBadBlocks && fixed.nodes !== 1 ? 5_000 : 0,
     standbyLoadMs: new SeededRandom((seed ^ standbyLoadSeed) >>> 0).chance(1, 2) ? 1_100 : 0,
     portsRefuse: new SeededRandom((seed ^ refusalSeed) >>> 0).chance(1, 2),
-    merges: new SeededRandom((seed ^ mergeSeed) >>> 0).chance(2, 5) && mayArchive ? 5_000 : 0,
+    merges:
+      new SeededRandom((seed ^ mergeSeed) >>> 0).chance(fixed.isInDatastore === true ? 3 : 2, 5) && mayArchive
+        ? 5_000
+        : 0,
     resolvesTransactions: new SeededRandom((seed ^ resolutionSeed) >>> 0).chance(1, 4) && others.workloads.length > 0,
     separatesHashes: later.chance(9, 10),
     disturbsBootstrap: later.chance(1, 4),
@@ -81,7 +84,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
       fixed.plans !== false);
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };
-  const swarm = {
+  const usual = {
     ...drawn,
     ...(features.workloads.length > 0 ? drawMixed(random, drawn, features) : { shards: 1 }),
     ...(features.placements > 0 ? drawPlacedSwarm(split()) : {}),
@@ -94,6 +97,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     ...features,
     ...fixed,
   };
+  const swarm = usual.isInDatastore ? { ...usual, ...drawDatastoreSwarm(ofDatastore, usual), ...fixed } : usual;
   // If only the number of nodes is fixed, more initial members than nodes may have been drawn.
   return { ...swarm, initialMembers: Math.min(swarm.initialMembers, swarm.nodes) };
 }

@@ -1,5 +1,5 @@
 /** Chooses the cluster settings with which each node starts, and checks the membership that it gets by a bootstrap or a join. */
-import type { ClusterMember, ClusterOptions } from "@quipu/cluster";
+import type { ClusterMember, ClusterOptions, DatastoreMember } from "@quipu/cluster";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { addressOf, nameOf } from "./peer-ports.ts";
@@ -18,6 +18,8 @@ export class Enrolment {
   readonly #entered = new Set<number>();
   /** The nodes that got an empty disk after they had a membership. */
   readonly #wiped = new Set<number>();
+  /** The numbers that a datastore has given out. No run has enough processes for them to wrap around. */
+  readonly #numbers = new Set<number>();
 
   constructor(swarm: ClusterSwarm, effects: Effects) {
     this.#swarm = swarm;
@@ -36,13 +38,15 @@ export class Enrolment {
 
   /** True if the node may start. New nodes join in order, so that the cluster gives each the number of its host. */
   mayStart(node: number): boolean {
-    return node <= this.#swarm.initialMembers + 1 || this.#entered.has(node - 1);
+    return this.#swarm.isInDatastore || node <= this.#swarm.initialMembers + 1 || this.#entered.has(node - 1);
   }
 
   /** Returns --cluster-peers for an initial member, --join for another node, and undefined for one without a cluster. */
   settingsOf({ node, hasLostDisk }: EnrolledHost): ClusterOptions | undefined {
-    const { nodes, initialMembers, grows, isExternalLog } = this.#swarm;
-    if (nodes === 1 || isExternalLog) return undefined;
+    const { nodes, initialMembers, grows, isInDatastore, namesNodes } = this.#swarm;
+    if (nodes === 1) return undefined;
+    const common = { listen: addressOf(node), advertise: undefined, labels: [] };
+    if (isInDatastore) return { ...common, name: namesNodes ? `host${node}` : undefined, peers: new Map(), join: [] };
     const all = Array.from({ length: nodes }, (_, i) => i + 1);
     const isInitial = node <= initialMembers;
     // After a lost disk, the operator lists all nodes: the other initial members may be gone. And with --join, a node
@@ -50,12 +54,10 @@ export class Enrolment {
     const listsAll = hasLostDisk && this.#entered.has(node) && (isInitial || grows);
     const listed = listsAll ? all : all.slice(0, isInitial ? initialMembers : 0);
     return {
-      listen: addressOf(node),
+      ...common,
       name: listed.length > 0 ? nameOf(node) : undefined,
       peers: new Map(listed.map((each) => [nameOf(each), addressOf(each)])),
       join: listed.length > 0 ? [] : all.filter((each) => each !== node).map(addressOf),
-      advertise: undefined,
-      labels: [],
     };
   }
 
@@ -65,7 +67,17 @@ export class Enrolment {
   }
 
   /** Checks the membership with which a node is about to open its log. */
-  entered({ node, hasLostDisk }: EnrolledHost, { cluster, node: number, bootstrap }: ClusterMember): void {
+  entered(host: EnrolledHost, member: ClusterMember | DatastoreMember): void {
+    if (member.datastore === undefined) return this.#enteredOwnLog(host, member);
+    const [{ cluster }, id] = [member, member.membership.member];
+    this.#cluster ??= cluster;
+    const isNew = cluster === this.#cluster && !this.#numbers.has(member.node);
+    check(isNew, "bootstrap", () => `host ${host.node} of cluster ${this.#cluster} enters ${cluster} as ${id}`);
+    this.#numbers.add(member.node);
+    this.#entered.add(host.node);
+  }
+
+  #enteredOwnLog({ node, hasLostDisk }: EnrolledHost, { cluster, node: number, bootstrap }: ClusterMember): void {
     const { nodes, initialMembers } = this.#swarm;
     if (nodes === 1) return;
     if (!this.hasCluster) this.#effects.count("cluster bootstrapped");

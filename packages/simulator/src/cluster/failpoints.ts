@@ -24,7 +24,6 @@ import type {
 } from "@quipu/state";
 import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
-import { externalLogSwarm } from "./external-log-swarm.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
 import type { ClusterFailpointSet, CopyFailpoint, SdkFailpoint } from "./failpoint-set.ts";
 import {
@@ -111,13 +110,6 @@ const external: Readonly<Record<ExternalFailpoint, Trap>> = {
   ],
   "lost-batches-accepted": ["record-changed", { ...onService, ...losingSwarm, losesBatches: true }],
   "seal-ignored-in-append-condition": ["log-order", { ...onService, switches: 3_000 }],
-};
-
-/** External-log nodes all write to the service themselves, so their appends race. */
-const racing: Favours = { ...onService, ...externalLogSwarm };
-
-const externalLog: Readonly<Partial<Record<ExternalFailpoint, Trap>>> = {
-  "unknown-taken-for-failure": ["applied-too-often", racing],
 };
 
 /** Shards move without faults, so that many moves are completed. */
@@ -400,7 +392,6 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(multiPaxos, (name) => ({ multiPaxos: name }), "multi-paxos: "),
   ...casesOf(chain, (name) => ({ chain: name })),
   ...casesOf(external, (name) => ({ external: name }), "service: "),
-  ...casesOf(externalLog, (name) => ({ external: name }), "external-log nodes: "),
   ...casesOf(cluster, (name) => ({ cluster: name })),
   ...casesOf(forwarding, (name) => ({ forwarding: name }), "forwarding: "),
   ...casesOf(remoteShard, (name) => ({ remoteShard: name }), "forwarding: "),

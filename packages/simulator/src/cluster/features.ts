@@ -27,7 +27,6 @@ export function drawFeatures(
 ): Omit<
   Features,
   | "archives"
-  | "isExternalLog"
   | "forwardingLimits"
   | "recovers"
   | "separatesHashes"
@@ -45,15 +44,18 @@ export function drawFeatures(
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
   const isAlone = fixed.nodes === 1;
+  // Fewer runs are in a datastore, so each of them has more features.
+  const bonus = fixed.isInDatastore === true ? 20 : 0;
   const needsMix =
     (fixed.shards ?? 1) > 1 ||
     (fixed.splits ?? 0) + (fixed.merges ?? 0) + (fixed.placements ?? 0) > 0 ||
     [fixed.grows, fixed.plansShards, fixed.backsUp, fixed.archives, fixed.isFollowed].includes(true);
-  const isMixed = fixed.workloads === undefined ? needsMix || percent(isAlone ? 35 : 70) : fixed.workloads.length > 0;
+  const isMixed =
+    fixed.workloads === undefined ? needsMix || percent(isAlone ? 35 : 70 + bonus) : fixed.workloads.length > 0;
   const mayMove = isMixed && !isAlone && fixed.shards !== 1 && fixed.losesBatches !== true;
   // Moves choose their own number of nodes.
-  const grows = fixed.grows ?? (mayMove && (fixed.nodes ?? fixed.placements) === undefined && percent(10));
-  const moves = grows || fixed.plansShards === true || (mayMove && fixed.nodes === undefined && percent(25));
+  const grows = fixed.grows ?? (mayMove && (fixed.nodes ?? fixed.placements) === undefined && percent(10 + bonus / 4));
+  const moves = grows || fixed.plansShards === true || (mayMove && fixed.nodes === undefined && percent(25 + bonus));
   const placements = fixed.placements ?? (moves ? pick(300, 1_000, 3_000) : 0);
   const backsUp = fixed.backsUp ?? (isMixed && percent(30));
   const isFollowed = fixed.isFollowed ?? (isMixed && percent(25));
@@ -64,7 +66,7 @@ export function drawFeatures(
   return {
     ...{ grows, placements, backsUp, isFollowed },
     workloads: fixed.workloads ?? (isMixed ? workloads : []),
-    splits: fixed.splits ?? (isMixed && percent(50) ? pick(3_000, 6_000) : 0),
+    splits: fixed.splits ?? (isMixed && percent(50 + bonus) ? pick(3_000, 6_000) : 0),
     losesBatches: fixed.losesBatches ?? (mayLose && percent(8)),
     changesRules: fixed.changesRules ?? (!isMixed && percent(40)),
     usesHashes: fixed.usesHashes ?? (!isMixed && percent(40)),
@@ -73,6 +75,7 @@ export function drawFeatures(
 
 const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.includes(name);
 const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
+const keepsDatastore = ({ isInDatastore, losesBatches }: ClusterSwarm): boolean => isInDatastore && !losesBatches;
 const hasShortages = ({ shortages }: ClusterSwarm): boolean => shortages > 0;
 /** True if operators send requests, and the cluster serves long enough during the faults to get several. */
 const hasRequests = ({
@@ -86,8 +89,8 @@ const hasRequests = ({
 
 /** For each effect, the settings under which it can happen. */
 export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolean>> = {
-  "cluster bootstrapped": ({ nodes, isExternalLog }) => nodes > 1 && !isExternalLog,
-  "node joined": ({ nodes, initialMembers }) => nodes > initialMembers,
+  "cluster bootstrapped": ({ nodes, isInDatastore }) => nodes > 1 && !isInDatastore,
+  "node joined": ({ nodes, initialMembers, isInDatastore }) => nodes > initialMembers && !isInDatastore,
   // Faults at bad moments and competing switches interrupt most requests to switch.
   "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
   "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
@@ -96,7 +99,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "shards merged": hasMerges,
   "shard moved": ({ placements }) => placements > 0,
   "work on a shard cancelled": ({ placements }) => placements > 0,
-  "drain cancelled": ({ grows }) => grows,
+  "drain cancelled": ({ grows, isInDatastore }) => grows && !isInDatastore,
   "planner changed a placement": ({ plans }) => plans,
   "planner split a shard": ({ plansShards }) => plansShards,
   "planner merged shards": ({ plansShards, grows }) => plansShards && grows,
@@ -106,7 +109,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "state files compacted": ({ checkpointIntervalMs }) => checkpointIntervalMs <= 1_000,
   "retained files compacted": (swarm) => runs("repeats")(swarm) && swarm.checkpointIntervalMs <= 1_000,
   "retry found on disk": runs("repeats"),
-  "damaged file repaired": hasBadBlocks,
+  "damaged file repaired": (swarm) => hasBadBlocks(swarm) && !swarm.isInDatastore,
   "backup restored": ({ backsUp }) => backsUp,
   "archive complete": ({ archives }) => archives,
   "whole archive restored": ({ archives }) => archives,
@@ -123,7 +126,13 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "standby switched over": ({ isFollowed }) => isFollowed,
   "lost majority recovered": ({ recovers }) => recovers,
   "healed cluster recovered": ({ recovers }) => recovers,
-  "published snapshot installed": ({ isExternalLog, losesBatches }) => isExternalLog && !losesBatches,
+  "published checkpoint loaded": keepsDatastore,
+  "log trimmed in the datastore": keepsDatastore,
+  "evicted node rejoined": (swarm) => keepsDatastore(swarm) && swarm.membershipPercent < 100 && swarm.outages > 0,
+  "all nodes lost": ({ losesAllNodes }) => losesAllNodes,
+  "all nodes lost in a split": ({ losesAllNodes, splits }) => losesAllNodes && splits > 0,
+  "all nodes lost in a merge": (swarm) => swarm.losesAllNodes && hasMerges(swarm),
+  "all nodes lost in a transaction": (swarm) => swarm.losesAllNodes && swarm.shards > 1,
   "lost batches refused": ({ losesBatches }) => losesBatches,
   "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),
   "rule refused for a counter": runs("quotas"),

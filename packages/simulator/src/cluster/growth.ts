@@ -83,7 +83,8 @@ export class Growth {
     if (this.#leaving === undefined && (standing.isFull(hosts) || !isPatient)) this.#choose();
     const [next] = this.#awaitsSplit() ? [] : (this.#leaving ?? []);
     // The cluster does not know a node that has not joined yet.
-    if (next?.member !== undefined && this.#asked === undefined) guard(() => this.#ask(next));
+    if (next?.member !== undefined && this.#asked === undefined)
+      guard(() => (swarm.isInDatastore ? this.#end(next) : this.#ask(next)));
     scheduler.schedule(lookEveryUs, undefined, () => this.#look(sinceUs));
   }
 
@@ -98,6 +99,20 @@ export class Growth {
     const { random, hosts, swarm, note } = this.#options;
     this.#leaving = shuffled(hosts, random).slice(0, swarm.nodes - swarm.initialMembers);
     note(`have to go: ${this.#leaving.map(({ node }) => node).join()}`);
+  }
+
+  /** Ends a node in a datastore as an autoscaler does: with a signal, and with a kill soon after. */
+  #end(leaving: ClusterHost): void {
+    const { guard, scheduler, random, effects } = this.#options;
+    this.#asked = {};
+    this.#leaving?.shift();
+    leaving.isRetired = true;
+    if (!leaving.isPaused) leaving.stop();
+    scheduler.schedule(random.below(farewellUsMax), undefined, () => {
+      this.#asked = undefined;
+      effects.count("node left the cluster");
+      guard(() => leaving.leave());
+    });
   }
 
   #ask(leaving: ClusterHost): void {

@@ -62,6 +62,7 @@ const quietMs = 3_000;
 const quietAloneMs = 75_000 + strayUsMax / 1000;
 /** The time within which the replica's own ticks must have removed everything that has expired. */
 const overdueMsMax = 1_000;
+const evictionMsMax = 30_000;
 const lookEveryUs = 50_000;
 
 type Step = "resolving" | "quiet" | "stopping" | "restarting" | "done";
@@ -110,7 +111,9 @@ export class Healing {
     const msMax = healingMsMax + this.#quietMs + (swarm.merges > 0 && swarm.isFollowed ? keptForStandbyMs : 0);
     // Clients that were refused for a time in doubt can only finish once the clock is trusted.
     const doubtMs = this.#options.effects.get("refused for a time in doubt") > 0 ? quietAloneMs : 0;
-    if (scheduler.nowUs - this.#sinceUs <= (msMax + doubtMs) * 1000) return;
+    // Dead nodes are evicted late after an outage of the datastore: once in the healing, and once after the restart.
+    const evictionsMs = swarm.isInDatastore ? (2 * evictionMsMax * swarm.membershipPercent) / 100 : 0;
+    if (scheduler.nowUs - this.#sinceUs <= (msMax + doubtMs + evictionsMs) * 1000) return;
     // A single node refuses what needs a damaged file. Once it has that file back, nothing is excused.
     if (hosts.some((host) => host.repairOnlyCopy())) {
       this.#sinceUs = scheduler.nowUs;
@@ -129,10 +132,14 @@ export class Healing {
     );
   }
 
-  /** Kills some hosts permanently: fewer than half of the voters, and none that others may need to recover. */
+  /** Kills some hosts permanently: fewer than half of the voters, and none that others may need to recover. A datastore needs only one. */
   #retireMinority(): void {
-    const { standing, random, note, coverage } = this.#options;
-    for (const host of standing.expendable(random)) {
+    const { standing, random, note, coverage, swarm } = this.#options;
+    const living = this.#living;
+    const chosen = swarm.isInDatastore
+      ? shuffled(living, random).slice(1 + random.below(living.length - 1))
+      : standing.expendable(random);
+    for (const host of chosen) {
       host.isRetired = true;
       host.crash("for ever");
       note(`node ${host.node} stays dead`);
@@ -184,8 +191,8 @@ export class Healing {
         if (living.some((host) => host.phase !== "down")) return;
         note("all start again");
         this.#step = "restarting";
-        // The service alone must have everything that an external-log node needs.
-        if (swarm.isExternalLog) living[0]?.wipe();
+        // The datastore alone must have everything.
+        if (swarm.isInDatastore) for (const host of living) host.wipe();
         for (const host of living) host.start();
         return;
       case "restarting":
@@ -225,20 +232,23 @@ export class Healing {
       if (!host.isReachable || host.disks.hasBadBlock || machines.length !== histories.length) return false;
       if (machines.some((machine) => machine?.failure !== undefined)) return false;
       const isPlacedRight = histories.every(({ lastLsn }, shard) => {
-        return machines[shard]?.appliedLsn === (chains.placements.isOn(shard, host.node) ? lastLsn : undefined);
+        return machines[shard]?.appliedLsn === (chains.placements.isOn(shard, host.number) ? lastLsn : undefined);
       });
       return isPlacedRight && load.isQuiet(machines.filter((machine) => machine !== undefined));
     };
-    const isFull = swarm.isExternalLog || standing.isFull(this.#living);
+    const isFull = swarm.isInDatastore || standing.isFull(this.#living);
     const isSettled = growth.isOver && chains.placements.areSettled && !chains.isMerging && isFull;
     if (!isSettled || !this.#areNodesThere()) return false;
     return this.#living.every(isUpToDate) && this.#areChainsWhole();
   }
 
-  /** True if no register names a node that has left. */
+  /** True if no register names a node that has left, or in a datastore a process that has ended. */
   #areNodesThere(): boolean {
-    const { hosts, chains } = this.#options;
+    const { hosts, chains, swarm } = this.#options;
     const named = [...chains.placements.nodes, ...chains.registered];
+    const living = this.#living.map(({ number }) => number);
+    if (swarm.isInDatastore)
+      return chains.registered.length === living.length && named.every((n) => living.includes(n));
     return !hosts.some(({ node, hasLeft }) => hasLeft && named.includes(node));
   }
 
@@ -253,7 +263,7 @@ export class Healing {
     if (chains.isSwitching || isSealed) return false;
     const named = [...chains.openGroups, ...chains.sealedGroups];
     return this.#living.every(
-      ({ node, chains: adopted, process }) =>
+      ({ number: node, chains: adopted, process }) =>
         histories.every((_, shard) => {
           return !chains.placements.isOn(shard, node) || adopted[shard]?.version === chains.of(shard).version;
         }) &&

@@ -2,8 +2,8 @@
  * One simulated machine of the cluster. Its process starts, and is killed, paused and stopped. Its disk, store and
  * clock survive the process, but the disk may be damaged between two incarnations.
  */
-import type { ClusterRequest } from "@quipu/cluster";
-import type { MemberId } from "@quipu/consensus";
+import { type ClusterMember, type ClusterRequest, type DatastoreMember, MustRejoin } from "@quipu/cluster";
+import { type MemberId, nodeOf } from "@quipu/consensus";
 import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/core";
 import { isDamage } from "@quipu/shard";
 import type { Chain, VirtualLog } from "@quipu/log";
@@ -28,6 +28,7 @@ import { HostStores } from "./host-stores.ts";
 import type { HostSurroundings } from "./host-surroundings.ts";
 import { LoneDisk } from "./lone-disk.ts";
 import type { NodeUnderTest } from "./node-under-test.ts";
+import { nameOf } from "./peer-ports.ts";
 import type { ServiceHandle } from "./service.ts";
 import { WholeNode } from "./whole-node.ts";
 
@@ -41,7 +42,10 @@ export type HostPhase = "down" | "starting" | "serving" | "stopping";
 const eventsBetweenCrashes: Partial<Record<HostPhase, number>> = { stopping: 60, starting: 250 };
 
 export class ClusterHost {
+  /** The number of the machine. With an own log, it is also that of its node: see {@link number}. */
   readonly node: number;
+  /** The name of the node that runs here, or ran last. */
+  name: string;
   readonly wall: WallClock;
   readonly #around: HostSurroundings;
   readonly #random: Random;
@@ -72,6 +76,10 @@ export class ClusterHost {
   /** Damages and repairs the disk of a single node. Undefined if the cluster has more nodes. */
   readonly #loneDisk: LoneDisk | undefined;
   #isStartFaulty = true;
+  /** True if a bit has flipped in the directory of a node in a datastore. It may refuse that until it is deleted. */
+  #hasFlippedCache = false;
+  /** True while a node in a datastore stops because it cannot go on. */
+  #isRejoining = false;
   /** True if the host stays off: permanently, or until it joins a growing cluster. */
   isRetired: boolean;
   /** True if the node has opened its log since its disk was new or damaged. Until then it may lack its identity. */
@@ -85,6 +93,7 @@ export class ClusterHost {
 
   constructor(node: number, isInitialMember: boolean, around: HostSurroundings) {
     this.node = node;
+    this.name = nameOf(node);
     this.#around = around;
     this.isRetired = around.swarm.grows && !isInitialMember;
     const { scheduler, swarm, split } = around;
@@ -166,6 +175,11 @@ export class ClusterHost {
     return this.#members.at(-1);
   }
 
+  /** The number of the node that runs here, or ran last. In a datastore, each process gets a new one. */
+  get number(): number {
+    return this.member === undefined ? this.node : nodeOf(this.member as MemberId);
+  }
+
   get isDamaged(): boolean {
     return this.#damagedMember !== undefined;
   }
@@ -234,7 +248,7 @@ export class ClusterHost {
     this.#stores.begins();
     this.#logs.length = 0;
     this.#crashAfterEvent = false;
-    this.#checkpointing = false;
+    this.#checkpointing = this.#isRejoining = false;
     const isWhole = this.#endedInOrder && !this.#faults.failed && !this.#faults.full;
     this.#endedInOrder = false;
     this.#faults.failed = false;
@@ -258,7 +272,7 @@ export class ClusterHost {
   #makeNode(incarnation: ProcessIncarnation): NodeUnderTest {
     const { scheduler, ports, enrolment, swarm, failpoints, split, guard, note } = this.#around;
     const clock = new SimulatedClock(scheduler, this.wall, incarnation, split(), this.#rate);
-    this.#service = this.#around.service?.connect(this.node, clock, split());
+    this.#service = this.#around.service?.connect(this.node, clock);
     const owner = { node: this.node, incarnation, beforeSend: (): void => this.#beforeSend() };
     const count = (effect: Effect): void => this.#around.effects.count(effect);
     this.#store = new WatchedStore(this.disks.disk, {
@@ -278,7 +292,7 @@ export class ClusterHost {
       cluster: enrolment.settingsOf(this),
       ...{ swarm, failpoints },
       note: (text) => note(`node ${this.node}: ${text}`),
-      entered: (member) => incarnation.alive && guard(() => enrolment.entered(this, member)),
+      entered: (member, name) => incarnation.alive && guard(() => this.#entered(member, name)),
       onFatal: (error) => incarnation.alive && guard(() => this.#ended(error, "fatal")),
       observeLog: (inner, shard) => this.#observeLog(incarnation, inner, shard),
       observeGroup: (group, raft) => {
@@ -291,6 +305,14 @@ export class ClusterHost {
         if (incarnation.alive) guard(() => this.#around.recovered(shard));
       },
     });
+  }
+
+  #entered(member: ClusterMember | DatastoreMember, name: string): void {
+    this.#around.enrolment.entered(this, member);
+    if (member.datastore === undefined) return;
+    [this.name, this.hasIdentity] = [name, true];
+    this.#members.push(member.membership.member);
+    this.#around.note(`node ${this.node} is ${name}, member ${this.member}`);
   }
 
   #observeLog(incarnation: ProcessIncarnation, inner: VirtualLog, shard: number): VirtualLog {
@@ -360,8 +382,8 @@ export class ClusterHost {
     if (this.#phase === "starting") this.#phase = "serving";
     this.#loneDisk?.accept();
     const { swarm, effects } = this.#around;
-    if (swarm.isExternalLog && this.#process?.hasInstalledSnapshot === true)
-      effects.count("published snapshot installed");
+    if (swarm.isInDatastore && this.#process?.hasInstalledSnapshot === true)
+      effects.count("published checkpoint loaded");
     this.#around.started();
   }
 
@@ -398,9 +420,13 @@ export class ClusterHost {
 
   /** Stops the process gracefully. */
   stop(): void {
+    if (this.#phase === "serving") this.#stop();
+  }
+
+  #stop(): void {
     const process = this.#process;
     const incarnation = this.#incarnation;
-    if (process === undefined || !incarnation.alive || this.#phase !== "serving") return;
+    if (process === undefined || !incarnation.alive || this.#phase === "stopping") return;
     this.#hadBadBlock &&= this.isUnsound;
     this.#phase = "stopping";
     process.stop().then(
@@ -487,6 +513,8 @@ export class ClusterHost {
     this.#around.note(`node ${this.node} ended (${when}): ${describe(error)}`);
     const cause = rootOf(error);
     if (cause instanceof SimulationFailure) throw cause;
+    if (error instanceof MustRejoin) return this.#rejoin(error);
+    if (this.#isRejoining && when === "start" && error instanceof QuipuError) return;
     if (when === "start" && cause instanceof QuipuError && ["OVERLOADED", "NOQUORUM"].includes(cause.code)) {
       this.met("started without a quorum");
       this.crash("because there is no quorum");
@@ -501,7 +529,11 @@ export class ClusterHost {
     if (isCorrupt && this.#loneDisk !== undefined) return this.#refused(this.#loneDisk, error);
     const isFull = cause instanceof QuipuError && cause.code === "DISK_FULL" && this.#faults.full;
     const hasLost = isCorrupt && this.#around.service?.refusedBy(this.node, when === "start") === true;
-    const isExpected = hasLost || this.#faults.failed || isFull || (isCorrupt && this.isDamaged);
+    const isExpected =
+      hasLost ||
+      this.#faults.failed ||
+      isFull ||
+      (isCorrupt && (this.isDamaged || (when === "start" && this.#hasFlippedCache)));
     check(
       isExpected && !(cause instanceof InvariantViolation),
       when === "start" ? "start-refused" : "fatal-without-fault",
@@ -509,6 +541,21 @@ export class ClusterHost {
     );
     this.met(`process ended on ${hasLost ? "lost batches" : isCorrupt ? "damage" : "a disk error"}`);
     this.crash("disk error");
+    if (isCorrupt && !hasLost && this.#around.swarm.isInDatastore) this.wipe();
+  }
+
+  /** Stops a node in a datastore that cannot go on, as a server does. Only an eviction or a damaged disk excuses that. */
+  #rejoin(error: MustRejoin): void {
+    if (this.#isRejoining) return;
+    const { chains, effects } = this.#around;
+    // A node may be evicted before it has told its number.
+    const isEvicted = !chains.registered.includes(this.number) || this.#phase === "starting";
+    const isExpected = error.cause === undefined ? isEvicted : this.#hadBadBlock;
+    check(isExpected, "fatal-without-fault", () => `node ${this.node}: ${describe(error)}`);
+    if (error.cause === undefined) effects.count("evicted node rejoined");
+    this.met("must rejoin");
+    this.#isRejoining = true;
+    this.#stop();
   }
 
   /** Handles a single node that reports damage on its disk. */
@@ -527,6 +574,7 @@ export class ClusterHost {
     this.crash("for a new disk");
     this.#damaged();
     this.#around.enrolment.wiped(this.node);
+    this.#hasFlippedCache = false;
     this.disks.wipe();
   }
 
@@ -561,8 +609,8 @@ export class ClusterHost {
 
   #damaged(): void {
     this.hasLostDisk = true;
-    // An external-log node is no member, so nothing has to be replaced.
-    if (this.#around.swarm.isExternalLog) return;
+    // In a datastore, the next process is a new member anyway.
+    if (this.#around.swarm.isInDatastore) return;
     this.hasIdentity = false;
     if (this.member !== undefined) this.#stores.metadataUpTo(this.member as MemberId);
     this.#damagedMember = this.member ?? 0;
@@ -586,6 +634,7 @@ export class ClusterHost {
     const damage = (this.#loneDisk ?? this.disks).damage(this.#random, isWhole);
     if (damage === undefined) return;
     if (this.#loneDisk === undefined) this.#damaged();
+    this.#hasFlippedCache = swarm.isInDatastore;
     this.met(damage.name);
     note(`node ${this.node}: ${damage.text}`);
   }

@@ -4,6 +4,7 @@
  */
 import type { Entry, MemberId } from "@quipu/consensus";
 import { ByteReader, DecodeError } from "@quipu/core";
+import type { Register } from "@quipu/log";
 import type { SimulatedDisk } from "../disk.ts";
 
 /** The number of the group that stores the metadata, in every cluster. */
@@ -17,7 +18,7 @@ const statePrefix = "cluster-metadata/";
 
 /** Replays the committed commands of the metadata group, and reports each change of a register. */
 export class MetadataChecker {
-  readonly #versions = new Map<string, number>();
+  readonly registers: Map<string, Register> = new Map();
   readonly #changed: (key: string, version: number, value: Uint8Array) => void;
 
   constructor(changed: (key: string, version: number, value: Uint8Array) => void) {
@@ -29,14 +30,21 @@ export class MetadataChecker {
    * store).
    */
   committed(entry: Entry): void {
-    if (entry.kind !== "record") return;
-    const command = decodeCommand(entry.data);
+    if (entry.kind === "record") this.apply(entry.data);
+  }
+
+  apply(record: Uint8Array): void {
+    const command = decodeCommand(record);
     if (command === undefined) return;
-    if (command.versions.some(([key, version]) => (this.#versions.get(key) ?? 0) !== version)) return;
+    const versionOf = (key: string): number => this.registers.get(key)?.version ?? 0;
+    if (command.versions.some(([key, version]) => versionOf(key) !== version)) return;
     for (const [key, value] of command.values) {
-      const version = value === undefined ? 0 : (this.#versions.get(key) ?? 0) + 1;
-      this.#versions.set(key, version);
-      if (value !== undefined) this.#changed(key, version, value);
+      if (value === undefined) {
+        this.registers.delete(key);
+        continue;
+      }
+      this.registers.set(key, { version: versionOf(key) + 1, value });
+      this.#changed(key, versionOf(key), value);
     }
   }
 }

@@ -1,6 +1,13 @@
 /** The interface through which the simulation drives a whole node ({@link WholeNode}). */
 import type { FollowedCluster, PromotionWatch } from "@quipu/backup";
-import type { ClusterAnswer, ClusterMember, ClusterOptions, ClusterRequest, MachinePort } from "@quipu/cluster";
+import type {
+  ClusterAnswer,
+  ClusterMember,
+  ClusterOptions,
+  ClusterRequest,
+  DatastoreMember,
+  MachinePort,
+} from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
@@ -78,7 +85,7 @@ export interface IncarnationOptions {
   readonly openLinks: MachinePort["openLinks"];
   readonly clock: Clock;
   readonly random: Random;
-  /** Undefined for a single node, and for an external-log node. */
+  /** Undefined for a single node. */
   readonly cluster: ClusterOptions | undefined;
   readonly swarm: ClusterSwarm;
   readonly failpoints: ClusterFailpointSet;
@@ -90,7 +97,7 @@ export interface IncarnationOptions {
   /** Adds a line to the trace. */
   readonly note: (text: string) => void;
   /** Called when the node knows its cluster, before it opens its log. */
-  readonly entered: (member: ClusterMember) => void;
+  readonly entered: (member: ClusterMember | DatastoreMember, name: string) => void;
   readonly observeLog: (log: VirtualLog, shard: number) => VirtualLog;
   readonly observeGroup: (group: number, raft: ObservedGroup) => void;
   /** Called when a shard has recovered its state, once in each incarnation of its replica. */

@@ -13,6 +13,7 @@ export interface TrackedPlacement {
   readonly leaving?: readonly number[];
   readonly drained?: readonly number[];
   readonly reason: string;
+  readonly sinceMs: number;
   readonly settled?: readonly [group: number, index: number];
 }
 
@@ -98,9 +99,13 @@ export class PlacementChecker {
     if (this.hasEnded(shard)) return void this.#ended.set(shard, placement);
     if (placement.phase !== "copying") this.#wereListed.add(shard);
     this.#placements.set(shard, placement);
-    const isPlanned = placement.nodes.join() !== before?.nodes.join() && !otherReasons.test(placement.reason);
-    if (isPlanned) this.#effects.count("planner changed a placement");
+    // An eviction also changes the nodes, but is no move.
+    const isMove = placement.nodes.join() !== before?.nodes.join() && placement.sinceMs !== before?.sinceMs;
+    if (isMove && !otherReasons.test(placement.reason)) this.#effects.count("planner changed a placement");
     const { settled } = placement;
+    // A log in a datastore has no group that could settle.
+    if (settled === undefined && placement.phase === "placed" && before?.phase === "releasing")
+      this.#effects.count("shard moved");
     // A placement inherits the record of the log on all nodes.
     if (
       placement.phase !== "placed" ||

@@ -54,7 +54,7 @@ export class RespNetwork {
   #inventLeaders(): ReadonlyMap<number, readonly Omit<SlotRange, "shard">[]> {
     const hosts = this.#options.hosts.filter(({ isReachable }) => isReachable);
     const firstOf = (at: number): number => Math.floor((at * slotCount) / hosts.length);
-    return new Map(hosts.map(({ node }, at) => [node, [{ first: firstOf(at), last: firstOf(at + 1) - 1 }]]));
+    return new Map(hosts.map(({ number }, at) => [number, [{ first: firstOf(at), last: firstOf(at + 1) - 1 }]]));
   }
 
   /** Returns the RESP server of a node that serves. It is created for the first client. */
@@ -75,8 +75,8 @@ export class RespNetwork {
       options: {
         nodeAddresses: () => {
           const led = this.inventsLeaders ? this.#inventLeaders() : process.slotsByLeader;
-          return this.#options.hosts.map(({ node: port }) => {
-            return { name: `n${port}`, host: "simulated", port, isSelf: port === node, leads: led.get(port) ?? [] };
+          return this.#options.hosts.map(({ node: port, number }) => {
+            return { name: `n${port}`, host: "simulated", port, isSelf: port === node, leads: led.get(number) ?? [] };
           });
         },
       },

@@ -1,13 +1,15 @@
 /**
- * An external coordination service as the log backend of a simulated cluster. All nodes share one model of it, which
- * delays, loses and repeats their requests, and has outages.
+ * An external service as the datastore of a simulated cluster, or as an engine of its logs. All nodes share one model of
+ * it, which delays, loses and repeats their requests, and has outages.
  */
 import type { Clock, QuipuError, Random } from "@quipu/core";
-import { externalEngine, type ExternalFailpoint, type ExternalService, type LogletEngine } from "@quipu/log";
+import type { ExternalEngineOptions, ExternalFailpoint, ExternalService } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import { ModelEnsemble, noFaults } from "../external/model-service.ts";
 import { NodeMarks } from "../external/node-marks.ts";
 import type { Scheduler } from "../scheduler.ts";
+import type { DatastoreChecker } from "./datastore-checker.ts";
+import type { ClusterSwarm } from "./swarm.ts";
 
 export interface ClusterServiceOptions {
   readonly scheduler: Scheduler;
@@ -15,17 +17,16 @@ export interface ClusterServiceOptions {
   /** Called when the service does not have the data that was written to it. */
   readonly onDamage: (error: QuipuError) => void;
   readonly failpoint: ExternalFailpoint | undefined;
-  /** Called when a register has changed. */
-  readonly onRegister: (key: string, version: number, value: Uint8Array) => void;
-  /** True if the drivers have small limits, so that they often read old batches again. */
-  readonly hasSmallLimits: boolean;
-  readonly isHarsh: boolean;
-  /** True if the service, like PostgreSQL, can lose acknowledged writes: see {@link ClusterService.failOver}. */
-  readonly hasStandby: boolean;
+  readonly swarm: ClusterSwarm;
+  /** Undefined unless the service is the cluster's datastore. */
+  readonly checker: DatastoreChecker | undefined;
+  readonly guard: (action: () => void) => void;
+  /** Called when the metadata log has got a batch. */
+  readonly onMetadata: () => void;
 }
 
 export interface ServiceHandle {
-  readonly engine: LogletEngine;
+  readonly engine: Pick<ExternalEngineOptions, "settings" | "onDamage" | "failpoint">;
   readonly service: ExternalService;
   /** Called when the node dies. It gets no more answers. */
   close(): void;
@@ -33,6 +34,8 @@ export interface ServiceHandle {
 
 const healedDelayMsMax = 2;
 const deadlineMs = 3_000;
+const datastorePollMs = 1_000;
+/** With these, drivers often read old batches again. */
 const smallLimits = { batchRecordsMax: 2, windowBytesMax: 300, indexMax: 8 };
 
 export class ClusterService {
@@ -42,50 +45,59 @@ export class ClusterService {
   readonly #marks: Map<number, NodeMarks> = new Map();
   /** The nodes that have refused to start after a failover. Undefined if the service has lost nothing. */
   #refused: Set<number> | undefined;
+  /** The nodes that cannot reach the service. */
+  readonly cutOff: Set<number> = new Set();
 
   constructor(options: ClusterServiceOptions) {
     this.#options = options;
-    const { scheduler, split, failpoint } = options;
+    const { scheduler, split, failpoint, swarm, checker, guard, onMetadata } = options;
     const random = split();
     const seldom = (limit: number): number => {
-      if (options.isHarsh) return Math.ceil(limit / 2) + random.below(limit / 2);
+      if (swarm.isServiceHarsh) return Math.ceil(limit / 2) + random.below(limit / 2);
       return random.chance(1, 2) ? 0 : random.below(limit);
     };
+    const scaled = (limit: number): number => (seldom(limit) * swarm.serviceFaultPercent) / 100;
+    const checkComplete = (): void => guard(() => this.hasLost || checker?.checkComplete(this.#ensemble));
     this.#ensemble = new ModelEnsemble({
       clock: new SimulatedClock(scheduler, new WallClock(scheduler, 1), { alive: true }, split()),
       random: split(),
       faults: {
         delayMsMax: 1 + random.below(20),
         timeoutMs: 100 + random.below(500),
-        requestsLost: seldom(100),
-        answersLost: seldom(200),
-        requestsLate: seldom(200),
+        requestsLost: scaled(100),
+        answersLost: scaled(200),
+        requestsLate: scaled(200),
         // A harsh service executes a late request soon after its timeout, so that it races with the next attempt.
-        lateMsMax: random.below(options.isHarsh ? 60 : 1_500),
+        lateMsMax: random.below(swarm.isServiceHarsh ? 60 : 1_500),
         hintsMissed: seldom(1_000),
         hintsWrong: seldom(500),
         readsOld: seldom(1_000),
       },
       ...(failpoint === undefined ? {} : { failpoint }),
-      onRegister: options.onRegister,
-      hasStandby: options.hasStandby,
+      onRegister: (key, _, value) => {
+        checker?.stored(key, value);
+        checkComplete();
+      },
+      onBatch: (log, batch) =>
+        guard(() => {
+          if (checker?.appended(log, batch) !== true) return;
+          checkComplete();
+          onMetadata();
+        }),
+      onRemoval: checkComplete,
+      hasStandby: swarm.losesBatches,
     });
   }
 
   /** Connects one incarnation of a node. */
-  connect(node: number, clock: Clock, random: Random): ServiceHandle {
-    const { failpoint, onDamage, hasSmallLimits } = this.#options;
+  connect(node: number, clock: Clock): ServiceHandle {
+    const { failpoint, onDamage, swarm } = this.#options;
     const marks = this.#marks.get(node) ?? new NodeMarks();
     this.#marks.set(node, marks);
-    const service = this.#ensemble.connect(marks);
-    const engine = externalEngine({
-      service,
-      clock,
-      random,
-      settings: { deadlineMs, ...(hasSmallLimits ? smallLimits : {}) },
-      onDamage,
-      ...(failpoint === undefined ? {} : { failpoint }),
-    });
+    const service = this.#ensemble.connect(marks, { clock, isCutOff: () => this.cutOff.has(node) });
+    const pollMs = (datastorePollMs * swarm.membershipPercent) / 100;
+    const settings = { deadlineMs, ...(swarm.isInDatastore ? { ...smallLimits, pollMs } : {}) };
+    const engine = { settings, onDamage, ...(failpoint === undefined ? {} : { failpoint }) };
     return { engine, service, close: () => void service.close() };
   }
 
@@ -130,6 +142,7 @@ export class ClusterService {
   heal(): void {
     this.#ensemble.isDown = false;
     this.#ensemble.isFull = false;
+    this.cutOff.clear();
     this.#ensemble.faults = { ...noFaults, delayMsMax: healedDelayMsMax };
   }
 }

@@ -78,8 +78,14 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly portsRefuse: boolean;
   /** True if copies of some disks are recovered after the run, as if all other nodes were lost. */
   readonly recovers: boolean;
-  /** True if the nodes are external-log nodes: they share a log on the service, and know nothing of each other. */
-  readonly isExternalLog: boolean;
+  /** True if the cluster is in a datastore, which the service is then ({@link drawDatastoreSwarm}). */
+  readonly isInDatastore: boolean;
+  /** In a datastore: true if each host gives all its processes the same name. Otherwise the cluster names them. */
+  readonly namesNodes: boolean;
+  /** In a datastore: the timeouts of suspicions and evictions, in percent of the real ones. */
+  readonly membershipPercent: number;
+  /** In a datastore: true if all nodes and their disks are lost at once, several times ({@link TotalLoss}). */
+  readonly losesAllNodes: boolean;
   /** The number of nodes. 1 means a single node with a log on its own disk ({@link drawLoneSwarm}). */
   readonly nodes: number;
   /** The number of nodes that bootstrap the cluster. The others join. */
@@ -172,6 +178,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
    * True if many requests and answers of the service are lost or late. Otherwise only some kinds of its faults are on.
    */
   readonly isServiceHarsh: boolean;
+  /** Scales the rates of the service's lost and late messages. A node in a datastore needs dozens of requests to start. */
+  readonly serviceFaultPercent: number;
   /**
    * True if the service loses acknowledged batches in a failover. The run ends when all nodes refuse to continue
    * ({@link ServiceLoss}).
@@ -238,7 +246,6 @@ export type Features = Pick<
   | "standbyLoadMs"
   | "portsRefuse"
   | "recovers"
-  | "isExternalLog"
   | "grows"
   | "losesBatches"
   | "changesRules"
@@ -266,7 +273,6 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards"> 
   standbyLoadMs: 0,
   portsRefuse: false,
   recovers: false,
-  isExternalLog: false,
   plans: false,
   plansShards: false,
   resolvesTransactions: false,
@@ -316,6 +322,8 @@ export function drawClusterSwarm(random: Random): ClusterSwarm {
 }
 
 const sameForAllClusters = {
+  ...{ isInDatastore: false, namesNodes: false, membershipPercent: 100, losesAllNodes: false },
+  serviceFaultPercent: 100,
   hardStateBytesMax: 1_024,
   queuedItemsMax: 1_000_000,
   sliceMs: 0.05,

@@ -13,15 +13,15 @@ import {
   type ClusterRequest,
   type ControlPaces,
   ControlPlane,
+  type DatastoreMember,
+  defaultMembershipSettings,
   defaultPlannerSettings,
-  openExternalLogDirectory,
   type PlannerSettings,
-  type ServiceMember,
   slotsByLeader,
   watchedShards,
 } from "@quipu/cluster";
 import { invariant, QuipuError, sleep } from "@quipu/core";
-import type { ConsensusGroup } from "@quipu/log";
+import { type ConsensusGroup, externalEngine } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
 import { type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
@@ -67,7 +67,7 @@ export class WholeNode implements NodeUnderTest {
       plannerSettings: plannerSettingsOf(swarm),
       paces: pacesOf(swarm),
       version: "simulated",
-      isExternalLog: swarm.isExternalLog,
+      isExternalLog: false,
       hasLostFiles: () => false,
       onWaiting: (text) => note(`waits for ${text}`),
     });
@@ -98,12 +98,13 @@ export class WholeNode implements NodeUnderTest {
 
   async start(): Promise<void> {
     const { disk, store, clock, random, swarm, failpoints, service } = this.#options;
-    const { onFatal, observeLog, observeGroup, recovered, diverged, archive } = this.#options;
+    const { onFatal, observeLog, observeGroup, recovered, diverged, archive, entered } = this.#options;
     const control = this.#control;
-    if (!swarm.isExternalLog) await control.startMode.begin(disk);
+    if (!swarm.isInDatastore) await control.startMode.begin(disk);
     control.start();
     control.announce(endpoints, false);
     const member = await this.#enter();
+    entered(member, control.startMode.name);
     const gate = this.#gate;
     const gated = swarm.isFollowed || swarm.shortages > 0 ? { gate } : {};
     this.#node = new ClusterNode({
@@ -116,7 +117,10 @@ export class WholeNode implements NodeUnderTest {
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,
       isArchived: () => archive !== undefined,
-      engines: service === undefined ? {} : { external: service.engine },
+      engines:
+        service === undefined
+          ? {}
+          : { external: externalEngine({ ...service.engine, service: service.service, clock, random }) },
       failpoints,
       onFatal,
       observeLog,
@@ -151,22 +155,20 @@ export class WholeNode implements NodeUnderTest {
       },
     };
     if (swarm.workloads.includes("quotas")) this.#stopKeepingRules = keepRules(this.adminPort);
-    this.#copies = new NodeCopies(this.#options, this, gate, () => this.#leads(0));
+    const options = { ...this.#options, archive: archive && { ...archive, node: member.node } };
+    this.#copies = new NodeCopies(options, this, gate, () => this.#leads(0));
     control.announce(endpoints, true);
   }
 
-  async #enter(): Promise<ClusterMember | ServiceMember> {
-    const { disk, store, swarm, service, onFatal, entered } = this.#options;
-    if (swarm.isExternalLog && service !== undefined) {
-      const backend = { engine: "external", prefix: "/quipu" };
-      const metadata = await openExternalLogDirectory(disk, store, backend, onFatal);
-      return { backend: { ...backend, metadata, service: service.service } };
+  #enter(): Promise<ClusterMember | DatastoreMember> {
+    const { disk, store, swarm, service } = this.#options;
+    if (swarm.isInDatastore && service !== undefined) {
+      const own = { hasSecret: false, memoryBytes: 2 ** 30, settings: membershipOf(swarm) };
+      return this.#control.enterDatastore({ ...service, disk, store, ...own });
     }
     const entering = this.#control.enter(disk, store);
     if (this.#options.cluster?.peers.size === 1) void this.#initCluster();
-    const member = await entering;
-    entered(member);
-    return member;
+    return entering;
   }
 
   /** Runs `quipu cluster init` until the node has a cluster, as the operator of the only initial member does. */
@@ -229,9 +231,8 @@ export class WholeNode implements NodeUnderTest {
     return (this.#node?.openShard?.status.snapshotsInstalled ?? 0) > 0;
   }
 
-  /** As in a server, an external-log node counts as the leader. */
   #leads(shard: number): boolean {
-    return this.#options.swarm.isExternalLog || this.#node?.leads(shard) === true;
+    return this.#node?.leads(shard) === true;
   }
 
   get backup(): NodeBackupSource | undefined {
@@ -308,7 +309,8 @@ export class WholeNode implements NodeUnderTest {
   async reconfigure(engine: string, shard: number): Promise<unknown> {
     invariant(this.#node !== undefined, "a node that does not serve is told to switch its log");
     this.#requireShard(shard);
-    return await this.#node.logOf(shard).log.reconfigure(engine);
+    const { swarm, service } = this.#options;
+    return await this.#node.logOf(shard).log.reconfigure((swarm.isInDatastore && service?.service.engine) || engine);
   }
 
   describe(): string {
@@ -318,7 +320,6 @@ export class WholeNode implements NodeUnderTest {
       );
       return open.length === 0 ? status : { ...status, open };
     });
-    if (this.#options.swarm.isExternalLog) return JSON.stringify({ shards });
     return shards === undefined ? "its log is not open" : JSON.stringify({ damage: this.#node?.status.damage, shards });
   }
 }
@@ -340,6 +341,13 @@ function pacesOf({ plans, placements, nodes, initialMembers }: ClusterSwarm): Co
     reportMs: placements > 0 || nodes > initialMembers ? 250 : 500,
     planner: plans ? { listenMs: 100, checkIntervalMs: 100 } : { listenMs: Infinity },
   };
+}
+
+function membershipOf({ membershipPercent }: ClusterSwarm): typeof defaultMembershipSettings {
+  const { linkMs, refuteMs, trustMs, calmMs } = defaultMembershipSettings;
+  const scaled = (ms: number): number => (ms * membershipPercent) / 100;
+  const timeouts = { linkMs: scaled(linkMs), refuteMs: scaled(refuteMs), trustMs: scaled(trustMs) };
+  return { ...timeouts, calmMs: scaled(calmMs), checkpointRecords: 10 };
 }
 
 function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
@@ -376,7 +384,7 @@ function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
     replica: { recordsInFlightMax, recordBytesTarget, queuedItemsMax },
     checkpoints: { intervalMs: swarm.checkpointIntervalMs, sliceMs: swarm.sliceMs },
     forwarding: swarm.forwardingLimits,
-    publisher: { logRecordsMin: 10, checkIntervalMs: 300 },
+    publisher: { logRecordsMin: 10, checkIntervalMs: 150 },
     snapshots: {
       chunkBytes: swarm.snapshotChunkBytes,
       windowChunks: 2,

@@ -55,6 +55,10 @@ export interface ModelServiceOptions {
   readonly valueBytesMax?: number;
   /** The capacity of all logs together. Appends beyond it fail with LOG_FULL, except those of the metadata. */
   readonly bytesMax?: number;
+  /** Called when a log has got a batch. */
+  readonly onBatch?: (log: string, batch: Uint8Array) => void;
+  /** Called when a log was trimmed or removed, or a blob was removed. */
+  readonly onRemoval?: () => void;
   /** Called when a register has changed. */
   readonly onRegister?: (key: string, version: number, value: Uint8Array) => void;
   readonly failpoint?: ExternalFailpoint;
@@ -63,6 +67,14 @@ export interface ModelServiceOptions {
    * {@link ModelEnsemble.failOver}.
    */
   readonly hasStandby?: boolean;
+}
+
+/** The process at the other end of a connection. */
+export interface ModelClient {
+  /** Answers and hints come on this clock, so they wait while the process is paused. */
+  readonly clock: Pick<Clock, "setTimer">;
+  /** True while no request of this process reaches the service. */
+  readonly isCutOff: () => boolean;
 }
 
 /** The state of the model service, shared by all nodes. */
@@ -90,8 +102,8 @@ export class ModelEnsemble {
    * Returns a handle for one node. Closing it models the node's death: requests in flight are executed, but their
    * promises never settle.
    */
-  connect(marks?: MarkStore): ExternalService {
-    return new ModelService(this, marks);
+  connect(marks?: MarkStore, client?: ModelClient): ExternalService {
+    return new ModelService(this, marks, client ?? { clock: this.options.clock, isCutOff: () => false });
   }
 
   /**
@@ -132,9 +144,11 @@ class ModelService implements ExternalService {
   readonly ensemble: ModelEnsemble;
   /** The marks that the node keeps on its own disk. */
   readonly marks: MarkStore | undefined;
+  readonly client: ModelClient;
   isClosed = false;
 
-  constructor(ensemble: ModelEnsemble, marks: MarkStore | undefined) {
+  constructor(ensemble: ModelEnsemble, marks: MarkStore | undefined, client: ModelClient) {
+    this.client = client;
     this.ensemble = ensemble;
     this.marks = marks;
     this.valueBytesMax = ensemble.options.valueBytesMax ?? 1024 * 1024;
@@ -150,7 +164,7 @@ class ModelService implements ExternalService {
     this.blobs = {
       put: (name, bytes) => this.call("write", () => void ensemble.blobs.set(name, bytes.slice())),
       get: (name) => this.call("read", () => ensemble.blobs.get(name)),
-      remove: (name) => this.call("write", () => void ensemble.blobs.delete(name)),
+      remove: (name) => this.remove(() => void ensemble.blobs.delete(name)),
       list: (prefix) =>
         this.call("read", () => [...ensemble.blobs.keys()].filter((name) => name.startsWith(prefix)).sort()),
     };
@@ -183,7 +197,15 @@ class ModelService implements ExternalService {
   }
 
   removeLog(log: string): Promise<void> {
-    return this.call("write", () => void this.ensemble.logs.delete(log));
+    return this.remove(() => void this.ensemble.logs.delete(log));
+  }
+
+  /** Sends a request that removes data. */
+  remove(effect: () => void): Promise<void> {
+    return this.call("write", () => {
+      effect();
+      this.ensemble.options.onRemoval?.();
+    });
   }
 
   close(): Promise<void> {
@@ -201,12 +223,13 @@ class ModelService implements ExternalService {
     const { takeovers } = ensemble;
     return new Promise((resolve, reject) => {
       const after = (ms: number, action: () => void): void => void clock.setTimer(ms, action);
-      const settle = (action: () => void): void => {
-        if (!this.isClosed) action();
-      };
+      const settleAfter = (ms: number, action: () => void): void =>
+        void this.client.clock.setTimer(ms, () => {
+          if (!this.isClosed) action();
+        });
       const noAnswer = (): void =>
-        after(timeoutMs, () =>
-          settle(() => reject(new QuipuError(kind === "read" ? "NOQUORUM" : "LOG_APPEND_UNKNOWN", "model: no answer"))),
+        settleAfter(timeoutMs, () =>
+          reject(new QuipuError(kind === "read" ? "NOQUORUM" : "LOG_APPEND_UNKNOWN", "model: no answer")),
         );
       const carryOut = (answer: boolean): void => {
         if (ensemble.takeovers !== takeovers) {
@@ -214,15 +237,15 @@ class ModelService implements ExternalService {
           return;
         }
         new Promise<Result>((done) => done(effect())).then(
-          (result) => answer && after(delay(), () => settle(() => resolve(result))),
-          (error: unknown) => answer && after(delay(), () => settle(() => reject(error as Error))),
+          (result) => answer && settleAfter(delay(), () => resolve(result)),
+          (error: unknown) => answer && settleAfter(delay(), () => reject(error as Error)),
         );
       };
       if (this.isClosed) return;
       after(delay(), () => {
-        if (ensemble.isDown) {
+        if (ensemble.isDown || this.client.isCutOff()) {
           // The request is refused, or gets no answer.
-          if (random.chance(1, 2)) settle(() => reject(new QuipuError("NOQUORUM", "model: refused")));
+          if (random.chance(1, 2)) settleAfter(0, () => reject(new QuipuError("NOQUORUM", "model: refused")));
           else noAnswer();
         } else if (draw < requestsLost) noAnswer();
         else if (draw < requestsLost + answersLost) {
@@ -268,7 +291,9 @@ class ModelHandle implements ExternalLog {
     invariant(batch.length <= this.#service.valueBytesMax, `a batch of ${batch.length} bytes`);
     const head = await this.#service.call("write", () => {
       this.#service.ensemble.checkSpace(this.#name, batch.length);
-      return this.#log.append(at, batch, tail);
+      const appended = this.#log.append(at, batch, tail);
+      if (appended !== undefined) this.#service.ensemble.options.onBatch?.(this.#name, batch);
+      return appended;
     });
     return head === undefined ? undefined : this.#shown(head);
   }
@@ -302,11 +327,11 @@ class ModelHandle implements ExternalLog {
   }
 
   trim(firstBatch: number, trimmedUpTo: Lsn): Promise<void> {
-    return this.#service.call("write", () => this.#log.trim(firstBatch, trimmedUpTo));
+    return this.#service.remove(() => this.#log.trim(firstBatch, trimmedUpTo));
   }
 
   watch(onHint: (nextBatch?: number) => void): { readonly close: () => void } {
-    const { random, clock } = this.#service.ensemble.options;
+    const [{ random }, { clock }] = [this.#service.ensemble.options, this.#service.client];
     const log = this.#log;
     const watcher = (nextBatch: number): void => {
       const { delayMsMax, hintsMissed, hintsWrong } = this.#service.ensemble.faults;

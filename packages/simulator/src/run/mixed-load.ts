@@ -86,7 +86,9 @@ export class MixedLoad implements Load {
 
   get progress(): number {
     const { scheduler, swarm } = this.#options;
-    return Math.max(1 - this.#goesLeft / swarm.goes, scheduler.nowUs / usMax, scheduler.events / eventsMax);
+    // New nodes need seconds to take over from those that were lost.
+    const us = swarm.isInDatastore ? 2 * usMax : usMax;
+    return Math.max(1 - this.#goesLeft / swarm.goes, scheduler.nowUs / us, scheduler.events / eventsMax);
   }
 
   /** True once clients start no new requests. In a growing cluster, they continue until the faults end. */

@@ -11,6 +11,7 @@ import { ClusterCoverage } from "../cluster/cluster-state.ts";
 import { ChainCheckers } from "../cluster/chain-checkers.ts";
 import { Chaos } from "../cluster/chaos.ts";
 import { CounterLoad } from "../cluster/counter-load.ts";
+import { DatastoreChecker } from "../cluster/datastore-checker.ts";
 import { drawSettings } from "../cluster/draw-settings.ts";
 import { Enrolment } from "../cluster/enrolment.ts";
 import { describe } from "../cluster/error-text.ts";
@@ -30,6 +31,7 @@ import { ServiceLoss } from "../cluster/service-loss.ts";
 import { ClusterService } from "../cluster/service.ts";
 import { Standing } from "../cluster/standing.ts";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
+import { TotalLoss } from "../cluster/total-loss.ts";
 import { Recoveries } from "../copies/recoveries.ts";
 import { Effects } from "../effects.ts";
 import { Epilogue } from "../epilogue.ts";
@@ -93,6 +95,7 @@ export class ClusterSimulation {
   readonly #isBlind: boolean;
   readonly #groupCheckers = new Map<number, ConsensusChecker>();
   readonly #chains: ChainCheckers;
+  readonly #datastore: DatastoreChecker | undefined;
   readonly #promises: Promises;
   readonly #network: SimulatedNetwork;
   readonly #service: ClusterService | undefined;
@@ -124,18 +127,10 @@ export class ClusterSimulation {
     const isCounted = this.#swarm.workloads.length === 0;
     this.#histories = isCounted ? [history] : Array.from({ length: shards }, () => this.#makeRecords());
     this.#isBlind = options.isBlind ?? false;
-    this.#chains = new ChainCheckers({
-      shards,
-      effects: this.#effects,
-      isSplitting: this.#swarm.splits > 0 || this.#swarm.plansShards,
-      onShard: () => this.#histories.push(this.#makeRecords()),
-      checkerOf: (group) => this.#groupCheckers.get(group),
-      stateUpTo: (member, shard) => this.#hostOf(member)?.stores.stateUpTo(member, shard) ?? 0,
-      nodeUpTo: (node, shard) => {
-        const host = this.#hosts[node - 1];
-        return host?.member === undefined ? 0 : host.stores.stateUpTo(host.member as MemberId, shard);
-      },
-    });
+    this.#chains = this.#makeChains();
+    this.#datastore = this.#swarm.isInDatastore
+      ? new DatastoreChecker({ chains: this.#chains, histories: this.#histories, effects: this.#effects })
+      : undefined;
     this.#promises = new Promises((group) => this.#groupCheckers.get(group));
     this.#network = this.#makeNetwork(split());
     this.#service = this.#makeService(options.failpoints?.external);
@@ -157,7 +152,7 @@ export class ClusterSimulation {
       belongs: (group, node) => this.#chains.isOn(group, node),
       service: this.#service,
       isAhead: (group) => this.#chains.isAhead(group),
-      mayDamage: (host) => this.#swarm.isExternalLog || this.#standing.mayDamage(host),
+      mayDamage: (host) => this.#swarm.isInDatastore || this.#standing.mayDamage(host),
       mayWipeEarly: (host) =>
         !this.#enrolment.hasCluster && this.#standing.mayWipeEarly(host, this.#swarm.initialMembers),
       isOn: () => this.#hasFaults,
@@ -226,6 +221,13 @@ export class ClusterSimulation {
     this.#faultsSinceUs = this.#scheduler.nowUs;
     this.#chaos.start();
     this.#growth.start();
+    if (this.#datastore === undefined || !this.#swarm.losesAllNodes) return;
+    new TotalLoss({
+      random: new SeededRandom((this.#seed ^ lossSeed) >>> 0),
+      ...{ scheduler: this.#scheduler, hosts: this.#hosts, datastore: this.#datastore, effects: this.#effects },
+      isOn: () => this.#hasFaults,
+      progress: () => this.#load.progress,
+    }).start();
   }
 
   get #hasFaults(): boolean {
@@ -298,6 +300,25 @@ export class ClusterSimulation {
 
   // The parts
 
+  #makeChains(): ChainCheckers {
+    return new ChainCheckers({
+      shards: this.#swarm.shards,
+      effects: this.#effects,
+      isSplitting: this.#swarm.splits > 0 || this.#swarm.plansShards,
+      onShard: () => this.#histories.push(this.#makeRecords()),
+      checkerOf: (group) => this.#groupCheckers.get(group),
+      recordOnService: (log, index) =>
+        this.#datastore === undefined || this.#service?.hasLost === true
+          ? "unknown"
+          : this.#datastore.recordOf(log, index),
+      stateUpTo: (member, shard) => this.#hostOf(member)?.stores.stateUpTo(member, shard) ?? 0,
+      nodeUpTo: (node, shard) => {
+        const host = this.#hosts[node - 1];
+        return host?.member === undefined ? 0 : host.stores.stateUpTo(host.member as MemberId, shard);
+      },
+    });
+  }
+
   #makeNetwork(random: Random): SimulatedNetwork {
     return new SimulatedNetwork({
       scheduler: this.#scheduler,
@@ -340,14 +361,17 @@ export class ClusterSimulation {
       scheduler: this.#scheduler,
       split: () => new SeededRandom(random.uint32()),
       failpoint,
-      hasSmallLimits: this.#swarm.isExternalLog,
-      onRegister: (key, version, value) => this.#guard(() => this.#chains.stored(key, version, value)),
-      isHarsh: this.#swarm.isServiceHarsh,
-      hasStandby: this.#swarm.losesBatches,
+      swarm: this.#swarm,
+      checker: this.#datastore,
+      guard: (action) => this.#guard(action),
+      onMetadata: () => {
+        if (this.#hasFaults) this.#chaos.badMoment(this.#hosts[this.#random.below(this.#hosts.length)] as ClusterHost);
+      },
       // A log is deleted once it leaves the chain. A node that does not know that yet finds it damaged.
       onDamage: (error) =>
         this.#guard(() => {
-          const isExpected = this.#service?.hasLost === true || !this.#chains.names(error.message);
+          const isNeeded = this.#chains.names(error.message) || error.message.includes("log metadata-");
+          const isExpected = this.#service?.hasLost === true || !isNeeded;
           check(isExpected, "fatal-without-fault", () => error.message);
         }),
     });
@@ -362,7 +386,9 @@ export class ClusterSimulation {
       effects: this.#effects,
       faulty: () => this.#isFaulty,
       hosts: () => this.#hosts,
-      hasLostDisk: () => this.#hosts.some((host) => host.hasLostDisk || (host.isRetired && !this.#swarm.grows)),
+      hasLostDisk: () =>
+        !this.#swarm.isInDatastore &&
+        this.#hosts.some((host) => host.hasLostDisk || (host.isRetired && !this.#swarm.grows)),
       guard: (action) => this.#guard(action),
     });
   }
@@ -409,7 +435,7 @@ export class ClusterSimulation {
           for (const state of states) this.#coverage.count(fault, state);
         },
         faulty: () => this.#hasFaults,
-        mayDamage: () => this.#standing.mayDamage(host),
+        mayDamage: () => this.#swarm.isInDatastore || this.#standing.mayDamage(host),
         stepped: (group) => this.#stepped(host, group),
         recovered: (shard) => this.#recovered(host, shard),
         started: () => this.#started(host),

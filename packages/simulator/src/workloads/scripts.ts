@@ -9,7 +9,6 @@ import { QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
 import type { ClusterHost } from "../cluster/host.ts";
 import type { LoadOptions } from "../cluster/load.ts";
-import { nameOf } from "../cluster/peer-ports.ts";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText, textOf } from "../text.ts";
 import { EventFollower } from "./event-follower.ts";
@@ -107,7 +106,7 @@ export class ScriptWorkload implements MixedWorkload {
     const hosts = this.#load.hosts.filter(({ isReachable, isRetired }) => isReachable && !isRetired);
     const reader = hosts.find((host) => !hasShard(host)) ?? hosts.at(-1);
     if (reader === undefined) return;
-    const to = hosts.filter((host) => host !== reader).map(({ node }) => nameOf(node));
+    const to = hosts.filter((host) => host !== reader).map(({ name }) => name);
     if (hasShard(reader)) reader.operate("move of a shard", { type: "moveShard", shard, to });
     this.#counters.push(counter);
     this.#isMoving = true;
