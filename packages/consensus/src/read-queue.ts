@@ -3,19 +3,15 @@
  * requests gather for the next. Numbers only increase within a term: an echo of an older number proves nothing about a
  * request that arrived after it.
  */
+import { invariant } from "@quipu/core";
 import type { RequestId } from "./contract.ts";
+import type { Outbox } from "./outbox.ts";
 import type { LogIndex } from "./quantities.ts";
-
-export interface ConfirmedReads {
-  readonly requests: readonly RequestId[];
-  readonly index: LogIndex;
-}
 
 export class ReadQueue {
   #number = 0;
   #gathering: RequestId[] = [];
-  #asked: { readonly number: number; readonly requests: RequestId[]; readonly index: LogIndex }[] = [];
-  #waiting = 0;
+  #asked: { readonly requests: readonly RequestId[]; readonly index: LogIndex } | undefined;
 
   /** The last barrier requested; every message of the leader carries it. */
   get number(): number {
@@ -23,7 +19,7 @@ export class ReadQueue {
   }
 
   get waiting(): number {
-    return this.#waiting;
+    return this.#gathering.length + (this.#asked?.requests.length ?? 0);
   }
 
   get gathers(): boolean {
@@ -32,36 +28,35 @@ export class ReadQueue {
 
   /** True while a batch waits for its echoes. */
   get asks(): boolean {
-    return this.#asked.length > 0;
+    return this.#asked !== undefined;
   }
 
   add(request: RequestId): void {
-    this.#waiting += 1;
     this.#gathering.push(request);
   }
 
   /** Turns the gathered requests into a batch. Everything committed when they arrived is at or below `committed`. */
   ask(committed: LogIndex): void {
+    invariant(this.#asked === undefined, "a second batch of reads waits for its echoes");
     this.#number += 1;
-    this.#asked.push({ number: this.#number, requests: this.#gathering, index: committed });
+    this.#asked = { requests: this.#gathering, index: committed };
     this.#gathering = [];
   }
 
-  /** Removes and returns the next batch that is confirmed if a quorum has echoed `number`. */
-  takeConfirmed(number: number): ConfirmedReads | undefined {
-    const first = this.#asked[0];
-    if (first === undefined || first.number > number) return undefined;
-    this.#asked.shift();
-    this.#waiting -= first.requests.length;
-    return first;
+  /** Answers the batch if the `number` that a quorum has echoed confirms it, and returns true then. */
+  confirm(number: number, outbox: Outbox<unknown>): boolean {
+    if (this.#asked === undefined || this.#number > number) return false;
+    const { requests, index } = this.#asked;
+    this.#asked = undefined;
+    for (const request of requests) outbox.push({ type: "barrierReady", request, index });
+    return true;
   }
 
   /** Removes and returns all waiting requests, in order. */
   takeAll(): readonly RequestId[] {
-    const all = [...this.#asked.flatMap((batch) => batch.requests), ...this.#gathering];
-    this.#asked = [];
+    const all = [...(this.#asked?.requests ?? []), ...this.#gathering];
+    this.#asked = undefined;
     this.#gathering = [];
-    this.#waiting = 0;
     return all;
   }
 }

@@ -4,6 +4,7 @@
  */
 import type { Entry, RequestId } from "../contract.ts";
 import { entryOverheadBytes, moved } from "../entries.ts";
+import { heard, refuseAppend, tickHeartbeat, tickTransfer } from "../leadership.ts";
 import type { LogIndex, MemberId } from "../quantities.ts";
 import { ReadQueue } from "../read-queue.ts";
 import { Acknowledgements } from "./acknowledgements.ts";
@@ -13,7 +14,7 @@ import { askBarrier, confirmBarriers } from "./reads.ts";
 import { announceChosen, broadcastHeartbeat, sendAccepts, sendToAll } from "./replication.ts";
 import type { Answer, Leader } from "./role.ts";
 import type { PaxosState } from "./state.ts";
-import { continueTransfer, tickTransfer } from "./transfer.ts";
+import { continueTransfer } from "./transfer.ts";
 
 /** Becomes the leader after phase 1. `recoveredUpTo` is the last slot for which a value was found. */
 export function becomeLeader(state: PaxosState, answers: ReadonlyMap<MemberId, Answer>, recoveredUpTo: LogIndex): void {
@@ -41,11 +42,8 @@ export function becomeLeader(state: PaxosState, answers: ReadonlyMap<MemberId, A
 }
 
 export function tickLeader(state: PaxosState, leader: Leader): void {
-  tickTransfer(state, leader);
-  leader.heartbeatElapsedTicks += 1;
-  if (leader.heartbeatElapsedTicks < state.settings.heartbeatTicks) return;
-  leader.heartbeatElapsedTicks = 0;
-  broadcastHeartbeat(state, leader);
+  tickTransfer(leader, state.settings);
+  if (tickHeartbeat(leader, state.settings)) broadcastHeartbeat(state, leader);
 }
 
 /**
@@ -117,22 +115,8 @@ export function onHeartbeatReply(
   continueTransfer(state, leader, from);
 }
 
-/** An answer in the leader's own ballot shows that its sender is alive, and which barrier it echoes. */
-function heard(leader: Leader, from: MemberId, barrier: number): Progress | undefined {
-  const progress = leader.progress.get(from);
-  if (progress === undefined) return undefined;
-  progress.active = true;
-  // Ignore barriers that were not requested yet: such an echo could confirm a future request.
-  if (barrier > progress.barrier && barrier <= leader.reads.number) progress.barrier = barrier;
-  return progress;
-}
-
 export function propose(state: PaxosState, leader: Leader, request: RequestId, records: readonly Uint8Array[]): void {
-  if (refuseBehindSeal(state, request)) return;
-  if (leader.transfer !== undefined) {
-    state.outbox.reply(request, "dropped", undefined);
-    return;
-  }
+  if (refuseAppend(state, leader, request)) return;
   if (isFull(state, records)) {
     state.refuse(request, "overloaded");
     return;
@@ -164,16 +148,6 @@ function append(state: PaxosState, leader: Leader, entries: readonly Entry[]): v
   sendToAll(state, leader);
 }
 
-/**
- * After a seal nothing is accepted. While the seal is not chosen the answer is `dropped`: "sealed" would send the
- * caller to a successor that may never exist, but it is certain that nothing was proposed.
- */
-function refuseBehindSeal(state: PaxosState, request: RequestId): boolean {
-  if (state.log.sealIndex === undefined) return false;
-  state.outbox.reply(request, state.log.sealedAt === undefined ? "dropped" : "sealed", undefined);
-  return true;
-}
-
 /** Ignores all limits, because a full log must still be able to end. */
 export function seal(state: PaxosState, leader: Leader, request: RequestId): void {
   const { sealIndex } = state.log;
@@ -182,9 +156,7 @@ export function seal(state: PaxosState, leader: Leader, request: RequestId): voi
     state.refuse(request, "sealed");
   } else if (sealIndex !== undefined) {
     state.outbox.push({ type: "proposed", request, term, first: sealIndex, last: sealIndex });
-  } else if (leader.transfer !== undefined) {
-    state.outbox.reply(request, "dropped", undefined);
-  } else {
+  } else if (!refuseAppend(state, leader, request)) {
     const index = moved(state.log.last, 1);
     append(state, leader, [{ index, term, kind: "seal" }]);
     state.outbox.push({ type: "proposed", request, term, first: index, last: index });

@@ -5,19 +5,8 @@
  */
 import { invariant, unreachable } from "@quipu/core";
 import { sameConfiguration } from "../configuration.ts";
-import type {
-  ConsensusCore,
-  CoreOptions,
-  CoreView,
-  Effect,
-  Entry,
-  Input,
-  LogStart,
-  RequestId,
-  Role,
-} from "../contract.ts";
-import { moved } from "../entries.ts";
-import type { LogIndex, MemberId, Term } from "../quantities.ts";
+import type { ConsensusCore, CoreOptions, CoreView, Effect, Entry, Input, LogStart } from "../contract.ts";
+import type { LogIndex, MemberId } from "../quantities.ts";
 import { installed, onAccept, onChosen, onHeartbeat, onPrepare, onSnapshotNeeded } from "./acceptor.ts";
 import { ballotLeapMax } from "./ballot.ts";
 import type { MultiPaxosFailpoint } from "./failpoint.ts";
@@ -34,21 +23,16 @@ import {
   tickCandidate,
 } from "./proposer.ts";
 import { readBarrier } from "./reads.ts";
-import type { Leader } from "./role.ts";
 import type { MultiPaxosSettings } from "./settings.ts";
 import { PaxosState } from "./state.ts";
 import { startTransfer } from "./transfer.ts";
 
 export class MultiPaxos implements ConsensusCore<PaxosMessage> {
   readonly #state: PaxosState;
-  #reportedRole: Role = "follower";
-  #reportedTerm: Term;
-  #reportedLeader: MemberId | undefined;
   #reportedConfiguration: LogStart["configuration"];
 
   constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint }) {
     this.#state = new PaxosState(options);
-    this.#reportedTerm = this.#state.promised;
     this.#reportedConfiguration = this.#state.log.start.configuration;
   }
 
@@ -63,10 +47,12 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
         break;
       case "propose":
         if (input.records.length === 0) invariant(false, `proposal ${input.request} has no records`);
-        this.#asLeader(input.request, (leader) => propose(state, leader, input.request, input.records));
+        if (state.role.role === "leader") propose(state, state.role, input.request, input.records);
+        else state.refuseChange(input.request);
         break;
       case "seal":
-        this.#asLeader(input.request, (leader) => seal(state, leader, input.request));
+        if (state.role.role === "leader") seal(state, state.role, input.request);
+        else state.refuseChange(input.request);
         break;
       case "readBarrier":
         if (state.role.role === "leader") readBarrier(state, state.role, input.request);
@@ -83,7 +69,7 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
         this.#persisted(input.token);
         break;
       case "trim":
-        this.#trim(input.upTo);
+        state.trim(input.upTo);
         break;
       case "installed":
         installed(state, input.start, input.isOwn === true);
@@ -105,35 +91,15 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
   }
 
   startAt(index: LogIndex): LogStart | undefined {
-    const { log, delivered } = this.#state;
-    // A log that began after its seal would no longer know that it is sealed.
-    const sealedBelow = log.sealedAt !== undefined && index >= log.sealedAt;
-    return index > delivered || sealedBelow ? undefined : log.startAt(index);
+    return this.#state.startAt(index);
   }
 
   inspect(): CoreView {
-    const { log, role } = this.#state;
-    const progress = role.role === "leader" ? [...role.progress] : [];
-    return Object.freeze({
-      member: this.#state.member,
-      role: role.role,
-      term: this.#state.promised,
-      vote: undefined,
-      leader: this.#state.leader,
-      start: log.start,
-      last: log.last,
-      lastTerm: log.lastTerm,
-      committed: log.committed,
-      delivered: this.#state.delivered,
-      persisted: log.persisted,
-      sealedAt: log.sealedAt,
-      configuration: log.start.configuration,
-      configurationIndex: log.start.index,
-      progress: progress
-        .map(([member, { state, match, next, active }]) => ({ member, state, match, next, active }))
-        .sort((a, b) => a.member - b.member),
-      droppedMessages: this.#state.droppedMessages,
-    });
+    const { log, role, promised } = this.#state;
+    const others = role.role === "leader" ? [...role.progress] : [];
+    const progress = others.map(([member, { state, match, next, active }]) => ({ member, state, match, next, active }));
+    const { configuration, index: configurationIndex } = log.start;
+    return this.#state.view({ term: promised, vote: undefined, configuration, configurationIndex, progress });
   }
 
   #tick(): void {
@@ -204,13 +170,6 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
     }
   }
 
-  /** For requests that change the log: any member that knows that the log is sealed says so, leader or not. */
-  #asLeader(request: RequestId, take: (leader: Leader) => void): void {
-    const { role, log } = this.#state;
-    if (role.role === "leader") take(role);
-    else this.#state.refuse(request, log.sealedAt === undefined ? "dropped" : "sealed");
-  }
-
   #persisted(token: number): void {
     const state = this.#state;
     const before = state.log.persisted;
@@ -220,21 +179,12 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
     state.deliver();
   }
 
-  #trim(upTo: LogIndex): void {
-    const { log, delivered, outbox } = this.#state;
-    // Keep the seal: without it the log would be open again after a restart.
-    const highest = log.sealedAt === undefined ? delivered : moved(log.sealedAt, -1);
-    const index = upTo < highest ? upTo : highest;
-    if (index > log.start.index) outbox.persist().trim = log.trim(index);
-  }
-
   /** Ends the step and reports what changed. */
   #finish(): readonly Effect<PaxosMessage>[] {
     const state = this.#state;
     const { log, outbox } = state;
     state.deliver();
     state.noteChosen();
-    this.#checkOrder();
     const { configuration } = log.start;
     if (
       configuration !== this.#reportedConfiguration &&
@@ -243,23 +193,7 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
       this.#reportedConfiguration = configuration;
       outbox.push({ type: "configuration", configuration, index: log.start.index });
     }
-    const { role, term, leader } = { role: state.role.role, term: state.promised, leader: state.leader };
-    if (role !== this.#reportedRole || term !== this.#reportedTerm || leader !== this.#reportedLeader) {
-      this.#reportedRole = role;
-      this.#reportedTerm = term;
-      this.#reportedLeader = leader;
-      outbox.push({ type: "role", role, term, leader });
-    }
-    return outbox.take();
-  }
-
-  /** Checks start <= delivered <= committed <= last, and that only durable entries are delivered. */
-  #checkOrder(): void {
-    const { log, delivered } = this.#state;
-    const { start, committed, last, persisted } = log;
-    const isInOrder = start.index <= delivered && delivered <= committed && committed <= last;
-    if (isInOrder && delivered <= persisted) return;
-    invariant(false, `A7: out of order: ${start.index}, ${delivered}, ${committed}, ${last}; ${persisted} durable`);
+    return state.endStep(state.promised, "A7");
   }
 }
 

@@ -37,12 +37,5 @@ export function confirmBarriers(state: PaxosState, leader: Leader): void {
   const number = reachedBy(state.voters, state.quorums.phase2, (member) =>
     member === state.member ? leader.reads.number : (leader.progress.get(member)?.barrier ?? 0),
   );
-  for (;;) {
-    const confirmed = leader.reads.takeConfirmed(number);
-    if (confirmed === undefined) break;
-    for (const request of confirmed.requests) {
-      state.outbox.push({ type: "barrierReady", request, index: confirmed.index });
-    }
-  }
-  if (!leader.reads.asks) askBarrier(state, leader);
+  if (leader.reads.confirm(number, state.outbox)) askBarrier(state, leader);
 }

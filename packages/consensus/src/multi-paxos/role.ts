@@ -1,7 +1,7 @@
 /** Roles: state that only one role needs exists only in its variant. */
 import type { Entry } from "../contract.ts";
+import type { Leadership } from "../leadership.ts";
 import type { LogIndex, MemberId } from "../quantities.ts";
-import type { ReadQueue } from "../read-queue.ts";
 import type { Acknowledgements } from "./acknowledgements.ts";
 import type { AcceptedBallot } from "./messages.ts";
 import type { Progress } from "./progress.ts";
@@ -43,22 +43,10 @@ export interface Answer {
 }
 
 /** A member that has completed phase 1 and proposes values (phase 2). */
-export interface Leader {
-  readonly role: "leader";
-  /** One entry for every other member. */
-  readonly progress: Map<MemberId, Progress>;
-  readonly reads: ReadQueue;
+export interface Leader extends Leadership<Progress> {
   /** The voters that have accepted each slot after the chosen prefix. */
   readonly acknowledgements: Acknowledgements;
   /** The last slot recovered in phase 1. Until it is chosen, the leader may not know everything that is chosen. */
   readonly recoveredUpTo: LogIndex;
   heartbeatNumber: number;
-  heartbeatElapsedTicks: number;
-  transfer: Transfer | undefined;
-}
-
-/** A leadership transfer in progress. */
-export interface Transfer {
-  readonly to: MemberId;
-  elapsedTicks: number;
 }

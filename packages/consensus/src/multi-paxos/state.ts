@@ -1,12 +1,12 @@
 /**
- * State that every role has: the promise, what was accepted, the slots, what was delivered; and the few steps common to
+ * State that every role has: the promise, what was accepted, the slots; and the few steps common to
  * all roles. The rules of each subject are in their own files, as functions on this state.
  */
-import { invariant, type Random } from "@quipu/core";
+import { invariant } from "@quipu/core";
 import { membersOf } from "../configuration.ts";
-import type { CoreOptions, Entry, HardState, LogStart, ReplyReason, RequestId } from "../contract.ts";
+import type { CoreOptions, Entry, HardState, LogStart } from "../contract.ts";
+import { CoreState } from "../core-state.ts";
 import { entryBytes, higher, lower, moved } from "../entries.ts";
-import { Outbox } from "../outbox.ts";
 import type { LogIndex, MemberId, Term } from "../quantities.ts";
 import { noBallot, ordinalsMax, proposerOf } from "./ballot.ts";
 import { Election } from "./election.ts";
@@ -14,7 +14,7 @@ import type { MultiPaxosFailpoint } from "./failpoint.ts";
 import { PaxosLog } from "./log.ts";
 import type { AcceptedBallot, PaxosMessage } from "./messages.ts";
 import type { RoleState } from "./role.ts";
-import { checkSettings, type MultiPaxosSettings } from "./settings.ts";
+import { checkPaxosSettings, type MultiPaxosSettings } from "./settings.ts";
 
 const nothingAccepted: AcceptedBallot = { ballot: noBallot, freeFrom: 0 as LogIndex };
 
@@ -29,16 +29,14 @@ interface PendingBallot {
   bytes: number;
 }
 
-export class PaxosState {
-  readonly member: MemberId;
+export class PaxosState extends CoreState<PaxosMessage> {
   readonly settings: MultiPaxosSettings;
-  readonly random: Random;
   readonly failpoint: MultiPaxosFailpoint | undefined;
   readonly log: PaxosLog;
-  readonly outbox: Outbox<PaxosMessage> = new Outbox();
+  /** The log itself knows which of its slots are durable. */
+  readonly durability: Pick<PaxosLog, "persisted" | "completedToken">;
   readonly election: Election;
   role: RoleState = { role: "follower", leader: undefined, silentTicks: 0 };
-  droppedMessages = 0;
   /** Fixed for the lifetime of the group; empty in a member that has not joined a group yet. */
   #voters: readonly MemberId[] = [];
   #others: readonly MemberId[] = [];
@@ -53,27 +51,21 @@ export class PaxosState {
   #pending: PendingBallot | undefined;
   /** Every slot up to this one is chosen, or accepted in `accepted.ballot`. */
   #received: LogIndex;
-  /** start.index <= delivered <= min(committed, persisted); never decreases. */
-  #delivered: LogIndex;
   /** The delivered position that the hard state on disk contains. */
   #noted: LogIndex;
   #writtenToken = 0;
-  /** Answers may be sent only once this persist is durable: it holds the promise or log start that they report. */
-  #gateToken = 0;
 
   constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint }) {
-    checkSettings(options.settings);
-    this.member = options.member;
+    super(options);
+    checkPaxosSettings(options.settings);
     this.settings = options.settings;
-    this.random = options.random;
     this.failpoint = options.failpoint;
     const { hardState, start, entries } = options.restored;
-    this.log = new PaxosLog(options.restored);
+    this.log = this.durability = new PaxosLog(options.restored);
     this.election = new Election(hardState.term, options.random, options.settings);
     this.#quorums = quorumsOf([], options.settings);
     this.#promised = hardState.term;
     this.#accepted = hardState.accepted ?? nothingAccepted;
-    this.#delivered = start.index;
     this.#received = this.log.committed;
     this.#noted = higher(this.log.committed, start.index);
     this.join(start);
@@ -126,16 +118,6 @@ export class PaxosState {
   /** Everything up to here is durable, and is chosen or accepted in the latest leader's ballot. */
   get match(): LogIndex {
     return lower(this.held, this.log.persisted);
-  }
-
-  get delivered(): LogIndex {
-    return this.#delivered;
-  }
-
-  /** The leader, as far as this member knows. */
-  get leader(): MemberId | undefined {
-    if (this.role.role === "leader") return this.member;
-    return this.role.role === "follower" ? this.role.leader : undefined;
   }
 
   /** Joins the group described by this start. This is permanent. */
@@ -263,32 +245,13 @@ export class PaxosState {
     this.#received = received;
   }
 
-  commitTo(to: LogIndex): void {
-    const before = this.log.committed;
-    if (to > before) this.log.commitTo(to);
-    this.deliver();
-  }
-
-  /**
-   * Delivers entries that are both chosen and durable on this member, so that the state never gets ahead of the log.
-   */
-  deliver(): void {
-    const upTo = lower(this.log.committed, this.log.persisted);
-    if (upTo <= this.#delivered) return;
-    this.#delivered = upTo;
-    this.outbox.push({ type: "commit", upTo });
-  }
-
   /** A state snapshot replaces everything up to `start.index`. */
   restart(start: LogStart): void {
     const persist = this.outbox.persist();
-    const kept = this.log.restart(start, persist.token);
-    persist.restart = start;
-    persist.append = kept;
-    this.#delivered = start.index;
+    persist.append = this.log.restart(start, persist.token);
+    this.restarted(start);
     this.#noted = start.index;
     this.#received = higher(this.#received, start.index);
-    this.#gateToken = persist.token;
     this.advance();
   }
 
@@ -305,35 +268,17 @@ export class PaxosState {
    * log may never have a quorum again, so after a restart nobody could tell this member what was chosen.
    */
   noteChosen(): void {
-    const unnoted = this.#delivered - this.#noted;
-    const isAtSeal = unnoted > 0 && this.#delivered + 1 >= (this.log.sealIndex ?? Infinity);
+    const unnoted = this.delivered - this.#noted;
+    const isAtSeal = unnoted > 0 && this.delivered + 1 >= (this.log.sealIndex ?? Infinity);
     if (isAtSeal || (this.outbox.openToken !== undefined && unnoted >= this.settings.chosenNotedSlots))
       this.#persistHardState(false);
-  }
-
-  drop(): void {
-    this.droppedMessages += 1;
-  }
-
-  send(to: MemberId, message: PaxosMessage): void {
-    this.outbox.send(to, message);
-  }
-
-  /** Sends an answer once the promise (or log start) that it reports is durable. */
-  answer(to: MemberId, message: PaxosMessage): void {
-    if (this.#gateToken > this.log.completedToken) this.outbox.sendAfter(to, message);
-    else this.outbox.send(to, message);
-  }
-
-  refuse(request: RequestId, reason: ReplyReason): void {
-    this.outbox.reply(request, reason, this.leader);
   }
 
   #persistHardState(isGate = true): void {
     const persist = this.outbox.persist();
     persist.hardState = this.#hardState();
-    this.#noted = this.#delivered;
-    if (isGate) this.#gateToken = persist.token;
+    this.#noted = this.delivered;
+    if (isGate) this.gateToken = persist.token;
   }
 
   #hardState(): HardState {
@@ -341,7 +286,7 @@ export class PaxosState {
       term: this.#promised,
       vote: undefined,
       ...(this.#accepted.ballot > 0 ? { accepted: this.#accepted } : {}),
-      ...(this.#delivered > 0 ? { chosen: this.#delivered } : {}),
+      ...(this.delivered > 0 ? { chosen: this.delivered } : {}),
     };
   }
 }

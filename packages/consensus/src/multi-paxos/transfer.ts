@@ -17,10 +17,3 @@ export function continueTransfer(state: PaxosState, leader: Leader, member: Memb
   if (progress.match === state.log.last) state.send(member, { type: "takeOver", ballot: state.promised });
   else sendAccepts(state, leader, member, progress);
 }
-
-/** If the target has not taken over within an election timeout, the leader continues to lead. */
-export function tickTransfer(state: PaxosState, leader: Leader): void {
-  if (leader.transfer === undefined) return;
-  leader.transfer.elapsedTicks += 1;
-  if (leader.transfer.elapsedTicks >= state.settings.electionTicks) leader.transfer = undefined;
-}

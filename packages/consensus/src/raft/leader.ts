@@ -1,4 +1,6 @@
 /** The leader's handling of ticks, answers and the requests of its own node. */
+import { isVoter } from "../configuration.ts";
+import { heard, refuseAppend, tickHeartbeat, tickTransfer } from "../leadership.ts";
 import { isQuorum } from "../quorum.ts";
 import type { RequestId } from "../contract.ts";
 import { entryOverheadBytes, moved } from "../entries.ts";
@@ -21,7 +23,7 @@ import {
 } from "./replication.ts";
 import type { Leader } from "./role.ts";
 import type { RaftState } from "./state.ts";
-import { continueTransfer, handOver, tickTransfer } from "./transfer.ts";
+import { continueTransfer, handOver } from "./transfer.ts";
 
 export function becomeLeader(state: RaftState): void {
   const leader: Leader = {
@@ -40,7 +42,9 @@ export function becomeLeader(state: RaftState): void {
 }
 
 export function tickLeader(state: RaftState, leader: Leader): void {
-  tickTransfer(state, leader);
+  if (leader.transfer !== undefined && !isVoter(state.log.configuration, leader.transfer.to))
+    leader.transfer = undefined;
+  tickTransfer(leader, state.settings);
   leader.quorumCheckElapsedTicks += 1;
   if (leader.quorumCheckElapsedTicks >= state.settings.electionTicks) {
     leader.quorumCheckElapsedTicks = 0;
@@ -60,10 +64,7 @@ export function tickLeader(state: RaftState, leader: Leader): void {
       progress.active = false;
     }
   }
-  leader.heartbeatElapsedTicks += 1;
-  if (leader.heartbeatElapsedTicks < state.settings.heartbeatTicks) return;
-  leader.heartbeatElapsedTicks = 0;
-  broadcastHeartbeat(state, leader);
+  if (tickHeartbeat(leader, state.settings)) broadcastHeartbeat(state, leader);
 }
 
 /** Checks whether a quorum has new entries, after the leader's own disk or another member has answered. */
@@ -153,11 +154,7 @@ export function onPeerUnreachable(leader: Leader, member: MemberId): void {
 
 export function propose(state: RaftState, leader: Leader, request: RequestId, records: readonly Uint8Array[]): void {
   const { log, settings } = state;
-  if (refuseBehindSeal(state, request)) return;
-  if (leader.transfer !== undefined) {
-    state.outbox.reply(request, "dropped", undefined);
-    return;
-  }
+  if (refuseAppend(state, leader, request)) return;
   let bytes = 0;
   for (const data of records) bytes += data.length + entryOverheadBytes;
   const uncommitted = log.uncommittedBytes;
@@ -172,17 +169,6 @@ export function propose(state: RaftState, leader: Leader, request: RequestId, re
   state.outbox.push({ type: "proposed", request, term: state.term, first, last: state.log.last });
 }
 
-/**
- * After a seal nothing is accepted. While the seal is not committed the answer is `dropped`: another leader may
- * truncate it, so "sealed" would send the caller to a successor that may never exist. It is certain that nothing was
- * appended.
- */
-function refuseBehindSeal(state: RaftState, request: RequestId): boolean {
-  if (state.log.sealIndex === undefined || state.failpoint === "seal-not-final") return false;
-  state.outbox.reply(request, state.log.sealedAt === undefined ? "dropped" : "sealed", undefined);
-  return true;
-}
-
 /** Ignores all limits, because a full log must still be able to end. */
 export function seal(state: RaftState, leader: Leader, request: RequestId): void {
   const { sealIndex } = state.log;
@@ -191,22 +177,10 @@ export function seal(state: RaftState, leader: Leader, request: RequestId): void
   } else if (sealIndex !== undefined) {
     const term = state.log.termAt(sealIndex) ?? state.term;
     state.outbox.push({ type: "proposed", request, term, first: sealIndex, last: sealIndex });
-  } else if (leader.transfer !== undefined) {
-    state.outbox.reply(request, "dropped", undefined);
-  } else {
+  } else if (!refuseAppend(state, leader, request)) {
     const index = appendAsLeader(state, leader, [{ kind: "seal" }]);
     state.outbox.push({ type: "proposed", request, term: state.term, first: index, last: index });
   }
-}
-
-/** A message in the leader's own term shows that its sender is alive, and which barrier it echoes. */
-function heard(leader: Leader, from: MemberId, barrier: number): Progress | undefined {
-  const progress = leader.progress.get(from);
-  if (progress === undefined) return undefined;
-  progress.active = true;
-  // Ignore barriers that were not requested yet: such an echo could confirm a future request.
-  if (barrier > progress.barrier && barrier <= leader.reads.number) progress.barrier = barrier;
-  return progress;
 }
 
 /** Sends pending entries, or otherwise one empty message that detects losses. */

@@ -83,7 +83,6 @@ export class RaftLog {
   }
 
   get sealedAt(): LogIndex | undefined {
-    if (this.#failpoint === "seal-not-final") return undefined;
     return this.#sealIndex !== undefined && this.#sealIndex <= this.#committed ? this.#sealIndex : undefined;
   }
 
@@ -141,7 +140,7 @@ export class RaftLog {
       this.#entries.push(entry);
       if (entry.kind === "configuration") {
         this.#configurations.push({ index: entry.index, configuration: entry.configuration });
-      } else if (entry.kind === "seal") {
+      } else if (entry.kind === "seal" && this.#failpoint !== "seal-not-final") {
         this.#sealIndex ??= entry.index;
       }
     }

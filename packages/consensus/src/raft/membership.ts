@@ -36,7 +36,7 @@ function mayChange(state: RaftState, leader: Leader): boolean {
   const opened = state.log.committed >= leader.openedAt || state.failpoint === "change-before-own-term-commit";
   // After a seal a change would never be committed, but would still be in force. Reading the log to its end could then
   // require a member that can no longer be admitted.
-  if (state.log.sealIndex !== undefined && state.failpoint !== "seal-not-final") return false;
+  if (state.log.sealIndex !== undefined) return false;
   // One change at a time, including one that an earlier leader left unfinished (thesis §4.1).
   return opened && state.log.configurationIndex <= state.log.committed;
 }

@@ -4,18 +4,7 @@
  * membership, transfer.
  */
 import { invariant, unreachable } from "@quipu/core";
-import type {
-  ConsensusCore,
-  CoreOptions,
-  CoreView,
-  Effect,
-  Entry,
-  Input,
-  LogStart,
-  RequestId,
-  Role,
-} from "../contract.ts";
-import { moved } from "../entries.ts";
+import type { ConsensusCore, CoreOptions, CoreView, Effect, Entry, Input, LogStart } from "../contract.ts";
 import type { Configuration, LogIndex, MemberId, Term } from "../quantities.ts";
 import {
   countOwnVote,
@@ -43,7 +32,6 @@ import { changeMembers } from "./membership.ts";
 import type { AppendEntries, Heartbeat, RaftMessage, RequestVote, SnapshotNeeded } from "./messages.ts";
 import type { RaftFailpoint } from "./failpoint.ts";
 import { readBarrier } from "./reads.ts";
-import type { Leader } from "./role.ts";
 import type { RaftSettings } from "./settings.ts";
 import { RaftState } from "./state.ts";
 import { startTransfer } from "./transfer.ts";
@@ -56,14 +44,10 @@ const termLeapMax = 2 ** 32;
 
 export class Raft implements ConsensusCore<RaftMessage> {
   readonly #state: RaftState;
-  #reportedRole: Role = "follower";
-  #reportedTerm: Term;
-  #reportedLeader: MemberId | undefined;
   #reportedConfiguration: Configuration;
 
   constructor(options: CoreOptions<RaftSettings> & { readonly failpoint?: RaftFailpoint }) {
     this.#state = new RaftState(options);
-    this.#reportedTerm = this.#state.term;
     this.#reportedConfiguration = this.#state.log.configuration;
   }
 
@@ -79,10 +63,12 @@ export class Raft implements ConsensusCore<RaftMessage> {
         break;
       case "propose":
         if (input.records.length === 0) invariant(false, `proposal ${input.request} has no records`);
-        this.#asLeader(input.request, (leader) => propose(state, leader, input.request, input.records));
+        if (state.role.role === "leader") propose(state, state.role, input.request, input.records);
+        else state.refuseChange(input.request);
         break;
       case "seal":
-        this.#asLeader(input.request, (leader) => seal(state, leader, input.request));
+        if (state.role.role === "leader") seal(state, state.role, input.request);
+        else state.refuseChange(input.request);
         break;
       case "readBarrier":
         if (state.role.role === "leader") readBarrier(state, state.role, input.request);
@@ -100,7 +86,7 @@ export class Raft implements ConsensusCore<RaftMessage> {
         this.#persisted(input.token);
         break;
       case "trim":
-        this.#trim(input.upTo);
+        state.trim(input.upTo);
         break;
       case "installed":
         installed(state, input.start);
@@ -122,35 +108,21 @@ export class Raft implements ConsensusCore<RaftMessage> {
   }
 
   startAt(index: LogIndex): LogStart | undefined {
-    const { log, delivered } = this.#state;
-    // A log that began after its seal would no longer know that it is sealed.
-    const sealedBelow = log.sealedAt !== undefined && index >= log.sealedAt;
-    return index > delivered || sealedBelow ? undefined : log.startAt(index);
+    return this.#state.startAt(index);
   }
 
   inspect(): CoreView {
-    const { log, durability, role } = this.#state;
-    const progress = role.role === "leader" ? [...role.progress] : [];
-    return Object.freeze({
-      member: this.#state.member,
-      role: role.role,
-      term: this.#state.term,
-      vote: this.#state.vote,
-      leader: this.#state.leader,
-      start: log.start,
-      last: log.last,
-      lastTerm: log.lastTerm,
-      committed: log.committed,
-      delivered: this.#state.delivered,
-      persisted: durability.persisted,
-      sealedAt: log.sealedAt,
-      configuration: log.configuration,
-      configurationIndex: log.configurationIndex,
-      progress: progress
-        .map(([member, { state, match, next, heardLately }]) => ({ member, state, match, next, active: heardLately }))
-        .sort((a, b) => a.member - b.member),
-      droppedMessages: this.#state.droppedMessages,
-    });
+    const { log, role, term, vote } = this.#state;
+    const others = role.role === "leader" ? [...role.progress] : [];
+    const progress = others.map(([member, { state, match, next, heardLately: active }]) => ({
+      member,
+      state,
+      match,
+      next,
+      active,
+    }));
+    const { configuration, configurationIndex } = log;
+    return this.#state.view({ term, vote, configuration, configurationIndex, progress });
   }
 
   #receive(from: MemberId, message: RaftMessage): void {
@@ -239,13 +211,6 @@ export class Raft implements ConsensusCore<RaftMessage> {
     return term === this.#state.term;
   }
 
-  /** For requests that change the log: any member that knows that the log is sealed says so, leader or not. */
-  #asLeader(request: RequestId, take: (leader: Leader) => void): void {
-    const { role, log } = this.#state;
-    if (role.role === "leader") take(role);
-    else this.#state.refuse(request, log.sealedAt === undefined ? "dropped" : "sealed");
-  }
-
   #persisted(token: number): void {
     const state = this.#state;
     state.durability.completed(token, state.log.last);
@@ -254,45 +219,16 @@ export class Raft implements ConsensusCore<RaftMessage> {
     state.deliver();
   }
 
-  #trim(upTo: LogIndex): void {
-    const { log, delivered, outbox } = this.#state;
-    // Keep the seal: without it the log would be open again after a restart.
-    const highest = log.sealedAt === undefined ? delivered : moved(log.sealedAt, -1);
-    const index = upTo < highest ? upTo : highest;
-    const start = index > log.start.index ? log.trim(index) : undefined;
-    if (start !== undefined) outbox.persist().trim = start;
-  }
-
   /** Ends the step: reports what changed, and records what it persists. */
   #finish(): readonly Effect<RaftMessage>[] {
     const state = this.#state;
     const { log, outbox } = state;
-    this.#checkOrder();
     const token = outbox.openToken;
     if (token !== undefined) state.durability.issued(token, log.last);
     if (log.configuration !== this.#reportedConfiguration) {
       this.#reportedConfiguration = log.configuration;
       outbox.push({ type: "configuration", configuration: log.configuration, index: log.configurationIndex });
     }
-    const { role, term, leader } = { role: state.role.role, term: state.term, leader: state.leader };
-    if (role !== this.#reportedRole || term !== this.#reportedTerm || leader !== this.#reportedLeader) {
-      this.#reportedRole = role;
-      this.#reportedTerm = term;
-      this.#reportedLeader = leader;
-      outbox.push({ type: "role", role, term, leader });
-    }
-    return outbox.take();
-  }
-
-  /** Checks start <= delivered <= committed <= last, and that only durable entries are delivered. */
-  #checkOrder(): void {
-    const { log, delivered, durability } = this.#state;
-    const { start, committed, last } = log;
-    const isInOrder = start.index <= delivered && delivered <= committed && committed <= last;
-    if (isInOrder && delivered <= durability.persisted) return;
-    invariant(
-      false,
-      `R6: out of order: ${start.index}, ${delivered}, ${committed}, ${last}; ${durability.persisted} durable`,
-    );
+    return state.endStep(state.term, "R6");
   }
 }

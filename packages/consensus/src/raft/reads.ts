@@ -38,12 +38,5 @@ export function confirmBarriers(state: RaftState, leader: Leader): void {
   const number = quorumIndex(state.log.configuration, (member) =>
     member === state.member ? leader.reads.number : (leader.progress.get(member)?.barrier ?? 0),
   );
-  for (;;) {
-    const confirmed = leader.reads.takeConfirmed(number);
-    if (confirmed === undefined) break;
-    for (const request of confirmed.requests) {
-      state.outbox.push({ type: "barrierReady", request, index: confirmed.index });
-    }
-  }
-  if (!leader.reads.asks) askBarrier(state, leader);
+  if (leader.reads.confirm(number, state.outbox)) askBarrier(state, leader);
 }

@@ -1,6 +1,6 @@
 /** Roles: state that only one role needs exists only in its variant. */
+import type { Leadership } from "../leadership.ts";
 import type { LogIndex, MemberId } from "../quantities.ts";
-import type { ReadQueue } from "../read-queue.ts";
 import type { Progress } from "./progress.ts";
 
 export type RoleState = Follower | PreCandidate | Candidate | Leader;
@@ -30,20 +30,8 @@ export interface Candidate extends Waiting {
   readonly ownVoteToken: number;
 }
 
-export interface Leader {
-  readonly role: "leader";
-  /** One entry for every other member of the configuration in force. */
-  readonly progress: Map<MemberId, Progress>;
-  readonly reads: ReadQueue;
+export interface Leader extends Leadership<Progress> {
   /** Index of the no-op that opened the term: once it is committed, an entry of the leader's own term is. */
   readonly openedAt: LogIndex;
-  heartbeatElapsedTicks: number;
   quorumCheckElapsedTicks: number;
-  transfer: Transfer | undefined;
-}
-
-/** A leadership transfer in progress (thesis §3.10). */
-export interface Transfer {
-  readonly to: MemberId;
-  elapsedTicks: number;
 }

@@ -22,14 +22,6 @@ export function continueTransfer(state: RaftState, leader: Leader, member: Membe
   else sendEntries(state, leader, member, progress);
 }
 
-/** If the target has not taken over within an election timeout, the leader continues to lead. */
-export function tickTransfer(state: RaftState, leader: Leader): void {
-  if (leader.transfer === undefined) return;
-  leader.transfer.elapsedTicks += 1;
-  const gone = !isVoter(state.log.configuration, leader.transfer.to);
-  if (gone || leader.transfer.elapsedTicks >= state.settings.electionTicks) leader.transfer = undefined;
-}
-
 /**
  * A leader without a vote steps down: an up-to-date voter is told to campaign, so that it need not wait for its
  * election timeout.
