@@ -15,6 +15,18 @@ test("no cluster is bootstrapped while a listed node is down, and that node is n
   await world.until(() => world.hosts.every(({ membership }) => membership?.origin === "bootstrapped"));
 });
 
+test("a node that crashes after it has accepted the cluster is one of its initial members", async () => {
+  const world = new BootstrapWorld({ seed: 1, names: three });
+  const [coordinator, other] = [world.host("n1"), world.host("n2")];
+  for (const host of world.hosts) world.start(host);
+  await world.until(() => coordinator.membership !== undefined);
+  expect(other.membership).toBeUndefined();
+  world.crash(other);
+  world.start(other);
+  await world.until(() => other.membership !== undefined);
+  expect(other.membership).toMatchObject({ origin: "bootstrapped", bootstrap: { type: "create" } });
+});
+
 test("an initial member that lost its disk joins with any settings; one that kept it is a member at once", async () => {
   const world = new BootstrapWorld({ seed: 2, names: three });
   for (const host of world.hosts) world.start(host);

@@ -49,7 +49,7 @@ export { groupEngines, type GroupEngines, startTicks, type TickSettings } from "
 export type { NewGroup } from "./engines/group/options.ts";
 export type { GroupEnginesOptions } from "./engines/group/options.ts";
 export type { ConsensusGroup } from "./engines/group/group.ts";
-export type { GroupFailpoint } from "./engines/group/failpoint.ts";
+export type { GroupFailpoint, GroupFailpoints } from "./engines/group/failpoint.ts";
 export { decodeGroupParameters, encodeGroupParameters, type GroupParameters } from "./engines/group/parameters.ts";
 export { bootstrapStart, restoreGroup, type RestoredGroup } from "./engines/group/restore.ts";
 export { type GroupPlacement, learnersToPromote } from "./engines/group/next-members.ts";

@@ -150,7 +150,7 @@ export class TestCluster {
         core: { messageBytesMax: 64 * 1024, ...core },
       },
       onFatal: (error) => fatal.push(error),
-      ...(coreFailpoint !== undefined && { coreFailpoint }),
+      ...(coreFailpoint !== undefined && { failpoints: { core: coreFailpoint } }),
     });
     started.engines = engines;
     const parameters = encodeGroupParameters({ group: 1, members: bootstrap === "found" ? this.initialMembers : [] });

@@ -54,6 +54,22 @@ async function settle(): Promise<void> {
 }
 
 describe("reconfigure", () => {
+  test("a record that another node appends just before the seal belongs to the sealed segment", async () => {
+    const setup = memorySetup();
+    const inner = memoryEngine();
+    setup.engines["memory"] = {
+      ...inner,
+      async open(parameters) {
+        const loglet = await inner.open(parameters);
+        const seal = loglet.seal.bind(loglet);
+        loglet.seal = () => loglet.append([record("late")]).then(seal);
+        return loglet;
+      },
+    };
+    const log = await setup.open();
+    expect((await log.reconfigure("other")).segments).toMatchObject([{ base: 1, end: 2 }, { base: 2 }]);
+  });
+
   test("positions go on, readers old and new cross over, the chain is contiguous", async () => {
     const log = await memorySetup().open();
     const early = collect(log);

@@ -11,17 +11,7 @@ export {
   stopping,
   isDamage,
 } from "./common/log-errors.ts";
-export type {
-  ArchiveFailpoint,
-  ClusterFailpoint,
-  CheckpointerFailpoint,
-  EventFailpoint,
-  BootstrapFailpoint,
-  ForwardingFailpoint,
-  RemoteShardFailpoint,
-  ReplicaFailpoint,
-  ShardFailpoint,
-} from "./common/failpoint.ts";
+export type { ClusterFailpoint } from "./common/failpoint.ts";
 export {
   Controller,
   type ControllerContext,

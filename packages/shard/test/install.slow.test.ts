@@ -8,7 +8,7 @@ import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { CounterMachine } from "@quipu/state";
 import { filesOf, loadMachine, type Manifest } from "@quipu/store";
 import { expect, test } from "vitest";
-import { installSnapshot, restoreLogStart, type ShardFailpoint, SnapshotReceiver } from "../src/mod.ts";
+import { installSnapshot, restoreLogStart, SnapshotReceiver } from "../src/mod.ts";
 import type { InstallOptions } from "../src/snapshot/install.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { newDisk } from "./disks.ts";
@@ -81,14 +81,13 @@ async function expectOnlyNewState(disk: SimulatedDisk): Promise<void> {
 async function* crashes(
   before: SimulatedDisk,
   keeps: "all" | "none" | "random",
-  failpoint?: ShardFailpoint,
 ): AsyncGenerator<{ readonly found: SimulatedDisk; readonly told: readonly string[] }> {
   for (let steps = 0, isOver = false; !isOver; steps++) {
     const disk = before.clone();
     let found: SimulatedDisk | undefined;
     disk.fault = ({ number }) => void (number === steps && (found = disk.crash(keeps)));
     const replication = new TestReplication(disk);
-    void install(disk, { replication, failpoint });
+    void install(disk, { replication });
     await setImmediate();
     isOver = found === undefined;
     yield { found: found ?? disk.crash(keeps), told: replication.installs };
@@ -125,14 +124,6 @@ test.each([
     ]);
   },
 );
-
-test("failpoint: updating the log first leaves a log that starts after the state", async () => {
-  let lost = 0;
-  for await (const { found, told } of crashes(await diskAt(oldPosition), "none", "install-before-store-sync")) {
-    if (told.length > 0 && (await stateOn(found)).appliedLsn === oldPosition) lost++;
-  }
-  expect(lost).toBeGreaterThan(0);
-});
 
 test("a snapshot removes keys and files that it does not contain", async () => {
   const disk = await diskAt(200);

@@ -65,14 +65,7 @@ export {
 } from "./machine/machine.ts";
 export { HashMismatch } from "./machine/replay-check.ts";
 export type { MachineStatistics } from "./machine/machine-view.ts";
-export type {
-  CounterFailpoint,
-  LockFailpoint,
-  ScriptFailpoint,
-  SplitFailpoint,
-  TransactionFailpoint,
-  UserFailpoint,
-} from "@quipu/tables/common/failpoint";
+export type { CounterFailpoint } from "@quipu/tables/common/failpoint";
 export type { DatabaseStatistics } from "@quipu/tables/counters/counter-sizes";
 export { isStep } from "./record/opcodes.ts";
 export {

@@ -67,6 +67,17 @@ test("a settle books nothing on an expired counter that is still in the tables, 
   expect(bench.applyAll()).toEqual(names.map(() => "GONE"));
 });
 
+test("a hold has nothing of a later counter with the same key, also if that one has holds too", () => {
+  const bench = new Bench();
+  bench.run(set("stock", "5", 1_000));
+  bench.run(hold("early", 9_000, { stock: -1 }));
+  bench.timeMs += 1_000;
+  bench.run(set("stock", "7"));
+  bench.run(hold("late", 9_000, { stock: -2 }));
+  expect(bench.run(settle("early"))).toBe("GONE");
+  expect(bench.run(settle("late"))).toEqual(["SETTLED", "5"]);
+});
+
 describe("a late command for a hold whose end and whose hour afterwards are over, while many others end first", () => {
   const count = 12;
 

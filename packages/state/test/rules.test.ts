@@ -4,6 +4,7 @@ import type { Int64 } from "@quipu/core";
 import { prefixBytesMax, type Rule, type RuleList, type RuleProperties, rulesMax } from "@quipu/tables/rules/rule";
 import { RuleSet } from "@quipu/tables/rules/rule-set";
 import { describe, expect, test } from "vitest";
+import { imageOf } from "../src/access/key-image.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
@@ -192,6 +193,25 @@ test("a counter that gets the place of a deleted one gets its own rule", () => {
     bench.run(remove(`${from}${times}`));
     expect(bench.run(add(`${to}${times}`, -1))).toBe(to === "a" ? "OUT_OF_BOUNDS" : "-1");
   }
+});
+
+test("a counter that has looked up its rule follows the next list", () => {
+  const bench = benchWith({ a: { minimum: -9 }, b: { minimum: 0 } });
+  expect([bench.run(add("b1", 1)), bench.run(add("b1", -2))]).toEqual(["1", "OUT_OF_BOUNDS"]);
+  bench.run(adopt(2, { b: { minimum: -1 }, c: { minimum: 0 } }));
+  expect([bench.run(add("b1", -2)), bench.run(add("b1", -1))]).toEqual(["-1", "OUT_OF_BOUNDS"]);
+});
+
+test("the image of a key, on which a script over shards runs, has the key's own rule", () => {
+  const bench = new Bench();
+  bench.run(set("a", "5"));
+  const hasEntries = (count: number): boolean =>
+    bench.machine.search({
+      scan: (state) => imageOf(state, { database: 0, key: bytes("a") }).entries.length === count,
+    });
+  expect(hasEntries(1)).toBe(true);
+  bench.run(bound("a", 0));
+  expect(hasEntries(2)).toBe(true);
 });
 
 test("the longest prefix of a key is found among any others", () => {

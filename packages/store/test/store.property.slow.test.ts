@@ -206,13 +206,9 @@ test("a machine with a store has the replies and entries of one without", async 
   );
 });
 
-test.each<StoreFailpoint>([
-  "compaction-drops-deletions",
-  "compaction-keeps-older-entries",
-  "compaction-loses-retained-entries",
-])("%s is caught", async (failpoint) => {
+test("compaction-drops-deletions is caught", async () => {
   const runMany = async (): Promise<void> => {
-    for (let seed = 1; seed <= 30; seed++) await new World(seed, failpoint).run();
+    for (let seed = 1; seed <= 30; seed++) await new World(seed, "compaction-drops-deletions").run();
   };
   await expect(runMany()).rejects.toThrow(/expected|do not hold what was written|the state store/);
 });

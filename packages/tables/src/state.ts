@@ -138,7 +138,7 @@ export class State implements EndContext, Meta {
     };
     this.intents = new IntentTable(seed);
     this.pendingReplies = new PendingReplies(seed);
-    this.counters = store(new KeyStore(seed, writer, this.sum, failpoint));
+    this.counters = store(new KeyStore(seed, writer, this.sum));
     this.counters.fields.leftoverCame = () => this.noteOverdue();
     this.counters.grants.onDue = () => this.noteOverdue();
     store(this.counters.removals);
@@ -147,12 +147,7 @@ export class State implements EndContext, Meta {
     this.idempotency = new IdempotencyStore(this.retained, writer);
     this.sessions = store(new SessionStore(seed, writer, this.sum));
     this.holds = store(
-      new HoldStore(
-        this.counters,
-        { seed, shard: this, retentionMs: limits.holdRetentionMs, failpoint },
-        writer,
-        this.sum,
-      ),
+      new HoldStore(this.counters, { seed, shard: this, retentionMs: limits.holdRetentionMs }, writer, this.sum),
     );
     this.journal = new UndoJournal(this.counters, this.holds, this.context.publications);
     const answer = (resumed: Resumed): void => void this.waitQueue.ended.push(resumed);

@@ -9,7 +9,7 @@
 import { isLogBeginning, type NodeShards } from "@quipu/cluster";
 import { type Clock, lsn, QuipuError, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import { type ArchiveFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
+import { type ClusterFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
 import { type EndHash, readRecordId } from "@quipu/state";
 import { ChunkBuilder } from "../format/backup.ts";
 import { type LogPiece, prepareEndHash, readSome } from "./log-reader.ts";
@@ -96,7 +96,7 @@ export interface LogArchiverOptions {
    */
   readonly onLateBeginning?: (shard: number) => void;
   /** Tests only. */
-  readonly failpoint?: ArchiveFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 export interface ArchiveTimes {
@@ -225,8 +225,8 @@ export class LogArchiver {
    * starts archiving, and the caller asks again later.
    */
   requestLeave(shard: number): boolean {
-    const { clock, shards, failpoint } = this.#options;
-    if (failpoint === "only-leaders-archive" || shards.find(shard) === undefined) return true;
+    const { clock, shards } = this.#options;
+    if (shards.find(shard) === undefined) return true;
     const progress = this.#progressOf(shard);
     const nowMs = clock.monotonicMs();
     const before = nowMs - (progress.leaving?.askedMs ?? -Infinity) <= askedAgainMsMax ? progress.leaving : undefined;
@@ -351,7 +351,7 @@ export class LogArchiver {
   }
 
   async #archiveShard(shard: number, round: Round): Promise<void> {
-    const { shards, sink, failpoint } = this.#options;
+    const { shards, sink } = this.#options;
     const progress = this.#progressOf(shard);
     if (this.#leads(shard)) await prepareEndHash(shards.find(shard));
     const applied = this.#appliedOf(shard);
@@ -385,7 +385,6 @@ export class LogArchiver {
     progress.appliedAtCheck = applied.position;
     // A follower leaves the newest records to the leader, unless the leader has not stored them since the last check.
     if (!isDue && missing.end === Infinity && missing.after >= appliedAtCheck) return;
-    if (!isLeader && failpoint === "only-leaders-archive") return;
     const rangesBefore = progress.ranges;
     const isRead = await this.#storeMissing(shard, applied.position, isLeader, endHash);
     if (isLeader) this.#awaitOthers(shard, round);

@@ -14,7 +14,7 @@ import {
   type PeerHub,
   setAside,
 } from "@quipu/log";
-import { type ClusterFailpoint, SnapshotRepository, type WriterIdentity } from "@quipu/shard";
+import { SnapshotRepository } from "@quipu/shard";
 import { type Rollback, RollbackCheck } from "../disk-rollback/rollback-check.ts";
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
@@ -40,10 +40,7 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   /** See {@link snapshotLocations}. */
   readonly serviceOf?: ServiceOf;
   /** Tests only. */
-  readonly failpoints?: NonNullable<ClusterChainOptions["failpoints"]> & {
-    readonly log?: LogFailpoint;
-    readonly cluster?: ClusterFailpoint;
-  };
+  readonly failpoints?: NonNullable<ClusterChainOptions["failpoints"]> & { readonly log?: LogFailpoint };
 }
 
 /** The log backend of a cluster node, with its identity, its connections to peers, and its groups. */
@@ -100,7 +97,7 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
       isAlone: () => opening.singleNode.isAlone,
       opened: opening.opened,
       linkOf: (shard) => opening.linkOf(shard),
-      nextIdentity: (above) => nextIdentity(identity, options.failpoints?.cluster, above),
+      nextIdentity: async (above) => ({ node: identity.member, incarnation: await identity.raiseIncarnation(above) }),
       snapshots: snapshotLocations(options, opening),
       leaveMember,
       close,
@@ -109,16 +106,6 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
     await close().catch(() => undefined);
     throw error;
   }
-}
-
-async function nextIdentity(
-  identity: IdentityRegister,
-  failpoint: ClusterFailpoint | undefined,
-  above: number | undefined,
-): Promise<WriterIdentity> {
-  const { incarnation } = identity.present;
-  const isKept = failpoint === "incarnation-not-raised" && incarnation > 0;
-  return { node: identity.member, incarnation: isKept ? incarnation : await identity.raiseIncarnation(above) };
 }
 
 async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenFiles> {

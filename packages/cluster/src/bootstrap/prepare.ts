@@ -3,7 +3,7 @@
  * cluster or joining one.
  */
 import type { Clock, Disk, Random } from "@quipu/core";
-import type { BootstrapFailpoint } from "@quipu/shard";
+import type { ClusterFailpoint } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { openMetadata } from "../backends/node-log.ts";
 import { type BootstrapLink, checkNames, type Proposal } from "../metadata/bootstrap-messages.ts";
@@ -30,7 +30,7 @@ export interface PrepareClusterOptions {
   /** A stop flag, checked several times a second. When it is set, the promise rejects with SHUTTING_DOWN. */
   readonly signal?: { readonly isStopped: boolean };
   /** Tests only. */
-  readonly failpoint?: BootstrapFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /**

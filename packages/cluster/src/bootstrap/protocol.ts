@@ -14,7 +14,7 @@
  * - A proposal names the one that it expects to replace, so a delayed proposal is ignored.
  */
 import { QuipuError, type Random, unreachable } from "@quipu/core";
-import type { BootstrapFailpoint } from "@quipu/shard";
+import type { ClusterFailpoint } from "@quipu/shard";
 import {
   type BootstrapLink,
   type BootstrapState,
@@ -37,7 +37,7 @@ export interface BootstrapProtocolOptions {
   readonly register: BootstrapRegister;
   readonly kind: DirectoryKind;
   readonly onWaiting: (text: string) => void;
-  readonly failpoint: BootstrapFailpoint | undefined;
+  readonly failpoint: ClusterFailpoint | undefined;
 }
 
 interface Heard {
@@ -253,7 +253,7 @@ export class BootstrapProtocol {
       const before = name === this.#me ? this.#accepted : acceptedBy(fresh.get(name)?.status);
       if (this.#mustWaitFor(before, name, attempt)) continue;
       if (name === this.#me) {
-        if (before?.cluster !== proposal.cluster) await this.#accept(proposal);
+        if (before?.cluster !== proposal.cluster) await this.#options.register.store(proposal);
         accepted.add(name);
       } else if (isTick || !sent.has(name)) {
         sent.add(name);
@@ -300,16 +300,10 @@ export class BootstrapProtocol {
     if (kind !== "empty" || proposal.coordinator !== from || !isSameNames(proposal.names, link.names)) return;
     if (this.#accepted?.cluster !== proposal.cluster) {
       if (expects !== (this.#accepted?.cluster ?? 0)) return;
-      await this.#accept(proposal);
+      await this.#options.register.store(proposal);
       this.#attempt = undefined;
     }
     link.send(from, { type: "accepted", cluster: proposal.cluster });
-  }
-
-  async #accept(proposal: Proposal): Promise<void> {
-    const { register, failpoint } = this.#options;
-    if (failpoint === "accept-not-durable") register.value = proposal;
-    else await register.store(proposal);
   }
 }
 

@@ -105,8 +105,10 @@ export class PlacementController {
     if (segment === undefined || segmentMembers === undefined) return undefined;
     const [chain, replica, cluster] = [chainOf(shard), shards.find(shard), membersOf(topology.members)];
     const { phase, leaving } = topology.placementOf(shard);
-    const blindness = phase === "everywhere" ? "leaves-while-a-log-needs-it" : "settles-too-early";
-    const ofGroup = segmentMembers === "service" || failpoint === blindness ? undefined : segmentMembers;
+    const ofGroup =
+      segmentMembers === "service" || (failpoint === "settles-too-early" && phase !== "everywhere")
+        ? undefined
+        : segmentMembers;
     const { voters = topology.members.voters, members = [], isCommitted = true } = ofGroup ?? {};
     const nodesWhere = (test: (member: MemberId) => boolean): readonly number[] => cluster.filter(test).map(nodeOf);
     const mayBeGone = clock.monotonicMs() - (this.#leadsSinceMs.get(shard) ?? 0) >= goneMs;
@@ -124,14 +126,10 @@ export class PlacementController {
       // A leaving node is no member any more, but it may still have data for the others.
       running: [self, ...peers].filter((each) => cluster.includes(each) || leaving.includes(nodeOf(each))).map(nodeOf),
       stored: nodesWhere((member) => chain.hasStored(member) && ofGroup?.members.includes(member) !== false),
-      serving: nodesWhere((member) => this.#serves(shard, member) && ofGroup?.members.includes(member) !== false),
+      serving: nodesWhere((member) => chain.serves(member) && ofGroup?.members.includes(member) !== false),
       gone: leaving.filter((node) => !present.includes(node)),
       hasApplied: applied >= segment.base - 1,
     };
-  }
-
-  #serves(shard: number, member: MemberId): boolean {
-    return this.#options.chainOf(shard).serves(member) || this.#options.failpoint === "moves-before-copied";
   }
 
   async #renewSegment(shard: number, placement: Placement, view: LogView): Promise<void> {
@@ -141,7 +139,7 @@ export class PlacementController {
     const { engine } = segment;
     const mustRenew = isClusterEngine(engine) && (groupOf(segment) ?? 0) <= placement.highestUnusableGroup;
     const segmentMembers = view.segmentMembers === "service" ? undefined : view.segmentMembers;
-    const serves = (member: MemberId): boolean => this.#serves(shard, member);
+    const serves = (member: MemberId): boolean => this.#options.chainOf(shard).serves(member);
     const areFixed = engine === "multi-paxos" || engine === "local";
     const { voters, learners } = nextInitialMembers({ cluster, placement, segmentMembers, serves, areFixed });
     // A new learner needs a new group too. So a log leaves the engine `local` as soon as its cluster has a second node.

@@ -14,9 +14,7 @@ import {
   type MemberId,
   memberOf,
   membersOf,
-  type MultiPaxosFailpoint,
   nodeOf,
-  type RaftFailpoint,
 } from "@quipu/consensus";
 import { type Clock, invariant, lsn, QuipuError, type Random, sleep } from "@quipu/core";
 import {
@@ -29,7 +27,7 @@ import {
   encodeGroupParameters,
   groupEngines,
   type GroupEngines,
-  type GroupFailpoint,
+  type GroupFailpoints,
   type GroupSettings,
   groupSettings,
   isNamed,
@@ -84,13 +82,7 @@ export interface ClusterChainOptions {
   readonly isStopped?: () => boolean;
   readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
   /** Tests only. */
-  readonly failpoints?: {
-    readonly engine?: GroupFailpoint;
-    readonly core?: RaftFailpoint;
-    readonly multiPaxos?: MultiPaxosFailpoint;
-    readonly chain?: VirtualLogFailpoint;
-    readonly cluster?: ClusterFailpoint;
-  };
+  readonly failpoints?: GroupFailpoints & { readonly chain?: VirtualLogFailpoint; readonly cluster?: ClusterFailpoint };
 }
 
 /** The open files of a node on which its groups and chains are stored. */
@@ -275,9 +267,7 @@ class ClusterChain {
         onlyVoter.onConfiguration(identity.present, configuration, group);
       },
       settings: { ...settings, ...this.#membership() },
-      failpoint: failpoints?.engine,
-      coreFailpoint: failpoints?.core,
-      multiPaxosFailpoint: failpoints?.multiPaxos,
+      failpoints,
       observe: observeGroup,
     });
     const writer = new OneWriter({ hub, clock, random, leader: () => this.#leader });
@@ -472,7 +462,6 @@ class ClusterChain {
       initialEngine,
       onFatal,
       failpoint: failpoints?.chain,
-      clusterFailpoint: failpoints?.cluster,
     });
     this.#shards.set(shard, chain);
     return chain;

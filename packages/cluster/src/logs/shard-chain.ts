@@ -19,7 +19,7 @@ import {
   type VirtualLog,
   type VirtualLogFailpoint,
 } from "@quipu/log";
-import type { ClusterFailpoint, ShardLink } from "@quipu/shard";
+import type { ShardLink } from "@quipu/shard";
 import {
   firstSegmentOf,
   type GroupFloors,
@@ -65,7 +65,6 @@ export interface ShardChainOptions {
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint: VirtualLogFailpoint | undefined;
-  readonly clusterFailpoint: ClusterFailpoint | undefined;
 }
 
 /** A prepared group that is in no chain after this time is abandoned. Its preparation takes at most half as long. */
@@ -117,10 +116,6 @@ export class ShardChain {
 
   get isClosed(): boolean {
     return this.#isClosed;
-  }
-
-  get #ignoresRenounced(): boolean {
-    return this.#options.clusterFailpoint === "comes-back-without-memory";
   }
 
   /** A view of the log. Undefined until the log is open. */
@@ -179,9 +174,7 @@ export class ShardChain {
     const members = membersOf(this.#options.topology.members);
     const hasAll = (node: number): boolean =>
       members.some((member) => nodeOf(member) === node && this.#stored.serves(member, upTo));
-    return (
-      phase !== "copying" && (nodes.every(hasAll) || this.#options.clusterFailpoint === "drops-what-is-not-copied")
-    );
+    return phase !== "copying" && nodes.every(hasAll);
   }
 
   isAlive(member: MemberId): boolean {
@@ -299,7 +292,7 @@ export class ShardChain {
   get blockedBy(): number {
     const group = Math.max(0, ...this.groupsNamed);
     const renounced = this.#options.renounced.of(this.#options.shard);
-    const isBlocked = group > 0 && group <= renounced && !this.#ignoresRenounced;
+    const isBlocked = group > 0 && group <= renounced;
     return isBlocked ? renounced : 0;
   }
 
@@ -422,7 +415,7 @@ export class ShardChain {
       prepare: () => engine.prepare(String(shard)),
       open: (parameters) => {
         const group = groupOf({ engine: "raft", parameters }) ?? 0;
-        const takesPart = this.#hasReplica && (group > this.#options.renounced.of(shard) || this.#ignoresRenounced);
+        const takesPart = this.#hasReplica && group > this.#options.renounced.of(shard);
         return takesPart ? engine.open(parameters) : Promise.resolve(undefined);
       },
       discard: async (parameters) => {

@@ -2,11 +2,10 @@
  * The options of a node (its log backend, ports, settings and callbacks), and those of its shards that follow from
  * them.
  */
-import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { Clock, Disk, Network, QuipuError, Random } from "@quipu/core";
 import type {
   ConsensusGroup,
-  GroupFailpoint,
+  GroupFailpoints,
   GroupSettings,
   LogFailpoint,
   LogletEngine,
@@ -16,17 +15,11 @@ import type {
   WriteAheadLogLimits,
 } from "@quipu/log";
 import type {
-  BootstrapFailpoint,
-  CheckpointerFailpoint,
   CheckpointSettings,
   ClusterFailpoint,
   ControllerMonitor,
   DivergenceReport,
-  EventFailpoint,
-  ForwardingFailpoint,
   PublisherSettings,
-  RemoteShardFailpoint,
-  ReplicaFailpoint,
   ReplicaLimits,
   ShardOptions,
   SnapshotSettings,
@@ -40,19 +33,10 @@ import { type ServiceBackendOptions, serviceReplicaLimits } from "../backends/se
 import type { MergeSettings } from "../controllers/merge-controller.ts";
 
 /** Tests only: the failpoints of every layer. */
-export interface ClusterFailpoints {
+export interface ClusterFailpoints extends GroupFailpoints {
   readonly counters?: CounterFailpoint;
   readonly log?: LogFailpoint;
-  readonly engine?: GroupFailpoint;
-  readonly core?: RaftFailpoint;
-  readonly replica?: ReplicaFailpoint;
-  readonly forwarding?: ForwardingFailpoint;
-  readonly remoteShard?: RemoteShardFailpoint;
-  readonly events?: EventFailpoint;
-  readonly checkpointer?: CheckpointerFailpoint;
   readonly cluster?: ClusterFailpoint;
-  readonly bootstrap?: BootstrapFailpoint;
-  readonly multiPaxos?: MultiPaxosFailpoint;
   readonly chain?: VirtualLogFailpoint;
 }
 
@@ -190,8 +174,5 @@ export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> 
     snapshots: settings?.snapshots,
     failpoint: cluster,
     forwardingLimits: settings?.forwarding,
-    forwardingFailpoint: failpoints?.forwarding,
-    replicaFailpoint: failpoints?.replica,
-    checkpointerFailpoint: failpoints?.checkpointer,
   };
 }

@@ -11,7 +11,6 @@ import {
   type BusySlot,
   type ClusterFailpoint,
   defaultSnapshotSettings,
-  type EventFailpoint,
   EventLink,
   EventService,
   EventSources,
@@ -65,7 +64,6 @@ export interface NodeShardsOptions {
   readonly observeLog?: ((log: VirtualLog, shard: number) => VirtualLog) | undefined;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
-  readonly eventFailpoint?: EventFailpoint | undefined;
 }
 
 /** The time after the start for which the node waits for an archiver. After that, moves proceed without it. */
@@ -506,7 +504,7 @@ export class NodeShards implements ShardSet {
   }
 
   #newEvents(): NodeShards["events"] {
-    const { common, linkOf, remoteShards, eventFailpoint } = this.#options;
+    const { common, linkOf, remoteShards, failpoint } = this.#options;
     const sources = new EventSources({
       clock: common.clock,
       map: () => this.map,
@@ -518,7 +516,7 @@ export class NodeShards implements ShardSet {
         ),
       // A replica without a leader may be cut off, and its readers would never know.
       isServing: (shard) => this.hasReplica(shard) && this.of(shard).isServing && !this.isLeaderless(shard),
-      failpoint: eventFailpoint,
+      failpoint,
     });
     const peers = {
       link: new EventLink(linkOf(0)),

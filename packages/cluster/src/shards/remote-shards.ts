@@ -7,7 +7,7 @@ import { firstEpoch, type ShardMap } from "@quipu/routing";
 import {
   drainInTime,
   RemoteShard,
-  type RemoteShardFailpoint,
+  type ClusterFailpoint,
   type ReplicaLimits,
   type Shard,
   type ShardOptions,
@@ -28,7 +28,7 @@ export interface RemoteShardsOptions {
   readonly backend: Pick<LogBackend, "linkOf" | "nextIdentity">;
   readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
     readonly settings?: { readonly remoteShard?: Partial<ReplicaLimits> };
-    readonly failpoints?: { readonly remoteShard?: RemoteShardFailpoint };
+    readonly failpoints?: { readonly cluster?: ClusterFailpoint };
   };
   /** Returns this node's shards, or undefined while the node starts. */
   readonly shards: () => ShardsOfNode | undefined;
@@ -57,7 +57,7 @@ export class RemoteShards {
       random,
       writeTimes,
       gate,
-      failpoint: node.failpoints?.remoteShard,
+      failpoint: node.failpoints?.cluster,
       limits: settings?.remoteShard,
       identity: () => backend.nextIdentity(),
       replicas: () => {

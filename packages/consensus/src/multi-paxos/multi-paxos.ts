@@ -31,7 +31,7 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
   readonly #state: PaxosState;
   #reportedConfiguration: LogStart["configuration"];
 
-  constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint }) {
+  constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint | undefined }) {
     this.#state = new PaxosState(options);
     this.#reportedConfiguration = this.#state.log.start.configuration;
   }

@@ -55,7 +55,7 @@ export class PaxosState extends CoreState<PaxosMessage> {
   #noted: LogIndex;
   #writtenToken = 0;
 
-  constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint }) {
+  constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint | undefined }) {
     super(options);
     checkPaxosSettings(options.settings);
     this.settings = options.settings;

@@ -46,7 +46,7 @@ export class Raft implements ConsensusCore<RaftMessage> {
   readonly #state: RaftState;
   #reportedConfiguration: Configuration;
 
-  constructor(options: CoreOptions<RaftSettings> & { readonly failpoint?: RaftFailpoint }) {
+  constructor(options: CoreOptions<RaftSettings> & { readonly failpoint?: RaftFailpoint | undefined }) {
     this.#state = new RaftState(options);
     this.#reportedConfiguration = this.#state.log.configuration;
   }

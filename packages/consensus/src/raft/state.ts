@@ -25,7 +25,7 @@ export class RaftState extends CoreState<RaftMessage> {
   /** Up to here the log is known to be correct from a snapshot, not from the leader of the current term. */
   #installedUpTo: LogIndex = 0 as LogIndex;
 
-  constructor(options: CoreOptions<RaftSettings> & { readonly failpoint?: RaftFailpoint }) {
+  constructor(options: CoreOptions<RaftSettings> & { readonly failpoint?: RaftFailpoint | undefined }) {
     super(options);
     checkSettings("Raft", options.settings);
     this.settings = options.settings;

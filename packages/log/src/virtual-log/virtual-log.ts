@@ -424,18 +424,11 @@ class ChainedLog implements VirtualLog {
     // Only nodes with a replica of the segment can complete it.
     if (next === undefined || !last.isHere) return;
     await this.#withAppendsPaused(async () => {
-      const end = await this.#finalTail(last);
+      const end = await last.seal();
       const chain = extended(this.#chain, end);
       if (await this.#store(chain)) await this.#adopt(chain);
       else await this.#refresh();
     });
-  }
-
-  async #finalTail(segment: OpenSegment): Promise<Lsn> {
-    if (this.#options.failpoint !== "tail-before-seal") return segment.seal();
-    const { tail } = await segment.tail();
-    await segment.seal();
-    return tail;
   }
 
   async #store(chain: Chain): Promise<boolean> {

@@ -19,7 +19,6 @@ import {
   type StateStore,
   writeCheckpoint,
 } from "@quipu/store";
-import type { CheckpointerFailpoint } from "../common/failpoint.ts";
 import { isForOperator, isTemporary } from "../common/log-errors.ts";
 
 export interface CheckpointerOptions {
@@ -53,8 +52,6 @@ export interface CheckpointerOptions {
         readonly stored: Uint8Array | undefined;
       }
     | undefined;
-  /** Tests only. */
-  readonly failpoint?: CheckpointerFailpoint | undefined;
 }
 
 export interface CheckpointSettings {
@@ -348,7 +345,7 @@ export class Checkpointer {
   }
 
   async #writeChanges(): Promise<void> {
-    const { store, shard, machine, log, clock, logStart: starts, failpoint } = this.#options;
+    const { store, shard, machine, clock, logStart: starts } = this.#options;
     // Before the freeze, the dirty entries are those of a whole interval, a split or a flush, so they say less.
     const [pause, growingPause] = [this.#pauses(1, 1), this.#pauses(sliceGrowthMax, pressedMin)];
     await this.#hashChanges(pause);
@@ -368,8 +365,7 @@ export class Checkpointer {
     const logStart = starts && bytes && { member: starts.member, isOwn: true, bytes };
     this.#lastBytes = machine.memoryBytes;
     const children = this.#children;
-    const written = writeCheckpoint(store, shard, machine, { logStart, children, pause: growingPause, signal });
-    await Promise.all([written, failpoint === "trim-before-store-sync" ? log.trim(position) : undefined]);
+    await writeCheckpoint(store, shard, machine, { logStart, children, pause: growingPause, signal });
     if (rewrites) this.#mustRewrite = false;
     this.#children = this.#children.slice(children.length);
     this.#inherited.release();

@@ -2,7 +2,7 @@
 import type { Clock } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
-import type { EventFailpoint } from "../common/failpoint.ts";
+import type { ClusterFailpoint } from "../common/failpoint.ts";
 import { Interest, type Watcher } from "./interest.ts";
 import { ShardEvents } from "./shard-events.ts";
 
@@ -18,7 +18,7 @@ export interface EventSourcesOptions {
   readonly isServing: (shard: number) => boolean;
   /** See {@link WatchedShards.isStandby}. */
   readonly isStandby?: boolean | undefined;
-  readonly failpoint?: EventFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 export class EventSources {

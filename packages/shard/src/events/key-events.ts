@@ -10,7 +10,6 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { type CounterMachine, defaultLimits, isWithinShare, OwnerUsage } from "@quipu/state";
-import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/samplers.ts";
 import type { RequestHandler } from "../requests/caller.ts";
 import { readNow } from "../requests/promise-caller.ts";
@@ -52,7 +51,6 @@ export interface KeyEventsOptions {
   /** Returns the error that ends all readers once another cluster has replaced this one, and has the new events. */
   readonly replaced?: () => QuipuError | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly failpoint?: EventFailpoint | undefined;
 }
 
 /** Where the present readers get their events. */
@@ -139,8 +137,7 @@ export class KeyEvents implements ReaderHost {
    */
   async catchUp(handler: RequestHandler): Promise<ChannelStart> {
     // The cheapest read that goes to every shard.
-    if (this.#options.failpoint !== "subscriber-begins-behind")
-      await readNow(handler, { type: "knownScripts", database: 0, hashes: [] });
+    await readNow(handler, { type: "knownScripts", database: 0, hashes: [] });
     const shards = this.#servingShards();
     const { map, events } = shards;
     const seenOf = (shard: number): number =>

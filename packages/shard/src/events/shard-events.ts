@@ -10,7 +10,7 @@ import {
   lastOperations,
   type WatchedRecord,
 } from "@quipu/state";
-import type { EventFailpoint } from "../common/failpoint.ts";
+import type { ClusterFailpoint } from "../common/failpoint.ts";
 import {
   type ChangeEvent,
   type Departure,
@@ -54,7 +54,7 @@ export interface ShardEventsOptions {
   readonly journalRoom: () => number;
   /** See {@link WatchedShards.isStandby}. */
   readonly isStandby?: boolean | undefined;
-  readonly failpoint?: EventFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
   readonly clock: Pick<Clock, "setTimer">;
 }
 
@@ -138,11 +138,11 @@ export class ShardEvents implements KeyWatcher {
 
   /** Returns each single event after the position, or undefined if some may be missing. */
   #recentFor(reader: EventReader, { epoch }: Leg, after: number): readonly ReportedEvent[] | undefined {
-    const { interest, failpoint } = this.#options;
+    const { interest } = this.#options;
     // Before that, some of the slots may have changed in another shard.
     if (after < (this.#starts.get(epoch)?.position ?? 0)) return undefined;
     const recent = this.#journal.after(after, interest.covering(reader.query));
-    return recent?.filter((event) => reader.wants(event) && failpoint !== "new-source-skips-recent-events");
+    return recent?.filter((event) => reader.wants(event));
   }
 
   /** Sends the last page of a leg. Without `next`, the reader gets the rest as present values, from the following legs. */

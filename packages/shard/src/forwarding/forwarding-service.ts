@@ -10,7 +10,6 @@ import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, 
 import { RpcServer, type VirtualLog } from "@quipu/log";
 import { forwardedBytesMax, type RpcResponse } from "@quipu/protocol";
 import { commandIdText, type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
-import type { ForwardingFailpoint } from "../common/failpoint.ts";
 import { ReplyRoom } from "../replica/forwarded-results.ts";
 import { defaultForwardingLimits, type ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { RememberedListener, RememberedRecords } from "../replica/remembered-records.ts";
@@ -35,7 +34,6 @@ export interface ForwardingServiceOptions {
   /** Returns the leader of a shard's log, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
   readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
-  readonly forwardingFailpoint?: ForwardingFailpoint | undefined;
 }
 
 /** A request that waits for its reply. */
@@ -219,11 +217,9 @@ export class ForwardingService implements RememberedListener {
       this.#answer(asker, { type: "reads", outcomes: this.#withinRoom(outcomes) });
     });
     const handler = this.#handler;
-    const failpoint = this.#options.forwardingFailpoint;
     const ifReserved = waits ? undefined : "refuse";
     for (const [tag, operation] of operations.entries()) {
-      if (failpoint === "service-reads-without-tail") caller.deliver(tag, handler.machine.read(operation));
-      else if (after === undefined) handler.submit(caller, tag, { type: "read", operation, ifReserved });
+      if (after === undefined) handler.submit(caller, tag, { type: "read", operation, ifReserved });
       else handler.submit(caller, tag, { type: "readAfter", position: after, operation });
     }
   }

@@ -34,7 +34,7 @@ import {
   type Resumed,
   type RunOutcome,
 } from "@quipu/state";
-import type { RemoteShardFailpoint } from "../common/failpoint.ts";
+import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { notInTime } from "../common/log-errors.ts";
 import { Applier } from "../replica/applier.ts";
@@ -91,7 +91,7 @@ export interface RemoteShardOptions {
   readonly remoteShardLimits?: Partial<RemoteShardLimits> | undefined;
   readonly writeTimes?: WriteTimes | undefined;
   readonly gate?: WriteGate | undefined;
-  readonly failpoint?: RemoteShardFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /** The timeout of a search: enough for several million counters on a busy node. */

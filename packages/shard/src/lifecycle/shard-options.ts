@@ -7,12 +7,7 @@ import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/state"
 import type { StateStore } from "@quipu/store";
 import type { DivergenceReport } from "../agreement/agreement.ts";
 import type { CheckpointSettings } from "../checkpoint/checkpointer.ts";
-import type {
-  CheckpointerFailpoint,
-  ClusterFailpoint,
-  ForwardingFailpoint,
-  ReplicaFailpoint,
-} from "../common/failpoint.ts";
+import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { GroupCommit } from "../replica/group-commit.ts";
@@ -100,7 +95,4 @@ export interface ShardOptions {
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
-  readonly replicaFailpoint?: ReplicaFailpoint | undefined;
-  readonly checkpointerFailpoint?: CheckpointerFailpoint | undefined;
-  readonly forwardingFailpoint?: ForwardingFailpoint | undefined;
 }

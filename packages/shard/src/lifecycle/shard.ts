@@ -432,7 +432,6 @@ export class Shard {
     return new Checkpointer({
       ...{ machine, store, shard, log, clock, isStoreMissing, onGivenUp },
       settings: this.#options.checkpoints,
-      failpoint: this.#options.checkpointerFailpoint,
       storedUpTo: origin === "parent" ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
@@ -447,13 +446,12 @@ export class Shard {
 
   #newReplica(identity: WriterIdentity, checkpointer: Checkpointer): Replica {
     const { shard, log, clock, random, nextIdentity, voided, votersClocks, latest, writeTimes, gate } = this.#options;
-    const { groupCommit, onRecord, forwardingLimits, forwardingFailpoint } = this.#options;
+    const { groupCommit, onRecord, forwardingLimits, failpoint } = this.#options;
     return new Replica({
       ...{ log, clock, identity, votersClocks, latest, writeTimes, gate },
-      ...{ groupCommit, onRecord, forwardingLimits, forwardingFailpoint },
+      ...{ groupCommit, onRecord, forwardingLimits, failpoint },
       machine: this.machine,
       limits: this.#options.replica,
-      failpoint: this.#options.replicaFailpoint,
       onSplit: (applied) => {
         checkpointer.addChild(applied.split.child);
         this.#split(applied);
@@ -657,17 +655,10 @@ export class Shard {
   }
 
   async #install(fetched: FetchedSnapshot): Promise<InitialState> {
-    const { store, shard, link, failpoint } = this.#options;
+    const { store, shard, link } = this.#options;
     const replication = this.#replication;
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
-    const options = {
-      store,
-      shard,
-      member: link.member,
-      replication,
-      failpoint,
-      checkStopped: () => this.#throwIfStopped(),
-    };
+    const options = { store, shard, member: link.member, replication, checkStopped: () => this.#throwIfStopped() };
     const machine = this.#newMachine();
     await installSnapshot(fetched, this.#receiver.received as Checkpoint, machine, options);
     this.#counts.snapshotsInstalled += 1;

@@ -22,7 +22,7 @@
  */
 import type { Clock } from "@quipu/core";
 import { clocksAgreeMsMax } from "@quipu/state";
-import type { ReplicaFailpoint } from "../common/failpoint.ts";
+import type { ClusterFailpoint } from "../common/failpoint.ts";
 
 /**
  * Log time approaches a wall clock that was set by running faster or slower by one part in this many. Correcting an
@@ -109,7 +109,7 @@ export interface LogClockOptions {
   readonly latest?: NodeTime | undefined;
   readonly clock: Clock;
   readonly votersClocks?: VotersClocks | undefined;
-  readonly failpoint?: ReplicaFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /** The part of {@link LogClock} that is needed to timestamp a record. */

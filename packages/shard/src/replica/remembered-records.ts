@@ -32,7 +32,6 @@ export class RememberedRecords {
   listener: RememberedListener | undefined;
   readonly #machine: CounterMachine;
   readonly #limits: ForwardingLimits;
-  readonly #isNumberIgnored: boolean;
   readonly #writer = new ByteWriter(1024);
   /** The outcomes, oldest first: of records by their id, and of commands that have waited by their position. */
   readonly #remembered = new Map<string, Remembered>();
@@ -41,11 +40,9 @@ export class RememberedRecords {
   /** The positions of the forwarded commands that wait behind a transaction. */
   readonly #waiting = new Set<string>();
 
-  /** `isNumberIgnored`: the failpoint "forwarded-outcomes-without-number". */
-  constructor(machine: CounterMachine, limits: ForwardingLimits, isNumberIgnored: boolean = false) {
+  constructor(machine: CounterMachine, limits: ForwardingLimits) {
     this.#machine = machine;
     this.#limits = limits;
-    this.#isNumberIgnored = isNumberIgnored;
   }
 
   /** True if forwarded commands wait, so that {@link RememberedRecords.resumed} must be called. */
@@ -113,7 +110,7 @@ export class RememberedRecords {
   }
 
   #nameOf({ node, incarnation, number }: RecordId): string {
-    return this.#isNumberIgnored ? `record ${node}/${incarnation}` : `record ${node}/${incarnation}/${number}`;
+    return `record ${node}/${incarnation}/${number}`;
   }
 
   /** Called when a waiting command of any writer has its outcome. */

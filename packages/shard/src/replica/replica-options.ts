@@ -2,7 +2,7 @@
 import type { Clock, Lsn } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ApplyFailure, CounterMachine } from "@quipu/state";
-import type { ForwardingFailpoint, ReplicaFailpoint } from "../common/failpoint.ts";
+import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
@@ -40,7 +40,6 @@ export interface ReplicaOptions {
   readonly limits?: Partial<ReplicaLimits> | undefined;
   /** The limits on the outcomes that the replica remembers for nodes without a replica. */
   readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
-  readonly forwardingFailpoint?: ForwardingFailpoint | undefined;
   /** The seed for the hash tables of open batches, unknown to clients. Affects only speed. */
   readonly seed?: number;
   /**
@@ -98,7 +97,7 @@ export interface ReplicaOptions {
   /** Called for a broken invariant or a lost log. The replica has already stopped, and the owner ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly failpoint?: ReplicaFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 export interface ReplicaStatistics {

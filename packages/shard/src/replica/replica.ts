@@ -128,11 +128,7 @@ export class Replica implements ReplicaHandler {
     this.#serveReads();
     const { log, clock, identity, groupCommit } = options;
     const forwardingLimits = { ...defaultForwardingLimits, ...options.forwardingLimits };
-    this.remembered = new RememberedRecords(
-      options.machine,
-      forwardingLimits,
-      options.forwardingFailpoint === "forwarded-outcomes-without-number",
-    );
+    this.remembered = new RememberedRecords(options.machine, forwardingLimits);
     const heldReads = new HeldReads(options.machine, clock, () => this.#batcher.checkDrained());
     const nowMs = (): number => clock.monotonicMs();
     this.#applier = new Applier(options.machine, nowMs, options.writeTimes, this.remembered, heldReads);

@@ -11,8 +11,7 @@
 import { invariant, QuipuError } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import type { CounterMachine } from "@quipu/state";
-import { type Checkpoint, entriesIn, loadCheckpoint, type StateStore, type StoredLogStart } from "@quipu/store";
-import type { ClusterFailpoint } from "../common/failpoint.ts";
+import { type Checkpoint, loadCheckpoint, type StateStore, type StoredLogStart } from "@quipu/store";
 import type { FetchedSnapshot } from "./fetcher.ts";
 
 export interface InstallOptions {
@@ -23,8 +22,6 @@ export interface InstallOptions {
   readonly replication: Pick<LogReplication, "installed">;
   /** Called during the load and after it. It may throw to end the installation before anything has changed. */
   readonly checkStopped?: () => void;
-  /** For tests only. */
-  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /**
@@ -35,19 +32,14 @@ export async function installSnapshot(
   { position, logStart }: FetchedSnapshot,
   received: Checkpoint,
   machine: CounterMachine,
-  { store, shard, member, replication, checkStopped = () => undefined, failpoint }: InstallOptions,
+  { store, shard, member, replication, checkStopped = () => undefined }: InstallOptions,
 ): Promise<void> {
   if (received.position !== position) {
     throw new QuipuError("STORE_CORRUPT", `a snapshot of position ${position} has position ${received.position}`);
   }
-  const checkpoint =
-    failpoint === "snapshot-without-retained-files"
-      ? { ...received, retained: [], dropped: received.dropped + entriesIn(received.retained) }
-      : received;
-  await loadCheckpoint(store, checkpoint, machine, { onProgress: checkStopped });
+  await loadCheckpoint(store, received, machine, { onProgress: checkStopped });
   checkStopped();
-  if (failpoint === "install-before-store-sync") await replication.installed(logStart);
-  await store.update(shard, () => ({ ...checkpoint, logStart: { member, isOwn: false, bytes: logStart } }));
+  await store.update(shard, () => ({ ...received, logStart: { member, isOwn: false, bytes: logStart } }));
   await replication.installed(logStart);
 }
 

@@ -1,7 +1,6 @@
 /** The failpoints that can be switched on in a simulated cluster, from all packages. */
 import type { ClusterFailpoints } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
-import type { ArchiveFailpoint } from "@quipu/shard";
 import type { StoreFailpoint } from "@quipu/store";
 import type { ClientPorts } from "quipudb-client";
 
@@ -10,7 +9,6 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   readonly external?: ExternalFailpoint;
   readonly sdk?: SdkFailpoint;
   readonly store?: StoreFailpoint;
-  readonly archive?: ArchiveFailpoint;
   readonly copies?: CopyFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";

@@ -26,15 +26,6 @@ export const elections: Favours = {
   goes: 300,
 };
 export const changes: Favours = { ...elections, memberChanges: 2_000, nodes: 5, initialMembers: 5 };
-export const trims: Favours = {
-  ...kills,
-  checkpoints: 5_000,
-  checkpointIntervalMs: 300,
-  followerPinBytes: 0,
-  goes: 300,
-  minorityStaysDead: false,
-};
-export const snapshots: Favours = { ...trims, wipes: 800, partitions: 500, partitionUsMax: 3_000_000 };
 export const disorder: Favours = {
   ...elections,
   frameLost: 300,
@@ -42,6 +33,14 @@ export const disorder: Favours = {
   frameRepeated: 1_000,
   frameReplayed: 200,
   linkBytesMax: 1_048_576,
+};
+const trims: Favours = {
+  ...kills,
+  checkpoints: 5_000,
+  checkpointIntervalMs: 300,
+  followerPinBytes: 0,
+  goes: 300,
+  minorityStaysDead: false,
 };
 /** Shards move all the time, between nodes that are killed now and then. */
 export const moves: Favours = {
@@ -75,12 +74,6 @@ export const splits: Favours = {
   initialEngine: "raft",
   engines: ["raft"],
   ...{ wallJumps: 0, partitions: 0, switches: 0, memberChanges: 0, wipes: 0, setBacks: 0 },
-};
-/** Three nodes become seven, and three again. */
-export const shrinks: Favours = {
-  workloads: ["tallies"],
-  ...{ grows: true, nodes: 7, initialMembers: 3, shards: 3, placements: 1_000, plans: false, minorityStaysDead: false },
-  ...{ initialEngine: "raft", engines: ["raft"], tickMs: 50, thinkUs: 50_000, chaosMsMax: 12_000 },
 };
 /** Three nodes on a fast network and fast disks. */
 export const noOtherFaults: Favours = {

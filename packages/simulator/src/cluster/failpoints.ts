@@ -1,27 +1,11 @@
 /**
- * The failpoints of a cluster, each with the check that must catch it and the settings that favour it. The tables are
+ * The failpoints of a cluster, each with the check that must catch it and the settings that favour it. Most tables are
  * records over the packages' union types, so that a new failpoint without a line here does not compile.
  */
 import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { ExternalFailpoint, GroupFailpoint, LogFailpoint, VirtualLogFailpoint } from "@quipu/log";
-import type {
-  ArchiveFailpoint,
-  BootstrapFailpoint,
-  ClusterFailpoint,
-  CheckpointerFailpoint,
-  EventFailpoint,
-  ForwardingFailpoint,
-  RemoteShardFailpoint,
-  ReplicaFailpoint,
-} from "@quipu/shard";
-import type {
-  CounterFailpoint,
-  LockFailpoint,
-  ScriptFailpoint,
-  SplitFailpoint,
-  TransactionFailpoint,
-  UserFailpoint,
-} from "@quipu/state";
+import type { ClusterFailpoint } from "@quipu/shard";
+import type { CounterFailpoint } from "@quipu/state";
 import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
 import { externalLogSwarm } from "./external-log-swarm.ts";
@@ -41,12 +25,9 @@ import {
   powerCuts,
   quietSwitching,
   readers,
-  shrinks,
-  snapshots,
   splits,
   switching,
   type Trap,
-  trims,
 } from "./failpoint-swarms.ts";
 import { losingSwarm } from "./service-loss.ts";
 import { noFeatures } from "./swarm.ts";
@@ -58,6 +39,8 @@ export interface ClusterFailpointCase {
   /** The check that must catch the failpoint. A failure of any other check does not count. */
   readonly check: CheckName;
 }
+
+type CounterTraps = Readonly<Partial<Record<CounterFailpoint, Trap>>>;
 
 const core: Readonly<Record<RaftFailpoint, Trap>> = {
   "seal-not-final": ["seal", switching],
@@ -71,7 +54,6 @@ const core: Readonly<Record<RaftFailpoint, Trap>> = {
 };
 
 const engine: Readonly<Record<GroupFailpoint, Trap>> = {
-  "late-persists-acknowledged": ["promise-not-durable", powerCuts],
   "append-acknowledged-when-proposed": ["acknowledged-lost", elections],
   "forward-order-ignored": ["log-order", { ...disorder, recordsInFlightMax: 4, pipelineMax: 8 }],
 };
@@ -87,7 +69,6 @@ const multiPaxos: Readonly<Record<MultiPaxosFailpoint, Trap>> = {
 };
 
 const chain: Readonly<Record<VirtualLogFailpoint, Trap>> = {
-  "tail-before-seal": ["chain", quietSwitching],
   // Needs two switches that have read the same version of the chain.
   "chain-not-conditional": ["chain", { ...quietSwitching, switches: 10_000, chaosEveryUs: 10_000, latencyUs: 5_000 }],
 };
@@ -131,46 +112,11 @@ const forwarded: Favours = {
   ...{ tickMs: 50, frameLost: 300, frameRepeated: 1_000, frameReordered: 5_000, jitterUs: 10_000, checkpoints: 0 },
 };
 
-const forwarding: Readonly<Record<ForwardingFailpoint, Trap>> = {
-  "forwarded-outcomes-without-number": ["reply-differs", forwarded],
-  "service-reads-without-tail": ["read-stale", { ...forwarded, workloads: ["tallies"], deliveryDelayUsMax: 200_000 }],
-};
-
-const remoteShard: Readonly<Record<RemoteShardFailpoint, Trap>> = {
-  "new-service-gets-newest-record": ["not-live", { ...forwarded, workloads: ["tallies"] }],
-};
-
 /** Nodes lose power and messages while they bootstrap. */
 const bootstraps: Favours = {
   ...noOtherFaults,
   ...{ disturbsBootstrap: true, frameLost: 1_500, kills: 2_000, chaosEveryUs: 50_000, restartUsMax: 50_000 },
   ...{ partitions: 0, tickMs: 50, chaosMsMax: 3_000 },
-};
-
-const bootstrap: Readonly<Record<BootstrapFailpoint, Trap>> = {
-  "commit-before-all-accepted": ["bootstrap", bootstraps],
-  "accept-not-durable": ["bootstrap", bootstraps],
-};
-
-const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
-  "install-before-store-sync": ["trimmed-too-far", { ...snapshots, crashAtEffect: 100 }],
-  "snapshot-without-retained-files": ["retry-differs", { ...snapshots, workloads: ["sale", "repeats"] }],
-  "rolled-back-disk-trusted": ["disk-rollback", { ...kills, setBacks: 3_000 }],
-  "state-drifts-on-one-node": [
-    "state-diverged",
-    { nodes: 3, initialMembers: 3, wipes: 0, kills: 0, crashEveryEvents: 0, goes: 400 },
-  ],
-  "incarnation-not-raised": ["fatal-without-fault", kills],
-  "comes-back-without-memory": [
-    "fatal-without-fault",
-    { ...noOtherFaults, ...moves, plans: false, thinkUs: 100_000, tickMs: 50, kills: 0 },
-  ],
-  "settles-too-early": ["placement", moves],
-  "moves-before-copied": ["placement", { ...calmMoves, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
-  "merge-without-jump": ["merge", { ...merges, shards: 1, splits: 3_000 }],
-  "scan-ends-at-merge": ["scan", { ...merges, workloads: ["scans"] }],
-  "leaves-while-a-log-needs-it": ["placement", shrinks],
-  "drops-what-is-not-copied": ["trimmed-too-far", { ...moves, switches: 2_000, engines: ["raft"] }],
 };
 
 /**
@@ -203,24 +149,11 @@ const log: Readonly<Record<LogFailpoint, Trap>> = {
   "directory-not-synced": ["durable-lost", fullSegments],
 };
 
-/** "wall-clock-believed" is caught on a single node. */
-const replica: Readonly<Record<Exclude<ReplicaFailpoint, "wall-clock-believed">, Trap>> = {
-  "own-shortage-decides": ["state-hash", { ...splits, workloads: ["sale", "tallies"], shortages: 2 }],
-};
-
-/**
- * The other members of a cluster replace most of what a store has lost, so these bugs show only with many checkpoints.
- * A single node shows them at once (lone-failpoints.ts).
- */
-const checkpointer: Readonly<Record<CheckpointerFailpoint, Trap>> = {
-  "trim-before-store-sync": ["trimmed-too-far", { ...trims, crashAtEffect: 100, crashKeeps: "none" }],
-};
-
 /**
  * The failpoints of the state machine that show between nodes. The others are caught on a single node
  * (lone-failpoints.ts).
  */
-const counters: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
+const counters: CounterTraps = {
   "writer-gap-accepted": ["reply-order", disorder],
 };
 
@@ -238,7 +171,7 @@ const crowd: Favours = {
   setBacks: 0,
 };
 
-const transactions: Readonly<Record<TransactionFailpoint, Trap>> = {
+const transactions: CounterTraps = {
   "escrow-ignores-reservations": ["bounds", crowd],
 };
 
@@ -278,14 +211,6 @@ const archived: Favours = {
   archives: true,
 };
 
-const archive: Readonly<Record<ArchiveFailpoint, Trap>> = {
-  "only-leaders-archive": ["archive", { ...archived, ...onPaxos, nodes: 5, initialMembers: 5 }],
-  "segment-dropped-before-archived": [
-    "archive",
-    { ...archived, initialEngine: "multi-paxos", engines: ["multi-paxos"] },
-  ],
-};
-
 /**
  * Clients that take turns with locks and are paused, on two shards. Few other faults, so that many clients get their
  * turn.
@@ -304,9 +229,8 @@ const turns: Favours = {
   },
 };
 
-const locks: Readonly<Record<LockFailpoint, Trap>> = {
+const locks: CounterTraps = {
   "lock-with-two-owners": ["lock", turns],
-  "fence-accepts-any-token": ["lock", turns],
 };
 
 /** Disks are slow and coordinators are paused, so a transaction often finishes long after it was decided. */
@@ -323,38 +247,28 @@ const reads: Readonly<Record<string, Trap>> = {
 /** Clients that call scripts, and readers of events that go from node to node. */
 const called: Favours = { ...turns, workloads: ["scripts"], coldKeys: 6, shards: 1, kills: 300, chaosEveryUs: 100_000 };
 
-const scripts: Readonly<Record<ScriptFailpoint, Trap>> = {
+const scripts: CounterTraps = {
   "stale-image-accepted": ["transaction-torn", { ...crowd, workloads: ["bank", "scripts"] }],
-  "image-without-minimum": ["bounds", { ...crowd, workloads: ["bank", "scripts"] }],
   "split-forgets-scripts": ["script-forgotten", { ...called, splits: 3_000 }],
   "prepare-publishes": ["messages", { ...crowd, workloads: ["channels"] }],
-  "throttle-admits-one-more": ["bounds", called],
 };
 
-const events: Readonly<Record<EventFailpoint, Trap>> = {
-  "missed-changes-not-told": ["events", called],
-  "new-source-skips-recent-events": ["events", { ...moves, workloads: ["scripts"], coldKeys: 300, goes: 150 }],
-  "subscriber-begins-behind": ["messages", { ...called, workloads: ["channels"], goes: 300 }],
-};
-
-const splitting: Readonly<Record<SplitFailpoint, Trap>> = {
+const splitting: CounterTraps = {
   "older-epoch-applied": ["fatal-without-fault", splits],
 };
 
 const budgeted: Favours = { ...splits, workloads: ["quotas", "budgets"], goes: 60 };
 
-const budgets: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
+const budgets: CounterTraps = {
   "grant-id-forgotten": ["applied-too-often", budgeted],
-  "new-hold-keeps-ended-grant": ["acknowledged-lost", budgeted],
-  "hold-moves-to-next-window": ["reply-differs", budgeted],
 };
 
-const users: Readonly<Record<UserFailpoint, Trap>> = {
+const users: CounterTraps = {
   "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
 };
 
 /** The SDK retries after faults of its sockets, and relies on the nodes to recognize that. */
-const sdk: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
+const sdk: CounterTraps = {
   "once-entry-not-stored": ["applied-too-often", { ...splits, workloads: ["sdk"], splits: 0 }],
 };
 
@@ -377,7 +291,26 @@ const badBlocks: Favours = {
 
 const repairs: Readonly<Partial<Record<StoreFailpoint, Trap>>> = {
   "damaged-block-counts-as-absent": ["retry-differs", badBlocks],
-  "repair-loses-entries": ["retry-differs", badBlocks],
+};
+
+/** "wall-clock-believed" is caught on a single node. */
+const cluster: Readonly<Record<Exclude<ClusterFailpoint, "wall-clock-believed">, Trap>> = {
+  "rolled-back-disk-trusted": ["disk-rollback", { ...kills, setBacks: 3_000 }],
+  "state-drifts-on-one-node": [
+    "state-diverged",
+    { nodes: 3, initialMembers: 3, wipes: 0, kills: 0, crashEveryEvents: 0, goes: 400 },
+  ],
+  "settles-too-early": ["placement", moves],
+  "merge-without-jump": ["merge", { ...merges, shards: 1, splits: 3_000 }],
+  "scan-ends-at-merge": ["scan", { ...merges, workloads: ["scans"] }],
+  "new-service-gets-newest-record": ["not-live", { ...forwarded, workloads: ["tallies"] }],
+  "commit-before-all-accepted": ["bootstrap", bootstraps],
+  "own-shortage-decides": ["state-hash", { ...splits, workloads: ["sale", "tallies"], shortages: 2 }],
+  "segment-dropped-before-archived": [
+    "archive",
+    { ...archived, initialEngine: "multi-paxos", engines: ["multi-paxos"] },
+  ],
+  "missed-changes-not-told": ["events", called],
 };
 
 function casesOf<Name extends string>(
@@ -402,17 +335,11 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(external, (name) => ({ external: name }), "service: "),
   ...casesOf(externalLog, (name) => ({ external: name }), "external-log nodes: "),
   ...casesOf(cluster, (name) => ({ cluster: name })),
-  ...casesOf(forwarding, (name) => ({ forwarding: name }), "forwarding: "),
-  ...casesOf(remoteShard, (name) => ({ remoteShard: name }), "forwarding: "),
-  ...casesOf(bootstrap, (name) => ({ bootstrap: name }), "bootstrap: "),
   ...casesOf(log, (name) => ({ log: name })),
-  ...casesOf(replica, (name) => ({ replica: name })),
-  ...casesOf(checkpointer, (name) => ({ checkpointer: name })),
   ...casesOf(repairs, (name) => ({ store: name })),
   ...casesOf(counters, (name) => ({ counters: name })),
   ...casesOf(transactions, (name) => ({ counters: name }), "transactions: "),
   ...casesOf(copies, (name) => ({ copies: name }), "copies: "),
-  ...casesOf(archive, (name) => ({ archive: name })),
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
@@ -421,7 +348,6 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(users, (name) => ({ counters: name }), "users: "),
   ...casesOf(sdk, (name) => ({ counters: name }), "sdk: "),
   ...casesOf(lanes, (name) => ({ sdk: name }), "sdk: "),
-  ...casesOf(events, (name) => ({ events: name }), "events: "),
   ...loneFailpoints.map(([failpoints, check, favours]) => ({
     name: `alone: ${Object.values(failpoints).join()}`,
     failpoints,

@@ -29,7 +29,7 @@ export class NodeCopies {
     this.promotion = swarm.isFollowed ? new PromotionWatch({ node, gate, clock }) : undefined;
     this.#stopWatch = this.promotion?.follow();
     const endMs = (): number => this.promotion?.lastChangeMs ?? Infinity;
-    this.#archive = archive && new NodeArchive({ ...archive, source, isLeading, endMs, failpoint: failpoints.archive });
+    this.#archive = archive && new NodeArchive({ ...archive, source, isLeading, endMs, failpoint: failpoints.cluster });
   }
 
   async close(): Promise<void> {

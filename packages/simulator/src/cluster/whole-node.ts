@@ -74,7 +74,6 @@ export class WholeNode implements NodeUnderTest {
     this.events = new KeyEvents({
       shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
       clock: options.clock,
-      failpoint: options.failpoints.events,
     });
     if (swarm.shortages === 0) return;
     const percentOf = (resource: "memory" | "disk"): number =>

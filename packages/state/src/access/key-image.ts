@@ -72,7 +72,7 @@ export function imageOf(state: State, name: KeyName): KeyImage {
   const rules = all.filter((rule) => rule.database === database && rule.prefix.every((byte, at) => key[at] === byte));
   const id = bytes > imagesBytesMax ? -1 : findForRead(state, database, key);
   const entries = id < 0 ? [] : entriesOf(state, id, bytes);
-  const ruleId = state.failpoint === "image-without-minimum" ? -1 : state.counters.keyRules.idOf(database, key);
+  const ruleId = state.counters.keyRules.idOf(database, key);
   if (ruleId >= 0) entries.push(entryOf(state, ruleId, null, -1));
   return { bytes, entries, held: heldOf(state, name), rules: { version, rules } };
 }

@@ -222,19 +222,19 @@ function upTo({ counters }: State, { database, key }: KeyName, id: number, wante
  * held under the name.
  */
 function marked(state: State, { key, delta }: Amount, id: number): HeldAmount {
-  const { counters, lsn, index, failpoint } = state;
+  const { counters, lsn, index } = state;
   if (id < 0) return { key, delta, mark: null, windowEndMs: 0, afterGrantMs: 0 };
   let mark = counters.heldMark(id);
   if (mark === null) counters.setHeldMark(id, (mark = { lsn, index }));
   const windowEndMs = isInWindow(state, id) ? Math.max(0, counters.expiresAt(id)) : 0;
-  const afterGrantMs = failpoint === "new-hold-keeps-ended-grant" ? 0 : counters.grants.lastEndedMs(id);
+  const afterGrantMs = counters.grants.lastEndedMs(id);
   return { key, delta, mark, windowEndMs, afterGrantMs };
 }
 
 /** Creates a missing counter with the value 0 if its rule has windows, and allows 0. Returns its id, or -1. */
 function openWindow(state: State, database: number, key: Uint8Array): number {
   const { times, minimum, maximum } = state.counters.rules.find(database, key);
-  if (times === null || isOutside(0, minimum, maximum) || state.failpoint === "hold-moves-to-next-window") return -1;
+  if (times === null || isOutside(0, minimum, maximum)) return -1;
   const id = ensureCounter(state, database, key);
   state.counters.write(id, 0, state.lsn, state.index);
   return id;

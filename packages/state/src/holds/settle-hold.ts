@@ -88,7 +88,6 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
     if (before === holdOpen) holds.take(id, held);
     return Array.isArray(bookings) ? failure("VALUE_TOO_LARGE") : outcome;
   }
-  if (state.failpoint === "settled-hold-keeps-amounts" && before === holdOpen) holds.take(id, held);
   for (const booking of bookings) book(state, database, booking);
   holds.finish(operation, hold, holdSettled, state.clockMs);
   state.onSettle?.(operation, pastBookingsOf(bookings));

@@ -361,13 +361,12 @@ export const throttle: WriteKind<Throttle> = {
     const bucket = bucketOf(operation);
     if (bucket === undefined) return failure("INVALID_ARGUMENT");
     const nowNs = BigInt(state.logTimeMs) * millisecondNs;
-    const extraNs = state.failpoint === "throttle-admits-one-more" ? bucket.intervalNs : 0n;
     let expiresAtMs = 0;
     return takeStep(
       state,
       operation,
       (current) => {
-        const step = throttleStep(current, bucket, BigInt(operation.quantity), nowNs, extraNs);
+        const step = throttleStep(current, bucket, BigInt(operation.quantity), nowNs);
         if (step.next !== undefined) expiresAtMs = Number(roundedUp(BigInt(step.next as Int64), millisecondNs));
         return step;
       },
@@ -377,14 +376,8 @@ export const throttle: WriteKind<Throttle> = {
   },
 };
 
-/** Takes tokens from a bucket. `extraNs` is 0 unless a failpoint is on. */
-function throttleStep(
-  current: Int64 | Uint8Array,
-  bucket: Bucket,
-  quantity: bigint,
-  nowNs: bigint,
-  extraNs: bigint,
-): Step {
+/** Takes tokens from a bucket. */
+function throttleStep(current: Int64 | Uint8Array, bucket: Bucket, quantity: bigint, nowNs: bigint): Step {
   if (typeof current === "object") return stay(failure("NOT_AN_INTEGER"));
   const { intervalNs, fillTimeNs } = bucket;
   const fullAtNs = later(BigInt(current), nowNs);
@@ -392,7 +385,7 @@ function throttleStep(
   const nextNs = later(fullAtNs + takenNs, nowNs);
   const waitNs = nextNs - fillTimeNs - nowNs;
   // Tokens can always be given back, also after the bucket was made smaller.
-  if (quantity >= 0n && waitNs > extraNs) {
+  if (quantity >= 0n && waitNs > 0n) {
     const retryNs = takenNs <= fillTimeNs ? waitNs : undefined;
     return stay(unmet(replyOf(bucket, fullAtNs - nowNs, retryNs, true)));
   }

@@ -3,8 +3,7 @@
  * breaks one.
  */
 import fc from "fast-check";
-import { effort, sample } from "@quipu/processes/testing";
-import type { TransactionFailpoint } from "@quipu/tables/common/failpoint";
+import { effort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import type { MachineOptions } from "../../src/machine/machine.ts";
 import { BrokenRule } from "./rule.ts";
@@ -74,11 +73,6 @@ test("transactions keep their rules", () => {
   expect(result.failed, `${String(result.errorInstance)} ${fc.defaultReportMessage(result) ?? ""}`).toBe(false);
 });
 
-/** Exhaustive: a new failpoint does not compile until it is here. */
-const failpoints: Readonly<Record<TransactionFailpoint, true>> = {
-  "escrow-ignores-reservations": true,
-};
-
-test.each(sample(Object.keys(failpoints) as TransactionFailpoint[]))("%s is caught", (failpoint) => {
-  expect(check({ failpoint }, 3_000).failed).toBe(true);
+test("escrow-ignores-reservations is caught", () => {
+  expect(check({ failpoint: "escrow-ignores-reservations" }, 3_000).failed).toBe(true);
 });

@@ -9,7 +9,7 @@ import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
 import type { FileContent, Horizon } from "../format/jobs.ts";
 import { bytesOf, type Checkpoint, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
-import { isStoreDamage, pathOf, type StateFile } from "../format/state-file.ts";
+import { isStoreDamage, type StateFile } from "../format/state-file.ts";
 import {
   liveEntriesOf,
   compactedBytesOf,
@@ -199,17 +199,15 @@ export class Compactor {
     const { store, machine } = this.#options;
     const compaction = this.#firstThatFits(stateCompactions(files, store.settings), (span) => {
       const inputs = files.slice(...span);
-      const from = store.failpoint === "compaction-keeps-older-entries" ? inputs.toReversed() : inputs;
       const dropsDeletions = span[0] === 0 || store.failpoint === "compaction-drops-deletions";
       const outputBytes = dropsDeletions ? compactedBytesOf(inputs, machine.memoryBytes) : bytesOf(inputs);
-      return { inputBytes: bytesOf(inputs), outputBytes, content: { from, dropsDeletions } };
+      return { inputBytes: bytesOf(inputs), outputBytes, content: { from: inputs, dropsDeletions } };
     });
     if (compaction === undefined) return false;
     const { span } = compaction;
     const inputs = files.slice(...span);
     pins.add(inputs);
     const output = await this.#write(compaction, pins);
-    if (store.failpoint === "files-deleted-before-manifest") await store.disk.remove(pathOf(inputs[0] as StateFile));
     await this.#update((present) => {
       // A checkpoint may have replaced all files meanwhile.
       const isCurrent = files.every((file, at) => present.files[at] === file);
@@ -225,7 +223,7 @@ export class Compactor {
     const compaction = this.#firstThatFits(retainedCompactions(files, horizon, store.settings), (span) => {
       const live = files.slice(...span).filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
       const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(slots), 0);
-      const from = live.map(({ file }) => file).slice(Number(store.failpoint === "compaction-loses-retained-entries"));
+      const from = live.map(({ file }) => file);
       const outputBytes = (bytesOf(from) * expected) / Math.max(1, entriesIn(from));
       const content = { from, dropsDeletions: true, retained: { ...horizon, expected } };
       return { inputBytes: bytesOf(from), outputBytes, content };
@@ -253,7 +251,7 @@ export class Compactor {
     await this.#update(() => ({}));
     for (const open of damaged.filter(({ damage }) => damage !== undefined)) {
       const retained = { ...this.#safeHorizon, expected: open.entries };
-      const from = store.failpoint === "repair-loses-entries" ? [] : copy.retained;
+      const from = copy.retained;
       const content = { from, dropsDeletions: true, retained, onlyKeysOf: open.indexBytes };
       // A repair may use the reserve of the disk.
       await this.#replaceRetained([open], { content, inputBytes: bytesOf(from), outputBytes: open.file.bytes }, pins);

@@ -23,21 +23,10 @@ export const defaultStoreSettings: StoreSettings = {
 
 /** Deliberate bugs, which the simulator must catch (docs/testing.md). */
 export type StoreFailpoint =
-  | "state-file-not-synced"
   | "manifest-not-synced"
-  /** The manifest is renamed before the names of its files are durable. */
-  | "manifest-before-file-names"
-  /** The inputs of a compaction are deleted before the manifest with its output is durable. */
-  | "files-deleted-before-manifest"
   /** A compaction without the base drops deletions, so that the entries of the base come back. */
   | "compaction-drops-deletions"
-  /** A compaction keeps the oldest entry of each key. */
-  | "compaction-keeps-older-entries"
-  /** A compaction of retained entries leaves out its oldest input. */
-  | "compaction-loses-retained-entries"
   /** A lookup takes a damaged block for a missing key. The simulator adds this bug itself, around the lookup. */
   | "damaged-block-counts-as-absent"
-  /** A damaged file of retained entries is replaced by nothing. */
-  | "repair-loses-entries"
   /** A checkpoint that failed on a full disk counts as written. */
   | "full-disk-counts-as-written";

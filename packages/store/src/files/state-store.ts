@@ -194,7 +194,7 @@ export class StateStore {
         } finally {
           await file.close();
         }
-        if (this.failpoint !== "manifest-before-file-names") await this.disk.syncDirectory(storeDirectory);
+        await this.disk.syncDirectory(storeDirectory);
         // If anything fails from here on, either manifest may be the durable one.
         entry.pins.add(files);
         await this.disk.rename(path, manifestPath(shard));
@@ -318,10 +318,9 @@ export class StateStore {
   /** Writes a file, and pins it. Resolves to a list with that file, which is empty if no entry was left for it. */
   write(content: FileContent, pins: Pins, signal?: AbortSignal): Promise<readonly StateFile[]> {
     const { blockBytes } = this.settings;
-    const isUnsynced = this.failpoint === "state-file-not-synced";
     return this.#writing(() =>
       this.#withUnfinished(async (path) => {
-        const file = await this.#runJob({ ...content, type: "write", path, blockBytes, isUnsynced }, signal);
+        const file = await this.#runJob({ ...content, type: "write", path, blockBytes }, signal);
         await (file.entries === 0 ? this.disk.remove(path) : this.#adopt(path, file, pins));
         return file.entries === 0 ? [] : [file];
       }),

@@ -37,8 +37,6 @@ export interface WriteJob extends FileContent {
   readonly type: "write";
   readonly path: string;
   readonly blockBytes: number;
-  /** Tests only. */
-  readonly isUnsynced: boolean;
 }
 
 /** Checks that the file at `path` is `file`. */
@@ -101,7 +99,7 @@ async function write(disk: Disk, job: WriteJob, checkSignal: () => void): Promis
       });
     }
     const written = await writer.finish(retained?.epoch);
-    if (!job.isUnsynced) await file.sync();
+    await file.sync();
     return written;
   } finally {
     await file.close();

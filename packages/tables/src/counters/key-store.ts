@@ -20,7 +20,6 @@ import {
   type StoredGrants,
   writeContent,
 } from "../common/counter-entry.ts";
-import type { CounterFailpoint } from "../common/failpoint.ts";
 import {
   databaseEnd,
   databasesBehind,
@@ -132,10 +131,10 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   /** The latest loaded keys, which all belong to one slot, and are not in its list or in the sizes yet. */
   readonly #run = { database: 0, slot: -1, from: 0, to: 0, keyBytes: 0 };
 
-  constructor(seed: number, writer: ByteWriter, sum: HashSum, failpoint?: CounterFailpoint) {
+  constructor(seed: number, writer: ByteWriter, sum: HashSum) {
     this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
     this.keyRules = new KeyRules(this, this.#table);
-    this.rules = new RuleTable(sum, this.keyRules, failpoint);
+    this.rules = new RuleTable(sum, this.keyRules);
     this.#words = this.#table.entries;
     this.#writer = writer;
     this.#sum = sum;

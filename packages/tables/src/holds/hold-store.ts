@@ -8,7 +8,6 @@
 import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount } from "../common/codec-fields.ts";
-import type { CounterFailpoint } from "../common/failpoint.ts";
 import type { ContentHash, HashSum } from "../common/hash.ts";
 import { type KeyName, samePosition } from "../common/keys.ts";
 import { ownerPrefix, readOwnerPrefix } from "../common/owners.ts";
@@ -78,7 +77,6 @@ export interface HoldStoreOptions {
   readonly seed: number;
   readonly shard: ShardOfHolds;
   readonly retentionMs: number;
-  readonly failpoint: CounterFailpoint | undefined;
 }
 
 export class HoldStore implements EndingTable, TrackedEntries {
@@ -87,7 +85,6 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #counters: KeyStore;
   readonly #shard: ShardOfHolds;
   readonly #retentionMs: number;
-  readonly #failpoint: CounterFailpoint | undefined;
   readonly #table: ByteTable;
   readonly #words: EntryChunks;
   /** The contents of open and expired holds. Settled and released holds need none. */
@@ -113,18 +110,12 @@ export class HoldStore implements EndingTable, TrackedEntries {
   #storedBytes = 0;
 
   /** `retentionMs` is the time for which an ended hold is remembered. */
-  constructor(
-    counters: KeyStore,
-    { seed, shard, retentionMs, failpoint }: HoldStoreOptions,
-    writer: ByteWriter,
-    sum: HashSum,
-  ) {
+  constructor(counters: KeyStore, { seed, shard, retentionMs }: HoldStoreOptions, writer: ByteWriter, sum: HashSum) {
     this.#table = new ByteTable(seed, entryWords, 0);
     this.#counters = counters;
     this.#shard = shard;
     this.closed = new ClosedHolds(shard, retentionMs);
     this.#retentionMs = retentionMs;
-    this.#failpoint = failpoint;
     this.#words = this.#table.entries;
     this.#writer = writer;
     this.#ends = new HoldEnds(this.#table, (id) => this.isPart(id));
@@ -294,7 +285,6 @@ export class HoldStore implements EndingTable, TrackedEntries {
     if (mark === null) return -1;
     const counter = this.#counters.find(database, key);
     const present = counter < 0 ? null : this.#counters.heldMark(counter);
-    if (this.#failpoint === "hold-knows-only-the-key") return present === null ? -1 : counter;
     return present !== null && samePosition(present, mark) ? counter : -1;
   }
 
@@ -383,7 +373,6 @@ export class HoldStore implements EndingTable, TrackedEntries {
       const counter = mark === null ? counters.find(database, key) : (found?.[at] ?? this.counterOf(database, amount));
       if (mark !== null && counter < 0) continue;
       count++;
-      if (this.#failpoint === "held-amount-not-reserved") continue;
       if (mark === null) counters.heldNames.change({ database, key }, delta, sign, endsAtMs);
       else counters.changeHeld(counter, delta, sign, endsAtMs);
       if (tellsGrants && counter >= 0 && delta < 0)
@@ -494,7 +483,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
       return this.expiry.setAside(id);
     }
     const endedAtMs = this.endsAtMs(id) + (context.clockMs - context.logTimeMs);
-    if (this.#failpoint !== "expired-hold-keeps-amounts") this.giveBack(id, this.content(id).amounts);
+    this.giveBack(id, this.content(id).amounts);
     this.close(id, holdExpired, endedAtMs);
   }
 

@@ -78,7 +78,6 @@ export class LockStore implements EndingTable {
 
   /** True if the token holds the lock now. */
   isHeldBy(name: KeyName, token: number | bigint, now: Now): boolean {
-    if (this.#options.failpoint === "fence-accepts-any-token") return true;
     const holders = this.find(name)?.holders ?? [];
     // Holders are in the order of their tokens. One request may check thousands of times among thousands of them.
     let [from, to] = [0, holders.length];

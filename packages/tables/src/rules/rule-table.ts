@@ -7,7 +7,6 @@
 import type { KeyRules } from "./key-rules.ts";
 import { type ByteReader, ByteWriter, codec, lsn } from "@quipu/core";
 import { positionCodec, systemDatabase } from "../common/codec-fields.ts";
-import type { CounterFailpoint } from "../common/failpoint.ts";
 import { type ContentHash, HashSum } from "../common/hash.ts";
 import type { Position } from "../common/keys.ts";
 import { makeStoreKey } from "../common/store-key.ts";
@@ -55,7 +54,6 @@ export class RuleTable implements StateTable, TrackedEntries {
   readonly idLimit: number = 1;
   readonly tracker: ChangeTracker;
   readonly #keyRules: KeyRules;
-  readonly #failpoint: CounterFailpoint | undefined;
   /** The rules as they were given. */
   given: RuleSet = new RuleSet({ version: 0, rules: [] });
   /** See {@link rulesInForce}. */
@@ -77,9 +75,8 @@ export class RuleTable implements StateTable, TrackedEntries {
    */
   #known = new Uint8Column();
 
-  constructor(sum: HashSum, keyRules: KeyRules, failpoint: CounterFailpoint | undefined) {
+  constructor(sum: HashSum, keyRules: KeyRules) {
     this.#keyRules = keyRules;
-    this.#failpoint = failpoint;
     this.tracker = new ChangeTracker(this, sum);
   }
 
@@ -229,7 +226,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     this.given = given;
     this.#set = inForce;
     this.#encode();
-    if (this.#failpoint !== "counters-remember-old-rules") this.#known = new Uint8Column();
+    this.#known = new Uint8Column();
   }
 
   isPresent(): boolean {
@@ -273,7 +270,7 @@ export class RuleTable implements StateTable, TrackedEntries {
    * the two shards; the newer list counts.
    */
   #import(reader: ByteReader): void {
-    const other = new RuleTable(new HashSum(), this.#keyRules, undefined);
+    const other = new RuleTable(new HashSum(), this.#keyRules);
     other.load(0, this.storeKey(), reader);
     this.tracker.beforeChange(0);
     const earlier = [this.#before, other.#before].filter(({ untilMs }) => untilMs > 0);

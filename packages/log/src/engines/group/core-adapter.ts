@@ -8,15 +8,14 @@ import {
   type LogIndex,
   type MemberId,
   MultiPaxos,
-  type MultiPaxosFailpoint,
   type PaxosMessage,
   Raft,
-  type RaftFailpoint,
   type RaftMessage,
   type RestoredState,
 } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
 import type { GroupEngine, PaxosPeerMessage, RaftPeerMessage } from "@quipu/protocol";
+import type { GroupFailpoints } from "./failpoint.ts";
 import { JournalLayout } from "./journal.ts";
 import { DenseLayout, type LogLayout } from "./log-layout.ts";
 import type { RestoredGroup } from "./restore.ts";
@@ -24,11 +23,6 @@ import { type GroupSettings, multiPaxosSettings, raftSettings } from "./settings
 
 export type CoreMessage = RaftMessage | PaxosMessage;
 export type CorePeerMessage = RaftPeerMessage | PaxosPeerMessage;
-
-export interface CoreFailpoints {
-  readonly raft: RaftFailpoint | undefined;
-  readonly multiPaxos: MultiPaxosFailpoint | undefined;
-}
 
 export interface CoreAdapter<Message extends CoreMessage> {
   readonly engine: GroupEngine;
@@ -44,7 +38,7 @@ export interface CoreAdapter<Message extends CoreMessage> {
     random: Random,
     settings: GroupSettings,
     restored: RestoredState,
-    failpoints: CoreFailpoints,
+    failpoints: GroupFailpoints,
   ): ConsensusCore<Message>;
   /** Returns the layout of the core's log in the write-ahead log. */
   layoutOf(restored: RestoredGroup): LogLayout;
@@ -73,14 +67,8 @@ export const raftAdapter: CoreAdapter<RaftMessage> = {
   engine: "raft",
   membersChange: true,
   hasHoles: false,
-  makeCore: (member, random, settings, restored, { raft }) =>
-    new Raft({
-      member,
-      random,
-      settings: raftSettings(settings),
-      restored,
-      ...(raft !== undefined && { failpoint: raft }),
-    }),
+  makeCore: (member, random, settings, restored, { core: failpoint }) =>
+    new Raft({ member, random, settings: raftSettings(settings), restored, failpoint }),
   layoutOf: (restored) => new DenseLayout(restored),
   messageBytesMax: (settings) => raftSettings(settings).messageBytesMax,
   toPeer: (group, message) => ({ type: "raft", group, message }),
@@ -108,14 +96,8 @@ export const multiPaxosAdapter: CoreAdapter<PaxosMessage> = {
   engine: "multi-paxos",
   membersChange: false,
   hasHoles: true,
-  makeCore: (member, random, settings, restored, { multiPaxos }) =>
-    new MultiPaxos({
-      member,
-      random,
-      settings: multiPaxosSettings(settings),
-      restored,
-      ...(multiPaxos !== undefined && { failpoint: multiPaxos }),
-    }),
+  makeCore: (member, random, settings, restored, { multiPaxos: failpoint }) =>
+    new MultiPaxos({ member, random, settings: multiPaxosSettings(settings), restored, failpoint }),
   layoutOf: (restored) => new JournalLayout(restored),
   messageBytesMax: (settings) => multiPaxosSettings(settings).messageBytesMax,
   toPeer: (group, message) => ({ type: "paxos", group, message }),

@@ -206,8 +206,7 @@ export class NodeGroups {
     restored: RestoredGroup,
     adapter: CoreAdapter<Message>,
   ): DrivenGroup<Message> {
-    const { wal, hub, clock, random, onFatal, failpoint, coreFailpoint, multiPaxosFailpoint } = this.#options;
-    const failpoints = { raft: coreFailpoint, multiPaxos: multiPaxosFailpoint };
+    const { wal, hub, clock, random, onFatal, failpoints = {} } = this.#options;
     // A separate generator, so that draws of one group do not affect another.
     const ofCore = new SeededRandom(random.uint32());
     return new DrivenGroup({
@@ -223,7 +222,7 @@ export class NodeGroups {
       random: new SeededRandom(random.uint32()),
       settings: this.#settings,
       onFatal,
-      failpoint,
+      failpoint: failpoints.engine,
       observe: this.#options.observe,
       onConfiguration: this.#options.onConfiguration,
       onWoken: () => this.#addWakeful(group),

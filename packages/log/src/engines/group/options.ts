@@ -1,11 +1,11 @@
 /** The ports and settings of a node's groups. */
-import type { Configuration, MemberId, MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
+import type { Configuration, MemberId } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
 import type { PeerHub } from "../../peer/peer-hub.ts";
 import type { WriteAheadLog } from "../../write-ahead-log/write-ahead-log.ts";
 import type { ConsensusGroup } from "./group.ts";
-import type { GroupFailpoint } from "./failpoint.ts";
+import type { GroupFailpoints } from "./failpoint.ts";
 import type { GroupSettings } from "./settings.ts";
 
 export interface GroupEnginesOptions {
@@ -35,9 +35,7 @@ export interface GroupEnginesOptions {
   /** Called when a group or the disk has failed: production ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly failpoint?: GroupFailpoint | undefined;
-  readonly coreFailpoint?: RaftFailpoint | undefined;
-  readonly multiPaxosFailpoint?: MultiPaxosFailpoint | undefined;
+  readonly failpoints?: GroupFailpoints | undefined;
   /** Called after every step of a core, before its effects are carried out: for the simulator's invariants. */
   readonly observe?: ((group: number, group_: ConsensusGroup) => void) | undefined;
   /**

@@ -191,8 +191,6 @@ export class Persister<Message> {
   #written(effects: readonly PersistEffect<Message>[]): void {
     const sendAfter: Envelope<Message>[] = [];
     for (const effect of effects) for (const envelope of effect.sendAfter) sendAfter.push(envelope);
-    if (this.#host.failpoint === "late-persists-acknowledged")
-      sendAfter.push(...this.#waiting.flatMap((each) => each.sendAfter));
     const token = effects.at(-1)?.token ?? this.#durableToken;
     // One piece of a large persist, which is not complete yet.
     if (token === this.#durableToken) return;
