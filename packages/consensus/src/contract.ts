@@ -207,6 +207,8 @@ export interface CoreView {
   readonly start: LogStart;
   readonly last: LogIndex;
   readonly lastTerm: Term;
+  /** The size of these entries, as the setting `retainedBytesMax` counts it. */
+  readonly retainedBytes: number;
   /** `start.index <= delivered <= committed <= last`; delivered also <= persisted. */
   readonly committed: LogIndex;
   readonly delivered: LogIndex;

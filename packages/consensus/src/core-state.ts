@@ -8,7 +8,7 @@ import { lower, moved } from "./entries.ts";
 import { Outbox } from "./outbox.ts";
 import type { LogIndex, MemberId, Term } from "./quantities.ts";
 
-interface CoreLog extends Pick<CoreView, "start" | "last" | "lastTerm" | "committed" | "sealedAt"> {
+interface CoreLog extends Pick<CoreView, "start" | "last" | "lastTerm" | "retainedBytes" | "committed" | "sealedAt"> {
   readonly sealIndex: LogIndex | undefined;
   commitTo(to: LogIndex): void;
   startAt(index: LogIndex): LogStart | undefined;
@@ -119,6 +119,7 @@ export abstract class CoreState<Message> {
       start: log.start,
       last: log.last,
       lastTerm: log.lastTerm,
+      retainedBytes: log.retainedBytes,
       committed: log.committed,
       delivered: this.#delivered,
       persisted: this.durability.persisted,

@@ -1,12 +1,10 @@
 /**
  * The engines of a node as a whole: creating and discarding groups, their clock, a damaged disk, a reader that throws.
  */
-import { type Entry, bootstrapConfiguration, type LogIndex, type MemberId, term } from "@quipu/consensus";
+import { bootstrapConfiguration, type LogIndex, type MemberId, term } from "@quipu/consensus";
 import { lsn } from "@quipu/core";
 import { encodeGroupState } from "@quipu/protocol";
-import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { LogSizes } from "../src/engines/group/log-sizes.ts";
 import { startTicks } from "../src/engines/group/engine.ts";
 import { decodeGroupParameters, encodeGroupParameters, type GroupWrite, type Loglet } from "../src/mod.ts";
 import { bytesOf, Reading, TestCluster } from "./group-harness.ts";
@@ -210,68 +208,6 @@ describe("ticks", () => {
     expect([ticks, clock.timer]).toEqual([3, undefined]);
   });
 });
-
-test("sizes of the log are those of its entries, whatever is appended, cut, trimmed and begun anew", () => {
-  const actions = fc.array(fc.tuple(fc.constantFrom("append", "cut", "trim", "restart"), fc.nat(5)), { maxLength: 80 });
-  const property = fc.property(actions, (list) => {
-    let start = 0;
-    let entries: Entry[] = [];
-    const sizes = new LogSizes(0, []);
-    const empty = new LogSizes(0, [entryOf(1, 0)]).bytes;
-    for (const [action, number] of list) {
-      const last = start + entries.length;
-      if (action === "append") {
-        const added = Array.from({ length: number }, (_, i) => entryOf(last + 1 + i, number * 3 + i));
-        sizes.append(added);
-        entries.push(...added);
-      } else if (action === "cut") {
-        const from = Math.max(start + 1, last + 1 - number);
-        sizes.truncateFrom(from);
-        entries = entries.filter(({ index }) => index < from);
-      } else {
-        const upTo = action === "trim" ? Math.min(last, start + number) : last + number;
-        if (action === "trim") sizes.trim(upTo);
-        else sizes.restart(upTo);
-        entries = entries.filter(({ index }) => index > upTo);
-        start = upTo;
-      }
-      const data = entries.reduce((sum, entry) => sum + (entry.kind === "record" ? entry.data.length : 0), 0);
-      expect(sizes.bytes).toBe(data + entries.length * empty);
-    }
-  });
-  fc.assert(property, { seed: 1 });
-});
-
-test("sizes of slots that come in any order, and again, are those of what stands there", () => {
-  const slots = fc.array(fc.tuple(fc.constantFrom("put", "cut", "trim"), fc.nat(12), fc.nat(9)), { maxLength: 60 });
-  const property = fc.property(slots, (list) => {
-    const sizes = new LogSizes(0, [], true);
-    const empty = new LogSizes(0, [entryOf(1, 0)]).bytes;
-    const held = new Map<number, number>();
-    let start = 0;
-    for (const [action, number, bytes] of list) {
-      const slot = start + 1 + number;
-      if (action === "put") {
-        sizes.append([entryOf(slot, bytes)]);
-        held.set(slot, bytes);
-      } else if (action === "cut") {
-        sizes.truncateFrom(slot);
-        for (const other of held.keys()) if (other >= slot) held.delete(other);
-      } else if (held.has(start + 1)) {
-        start++;
-        sizes.trim(start);
-        held.delete(start);
-      }
-      expect(sizes.bytes).toBe([...held.values()].reduce((sum, size) => sum + size + empty, 0));
-    }
-  });
-  fc.assert(property, { seed: 1 });
-  expect(() => new LogSizes(0, [entryOf(2, 0)])).toThrow("where 1 is next");
-});
-
-function entryOf(index: number, bytes: number): Entry {
-  return { index: index as LogIndex, term: term(1), kind: "record", data: new Uint8Array(bytes) };
-}
 
 test("what a group takes has to fit the frames of the write-ahead log: else the engine does not open", async () => {
   for (const settings of [{ appendBytesMax: 192 * 1024 }, { persistBytesMax: 192 * 1024 }]) {

@@ -40,6 +40,7 @@ function viewOf(leader: MemberId, configuration: Configuration, behind: readonly
         const match = behind.includes(member) ? 5 : 100;
         return { member, state: "replicate", match: index(match), next: index(match + 1), active: true };
       }),
+    retainedBytes: 0,
     droppedMessages: 0,
   };
 }

@@ -33,7 +33,6 @@ import type { GroupFailpoint } from "./failpoint.ts";
 import { ForwardReceiver } from "./forward-receiver.ts";
 import type { Answer, GroupHost, GroupMessage, Leadership, LocalInput, PersistEffect } from "./group-host.ts";
 import type { LogLayout } from "./log-layout.ts";
-import { LogSizes } from "./log-sizes.ts";
 import { MembershipController } from "./membership-controller.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 import { noLeaderError } from "./operation.ts";
@@ -41,7 +40,7 @@ import { type GroupWriter, Persister } from "./persister.ts";
 import { replaceLeader } from "./quick-election.ts";
 import { Quiescence } from "./quiescence.ts";
 import type { GroupSettings } from "./settings.ts";
-import { Trimming } from "./trimming.ts";
+import { logBytesOf, Trimming } from "./trimming.ts";
 
 /** A group as seen by status pages, membership policy and the simulator. */
 export interface ConsensusGroup {
@@ -104,7 +103,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   readonly quiesce: Quiescence;
   readonly #adapter: CoreAdapter<Message>;
   readonly #core: ConsensusCore<Message>;
-  readonly #sizes: LogSizes;
   readonly #persister: Persister<Message>;
   readonly #forwards: ForwardReceiver;
   readonly #notices: CommitNotices<Message>;
@@ -158,7 +156,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     const { role, term, leader, configuration } = options.core.inspect();
     this.#leadership = { role, term, leader };
     this.#configuration = configuration;
-    this.#sizes = new LogSizes(restored.start.index, restored.entries, adapter.hasHoles);
     this.delivery = new Delivery(this, options.clock, restored.start.index, (error) => this.#fail(error));
     this.#persister = new Persister(
       this,
@@ -177,7 +174,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       this.hub.send(to, adapter.toPeer(this.group, message));
     });
     this.#repeated = new RepeatedAnswers(adapter);
-    this.#trimming = new Trimming(this, this.delivery, this.#sizes);
+    this.#trimming = new Trimming(this, this.delivery);
     this.#changes = new Changes(this);
     const change = this.changeMembers.bind(this);
     this.#controller = new MembershipController(this, options.nodeHeartbeats, change, adapter.membersChange);
@@ -361,7 +358,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   /** Rewrites the log into the newest segment, if it is small, so that the oldest segment can be removed. */
   rewrite(): void {
-    if (this.#sizes.bytes > this.settings.rewriteBytesMax) return;
+    if (logBytesOf(this.#core.inspect()) > this.settings.rewriteBytesMax) return;
     this.runWithoutWaking(() => {
       const { start, last } = this.#core.inspect();
       const entries: Entry[] = [];
@@ -472,16 +469,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   #persist(effect: PersistEffect<Message>): void {
-    if (effect.restart !== undefined) {
-      this.#sizes.restart(effect.restart.index);
-      this.delivery.begins(effect.restart.index);
-    }
-    if (effect.trim !== undefined) {
-      this.#sizes.trim(effect.trim.index);
-      this.delivery.begins(effect.trim.index);
-    }
-    if (effect.truncateFrom !== undefined) this.#sizes.truncateFrom(effect.truncateFrom);
-    this.#sizes.append(effect.append);
+    if (effect.restart !== undefined) this.delivery.begins(effect.restart.index);
+    if (effect.trim !== undefined) this.delivery.begins(effect.trim.index);
     this.#persister.add(effect);
   }
 

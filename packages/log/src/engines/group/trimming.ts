@@ -3,11 +3,10 @@
  * trims what a majority and the member itself have covered. A leader keeps the entries that live but lagging members
  * still need.
  */
-import { type LogIndex, logIndex, type MemberId, membersOf, quorumIndex } from "@quipu/consensus";
+import { type CoreView, type LogIndex, logIndex, type MemberId, membersOf, quorumIndex } from "@quipu/consensus";
 import type { Checkpointed } from "@quipu/protocol";
 import type { Delivery } from "./delivery.ts";
 import type { GroupHost } from "./group-host.ts";
-import type { LogSizes } from "./log-sizes.ts";
 
 /**
  * The maximum number of senders that are tracked: members of the configuration, some that left, and some that are
@@ -15,10 +14,17 @@ import type { LogSizes } from "./log-sizes.ts";
  */
 const membersMax = 256;
 
+/** What an entry takes in memory beyond the size that the core counts: the object and its slot in the log. */
+const entryMemoryBytes = 96;
+
+/** Estimates the memory that a group's log takes. */
+export function logBytesOf({ start, last, retainedBytes }: CoreView): number {
+  return retainedBytes + (last - start.index) * entryMemoryBytes;
+}
+
 export class Trimming {
   readonly #host: GroupHost;
   readonly #delivery: Delivery;
-  readonly #sizes: LogSizes;
   /** The position up to which this member's own snapshots reach. */
   #own: LogIndex = logIndex(0);
   readonly #others: Map<MemberId, LogIndex> = new Map();
@@ -28,10 +34,9 @@ export class Trimming {
   #trimmed: number;
   #reportedTicks = 0;
 
-  constructor(host: GroupHost, delivery: Delivery, sizes: LogSizes) {
+  constructor(host: GroupHost, delivery: Delivery) {
     this.#host = host;
     this.#delivery = delivery;
-    this.#sizes = sizes;
     this.#trimmed = delivery.first - 1;
   }
 
@@ -71,7 +76,7 @@ export class Trimming {
    */
   agreedUpTo(): number {
     let agreed = this.#agreed();
-    if (this.#sizes.bytes > this.#host.settings.followerPinBytesMax) return agreed;
+    if (logBytesOf(this.#host.inspect()) > this.#host.settings.followerPinBytesMax) return agreed;
     for (const member of membersOf(this.#host.configuration)) {
       if (member !== this.#host.member && this.#isAlive(member)) {
         agreed = Math.min(agreed, this.#others.get(member) ?? 0);
@@ -128,7 +133,7 @@ export class Trimming {
   #neededByFollowers(): number {
     const { followerPinBytesMax } = this.#host.settings;
     let needed = Number.POSITIVE_INFINITY;
-    if (this.#sizes.bytes > followerPinBytesMax) return needed;
+    if (logBytesOf(this.#host.inspect()) > followerPinBytesMax) return needed;
     for (const { member, match, state } of this.#host.inspect().progress) {
       // Keep the log for a member that is fetching a snapshot, because it continues above that snapshot; otherwise it
       // might never catch up.
