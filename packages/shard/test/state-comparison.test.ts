@@ -1,10 +1,11 @@
 /** Finds out which replica differs, and informs the others. */
-import { type Configuration, memberOf } from "@quipu/consensus";
+import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
 import type { Lsn } from "@quipu/core";
 import type { StateHashes } from "@quipu/protocol";
 import { CounterMachine, RecordBuilder } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { RecentHashes, StateComparison } from "../src/agreement/comparison.ts";
+import { Agreement } from "../src/agreement/agreement.ts";
+import { RecentHashes } from "../src/agreement/comparison.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const [first, second, third] = [memberOf(1, 0), memberOf(2, 0), memberOf(3, 0)];
@@ -19,29 +20,28 @@ const otherHash = "00000000000000aa";
 
 test("a replica that detects that it differs sends its hash to the others before it ends", () => {
   const events: unknown[] = [];
-  const comparison = new StateComparison({
+  let receive: (from: MemberId, message: StateHashes) => void = () => undefined;
+  const comparison = new Agreement({
     shard: 0,
     link: {
       member: third,
+      handle: (_, handler) => void (receive = handler as typeof receive),
       near: () => [first, second],
       send: (to, message) => events.push([to, (message as StateHashes).hashes]),
     },
     clock: new ManualClock(),
     configuration: () => configuration,
-    onDiverged: () => {
-      events.push("diverged");
-      comparison.end();
-    },
+    onDiverged: () => events.push("diverged"),
     onReport: ({ whose }) => events.push(whose),
-    onFeatureLevel: () => undefined,
-    onRound: () => undefined,
+    raise: () => undefined,
+    onProgress: () => undefined,
   });
   const machine = new CounterMachine();
   comparison.begin(machine, 5);
   // The others reached this position first.
   const hashes = [{ position: 1, hash: otherHash }];
   for (const from of [first, second]) {
-    comparison.onMessage(from, { type: "stateHash", shard: 0, incarnation: 1, featureLevelMax: 1, hashes });
+    receive(from, { type: "stateHash", shard: 0, incarnation: 1, featureLevelMax: 1, hashes });
   }
   events.length = 0;
   machine.apply(1 as Lsn, new RecordBuilder().finish({ node: 1, incarnation: 1, number: 1 }, 5_000));

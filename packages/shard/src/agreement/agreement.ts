@@ -1,14 +1,17 @@
 /**
- * Checks that the replicas of a shard have equal states, and raises the feature level when all of them support a higher
- * one.
+ * Compares the states of the replicas of a shard. Once a second (less often if nothing changes), each replica sends the
+ * others its state hashes at agreed positions and the feature level that it understands. Reports when a majority has
+ * another state than this replica.
+ *
+ * The machines choose the positions (state/machine/replay-check.ts). An idle replica also hashes at the end of the log.
  */
-import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { type CounterMachine, firstFeatureLevel } from "@quipu/state";
-import type { WriterIdentity } from "../replica/replica-options.ts";
+import type { MemberId } from "@quipu/consensus";
+import type { Clock, Lsn } from "@quipu/core";
+import type { StateHash, StateHashes } from "@quipu/protocol";
+import type { CounterMachine, LoggedHash } from "@quipu/state";
 import type { ShardLink } from "../snapshot/settings.ts";
-import { type ComparisonOptions, type Difference, type DivergenceReport, StateComparison } from "./comparison.ts";
-
-export type { DivergenceReport } from "./comparison.ts";
+import { type Difference, RecentHashes, type Verdict } from "./comparison.ts";
+import { type FeatureLevelOptions, FeatureLevels } from "./feature-levels.ts";
 
 export interface AgreementStatus {
   readonly featureLevel: number;
@@ -22,153 +25,218 @@ export interface AgreementStatus {
   readonly reports: number;
 }
 
-export interface AgreementOptions extends Pick<ComparisonOptions, "shard" | "clock" | "configuration" | "onReport"> {
-  readonly link: Pick<ShardLink, "member" | "near" | "send" | "handle">;
+/** A difference, for logs and metrics. */
+export interface DivergenceReport extends Difference {
   /**
-   * Called when a majority has another state. `mayFetch` is false if the state was already fetched from another
-   * replica, and differs again.
+   * The replica that differs. `ours`: a majority has another state. `another's`: a majority has our state. `undecided`:
+   * there is no majority for either.
+   */
+  readonly whose: "ours" | "another's" | "undecided";
+  readonly members: readonly MemberId[];
+}
+
+export interface AgreementOptions extends FeatureLevelOptions {
+  readonly shard: number;
+  readonly link: Pick<ShardLink, "member" | "near" | "send" | "handle">;
+  readonly clock: Pick<Clock, "setTimer">;
+  /**
+   * Called when a majority has another state. The caller must react at once. `mayFetch` is false if the state was
+   * already fetched from another replica, and differs again.
    */
   readonly onDiverged: (source: MemberId, mayFetch: boolean) => void;
-  readonly raise: (level: number) => void;
+  /** Called once for each case in which another replica differs, or no majority decides which state is correct. */
+  readonly onReport: (report: DivergenceReport) => void;
   /** Called when another replica reports that it has applied the log up to `position`. */
   readonly onProgress: (member: MemberId, position: number) => void;
 }
 
+const roundMs = 1_000;
+/** After this many rounds without a change, all reachable replicas have the hashes, and the shard counts as idle. */
+const eagerRounds = 10;
+/** The interval at which an idle shard repeats its hashes. It is long because hundreds of shards may be idle. */
+const idleRoundMs = 30_000;
+/** Each hash is sent in this many messages, because messages can get lost. */
+const hashesPerMessage = 8;
+/** An undecided difference is reported after this many rounds, when the third replica had time to send its hash. */
+const timeoutRounds = 5;
 /**
  * After a fetched state was equal at this many positions (about a minute under load), an earlier divergence is
  * forgotten.
  */
 const agreementsToForgive = 60;
-/**
- * Nodes take turns to raise the level, in a cycle of this length, so that usually only the first one writes a record.
- * The first one does so as soon as possible, because a new cluster refuses transactions over several shards until then.
- */
-const turns = 5;
+
+interface ComparedReplica {
+  readonly machine: CounterMachine;
+  readonly incarnation: number;
+  /** Position of the state at the last round. */
+  roundPosition: Lsn;
+  /** Number of rounds since the last change. */
+  idleRounds: number;
+}
 
 export class Agreement {
+  readonly levels: FeatureLevels;
   readonly #options: AgreementOptions;
-  readonly #comparison: StateComparison;
-  readonly #levels = new FeatureLevels();
-  #machine: CounterMachine | undefined;
+  readonly #recentHashes = new RecentHashes();
+  #replica: ComparedReplica | undefined;
+  #cancelTimer: (() => void) | undefined;
+  #verdict: Verdict = { type: "unknown" };
+  #undecidedRounds = 0;
+  /** True while the timer for the next round uses the interval of an idle shard. */
+  #isResting = false;
+  /** Members that were already reported as different. */
+  readonly #reported: Set<MemberId> = new Set();
+  #agreedUpTo = 0;
+  /** Number of positions at which a majority had the state of the current replica. */
+  #agreements = 0;
   #divergences = 0;
   #reports = 0;
   /** True if the current state replaced one that differed. */
   #isSecondTry = false;
-  /** Number of rounds since a higher level became possible. */
-  #raisableRounds = 0;
 
   constructor(options: AgreementOptions) {
     this.#options = options;
-    const { shard, link, clock, configuration, onReport } = options;
-    this.#comparison = new StateComparison({
-      shard,
-      link,
-      clock,
-      configuration,
-      onDiverged: ({ holders }) => this.diverged(holders[0] as MemberId),
-      onReport: (report: DivergenceReport) => {
-        this.#reports += 1;
-        onReport(report);
-      },
-      onFeatureLevel: (member, level) => {
-        this.#levels.supports(member, level);
-        this.#raiseInTurn();
-      },
-      onRound: () => this.#round(),
-    });
-    link.handle("stateHash", (from, message) => {
-      this.#comparison.onMessage(from, message);
-      const newest = message.hashes.at(-1);
-      if (message.shard === shard && newest !== undefined) options.onProgress(from, newest.position);
-    });
+    this.levels = new FeatureLevels(options);
+    options.link.handle("stateHash", (from, message) => this.#onMessage(from, message));
   }
 
-  begin(machine: CounterMachine, identity: WriterIdentity): void {
-    this.#machine = machine;
-    this.#levels.supports(this.#options.link.member, machine.featureLevelMax);
-    this.#comparison.begin(machine, identity.incarnation);
-  }
-
-  /** Called when the replica starts serving, so that it can write records. */
-  served(): void {
-    this.#raiseInTurn();
+  /**
+   * Called when a replica with this state starts to apply the log. Ignores all hashes of earlier replicas of this node.
+   */
+  begin(machine: CounterMachine, incarnation: number): void {
+    this.levels.begin(machine);
+    this.end();
+    this.#recentHashes.begin();
+    this.#verdict = { type: "unknown" };
+    this.#undecidedRounds = 0;
+    this.#agreements = 0;
+    this.#replica = { machine, incarnation, roundPosition: machine.appliedLsn, idleRounds: 0 };
+    this.#roundLater(roundMs);
+    this.#send(this.#replica);
   }
 
   end(): void {
-    this.#comparison.end();
+    this.#replica = undefined;
+    this.#cancelTimer?.();
   }
 
-  applied(position: Parameters<StateComparison["applied"]>[0]): void {
-    this.#comparison.applied(position);
-  }
-
-  /** The newest position at which a majority had the state of this node; 0 if there is none yet. */
+  /** The newest position at which a majority had the same state as this replica; 0 if there is none yet. */
   get agreedUpTo(): number {
-    return this.#comparison.agreedUpTo;
+    return this.#agreedUpTo;
   }
 
   get status(): Omit<AgreementStatus, "featureLevel"> {
-    const { agreedUpTo, undecided } = this.#comparison;
-    return { comparedUpTo: agreedUpTo, undecided, divergences: this.#divergences, reports: this.#reports };
+    const verdict = this.#verdict;
+    const undecided = this.#undecidedRounds >= timeoutRounds && verdict.type === "undecided" ? verdict : undefined;
+    return { comparedUpTo: this.#agreedUpTo, undecided, divergences: this.#divergences, reports: this.#reports };
   }
 
   /** Handles a state that differs from that of a majority. `source` is the first replica to ask for another one. */
   diverged(source: MemberId): void {
     this.#divergences += 1;
-    const mayFetch = !this.#isSecondTry || this.#comparison.agreements >= agreementsToForgive;
+    const mayFetch = !this.#isSecondTry || this.#agreements >= agreementsToForgive;
     this.#isSecondTry = true;
-    this.#comparison.end();
+    this.end();
     this.#options.onDiverged(source, mayFetch);
   }
 
+  /** Called after the machine has applied the record at this position. */
+  applied(position: Lsn): void {
+    const replica = this.#replica;
+    if (replica === undefined) return;
+    if (this.#isResting) this.#hasten(replica);
+    const { newest } = replica.machine.check;
+    if (newest?.position === position) this.#add(newest);
+  }
+
+  #onMessage(from: MemberId, { shard, featureLevelMax, incarnation, hashes }: StateHashes): void {
+    if (shard !== this.#options.shard) return;
+    this.levels.supports(from, featureLevelMax);
+    this.levels.raiseInTurn();
+    const isFirst = this.#recentHashes.addOther(from, incarnation, hashes);
+    this.#judge();
+    if (isFirst && this.#replica !== undefined) {
+      // Answer a newly started replica at once: it may be waiting to learn the feature levels of all members.
+      this.#hasten(this.#replica);
+      this.#send(this.#replica);
+    }
+    const newest = hashes.at(-1);
+    if (newest !== undefined) this.#options.onProgress(from, newest.position);
+  }
+
+  #add(own: LoggedHash | undefined): void {
+    if (own === undefined) return;
+    this.#recentHashes.addOwn(own.position, own.hash);
+    this.#judge();
+  }
+
+  #roundLater(afterMs: number): void {
+    this.#isResting = afterMs > roundMs;
+    this.#cancelTimer = this.#options.clock.setTimer(afterMs, () => this.#round(), "periodic");
+  }
+
+  #hasten(replica: ComparedReplica): void {
+    replica.idleRounds = 0;
+    if (!this.#isResting) return;
+    this.#cancelTimer?.();
+    this.#roundLater(roundMs);
+  }
+
   #round(): void {
-    if (this.#raisableLevel === undefined) this.#raisableRounds = 0;
-    else this.#raisableRounds += 1;
-    this.#raiseInTurn();
+    const replica = this.#replica;
+    if (replica === undefined) return;
+    const { appliedLsn } = replica.machine;
+    replica.idleRounds = appliedLsn === replica.roundPosition ? replica.idleRounds + 1 : 0;
+    const isSettled = replica.idleRounds >= eagerRounds && this.#verdict.type === "agreed";
+    this.#roundLater(isSettled ? idleRoundMs : roundMs);
+    // The shard is idle, so all replicas that have applied everything are at this position too.
+    if (appliedLsn === replica.roundPosition && this.#recentHashes.newestOwn < appliedLsn)
+      this.#add(replica.machine.check.take(appliedLsn));
+    replica.roundPosition = appliedLsn;
+    if (this.#verdict.type !== "undecided") this.#undecidedRounds = 0;
+    else if (++this.#undecidedRounds === timeoutRounds) this.#report("undecided", this.#verdict, []);
+    // A report of this round may have ended the replica.
+    if (this.#replica !== replica) return;
+    this.#send(replica);
+    this.levels.round();
   }
 
-  #raiseInTurn(): void {
-    const level = this.#raisableLevel;
-    if (level === undefined) return;
-    const turn = (nodeOf(this.#options.link.member) - 1) % turns;
-    if (this.#raisableRounds >= turn) this.#options.raise(level);
+  #send(
+    { machine, incarnation }: ComparedReplica,
+    hashes: readonly StateHash[] = this.#recentHashes.newest(hashesPerMessage),
+  ): void {
+    const { shard, link } = this.#options;
+    const { featureLevelMax } = machine;
+    const message = { type: "stateHash", shard, incarnation, featureLevelMax, hashes } as const;
+    for (const peer of link.near()) link.send(peer, message);
   }
 
-  /** The highest level that all members understand, if it is not in force yet. */
-  get #raisableLevel(): number | undefined {
+  #judge(): void {
     const configuration = this.#options.configuration();
-    const machine = this.#machine;
-    if (configuration === undefined || machine === undefined) return undefined;
-    const level = Math.min(this.#levels.common(configuration), machine.featureLevelMax);
-    return level > machine.featureLevel ? level : undefined;
-  }
-}
-
-/** Twice the maximum size of a configuration, because members change. */
-const membersRemembered = 64;
-
-/**
- * The feature levels that the members of a cluster support, as far as this node knows
- * (docs/design/state-machine.md#feature-levels).
- */
-class FeatureLevels {
-  readonly #supported: Map<MemberId, number> = new Map();
-
-  /**
-   * Records that `member` understands records up to `level`. The last value counts, because a node may return to an
-   * older version.
-   */
-  supports(member: MemberId, level: number): void {
-    this.#supported.delete(member);
-    this.#supported.set(member, level);
-    const [oldest] = this.#supported.keys();
-    if (this.#supported.size > membersRemembered && oldest !== undefined) this.#supported.delete(oldest);
+    if (configuration === undefined || this.#replica === undefined) return;
+    const verdict = this.#recentHashes.judge(configuration, this.#options.link.member);
+    this.#verdict = verdict;
+    if (verdict.type === "diverged") {
+      // Send this hash to the others, so that they can report the difference too. This replica sends nothing after it
+      // ends.
+      this.#send(this.#replica, [{ position: verdict.position, hash: verdict.own }]);
+      this.#report("ours", verdict, verdict.holders);
+      this.diverged(verdict.holders[0] as MemberId);
+    } else if (verdict.type === "agreed") this.#agreed(verdict);
   }
 
-  /** The highest level that all members, including learners, have reported. */
-  common(configuration: Configuration): number {
-    const members = membersOf(configuration);
-    if (members.length === 0) return firstFeatureLevel;
-    return Math.min(...members.map((member) => this.#supported.get(member) ?? firstFeatureLevel));
+  #agreed({ position, differing }: Extract<Verdict, { readonly type: "agreed" }>): void {
+    if (position > this.#agreedUpTo) this.#agreements += 1;
+    this.#agreedUpTo = Math.max(this.#agreedUpTo, position);
+    const news = differing.filter((member) => !this.#reported.has(member));
+    for (const member of this.#reported) if (!differing.includes(member)) this.#reported.delete(member);
+    for (const member of news) this.#reported.add(member);
+    if (news.length > 0) this.#report("another's", { position, own: "", others: [] }, news);
+  }
+
+  #report(whose: DivergenceReport["whose"], difference: Difference, members: readonly MemberId[]): void {
+    const { position, own, others } = difference;
+    this.#reports += 1;
+    this.#options.onReport({ whose, position, own, others, members });
   }
 }

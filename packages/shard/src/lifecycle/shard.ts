@@ -268,8 +268,8 @@ export class Shard {
     // A replica that starts later checks this by itself.
     if (this.#replica === undefined) return;
     this.#replica.share();
-    this.#agreement.begin(this.machine, this.#identity as WriterIdentity);
-    if (this.isServing) this.#agreement.served();
+    this.#agreement.begin(this.machine, (this.#identity as WriterIdentity).incarnation);
+    if (this.isServing) this.#agreement.levels.raiseInTurn();
   }
 
   /**
@@ -348,7 +348,7 @@ export class Shard {
     this.#report({ type: "loaded", epoch: initial.machine.epoch });
     this.#screenAndReportDamage();
     replica.remembered.listener = this.#service;
-    if (this.#isShared) this.#agreement.begin(this.machine, identity);
+    if (this.#isShared) this.#agreement.begin(this.machine, identity.incarnation);
     const isOver = (): boolean => this.#incarnation !== incarnation;
     await replica.start().catch((error: unknown) => {
       if (!isOver()) throw error;
@@ -361,7 +361,7 @@ export class Shard {
       this.#handler.target = replica;
       this.#enter({ type: "serving", incarnation });
       this.#failure = undefined;
-      this.#agreement.served();
+      this.#agreement.levels.raiseInTurn();
       this.#receiver.distrustFiles();
       serving();
     };
