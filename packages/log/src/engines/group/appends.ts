@@ -15,6 +15,7 @@ import { forwardStream } from "./forward-receiver.ts";
 import type { Answer, GroupHost } from "./group-host.ts";
 import {
   appendedAt,
+  closedError,
   inputOf,
   noLeaderError,
   type Operation,
@@ -321,10 +322,6 @@ export class Appends {
 
 function fits({ content }: Operation, { first, last }: Proposal): boolean {
   return last - first + 1 === (content.kind === "seal" ? 1 : content.records.length);
-}
-
-function closedError(outcome: "definite" | "unknown"): QuipuError {
-  return new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome });
 }
 
 function overloaded(why: string): QuipuError {

@@ -9,7 +9,7 @@ import type { Barrier, BarrierReply } from "@quipu/protocol";
 import type { Tail } from "../../loglet.ts";
 import type { Delivery } from "./delivery.ts";
 import { type GroupHost, randomId } from "./group-host.ts";
-import { noLeaderError } from "./operation.ts";
+import { closedError, noLeaderError } from "./operation.ts";
 
 interface Caller {
   readonly deadlineTicks: number;
@@ -120,7 +120,7 @@ export class Barriers {
   }
 
   close(): void {
-    const error = new QuipuError("SHUTTING_DOWN", "the log is closed");
+    const error = closedError();
     for (const { callers } of this.#rounds.splice(0)) for (const caller of callers) caller.reject(error);
     for (const caller of this.#next.splice(0)) caller.reject(error);
     this.#waiting = 0;

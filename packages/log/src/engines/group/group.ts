@@ -35,7 +35,7 @@ import type { Answer, GroupHost, GroupMessage, Leadership, LocalInput, PersistEf
 import type { LogLayout } from "./log-layout.ts";
 import { MembershipController } from "./membership-controller.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
-import { noLeaderError } from "./operation.ts";
+import { closedError, noLeaderError } from "./operation.ts";
 import { type GroupWriter, Persister } from "./persister.ts";
 import { replaceLeader } from "./quick-election.ts";
 import { Quiescence } from "./quiescence.ts";
@@ -379,7 +379,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.barriers.close();
     this.#changes.close();
     this.#notices.close();
-    const error = new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome: "unknown" });
+    const error = closedError("unknown");
     for (const reject of this.#unfinished) reject(error);
     this.#unfinished.clear();
   }
@@ -525,7 +525,7 @@ class Changes {
   }
 
   change(voters: readonly MemberId[], learners: readonly MemberId[]): Promise<void> {
-    if (this.#isClosed) return Promise.reject(new QuipuError("SHUTTING_DOWN", "the log is closed"));
+    if (this.#isClosed) return Promise.reject(closedError());
     return new Promise((resolve, reject) => {
       const deadlineTicks = this.#host.nowTicks + this.#host.settings.changeDeadlineTicks;
       const change: Change = { voters, learners, deadlineTicks, resolve, reject, proposal: undefined };
@@ -564,11 +564,9 @@ class Changes {
 
   close(): void {
     this.#isClosed = true;
-    for (const { reject } of this.#asked) reject(new QuipuError("SHUTTING_DOWN", "the log is closed"));
+    for (const { reject } of this.#asked) reject(closedError());
     this.#asked.clear();
-    for (const { reject } of this.#open.splice(0)) {
-      reject(new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome: "unknown" }));
-    }
+    for (const { reject } of this.#open.splice(0)) reject(closedError("unknown"));
   }
 
   #begin(change: Change): void {

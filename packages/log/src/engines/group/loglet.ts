@@ -4,6 +4,7 @@ import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
 import { decodeLogStart, encodeLogStart, type GroupEngine } from "@quipu/protocol";
 import type { Appended, LogDelivery, Loglet, LogReplication, Subscription, Tail } from "../../loglet.ts";
 import type { AnyGroup } from "./group.ts";
+import { closedError } from "./operation.ts";
 
 export class GroupLoglet implements Loglet {
   readonly engine: GroupEngine;
@@ -26,11 +27,11 @@ export class GroupLoglet implements Loglet {
 
   append(records: readonly Uint8Array[]): Promise<Appended> {
     invariant(records.length > 0, "an append without records");
-    return this.#group.isOpen ? this.#group.appends.append(records) : Promise.reject(closed());
+    return this.#group.isOpen ? this.#group.appends.append(records) : Promise.reject(closedError());
   }
 
   tail(): Promise<Tail> {
-    return this.#group.isOpen ? this.#group.barriers.tail() : Promise.reject(closed());
+    return this.#group.isOpen ? this.#group.barriers.tail() : Promise.reject(closedError());
   }
 
   read(from: Lsn, onDelivery: (delivery: LogDelivery) => void): Subscription {
@@ -49,7 +50,7 @@ export class GroupLoglet implements Loglet {
   }
 
   seal(): Promise<void> {
-    return this.#group.isOpen ? this.#group.appends.seal() : Promise.reject(closed());
+    return this.#group.isOpen ? this.#group.appends.seal() : Promise.reject(closedError());
   }
 
   close(): Promise<void> {
@@ -69,7 +70,7 @@ function replicationOf(group: AnyGroup): LogReplication {
       if (start === undefined) {
         return Promise.reject(new QuipuError("LOG_CORRUPT", "the log position in the snapshot does not decode"));
       }
-      return group.isOpen ? group.stepDurably({ type: "installed", start, isOwn }) : Promise.reject(closed());
+      return group.isOpen ? group.stepDurably({ type: "installed", start, isOwn }) : Promise.reject(closedError());
     },
     agreedUpTo: () => lsn(group.agreedUpTo()),
     configuration: () => group.inspect().configuration,
@@ -77,8 +78,4 @@ function replicationOf(group: AnyGroup): LogReplication {
       group.onSnapshotNeeded((source: MemberId, atLeast) => handler(source, lsn(atLeast)));
     },
   };
-}
-
-function closed(): QuipuError {
-  return new QuipuError("SHUTTING_DOWN", "the log is closed");
 }

@@ -8,7 +8,14 @@
  */
 import { type CoreView, isJoint, isLearner, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { GroupHost } from "./group-host.ts";
-import { type GroupPlacement, learnersToPromote, nextMembers, oneForEachZone, swapForZones } from "./next-members.ts";
+import {
+  type GroupPlacement,
+  learnersToPromote,
+  membersThatKeepUp,
+  nextMembers,
+  oneForEachZone,
+  swapForZones,
+} from "./next-members.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 
 export type ChangeMembers = (voters: readonly MemberId[], learners: readonly MemberId[]) => Promise<void>;
@@ -162,16 +169,12 @@ export class MembershipController {
    */
   #promote(): void {
     if (!this.#mayChange()) return;
-    const { configuration, progress, committed } = this.#host.inspect();
-    const { voters, learners } = configuration;
+    const view = this.#host.inspect();
+    const { voters, learners } = view.configuration;
     const { votersMax, promoteLagMax, yields } = this.#host.settings;
-    const isReady = ({ member, state, active, match }: (typeof progress)[number]): boolean =>
-      learners.includes(member) &&
-      !yields(member) &&
-      state === "replicate" &&
-      active &&
-      committed - match <= promoteLagMax;
-    const ready = progress.filter(isReady).map(({ member }) => member);
+    const ready = membersThatKeepUp(view, promoteLagMax).filter(
+      (member) => learners.includes(member) && !yields(member),
+    );
     const promoted = ready.slice(0, learnersToPromote(voters.length, ready.length, votersMax()));
     if (promoted.length > 0) {
       this.#begin(
@@ -199,16 +202,13 @@ export class MembershipController {
 
   #demote(): void {
     if (!this.#mayChange()) return;
-    const { configuration, progress, committed } = this.#host.inspect();
-    const { promoteLagMax } = this.#host.settings;
-    const near = progress.filter(
-      ({ state, active, match }) => state === "replicate" && active && committed - match <= promoteLagMax,
-    );
-    const voters = this.#fewerVoters((voter) => near.some(({ member }) => member === voter));
+    const view = this.#host.inspect();
+    const near = membersThatKeepUp(view, this.#host.settings.promoteLagMax);
+    const voters = this.#fewerVoters((voter) => near.includes(voter));
     if (voters !== undefined)
       this.#begin(
         voters,
-        membersOf(configuration).filter((member) => !voters.includes(member)),
+        membersOf(view.configuration).filter((member) => !voters.includes(member)),
       );
   }
 
@@ -220,7 +220,7 @@ export class MembershipController {
     if (!this.#mayChange()) return;
     const { expels } = this.#host.settings;
     const { group, member: self } = this.#host;
-    const { configuration, progress } = this.#host.inspect();
+    const { configuration } = this.#host.inspect();
     const out = membersOf(configuration).find((member) => expels(member, group));
     if (out === undefined) return;
     const voters = configuration.voters.filter((member) => member !== out);
@@ -234,10 +234,7 @@ export class MembershipController {
       );
       return;
     }
-    const [best] = progress
-      .filter(({ member, state }) => voters.includes(member) && state === "replicate")
-      .toSorted((left, right) => right.match - left.match);
-    if (best !== undefined) this.#host.step({ type: "transferLeadership", to: best.member });
+    this.#transferToBestOf(voters);
   }
 
   get #hasLeaderGone(): boolean {
@@ -264,9 +261,14 @@ export class MembershipController {
    * A leader without disk space accepts no appends, so it transfers its leadership to the voter with the longest log.
    */
   #handOver(): void {
-    if (this.#host.refusal === undefined) return;
-    const { configuration, progress } = this.#host.inspect();
-    const able = progress.filter(({ member, state }) => configuration.voters.includes(member) && state === "replicate");
+    if (this.#host.refusal !== undefined) this.#transferToBestOf(this.#host.inspect().configuration.voters);
+  }
+
+  /** Transfers the leadership to the one of these voters that has most of the log. */
+  #transferToBestOf(voters: readonly MemberId[]): void {
+    const able = this.#host
+      .inspect()
+      .progress.filter(({ member, state }) => voters.includes(member) && state === "replicate");
     const [best] = able.toSorted((left, right) => right.match - left.match);
     if (best !== undefined) this.#host.step({ type: "transferLeadership", to: best.member });
   }

@@ -26,16 +26,12 @@ export type MembersStep =
  * Returns the next step towards `placement`, or undefined if there is nothing to do at present. `view` is the leader's.
  */
 export function nextMembers(view: CoreView, placement: GroupPlacement, lagMax: number): MembersStep | undefined {
-  const { configuration, configurationIndex, committed, member: self, progress } = view;
+  const { configuration, configurationIndex, committed, member: self } = view;
   if (isJoint(configuration) || configurationIndex > committed) return undefined;
   const { voters, learners } = configuration;
   const { stays, mayGo, hasState } = placement;
-  const keepsUp = (member: MemberId): boolean =>
-    member === self ||
-    progress.some((each) => {
-      const isNear = each.state === "replicate" && each.active && committed - each.match <= lagMax;
-      return each.member === member && isNear;
-    });
+  const following = membersThatKeepUp(view, lagMax);
+  const keepsUp = (member: MemberId): boolean => member === self || following.includes(member);
   const hasAll = (member: MemberId): boolean => keepsUp(member) && hasState(member);
   // The new voters need a live majority, and a voter that is down may be essential to it.
   const canDecide = (next: readonly MemberId[]): boolean => next.filter(keepsUp).length * 2 > next.length;
@@ -114,4 +110,11 @@ export function oneForEachZone(
   const zones = able.map(zoneOf);
   const firsts = able.filter((_, at) => zones[at] !== undefined && zones.indexOf(zones[at]) === at);
   return firsts.length < count ? undefined : firsts.slice(0, count);
+}
+
+/** The other members that the leader hears from, and that lack at most `lagMax` committed entries. */
+export function membersThatKeepUp({ progress, committed }: CoreView, lagMax: number): readonly MemberId[] {
+  return progress
+    .filter(({ state, active, match }) => state === "replicate" && active && committed - match <= lagMax)
+    .map(({ member }) => member);
 }

@@ -3,9 +3,8 @@
  * time, in call order.
  */
 import { type Configuration, isVoter, type LogStart, type MemberId, membersOf } from "@quipu/consensus";
-import { type Clock, invariant, QuipuError, SeededRandom } from "@quipu/core";
+import { invariant, QuipuError, SeededRandom } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
-import type { PeerHub } from "../../peer/peer-hub.ts";
 import { durably } from "../../write-ahead-log/write-queue.ts";
 import { type CoreAdapter, type CoreMessage, multiPaxosAdapter, raftAdapter } from "./core-adapter.ts";
 import { type AnyGroup, DrivenGroup } from "./group.ts";
@@ -26,14 +25,19 @@ const goneMax = 4096;
 /** No new group is prepared once the write-ahead log has this share of its maximum number of groups. */
 const madeShareMax = 7 / 8;
 
+/** Number of node heartbeats that may be lost before a node counts as dead. */
+const nodeHeartbeatsPerSilence = 4;
+
 export class NodeGroups {
+  readonly nodeHeartbeats: NodeHeartbeats;
   readonly #options: GroupEnginesOptions;
   readonly #settings: GroupSettings;
   /** Open groups, and those that were closed and not reopened. */
   readonly #groups: Map<number, AnyGroup> = new Map();
   /** The groups of `#groups`, ascending; undefined if they must be sorted again. */
   #ascending: readonly AnyGroup[] | undefined;
-  readonly #quiescedGroups: QuiescedGroups;
+  /** Groups to wake, in order. The order is the same on all nodes, so that replicas of a group wake together. */
+  readonly #due: Set<AnyGroup> = new Set();
   /** Groups that get every tick. The others, perhaps hundreds, get one occasionally. */
   readonly #wakeful: Set<AnyGroup> = new Set();
   #ticks = 0;
@@ -48,16 +52,25 @@ export class NodeGroups {
   constructor(options: GroupEnginesOptions, settings: GroupSettings) {
     this.#options = options;
     this.#settings = settings;
-    this.#quiescedGroups = new QuiescedGroups(options.hub, options.clock, settings, () => this.all());
+    const silenceTicks = raftSettings(settings).electionTicks;
+    this.nodeHeartbeats = new NodeHeartbeats({
+      hub: options.hub,
+      clock: options.clock,
+      everyTicks: Math.max(1, Math.floor(silenceTicks / nodeHeartbeatsPerSilence)),
+      silenceTicks,
+      onGone: (member) => this.#wakeLater((group) => group.quiesce.needs(member)),
+      onBack: (member) => this.#wakeLater((group) => group.quiesce.missed(member)),
+    });
     options.hub.handleDown((member) => {
-      this.#quiescedGroups.nodeHeartbeats.markDown(member);
+      this.nodeHeartbeats.markDown(member);
       // The others follow when they wake.
       for (const group of this.all()) if (!group.quiesce.isQuiesced) replaceLeader(group, options.clock, member);
     });
   }
 
   tick(): void {
-    this.#quiescedGroups.tick();
+    this.nodeHeartbeats.tick();
+    this.#wakeDue();
     this.#ticks += 1;
     if (this.#ticks % this.#settings.joinTicks === 0) {
       const { hub } = this.#options;
@@ -71,8 +84,22 @@ export class NodeGroups {
     } else for (const group of this.#wakeful) group.tick();
   }
 
-  get nodeHeartbeats(): NodeHeartbeats {
-    return this.#quiescedGroups.nodeHeartbeats;
+  #wakeLater(which: (group: AnyGroup) => boolean): void {
+    for (const group of this.all()) if (which(group)) this.#due.add(group);
+  }
+
+  /**
+   * Wakes quiesced groups after other nodes have failed or returned, a few at a time: if all woke at once, hundreds of
+   * elections would delay the groups that have work to do.
+   */
+  #wakeDue(): void {
+    let count = 0;
+    for (const group of this.#due) {
+      this.#due.delete(group);
+      if (!group.quiesce.isQuiesced) continue;
+      group.wake();
+      if (++count >= this.#settings.wakesPerTick) return;
+    }
   }
 
   #addWakeful(group: number): void {
@@ -217,7 +244,7 @@ export class NodeGroups {
       restored,
       writer: wal,
       hub,
-      nodeHeartbeats: this.#quiescedGroups.nodeHeartbeats,
+      nodeHeartbeats: this.nodeHeartbeats,
       clock,
       random: new SeededRandom(random.uint32()),
       settings: this.#settings,
@@ -262,51 +289,6 @@ function leadIfAlone(group: Pick<GroupHost, "member" | "configuration" | "leader
 
 function isOnlyVoter({ voters, outgoing }: Configuration, member: MemberId): boolean {
   return outgoing.length === 0 && voters.length === 1 && voters[0] === member;
-}
-
-/** Number of node heartbeats that may be lost before a node counts as dead. */
-const nodeHeartbeatsPerSilence = 4;
-
-/**
- * Wakes the quiesced groups of a node when other nodes fail or return. Groups whose leader's node has failed wake a few
- * at a time: if all woke at once, hundreds of elections would delay the groups that have work to do.
- */
-class QuiescedGroups {
-  readonly nodeHeartbeats: NodeHeartbeats;
-  readonly #settings: GroupSettings;
-  readonly #groups: () => readonly AnyGroup[];
-  /** Groups to wake, in order. The order is the same on all nodes, so that replicas of a group wake together. */
-  #due: Set<AnyGroup> = new Set();
-
-  constructor(hub: PeerHub, clock: Clock, settings: GroupSettings, groups: () => readonly AnyGroup[]) {
-    const silenceTicks = raftSettings(settings).electionTicks;
-    this.#settings = settings;
-    this.#groups = groups;
-    this.nodeHeartbeats = new NodeHeartbeats({
-      hub,
-      clock,
-      everyTicks: Math.max(1, Math.floor(silenceTicks / nodeHeartbeatsPerSilence)),
-      silenceTicks,
-      onGone: (member) => this.#wakeLater((group) => group.quiesce.needs(member)),
-      onBack: (member) => this.#wakeLater((group) => group.quiesce.missed(member)),
-    });
-  }
-
-  tick(): void {
-    this.nodeHeartbeats.tick();
-    let count = 0;
-    for (const group of this.#due) {
-      this.#due.delete(group);
-      if (!group.quiesce.isQuiesced) continue;
-      group.wake();
-      count++;
-      if (count >= this.#settings.wakesPerTick) return;
-    }
-  }
-
-  #wakeLater(which: (group: AnyGroup) => boolean): void {
-    for (const group of this.#groups()) if (which(group)) this.#due.add(group);
-  }
 }
 
 /** In a cluster of up to this many nodes, all are near each other, and a node can find a relay to any other. */

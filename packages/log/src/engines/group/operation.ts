@@ -37,6 +37,10 @@ export function appendedAt({ first, last }: Pick<Proposal, "first" | "last">): A
   return { first: lsn(first), last: lsn(last) };
 }
 
+export function closedError(outcome: "definite" | "unknown" = "definite"): QuipuError {
+  return new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome });
+}
+
 export function sealedError(): QuipuError {
   return new QuipuError("LOG_SEALED", "the log is sealed");
 }

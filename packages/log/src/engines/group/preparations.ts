@@ -6,6 +6,7 @@
 import type { MemberId } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { GroupDropped, GroupEngine, GroupMade, GroupMadeReply } from "@quipu/protocol";
+import { closedError } from "./operation.ts";
 import type { GroupEnginesOptions } from "./options.ts";
 import type { AnyGroup } from "./group.ts";
 import type { NodeGroups } from "./node-groups.ts";
@@ -106,12 +107,12 @@ export class Preparations {
 
   close(): void {
     this.#isClosed = true;
-    for (const { reject } of this.#inProgress.values()) reject(closed());
+    for (const { reject } of this.#inProgress.values()) reject(closedError());
     this.#inProgress.clear();
   }
 
   #untilReady(engine: GroupEngine, parameters: GroupParameters): Promise<void> {
-    if (this.#isClosed) return Promise.reject(closed());
+    if (this.#isClosed) return Promise.reject(closedError());
     return new Promise((resolve, reject) => {
       const deadlineTicks = this.#nowTicks + this.#settings.prepareDeadlineTicks;
       const preparation = { engine, parameters, deadlineTicks, resolve, reject };
@@ -207,8 +208,4 @@ export class Preparations {
       if (!(error instanceof QuipuError)) this.#options.onFatal(error);
     });
   }
-}
-
-function closed(): QuipuError {
-  return new QuipuError("SHUTTING_DOWN", "the log is closed");
 }
