@@ -32,7 +32,7 @@ export class ScratchRunner implements TransactionRunner {
     this.#shards = shards;
   }
 
-  run(command: Command, answer: (outcome: OutcomeValue) => void, fail: (error: QuipuError) => void): void {
+  run(command: Command, settle: (result: OutcomeValue | QuipuError) => void): void {
     this.runs += 1;
     const copy = copyOf(command);
     const keys = keysOf(copy);
@@ -45,11 +45,11 @@ export class ScratchRunner implements TransactionRunner {
           const outcome = scratch.run(copy);
           this.#askAll(
             keys.map((key) => scratch.restore(key)),
-            () => answer(outcome),
-            fail,
+            () => settle(outcome),
+            settle,
           );
         },
-        fail,
+        settle,
       );
     });
   }

@@ -221,8 +221,8 @@ export class StandbyFollower implements ShardSet {
       shards: this,
       clock,
       transactions: {
-        run: (command, _answer, fail) =>
-          queueMicrotask(() => fail("database" in command && isRead(command) ? notOneMoment() : readOnly())),
+        run: (command, settle) =>
+          queueMicrotask(() => settle("database" in command && isRead(command) ? notOneMoment() : readOnly())),
       },
     });
     return this.#router;

@@ -82,19 +82,17 @@ export class ClusterHandler {
     const { gate, clock } = this.#options;
     if (gate === undefined) return transactions;
     return {
-      run(command, answer, fail, user) {
+      run(command, settle, user) {
         const refusal = gate.refusalOf({ type: "write", command });
-        if (refusal !== undefined) return queueMicrotask(() => fail(refusal));
+        if (refusal !== undefined) return queueMicrotask(() => settle(refusal));
         const sinceMs = clock.monotonicMs();
         const running: Admitted = { owesSince: (ms) => sinceMs <= ms };
         gate.admitted.add(running);
-        const ending =
-          <Result>(callback: (result: Result) => void) =>
-          (result: Result): void => {
-            gate.admitted.delete(running);
-            callback(result);
-          };
-        transactions.run(command, ending(answer), ending(fail), user);
+        const end: typeof settle = (result) => {
+          gate.admitted.delete(running);
+          settle(result);
+        };
+        transactions.run(command, end, user);
       },
     };
   }

@@ -267,6 +267,13 @@ export class ReplyQueue implements Caller {
     this.#answer(index, error);
   }
 
+  /** Takes the last result of a series, and flushes. */
+  settle(index: number, result: OutcomeValue | QuipuError): void {
+    if (result instanceof QuipuError) this.fail(index, result);
+    else this.deliver(index, result);
+    this.flush();
+  }
+
   localReply(index: number): void {
     this.#answer(index, localReply);
   }

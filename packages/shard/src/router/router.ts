@@ -46,7 +46,7 @@ import type { RecordTimes } from "../requests/write-times.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
 import { askHold, isHoldCommand, type KnownHold, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
-import { isSmallScript } from "../transactions/shared-transactions.ts";
+import { isSmallScript, type Settle } from "../transactions/shared-transactions.ts";
 import { slotMany, slotNone } from "./cross-shard-order.ts";
 import {
   type AskAgain,
@@ -143,8 +143,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     } catch (error) {
       if (replyQueue.nextIndex !== index) return replyQueue.abort(error);
       // Nothing was sent, so the caller's other requests go on.
-      replyQueue.fail(replyQueue.take(tag, slotNone), new InternalError(error, "definite"));
-      replyQueue.flush();
+      replyQueue.settle(replyQueue.take(tag, slotNone), new InternalError(error, "definite"));
     }
   }
 
@@ -271,7 +270,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       );
       if (holds.length === names.length) {
         const slots = slotsWithHolds(reach.slots, holds);
-        const begin = (): void => this.#run(replyQueue, index, take(), () => replyQueue.crossed(slots));
+        const begin = (): void => this.#run(replyQueue, index, take(), slots);
         return cross(slots, () => replyQueue.sendInTurn(index, begin));
       }
       const copy = take();
@@ -542,11 +541,22 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   // Commands over several shards
 
   #cross(replyQueue: ReplyQueue, index: number, command: TransactionalCommand, slots: readonly number[]): void {
-    let take = (): TransactionalCommand => command;
+    this.#whenCrossing(replyQueue, index, command, slots, (own) => this.#run(replyQueue, index, own, slots));
+  }
+
+  /** Calls `run` when the command has the turn on its slots. */
+  #whenCrossing<Own extends Command>(
+    replyQueue: ReplyQueue,
+    index: number,
+    command: Own,
+    slots: readonly number[],
+    run: (command: Own) => void,
+  ): void {
+    let take = (): Own => command;
     let hasBegun = false;
     const begin = (): void => {
       hasBegun = true;
-      this.#run(replyQueue, index, take(), () => replyQueue.crossed(slots));
+      run(take());
     };
     replyQueue.cross(slots, () => replyQueue.sendInTurn(index, begin), commutes(command));
     // The command may have views of a buffer that the caller uses again after this call.
@@ -563,7 +573,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const hasWhole = command.type === "transaction" && command.operations.some(isWhole);
     const divided = hasWhole ? divideMulti(new Copier().copy(command)) : undefined;
     // The coordinator refuses what cannot be divided.
-    if (divided === undefined) return this.#run(replyQueue, index, command, () => undefined);
+    if (divided === undefined) return this.#run(replyQueue, index, command);
     const routes: MultiWays = {
       toEveryShard: (operations, answered) => {
         const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(replyQueue, operation));
@@ -577,14 +587,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
           this.#submitShare,
         );
       },
-      asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, answered, replyQueue.user),
+      asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, replyQueue.user),
     };
-    const answer = (outcome: OutcomeValue | QuipuError): void => {
-      if (outcome instanceof QuipuError) replyQueue.fail(index, outcome);
-      else replyQueue.deliver(index, outcome);
-      replyQueue.flush();
-    };
-    this.#afterFreezes(replyQueue, index, () => runDivided(divided, routes, answer));
+    this.#afterFreezes(replyQueue, index, () =>
+      runDivided(divided, routes, (result) => replyQueue.settle(index, result)),
+    );
   }
 
   /**
@@ -607,8 +614,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   #refuse(replyQueue: ReplyQueue, index: number, why: string): void {
-    replyQueue.fail(index, new QuipuError("INVALID_ARGUMENT", why));
-    replyQueue.flush();
+    replyQueue.settle(index, new QuipuError("INVALID_ARGUMENT", why));
   }
 
   /**
@@ -618,38 +624,14 @@ export class Router implements RequestHandler, ReplyQueueOwner {
    */
   #crossWithin(replyQueue: ReplyQueue, tag: number, command: Command, slots: readonly number[]): void {
     const index = replyQueue.take(tag, slotNone);
-    let take = (): Command => command;
-    let hasBegun = false;
-    const answered = (outcome: OutcomeValue | QuipuError): void => {
-      replyQueue.crossed(slots);
-      if (outcome instanceof QuipuError) replyQueue.fail(index, outcome);
-      else replyQueue.deliver(index, outcome);
-      replyQueue.flush();
-    };
-    const begin = (): void => {
-      hasBegun = true;
-      // The shard may be split by now.
-      this.#askAgain(replyQueue, index)({ type: "write", command: take() }, noSlots, answered);
-    };
-    replyQueue.cross(slots, () => replyQueue.sendInTurn(index, begin), commutes(command));
-    if (!hasBegun) take = this.#parked.keep(command);
+    // The shard may be split by the time that the command runs.
+    this.#whenCrossing(replyQueue, index, command, slots, (own) =>
+      this.#askAgain(replyQueue, index)({ type: "write", command: own }, noSlots, settling(replyQueue, index, slots)),
+    );
   }
 
-  #run(replyQueue: ReplyQueue, index: number, command: TransactionalCommand, onDone: () => void): void {
-    this.#transactions.run(
-      command,
-      (outcome) => {
-        onDone();
-        replyQueue.deliver(index, outcome);
-        replyQueue.flush();
-      },
-      (error) => {
-        onDone();
-        replyQueue.fail(index, error);
-        replyQueue.flush();
-      },
-      replyQueue.user,
-    );
+  #run(replyQueue: ReplyQueue, index: number, command: TransactionalCommand, slots?: readonly number[]): void {
+    this.#transactions.run(command, settling(replyQueue, index, slots), replyQueue.user);
   }
 
   readonly #inOrder: Submit = (shard, caller, operation) => {
@@ -739,6 +721,14 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       submit,
     );
   }
+}
+
+/** Returns the callback that answers a command, and first gives up the slots that it has crossed, if any. */
+function settling(replyQueue: ReplyQueue, index: number, slots: readonly number[] | undefined): Settle {
+  return (result) => {
+    if (slots !== undefined) replyQueue.crossed(slots);
+    replyQueue.settle(index, result);
+  };
 }
 
 type Finish = (answers: readonly ShardAnswer[]) => void;

@@ -64,8 +64,7 @@ export function sendAgain(routes: Routes, returned: readonly ReturnedRequest[], 
       });
     } else if (request.type === "refused") {
       const replyQueue = routes.replyQueueOf(caller);
-      replyQueue.fail(replyQueue.take(tag, slotNone), request.error);
-      replyQueue.flush();
+      replyQueue.settle(replyQueue.take(tag, slotNone), request.error);
     } else routes.submit(caller, tag, request);
   }
 }
@@ -147,7 +146,7 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
       const shares = sessionShares(map(), command);
       if (shares === undefined) return false;
       ask(shares, (answers) => joinShares(shares, answers), answered);
-    } else transactions.run(command, answered, answered, user);
+    } else transactions.run(command, answered, user);
     return true;
   };
   return again;

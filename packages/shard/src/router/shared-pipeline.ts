@@ -81,7 +81,7 @@ export class SharedPipeline {
   }
 
   #run(command: Operation | TransactionCommand, settle: Settle): void {
-    this.#transactions.run(command, settle, settle, this.#replyQueue.user);
+    this.#transactions.run(command, settle, this.#replyQueue.user);
   }
 
   #answer(at: number, result: OutcomeValue | QuipuError): void {
@@ -89,8 +89,6 @@ export class SharedPipeline {
     const { index } = this.#members[at] as Member;
     // Later members rely on the slots of earlier ones.
     if (at === this.#members.length - 1) for (const { slots } of this.#members.splice(0)) replyQueue.crossed(slots);
-    if (result instanceof QuipuError) replyQueue.fail(index, result);
-    else replyQueue.deliver(index, result);
-    replyQueue.flush();
+    replyQueue.settle(index, result);
   }
 }

@@ -30,7 +30,6 @@ import {
   type OnceCommand,
   type Operation,
   operationsOf,
-  type OutcomeValue,
   scopeOf,
   type TransactionCommand,
   type TransactionId,
@@ -54,7 +53,7 @@ import { Tidying } from "./tidying.ts";
 /** The interface of the coordinator that the router uses to run commands whose keys are on several shards. */
 export interface TransactionRunner {
   /**
-   * Runs a command. Calls `answer` or `fail` once, after it has returned. `answer` gets the outcome that one state
+   * Runs a command. Calls `settle` once, after it has returned: with an error, or with the outcome that one state
    * machine with all the keys would give; refusals are outcomes of type "error". The command may have views of a
    * buffer, because it is copied before the call returns.
    *
@@ -63,12 +62,7 @@ export interface TransactionRunner {
    *
    * `user` is the sender of the command, for the logs.
    */
-  run(
-    command: Operation | TransactionCommand | OnceCommand,
-    answer: (outcome: OutcomeValue) => void,
-    fail: (error: QuipuError) => void,
-    user?: string,
-  ): void;
+  run(command: Operation | TransactionCommand | OnceCommand, settle: Settle, user?: string): void;
 }
 
 export interface CoordinatorOptions {
@@ -115,59 +109,40 @@ export class Coordinator implements TransactionRunner {
     const { clock, random, rankOf = () => 0 } = options;
     const machineLimits = (): MachineLimits | undefined => options.shards.handler(0).machine?.limits;
     this.#scripts = new SharedScripts(clock, random, machineLimits, () => options.gate?.stepsMax);
-    this.#batches = new SharedTransactions(clock, (command, settle, user) =>
-      this.#runAlone(command, settle, settle, user),
-    );
+    this.#batches = new SharedTransactions(clock, (command, settle, user) => this.#runAlone(command, settle, user));
     this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
     this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
   }
 
-  run(
-    command: Operation | TransactionCommand | OnceCommand,
-    answer: (outcome: OutcomeValue) => void,
-    fail: (error: QuipuError) => void,
-    user?: string,
-  ): void {
-    if (command.type === "once" || !mayShare(command)) return this.#runAlone(command, answer, fail, user);
+  run(command: Operation | TransactionCommand | OnceCommand, settle: Settle, user?: string): void {
+    if (command.type === "once" || !mayShare(command)) return this.#runAlone(command, settle, user);
     const slots = operationsOf(command).flatMap(slotsOf);
     const shards = [...new Set(slots.map((slot) => this.#steps.shardOf(slot)))].sort((left, right) => left - right);
-    const settle: Settle = (result) => (result instanceof QuipuError ? fail(result) : answer(result));
     this.#batches.add({ command: new Copier().copy(command), user, settle }, shards);
   }
 
-  #runAlone(...[command, answer, fail, user]: Parameters<TransactionRunner["run"]>): void {
+  #runAlone(...[command, settle, user]: Parameters<TransactionRunner["run"]>): void {
     try {
-      this.#begin(command, answer, fail, user);
+      this.#begin(command, settle, user);
     } catch (error) {
-      if (!(error instanceof QuipuError)) queueMicrotask(() => fail(new InternalError(error, "definite")));
+      if (!(error instanceof QuipuError)) queueMicrotask(() => settle(new InternalError(error, "definite")));
       else if (command.type === "once" && isImpossible(error)) {
-        this.#refuse(command, error, answer, fail).catch((bug: unknown) => fail(new InternalError(bug, "unknown")));
-      } else queueMicrotask(() => fail(error));
+        this.#refuse(command, error, settle).catch((bug: unknown) => settle(new InternalError(bug, "unknown")));
+      } else queueMicrotask(() => settle(error));
     }
   }
 
-  async #refuse(
-    command: OnceCommand,
-    refusal: QuipuError,
-    answer: (outcome: OutcomeValue) => void,
-    fail: (error: QuipuError) => void,
-  ): Promise<void> {
+  async #refuse(command: OnceCommand, refusal: QuipuError, settle: Settle): Promise<void> {
     const { clock } = this.#options;
     const once = onceOf(command);
     const transaction = this.#nextId(keySlot(once.first.key));
     const untilMs = clock.monotonicMs() + this.#limits.requestMs;
     const known = await earlierReplyOr(this.#steps, once, transaction, refusal, untilMs);
-    if (known instanceof QuipuError) fail(known);
-    else if (known.type === "replied") answer(known.reply);
-    else fail(unknownReply(refusal));
+    if (known instanceof QuipuError) settle(known);
+    else settle(known.type === "replied" ? known.reply : unknownReply(refusal));
   }
 
-  #begin(
-    command: Operation | TransactionCommand | OnceCommand,
-    answer: (outcome: OutcomeValue) => void,
-    fail: (error: QuipuError) => void,
-    user: string | undefined,
-  ): void {
+  #begin(command: Operation | TransactionCommand | OnceCommand, settle: Settle, user: string | undefined): void {
     if (this.#closedBecause !== undefined) throw this.#closedBecause;
     if (this.#requests.size >= this.#limits.inFlightMax || this.#bytes >= this.#limits.inFlightBytesMax) {
       throw new QuipuError(
@@ -189,8 +164,7 @@ export class Coordinator implements TransactionRunner {
       command: command.type === "once" && command.describes === true ? withDescription(inner) : inner,
       user,
       nextId: this.#nextId,
-      answer,
-      fail,
+      settle,
     });
     const index = ++this.#lastRequest;
     this.#requests.set(index, request);

@@ -42,8 +42,7 @@ export interface RequestOptions extends Pick<AbandonedOptions, "steps" | "clock"
   readonly command: Operation | TransactionCommand;
   readonly user: string | undefined;
   readonly nextId: (primarySlot: number) => TransactionId;
-  readonly answer: (outcome: OutcomeValue) => void;
-  readonly fail: (error: QuipuError) => void;
+  readonly settle: (result: OutcomeValue | QuipuError) => void;
 }
 
 const changed: OutcomeValue = { type: "nil" };
@@ -105,7 +104,7 @@ export class Request {
       await this.#run();
     } catch (error) {
       // As if this coordinator had died: recovery ends what the shards have prepared.
-      this.#failWith(new InternalError(error, this.#attempt === undefined ? "definite" : "unknown"));
+      this.#answer(new InternalError(error, this.#attempt === undefined ? "definite" : "unknown"));
     }
   }
 
@@ -135,7 +134,7 @@ export class Request {
         ? await earlierReplyOr(steps, once, nextId(keySlot(once.first.key)), error, this.untilMs)
         : error;
     if (!(known instanceof QuipuError)) return await this.#isRefused(known);
-    this.#failWith(known);
+    this.#answer(known);
     return true;
   }
 
@@ -279,7 +278,7 @@ export class Request {
         return true;
       }
       case "doubt":
-        this.#failWith(result.error);
+        this.#answer(result.error);
         return true;
       case "failed":
         return await this.#failUnlessDone(result.error);
@@ -377,20 +376,14 @@ export class Request {
     this.#isPending = true;
   }
 
-  #answer(outcome: OutcomeValue): void {
+  #answer(result: OutcomeValue | QuipuError): void {
     if (this.#isAnswered) return;
     this.#isAnswered = true;
-    this.#options.answer(outcome);
+    this.#options.settle(result);
   }
 
   #fail(code: "INDOUBT" | "CONFLICT" | "NOQUORUM" | "OVERLOADED", message: string): void {
-    this.#failWith(new QuipuError(code, message));
-  }
-
-  #failWith(error: QuipuError): void {
-    if (this.#isAnswered) return;
-    this.#isAnswered = true;
-    this.#options.fail(error);
+    this.#answer(new QuipuError(code, message));
   }
 }
 

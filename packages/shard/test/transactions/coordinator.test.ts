@@ -1,5 +1,5 @@
 /** One coordinator without faults: a command over several shards has the same reply and effect as on one shard. */
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import type { Command, CommitProtocol, OnceCommand, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
@@ -30,11 +30,9 @@ class World {
 
   async run(command: Request): Promise<string> {
     let reply: string | undefined;
-    this.coordinator.run(
-      command,
-      (outcome) => (reply = describe(outcome)),
-      (error) => (reply = `!!${error.code}/${error.outcome} ${error.message}`),
-    );
+    this.coordinator.run(command, (result) => {
+      reply = result instanceof QuipuError ? `!!${result.code}/${result.outcome} ${result.message}` : describe(result);
+    });
     await this.pass(() => reply !== undefined);
     return reply ?? "nothing";
   }
@@ -279,11 +277,9 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     }
     let reply: OutcomeValue | undefined;
     const keys = ["a", "b", "c"].map(bytes);
-    coordinator.run(
-      { type: "getMany", database: 0, keys },
-      (outcome) => (reply = outcome),
-      () => {},
-    );
+    coordinator.run({ type: "getMany", database: 0, keys }, (result) => {
+      if (!(result instanceof QuipuError)) reply = result;
+    });
     for (let step = 0; step < 300 && reply === undefined; step++) {
       await shards.clock.settle();
       shards.clock.advance(10);

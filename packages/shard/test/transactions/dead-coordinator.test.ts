@@ -43,7 +43,7 @@ function begin(protocol: CommitProtocol, steps: number, shards = testShards(keys
     });
   });
   const ignore = (): void => undefined;
-  first?.run(addToAll, ignore, ignore);
+  first?.run(addToAll, ignore);
   return shards;
 }
 
@@ -150,7 +150,7 @@ test("an operator can resolve a transaction that ends by itself meanwhile", asyn
   const shards = testShards(keys.length);
   const coordinator = askingLate(shards);
   const ignore = (): void => undefined;
-  coordinator.run(addToAll, ignore, ignore);
+  coordinator.run(addToAll, ignore);
   await pass(shards, 50);
   const resolved = coordinator.resolve(coordinator.list(1)[0]?.id ?? "").catch(String);
   await pass(shards, 1_000);
@@ -164,7 +164,7 @@ test("a retry gets its reply at once if the first coordinator completes the tran
   const replies: unknown[] = [];
   const note = (reply: unknown): void => void replies.push(reply);
   for (const ms of [50, 1_000]) {
-    coordinator.run(once, note, note);
+    coordinator.run(once, note);
     await pass(shards, ms);
   }
   expect(replies).toEqual([replies[0], replies[0]]);

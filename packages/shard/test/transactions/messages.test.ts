@@ -1,7 +1,7 @@
 /**
  * The steps of a transaction, and the log rounds in which they happen, as described in docs/design/commit-protocols.md.
  */
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import type { CommitProtocol, OnceCommand, Operation } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Coordinator, type ReplicaHandler } from "../../src/mod.ts";
@@ -38,11 +38,7 @@ async function traceOf(
     protocol,
     limits: { tidyMs: 1 },
   });
-  coordinator.run(
-    command,
-    () => note("answer"),
-    (error) => note(error.message),
-  );
+  coordinator.run(command, (result) => note(result instanceof QuipuError ? result.message : "answer"));
   for (let passed = 0; passed < 10 * roundMs; passed++) {
     clock.advance(1);
     await clock.settle();

@@ -1,6 +1,6 @@
 /** What an idempotency key stores does not depend on where shards end: neither the reply, nor how long it is kept. */
 import { createHash } from "node:crypto";
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { type CommitProtocol, type OnceCommand, type Operation, operationsOf, outcomeBytes } from "@quipu/state";
 import { commandText, storedEntries } from "@quipu/state/testing";
@@ -49,11 +49,10 @@ class World {
     const only = isOnHold ? undefined : onlyShard(reachOf(map, command));
     const caller = new RecordingCaller();
     if (only === undefined) {
-      this.#coordinator.run(
-        command,
-        (outcome) =>
-          caller.deliver(0, outcomeBytes(outcome) < 100_000 ? outcome : { type: "bytes", value: bytes("long") }),
-        (error) => caller.fail(0, error),
+      this.#coordinator.run(command, (outcome) =>
+        outcome instanceof QuipuError
+          ? caller.fail(0, outcome)
+          : caller.deliver(0, outcomeBytes(outcome) < 100_000 ? outcome : { type: "bytes", value: bytes("long") }),
       );
     } else this.shards.handler(only).submit(caller, 0, { type: "write", command });
     await clock.settle();
