@@ -81,3 +81,15 @@ export function runProtocol<Result>(
     tick();
   });
 }
+
+export function refused(text: string): QuipuError {
+  return new QuipuError("INVALID_CONFIGURATION", text);
+}
+
+/** Returns a function that tells `onWaiting` what a protocol waits for, unless that is what it told last. */
+export function onChange(onWaiting: (text: string) => void): (text: string) => void {
+  let told = "";
+  return (text) => {
+    if (text !== told) onWaiting((told = text));
+  };
+}

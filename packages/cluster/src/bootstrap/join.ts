@@ -5,7 +5,7 @@ import { type KnownCluster, KnownClusterRegister } from "../metadata/known-clust
 import { runProtocol } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
 import { Joining, type JoiningLink } from "./joining.ts";
-import type { ClusterMembership } from "./membership.ts";
+import { type ClusterMembership, joinedAs } from "./membership.ts";
 import { PeerCheck } from "./opening.ts";
 import type { PrepareClusterOptions } from "./prepare.ts";
 
@@ -37,15 +37,7 @@ export async function joinCluster(
       if (reached !== "init") await register.store({ name: reached.name, nodes: reached.nodes });
     });
     if (result === "init") return result;
-    const { cluster, node, name, nodes } = result;
-    const membership = {
-      cluster,
-      node,
-      bootstrap: { type: "join" },
-      origin: "joined",
-      bootstrappedWith: undefined,
-    } as const;
-    return { membership, known: { name, nodes } };
+    return { membership: joinedAs(result), known: { name: result.name, nodes: result.nodes } };
   } finally {
     await metadata.close?.();
   }

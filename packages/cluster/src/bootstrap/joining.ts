@@ -24,6 +24,7 @@ import {
   type KnownNode,
   parseBootstrapMessage,
 } from "../metadata/bootstrap-messages.ts";
+import { onChange, refused } from "./conversation.ts";
 
 /** The connections of a joining node to its seeds: the addresses that it was given. */
 export interface JoiningLink {
@@ -108,11 +109,12 @@ export class Joining {
   #round = 0;
   /** The seed through which the node is trying to join. */
   #through: { readonly seed: string; readonly sinceRound: number } | undefined;
-  #waitingText = "";
+  readonly #wait: (text: string) => void;
   #result: JoinResult | "init" | undefined;
 
   constructor(options: JoiningOptions) {
     this.#options = options;
+    this.#wait = onChange(options.onWaiting);
     this.#incarnation = options.random.uint32();
     if (options.link.seeds.length <= seedsMax) return;
     throw refused(`--join has ${options.link.seeds.length} addresses, at most ${seedsMax}`);
@@ -251,12 +253,6 @@ export class Joining {
     return isOwn ? this.#options.link.seeds[question % seedsMax] : undefined;
   }
 
-  #wait(text: string): void {
-    if (text === this.#waitingText) return;
-    this.#waitingText = text;
-    this.#options.onWaiting(text);
-  }
-
   /**
    * Reports why the node waits while no answering seed belongs to a cluster. Throws if a seed keeps refusing the
    * connection.
@@ -301,10 +297,6 @@ export class Joining {
     const request = { ...this.#options.request, dialled: seed };
     this.#options.link.send(seed, { type: "join", question: this.#questionTo(seed), request });
   }
-}
-
-function refused(text: string): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", text);
 }
 
 /** Returns the error with which `quipu cluster init` is refused. */

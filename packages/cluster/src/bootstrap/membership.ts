@@ -35,6 +35,11 @@ export function membershipOf(
   };
 }
 
+/** The membership of a node that a running cluster has just admitted. */
+export function joinedAs({ cluster, node }: Pick<ClusterMembership, "cluster" | "node">): ClusterMembership {
+  return { cluster, node, bootstrap: { type: "join" }, origin: "joined", bootstrappedWith: undefined };
+}
+
 /** Returns the names in the order of their node numbers. If one node existed before the others, it comes first. */
 function numbered({ names, coordinator }: Proposal, initialMembers: readonly number[]): readonly string[] {
   return initialMembers.length === names.length

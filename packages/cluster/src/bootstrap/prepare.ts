@@ -11,7 +11,7 @@ import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts"
 import { isBootstrappedAlone } from "./alone.ts";
 import { runProtocol } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
-import { type ClusterMembership, membershipOf } from "./membership.ts";
+import { type ClusterMembership, joinedAs, membershipOf } from "./membership.ts";
 import { PeerCheck } from "./opening.ts";
 import { BootstrapProtocol } from "./protocol.ts";
 import { BootstrapRegister } from "./register.ts";
@@ -62,9 +62,7 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
     const result = await runProtocol(protocol, options, async (reached) => {
       if (reached.type === "initialMember") await identity.store(initialMemberOf(reached.proposal, link.name));
     });
-    if (result.type === "initialMember") return membershipOf(identity.present, "bootstrapped", register.value);
-    const { cluster, node } = result;
-    return { cluster, node, bootstrap: { type: "join" }, origin: "joined", bootstrappedWith: undefined };
+    return result.type === "joiner" ? joinedAs(result) : membershipOf(identity.present, "bootstrapped", register.value);
   } finally {
     await metadata.close?.();
   }

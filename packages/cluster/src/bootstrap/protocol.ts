@@ -13,7 +13,7 @@
  * - Acknowledgements count only for the incarnation of the coordinator that asked for them.
  * - A proposal names the one that it expects to replace, so a delayed proposal is ignored.
  */
-import { QuipuError, type Random, unreachable } from "@quipu/core";
+import { type Random, unreachable } from "@quipu/core";
 import type { ClusterFailpoint } from "@quipu/shard";
 import {
   type BootstrapLink,
@@ -22,6 +22,7 @@ import {
   parseBootstrapMessage,
   type Proposal,
 } from "../metadata/bootstrap-messages.ts";
+import { onChange, refused } from "./conversation.ts";
 import type { DirectoryKind } from "./directory.ts";
 import type { BootstrapRegister } from "./register.ts";
 
@@ -75,11 +76,12 @@ export class BootstrapProtocol {
   #refusedRounds = 0;
   /** The proposal that this node is trying to commit as coordinator. */
   #attempt: Attempt | undefined;
-  #waitingText = "";
+  readonly #wait: (text: string) => void;
   #result: BootstrapResult | undefined;
 
   constructor(options: BootstrapProtocolOptions) {
     this.#options = options;
+    this.#wait = onChange(options.onWaiting);
     this.#incarnation = options.random.uint32();
   }
 
@@ -168,12 +170,6 @@ export class BootstrapProtocol {
     const accepted = this.#accepted;
     if (kind !== "empty" || accepted === undefined) return { state: kind };
     return { state: "bootstrap", cluster: accepted.cluster, coordinator: accepted.coordinator };
-  }
-
-  #wait(text: string): void {
-    if (text === this.#waitingText) return;
-    this.#waitingText = text;
-    this.#options.onWaiting(text);
   }
 
   /** Takes the next step, based on the recent answers. */
@@ -314,8 +310,4 @@ function acceptedBy(status: BootstrapState | undefined): Pick<Proposal, "cluster
 /** Draws a random cluster id from 1 to 2^48 - 1, the range that fits into a network frame. */
 export function drawCluster(random: Random): number {
   return Math.max(1, random.uint32() * 0x1_0000 + random.below(0x1_0000));
-}
-
-function refused(text: string): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", text);
 }
