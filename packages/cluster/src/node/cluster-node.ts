@@ -230,7 +230,6 @@ export class ClusterNode {
       },
       trimLimitOf: (shard) => this.#snapshots.get(shard)?.trimLimit ?? Number.POSITIVE_INFINITY,
       observeLog,
-      failpoint: this.#options.failpoints?.cluster,
     });
     this.#shards = shards;
     // Set up snapshots before the shards start, because they limit how far the logs are trimmed.

@@ -9,7 +9,6 @@ import type { ShardMap, SlotSet } from "@quipu/routing";
 import {
   type BusyKey,
   type BusySlot,
-  type ClusterFailpoint,
   defaultSnapshotSettings,
   EventLink,
   EventService,
@@ -62,8 +61,6 @@ export interface NodeShardsOptions {
   /** True if an archiver may be started once the node serves. Until then, all logs are kept for it. */
   readonly isArchived?: (() => boolean) | undefined;
   readonly observeLog?: ((log: VirtualLog, shard: number) => VirtualLog) | undefined;
-  /** Tests only. */
-  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /** The time after the start for which the node waits for an archiver. After that, moves proceed without it. */
@@ -118,10 +115,6 @@ export class NodeShards implements ShardSet {
    */
   get map(): ShardMap {
     return this.#map;
-  }
-
-  get failpoint(): ClusterFailpoint | undefined {
-    return this.#options.failpoint;
   }
 
   /**
@@ -504,7 +497,7 @@ export class NodeShards implements ShardSet {
   }
 
   #newEvents(): NodeShards["events"] {
-    const { common, linkOf, remoteShards, failpoint } = this.#options;
+    const { common, linkOf, remoteShards } = this.#options;
     const sources = new EventSources({
       clock: common.clock,
       map: () => this.map,
@@ -516,7 +509,7 @@ export class NodeShards implements ShardSet {
         ),
       // A replica without a leader may be cut off, and its readers would never know.
       isServing: (shard) => this.hasReplica(shard) && this.of(shard).isServing && !this.isLeaderless(shard),
-      failpoint,
+      failpoint: common.failpoint,
     });
     const peers = {
       link: new EventLink(linkOf(0)),

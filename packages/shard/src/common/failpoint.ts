@@ -19,8 +19,6 @@ export type ClusterFailpoint =
   | "settles-too-early"
   /** The log of a merge's target keeps its positions, which may be below those of the source. */
   | "merge-without-jump"
-  /** The cursor of a SCAN names a shard, and the scan ends if that shard is gone. */
-  | "scan-ends-at-merge"
   /** A sealed segment of a log is deleted as soon as all replicas have the state above it. */
   | "segment-dropped-before-archived"
   /** The coordinator of a bootstrap commits once it has accepted itself, although the others may not know the cluster. */

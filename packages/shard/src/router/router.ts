@@ -75,7 +75,7 @@ import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
 import { isSmallRead, type PipelineKind, SharedPipeline } from "./shared-pipeline.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
-import { type CoverageOf, type Spread, spreadCovered, spreadScanByShard } from "./whole-operations.ts";
+import { type CoverageOf, type Spread, spreadCovered } from "./whole-operations.ts";
 
 /**
  * Submits an operation to a shard, after the caller's earlier commands. `SubmitRead` does so for a read without an
@@ -667,8 +667,6 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   #spreadOf({ client }: Caller, operation: DatabaseOperation): Spread {
     const sizeOf = (shard: number): number => this.#sizeOf(shard, operation.database ?? 0);
-    if (operation.type === "scan" && this.#shards.failpoint === "scan-ends-at-merge")
-      return spreadScanByShard(this.#presentMap(), operation, sizeOf);
     return spreadCovered(this.#presentMap(), this.#options.coverageOf?.(client), operation, sizeOf);
   }
 

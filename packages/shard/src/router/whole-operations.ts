@@ -156,21 +156,6 @@ function spreadScan(all: readonly SlotRange[], operation: Scan, sizeOf: (shard: 
   };
 }
 
-/** The failpoint "scan-ends-at-merge": the lowest four bits of a cursor name its shard. */
-export function spreadScanByShard(map: ShardMap, scan: Scan, sizeOf: (shard: number) => number): Spread {
-  const cursor = map.hasEnded(scan.cursor % 16) ? scanCursor(slotCount, 0) : Math.floor(scan.cursor / 16);
-  const { requests, combine } = spreadScan(map.ranges, { ...scan, cursor }, sizeOf);
-  return {
-    requests,
-    combine(outcomes) {
-      const [reached, ...keys] = itemsOf(combine(outcomes));
-      const next = numberOf(reached);
-      const value = next === 0 ? 0 : 16 * next + map.shardOf(slotOfCursor(next));
-      return { type: "array", items: [{ type: "integer", value }, ...keys] };
-    },
-  };
-}
-
 function isWithin(key: OutcomeValue, first: number, last: number): boolean {
   const slot = slotOf(key);
   return slot >= first && slot <= last;

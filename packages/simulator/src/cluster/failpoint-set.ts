@@ -12,6 +12,8 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   readonly copies?: CopyFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";
+  /** A SCAN that continues does so at the last slot. */
+  readonly scan?: "scan-skips-slots";
 }
 
 /** Bugs that the simulator adds around the code that reads copies. */

@@ -240,6 +240,10 @@ const lateFinishes: Favours = {
   ...{ pauses: 5_000, pauseUsMax: 200_000, chaosEveryUs: 50_000 },
 };
 
+const scans: Readonly<Record<"scan-skips-slots", Trap>> = {
+  "scan-skips-slots": ["scan", { ...merges, workloads: ["scans"] }],
+};
+
 const reads: Readonly<Record<string, Trap>> = {
   "half a transaction is seen": ["serializability", { ...lateFinishes, workloads: ["registers"] }],
 };
@@ -302,7 +306,6 @@ const cluster: Readonly<Record<Exclude<ClusterFailpoint, "wall-clock-believed">,
   ],
   "settles-too-early": ["placement", moves],
   "merge-without-jump": ["merge", { ...merges, shards: 1, splits: 3_000 }],
-  "scan-ends-at-merge": ["scan", { ...merges, workloads: ["scans"] }],
   "new-service-gets-newest-record": ["not-live", { ...forwarded, workloads: ["tallies"] }],
   "commit-before-all-accepted": ["bootstrap", bootstraps],
   "own-shortage-decides": ["state-hash", { ...splits, workloads: ["sale", "tallies"], shortages: 2 }],
@@ -342,6 +345,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(copies, (name) => ({ copies: name }), "copies: "),
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
+  ...casesOf(scans, (scan) => ({ scan })),
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
   ...casesOf(budgets, (counters) => ({ counters }), "budgets: "),

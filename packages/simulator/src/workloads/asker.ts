@@ -3,6 +3,7 @@
  * key and is retried at any node until its outcome is known.
  */
 import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
+import { slotCount } from "@quipu/routing";
 import type { Caller, HandlerRequest } from "@quipu/shard";
 import {
   type Command,
@@ -103,7 +104,9 @@ export class Asker {
   }
 
   /** Sends a linearizable read, which does not go through the log, once to a random node. */
-  async read(operation: ReadOperation): Promise<Answer> {
+  async read(asked: ReadOperation): Promise<Answer> {
+    const skips = this.#options.failpoints.scan !== undefined && asked.type === "scan" && asked.cursor > 0;
+    const operation = skips ? { ...asked, cursor: slotCount - 1 } : asked;
     const ignoring = { type: "readInOrder", operation, ifReserved: "ignore" } as const;
     const answer = await this.#ask(
       this.#options.failpoints.read === undefined ? { type: "read", operation } : ignoring,
