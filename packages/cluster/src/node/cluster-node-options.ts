@@ -45,8 +45,6 @@ export interface ClusterNodeSettings {
   readonly raft?: Partial<GroupSettings>;
   readonly machine?: Omit<MachineOptions, "seed" | "failpoint" | "featureLevelMax">;
   readonly replica?: Partial<ReplicaLimits>;
-  /** The limits for commands on shards whose replicas are on other nodes. */
-  readonly remoteShard?: Partial<ReplicaLimits>;
   /** The limits for commands that other nodes forward to this one. */
   readonly forwarding?: ShardOptions["forwardingLimits"];
   readonly checkpoints?: Partial<CheckpointSettings>;

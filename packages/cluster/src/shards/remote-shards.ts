@@ -8,7 +8,6 @@ import {
   drainInTime,
   RemoteShard,
   type ClusterFailpoint,
-  type ReplicaLimits,
   type Shard,
   type ShardOptions,
   type ReturnedRequest,
@@ -27,7 +26,6 @@ interface ShardsOfNode {
 export interface RemoteShardsOptions {
   readonly backend: Pick<LogBackend, "linkOf" | "nextIdentity">;
   readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
-    readonly settings?: { readonly remoteShard?: Partial<ReplicaLimits> };
     readonly failpoints?: { readonly cluster?: ClusterFailpoint };
   };
   /** Returns this node's shards, or undefined while the node starts. */
@@ -48,7 +46,7 @@ export class RemoteShards {
     const known = this.#remoteShards.get(shard);
     if (known !== undefined) return known;
     const { backend, node, shards, isDrained } = this.#options;
-    const { clock, random, settings, writeTimes, gate } = node;
+    const { clock, random, writeTimes, gate } = node;
     const link = backend.linkOf(shard);
     const remoteShard = new RemoteShard({
       shard,
@@ -58,7 +56,6 @@ export class RemoteShards {
       writeTimes,
       gate,
       failpoint: node.failpoints?.cluster,
-      limits: settings?.remoteShard,
       identity: () => backend.nextIdentity(),
       replicas: () => {
         const others = link.peers().filter((member) => !isDrained(shard, member));

@@ -7,7 +7,6 @@
  */
 import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
 import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/state";
-import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
 import type { ReturnedRequest } from "../replica/returned-requests.ts";
 import type { Caller } from "../requests/caller.ts";
 import type { ServiceLink } from "./service-link.ts";
@@ -46,6 +45,11 @@ type Answer = { readonly outcomes: readonly (OutcomeValue | QuipuError)[]; reado
 
 /** The size of the reads in one request, far below that of a message. A longer read travels alone. */
 const groupBytesMax = 1024 * 1024;
+/** The maximum number of reads in one request, and of such requests in flight. */
+const readsOfRequestMax = 4_096;
+const readRequestsMax = 16;
+/** The maximum number of unanswered reads. Beyond it, clients get OVERLOADED. */
+const readsMax = 100_000;
 /** The reply timeout for reads that may wait. Longer than a service waits for a position or a transaction. */
 const waitingReplyMsMax = 6_000;
 /** Pause before a read is repeated. */
@@ -58,7 +62,6 @@ export interface RemoteReadsOptions {
   /** Returns the position up to which clients of this node have seen the state. */
   readonly seen: () => number;
   readonly onReturned: (epoch: number, returned: readonly ReturnedRequest[]) => void;
-  readonly limits: RemoteShardLimits;
   readonly deadlineMs: number;
   readonly late: (text: string) => QuipuError;
   /** Called before outcomes are delivered, with the position of the last record that they reflect. */
@@ -89,7 +92,6 @@ export class RemoteReads {
 
   /** Queues a read. It is linearizable if `after` is undefined. */
   add(caller: Caller, tag: number, operation: ReadOperation, after: Lsn | undefined): void {
-    const { readsMax } = this.#options.limits;
     if (this.#count >= readsMax || this.#closedBecause !== undefined) {
       caller.fail(tag, this.#closedBecause ?? new QuipuError("OVERLOADED", `${readsMax} reads are waiting already`));
       caller.flush();
@@ -139,7 +141,7 @@ export class RemoteReads {
   }
 
   #sendReady(): void {
-    while (this.#ready.size > 0 && this.#sharedInFlight < this.#options.limits.readRequestsMax) {
+    while (this.#ready.size > 0 && this.#sharedInFlight < readRequestsMax) {
       this.#sharedInFlight += 1;
       void this.#send(this.#takeGroup(this.#ready), false).then(() => {
         this.#sharedInFlight -= 1;
@@ -158,8 +160,7 @@ export class RemoteReads {
     for (const queue of queues) {
       const before = operations.length;
       for (const read of queue.reads) {
-        const isFull =
-          operations.length === this.#options.limits.readsOfRequestMax || bytes + read.bytes > groupBytesMax;
+        const isFull = operations.length === readsOfRequestMax || bytes + read.bytes > groupBytesMax;
         if (read.after !== after || read.epoch !== epoch || (isFull && operations.length > 0)) break;
         operations.push(read.operation);
         bytes += read.bytes;

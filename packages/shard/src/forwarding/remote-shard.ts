@@ -42,12 +42,7 @@ import type { Batch } from "../replica/batch.ts";
 import { BatchQueue } from "../replica/batch-queue.ts";
 import { Batcher } from "../replica/batcher.ts";
 import { type AppliedCommands, Result, returnedCommand } from "../replica/forwarded-results.ts";
-import {
-  defaultRemoteShardLimits,
-  forwarderRecordsMax,
-  forwarderReplicaLimits,
-  type RemoteShardLimits,
-} from "../replica/forwarding-limits.ts";
+import { forwarderRecordsMax, forwarderReplicaLimits } from "../replica/forwarding-limits.ts";
 import type { StampClock } from "../replica/log-clock.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ReturnedRequest } from "../replica/returned-requests.ts";
@@ -88,7 +83,6 @@ export interface RemoteShardOptions {
   /** Returns the clock for the timestamps of records, or undefined while this node starts. */
   readonly logClock: () => StampClock | undefined;
   readonly limits?: Partial<ReplicaLimits> | undefined;
-  readonly remoteShardLimits?: Partial<RemoteShardLimits> | undefined;
   readonly writeTimes?: WriteTimes | undefined;
   readonly gate?: WriteGate | undefined;
   readonly failpoint?: ClusterFailpoint | undefined;
@@ -141,19 +135,10 @@ export class RemoteShard implements ShardHandler {
       limits.recordsInFlightMax <= forwarderRecordsMax,
       `replicas remember only ${forwarderRecordsMax} records of a forwarding node`,
     );
-    const remoteShardLimits = { ...defaultRemoteShardLimits, ...options.remoteShardLimits };
     const state = new RemoteState(clock);
     this.#state = state;
-    this.#link = new ServiceLink({
-      shard,
-      link,
-      clock,
-      random,
-      replicas,
-      limits: remoteShardLimits,
-      onReport: (report) => state.heard(report),
-    });
-    this.summary = new RemoteSummary(this.#link, state, () => this.stampNowMs(), clock, remoteShardLimits.figuresMsMax);
+    this.#link = new ServiceLink({ shard, link, clock, random, replicas, onReport: (report) => state.heard(report) });
+    this.summary = new RemoteSummary(this.#link, state, () => this.stampNowMs(), clock);
     this.#applier = new Applier(this.#commands, () => clock.monotonicMs(), writeTimes);
     const stepsMax = (): number => options.gate?.stepsMax ?? defaultLimits.requestStepsMax;
     this.#batches = new BatchQueue(limits, random.uint32(), { isShared: true }, stepsMax);
@@ -181,7 +166,7 @@ export class RemoteShard implements ShardHandler {
     const deadlineMs = limits.requestDeadlineMs;
     const onPosition = (position: Lsn): void => this.#delivers(position);
     const { epoch, onReturned } = options;
-    const ofReads = { epoch, onReturned, limits: remoteShardLimits, deadlineMs, late, onPosition };
+    const ofReads = { epoch, onReturned, deadlineMs, late, onPosition };
     this.#reads = new RemoteReads({ link: this.#link, clock, seen: () => this.seen, ...ofReads });
     this.#waiting = new WaitingCommands({
       link: this.#link,

@@ -10,6 +10,8 @@ import type { ServiceLink } from "./service-link.ts";
 
 /** A report of overload expires after this time, because the service may have recovered. */
 const overloadMs = 100;
+/** The age at which the cached figures of the shard are refreshed on their next use. */
+const figuresMsMax = 1_000;
 
 /** The state of a shard, as its forwarding service last reported it. */
 export class RemoteState {
@@ -72,22 +74,14 @@ export class RemoteSummary implements ShardSummary {
   readonly #state: RemoteState;
   readonly #nowMs: () => number;
   readonly #clock: Pick<Clock, "monotonicMs">;
-  readonly #ageMsMax: number;
   #figures = emptyTotals;
   #askedMs = Number.NEGATIVE_INFINITY;
 
-  constructor(
-    link: ServiceLink,
-    state: RemoteState,
-    nowMs: () => number,
-    clock: Pick<Clock, "monotonicMs">,
-    ageMsMax: number,
-  ) {
+  constructor(link: ServiceLink, state: RemoteState, nowMs: () => number, clock: Pick<Clock, "monotonicMs">) {
     this.#link = link;
     this.#state = state;
     this.#nowMs = nowMs;
     this.#clock = clock;
-    this.#ageMsMax = ageMsMax;
   }
 
   get logTimeMs(): number {
@@ -112,7 +106,7 @@ export class RemoteSummary implements ShardSummary {
 
   #present(): ShardTotals {
     const nowMs = this.#clock.monotonicMs();
-    if (nowMs - this.#askedMs >= this.#ageMsMax) {
+    if (nowMs - this.#askedMs >= figuresMsMax) {
       this.#askedMs = nowMs;
       this.#link.ask({ type: "figures" }).then(
         ({ answer }) => {

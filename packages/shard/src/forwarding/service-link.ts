@@ -9,7 +9,6 @@ import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, QuipuError, type Random } from "@quipu/core";
 import { RpcClient } from "@quipu/log";
 import { forwardedBytesMax, type ReplyPart, type ShardReply } from "@quipu/protocol";
-import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
 import type { ShardLink } from "../snapshot/settings.ts";
 import {
   decodeAnswer,
@@ -27,7 +26,6 @@ export interface ServiceLinkOptions {
   readonly random: Random;
   /** Nodes with a replica of the shard. */
   readonly replicas: () => readonly MemberId[];
-  readonly limits: RemoteShardLimits;
   /** Called with the shard's state in each reply. */
   readonly onReport: (report: ShardReport) => void;
 }
@@ -73,6 +71,19 @@ interface ChosenService {
 const checkMs = 50;
 /** The maximum number of requests that wait for a service. The callers have tighter limits of their own. */
 const waitingMax = 1024;
+/**
+ * A service that owes a reply and has sent nothing for this long is replaced by another. It answers within
+ * milliseconds; a garbage collection or a slow disk does not take this long.
+ */
+const serviceSilentMsMax = 1_000;
+/** A service that owes a reply and has sent nothing for this long gets a ping. */
+const pingMs = 250;
+/** A request whose reply is lost is repeated after this time, if the service still answers others. */
+const usualReplyMsMax = 2_000;
+/** Requests that no service accepts are refused after more than an election or a restart, and before callers give up. */
+const unservedMsMax = 5_000;
+/** A service that failed is not chosen again for this time, if there is another. */
+const avoidMs = 2_000;
 
 export class ServiceLink {
   readonly #options: ServiceLinkOptions;
@@ -106,7 +117,7 @@ export class ServiceLink {
     return replicas().filter((service) => peers.has(service) || service === link.member);
   }
 
-  ask(request: ForwardedRequest, replyMsMax: number = this.#options.limits.replyMsMax): Promise<Answered> {
+  ask(request: ForwardedRequest, replyMsMax: number = usualReplyMsMax): Promise<Answered> {
     return new Promise((resolve, reject) => {
       if (this.#closedBecause !== undefined) return reject(this.#closedBecause);
       if (this.#waiting.length >= waitingMax) return reject(noService());
@@ -127,7 +138,7 @@ export class ServiceLink {
    * present service has not answered then fail with an unknown outcome.
    */
   avoid(member: MemberId): void {
-    this.#avoided.set(member, this.#options.clock.monotonicMs() + this.#options.limits.avoidMs);
+    this.#avoided.set(member, this.#options.clock.monotonicMs() + avoidMs);
     if (this.#service?.member === member) {
       this.#service = undefined;
       for (const service of this.#services) if (service.member === member) service.client.end("has failed");
@@ -260,11 +271,10 @@ export class ServiceLink {
 
   /** Prefers the service on the shard's leader, which saves each record a network hop. */
   #prefer(leader: MemberId | undefined): void {
-    const { clock, limits } = this.#options;
-    const nowMs = clock.monotonicMs();
+    const nowMs = this.#options.clock.monotonicMs();
     if (leader === undefined || leader === this.#service?.member) this.#wanted = undefined;
     // After an election, nodes may disagree for a while.
-    else if (nowMs - this.#chosenMs < limits.avoidMs || (this.#avoided.get(leader) ?? 0) > nowMs) return;
+    else if (nowMs - this.#chosenMs < avoidMs || (this.#avoided.get(leader) ?? 0) > nowMs) return;
     else if (this.candidates.includes(leader)) this.#wanted = leader;
   }
 
@@ -280,22 +290,17 @@ export class ServiceLink {
   }
 
   #check(): void {
-    const { clock, limits } = this.#options;
-    const nowMs = clock.monotonicMs();
+    const nowMs = this.#options.clock.monotonicMs();
     const service = this.#service;
     // An election ends soon, but a node that is cut off from the others stays without a leader.
-    const isCutOff = nowMs - (service?.leaderlessSinceMs ?? nowMs) >= limits.serviceSilentMsMax;
+    const isCutOff = nowMs - (service?.leaderlessSinceMs ?? nowMs) >= serviceSilentMsMax;
     if (service !== undefined && (isCutOff || this.#isSilent(service, nowMs))) this.avoid(service.member);
     // The answer to a probe shows whether the service merely has no outcome yet, or is cut off.
-    else if (service?.isServing === true && nowMs - service.heardMs >= limits.pingMs) {
-      service.client.call(
-        { call: undefined, sentMs: nowMs },
-        encodeRequest({ type: "probe" }),
-        2 * limits.serviceSilentMsMax,
-      );
+    else if (service?.isServing === true && nowMs - service.heardMs >= pingMs) {
+      service.client.call({ call: undefined, sentMs: nowMs }, encodeRequest({ type: "probe" }), 2 * serviceSilentMsMax);
     }
     for (const { client } of this.#services) client.tick();
-    if (this.#unservedSinceMs === undefined || nowMs - this.#unservedSinceMs < limits.unservedMsMax) return;
+    if (this.#unservedSinceMs === undefined || nowMs - this.#unservedSinceMs < unservedMsMax) return;
     this.#unservedSinceMs = undefined;
     for (const call of this.#waiting.splice(0)) call.reject(noService());
   }
@@ -305,7 +310,7 @@ export class ServiceLink {
     // Without a connection, there is nothing to wait for.
     if (member !== link.member && !link.peers().includes(member)) return true;
     const sinceMs = client.calls[0]?.sentMs ?? Infinity;
-    return nowMs - Math.max(sinceMs, heardMs) >= this.#options.limits.serviceSilentMsMax;
+    return nowMs - Math.max(sinceMs, heardMs) >= serviceSilentMsMax;
   }
 }
 

@@ -71,7 +71,6 @@ export interface ShardStatus {
   readonly applyFailures: number;
   readonly agreement: AgreementStatus;
   readonly fetching: SnapshotFetcherStatistics;
-  readonly snapshotsMade: number;
   readonly chunksSent: number;
 }
 
@@ -177,7 +176,6 @@ export class Shard {
       ...this.#counts,
       agreement: { ...this.#agreement.status, featureLevel: this.machine.featureLevel },
       fetching: this.#fetcher.statistics,
-      snapshotsMade: this.#source.statistics.made,
       chunksSent: this.#source.statistics.chunksSent,
     };
   }

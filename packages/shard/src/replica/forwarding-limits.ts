@@ -50,37 +50,3 @@ export const defaultForwardingLimits: ForwardingLimits = {
   appendingBytesMax: 64 * mebibyte,
   readsMax: 100_000,
 };
-
-export interface RemoteShardLimits {
-  /** A service that owes a reply and has sent nothing for this long is replaced by another. */
-  readonly serviceSilentMsMax: number;
-  /** A service that owes a reply and has sent nothing for this long gets a ping. */
-  readonly pingMs: number;
-  /** A request whose reply is lost is repeated after this time, if the service still answers others. */
-  readonly replyMsMax: number;
-  /** Requests are refused if no service has accepted them for this long. */
-  readonly unservedMsMax: number;
-  /** The age at which the cached figures of the shard are refreshed on their next use. */
-  readonly figuresMsMax: number;
-  /** A service that failed is not chosen again for this time, if there is another. */
-  readonly avoidMs: number;
-  /** The maximum number of reads in one request. `readRequestsMax` limits the number of such requests in flight. */
-  readonly readsOfRequestMax: number;
-  readonly readRequestsMax: number;
-  /** The maximum number of unanswered reads. Beyond it, clients get OVERLOADED. */
-  readonly readsMax: number;
-}
-
-export const defaultRemoteShardLimits: RemoteShardLimits = {
-  // A service answers within milliseconds; a garbage collection or a slow disk does not take this long.
-  serviceSilentMsMax: 1_000,
-  pingMs: 250,
-  replyMsMax: 2_000,
-  // Longer than an election or a restart, shorter than callers wait.
-  unservedMsMax: 5_000,
-  figuresMsMax: 1_000,
-  avoidMs: 2_000,
-  readsOfRequestMax: 4_096,
-  readRequestsMax: 16,
-  readsMax: 100_000,
-};
