@@ -16,14 +16,13 @@
  * first, the next incarnation starts from the store (docs/design/state-machine.md#failed-commands).
  */
 import { type MemberId, membersOf } from "@quipu/consensus";
-import { DiskError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { DiskError, invariant, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
 import { type Checkpoint, damagedFilesOf, loadMachine, mayHaveDamage, type Pins } from "@quipu/store";
 import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
 import { Checkpointer } from "../checkpoint/checkpointer.ts";
 import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
-import { Room } from "../common/room.ts";
 import { ForwardingService } from "../forwarding/forwarding-service.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import { drainInTime, Replica } from "../replica/replica.ts";
@@ -43,6 +42,9 @@ import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
 import { damageText, refusalOfDamaged } from "./damage.ts";
 import type { ReplicaEvent, ShardOptions } from "./shard-options.ts";
 import { type Incarnation, nextPhases, phaseNames, type ShardPhase, type WantedSnapshot } from "./shard-phase.ts";
+
+/** The pause before work that failed on a full disk or on a damaged snapshot is repeated. */
+const retryMs = 500;
 
 /** The state with which an incarnation begins. */
 interface InitialState {
@@ -85,7 +87,6 @@ export class Shard {
   readonly #agreement: Agreement;
   /** Serves nodes without a replica of this shard. */
   readonly #service: ForwardingService;
-  readonly #room: Room;
   readonly #counts = {
     incarnations: 0,
     snapshotsInstalled: 0,
@@ -108,7 +109,6 @@ export class Shard {
     this.#options = options;
     const { shard, link, clock, random } = options;
     this.#settings = { ...defaultSnapshotSettings, ...options.snapshots };
-    this.#room = new Room(clock, () => this.#isStopped);
     this.#handler = new StableHandler(
       () => this.machine,
       () => this.machine.appliedLsn,
@@ -335,7 +335,7 @@ export class Shard {
     const { recovered, nextIdentity, shard } = this.#options;
     this.#machine = initial.machine;
     const checkpointer = this.#newCheckpointer(initial);
-    const identity = await this.#room.forWork(nextIdentity);
+    const identity = await this.#withRoom(nextIdentity);
     if (this.#isStopped) return await checkpointer.retire();
     this.#identity = identity;
     this.#counts.incarnations += 1;
@@ -397,7 +397,7 @@ export class Shard {
       };
       const logStart = (await loadMachine(store, shard, machine, { onProgress }))?.logStart;
       this.#throwIfStopped();
-      await this.#room.forWork(() => restoreLogStart(logStart, link.member, this.#replication));
+      await this.#withRoom(() => restoreLogStart(logStart, link.member, this.#replication));
       return { machine, origin: "store", logStart: logStart?.bytes };
     } catch (error) {
       if (this.#isStopped) return undefined;
@@ -409,6 +409,18 @@ export class Shard {
       this.#machine = this.#newMachine();
       this.#enter({ type: "fetching", wanted: this.#wanted(undefined, 0) });
       return undefined;
+    }
+  }
+
+  /** Runs `action`, and repeats it after DISK_FULL until it succeeds or the shard has stopped. */
+  async #withRoom<Result>(action: () => Promise<Result>): Promise<Result> {
+    for (;;) {
+      try {
+        return await action();
+      } catch (error) {
+        if (this.#isStopped || !(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
+        await sleep(this.#options.clock, retryMs);
+      }
     }
   }
 
@@ -645,7 +657,7 @@ export class Shard {
           source = peerAfter(this.#options.link.peers(), source);
         } else if (error.code === "DISK_FULL") await this.#receiver.clear();
         else throw error;
-        await this.#room.pause();
+        await sleep(this.#options.clock, retryMs);
       }
     }
     await this.#receiver.clear();

@@ -296,8 +296,8 @@ class Assembly {
 
   /** `first` is the chunk at offset 0. The constructor does not add it. */
   constructor(first: SnapshotChunk, options: AssemblyOptions) {
-    const { position, totalBytes, checksum, logStart, data } = first;
-    this.snapshot = { position: position as SnapshotIdentity["position"], totalBytes, checksum };
+    const { totalBytes, logStart, data } = first;
+    this.snapshot = identityOf(first);
     this.logStart = logStart;
     this.chunks = Math.ceil(totalBytes / data.length);
     this.#chunkBytes = data.length;

@@ -17,10 +17,6 @@ export class GroupLoglet implements Loglet {
     this.replication = replicationOf(group);
   }
 
-  isOf(group: AnyGroup): boolean {
-    return group === this.#group;
-  }
-
   get isLeaderless(): boolean {
     return this.#group.leadership.leader === undefined;
   }

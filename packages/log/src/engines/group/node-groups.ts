@@ -41,7 +41,7 @@ export class NodeGroups {
   /** Groups that get every tick. The others, perhaps hundreds, get one occasionally. */
   readonly #wakeful: Set<AnyGroup> = new Set();
   #ticks = 0;
-  readonly #loglets: Map<number, GroupLoglet> = new Map();
+  readonly #loglets: WeakMap<AnyGroup, GroupLoglet> = new WeakMap();
   /** The operation in progress for each group. */
   readonly #turns: Map<number, Promise<unknown>> = new Map();
   /** Groups that were opened as loglets on this node: they are or were in a chain. */
@@ -149,7 +149,9 @@ export class NodeGroups {
       const driven = this.get(group) ?? (await this.#drive(engine, parameters, engine === "raft"));
       if (driven === undefined) return undefined;
       if (driven.engine !== engine) throw corrupt(group, `it is of engine ${driven.engine}, not ${engine}`);
-      return this.#logletOf(driven);
+      const loglet = this.#loglets.get(driven) ?? new GroupLoglet(driven);
+      this.#loglets.set(driven, loglet);
+      return loglet;
     });
   }
 
@@ -177,7 +179,6 @@ export class NodeGroups {
       if (driven !== undefined) this.#wakeful.delete(driven);
       this.#groups.delete(group);
       this.#ascending = undefined;
-      this.#loglets.delete(group);
       const { wal, beforeForgotten } = this.#options;
       if (wal.hardState(group) === undefined) return;
       await beforeForgotten?.(group);
@@ -188,15 +189,6 @@ export class NodeGroups {
   close(): void {
     this.#isClosed = true;
     for (const group of this.#groups.values()) group.close();
-  }
-
-  #logletOf(driven: AnyGroup): GroupLoglet {
-    const { group } = driven;
-    const known = this.#loglets.get(group);
-    if (known?.isOf(driven) === true) return known;
-    const loglet = new GroupLoglet(driven);
-    this.#loglets.set(group, loglet);
-    return loglet;
   }
 
   /**
