@@ -12,7 +12,7 @@ import { generate, modeOf } from "../packages/e2e/test/fuzz/generator.ts";
 import { startRedisPeer } from "../packages/e2e/test/fuzz/redis-peer.ts";
 import { runScenario } from "../packages/e2e/test/fuzz/run.ts";
 import { report, shrink } from "../packages/e2e/test/fuzz/shrink.ts";
-import { writeStoredRuns } from "../packages/e2e/test/fuzz/stored-logs.ts";
+import { readStoredRuns, writeStoredRuns } from "../packages/e2e/test/fuzz/stored-logs.ts";
 import { startWatchdog } from "../packages/e2e/test/fuzz/watchdog.ts";
 
 const usage = `npm run fuzz -- --minutes 30           fresh seeds for this long; by default one minute
@@ -21,7 +21,8 @@ npm run fuzz -- --seed 17 --minutes 2  the seeds from 17 on
 npm run fuzz -- --mode tight           only the seeds of one mode: usual, redis, large or tight
 npm run fuzz -- --no-shrink            prints the last commands before a failure instead of shrinking it, which is faster
 npm run fuzz -- --write-page           only writes docs/reference/differences.md
-npm run fuzz -- --write-logs           only writes the stored logs again (docs/testing.md#stored-logs)`;
+npm run fuzz -- --write-logs           only writes the stored logs again (docs/testing.md#stored-logs)
+npm run fuzz -- --write-logs --meaning-changed    the same, although the old ones no longer replay`;
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`);
 
@@ -33,6 +34,7 @@ const { values } = parseArgs({
     "no-shrink": { type: "boolean" },
     "write-page": { type: "boolean" },
     "write-logs": { type: "boolean" },
+    "meaning-changed": { type: "boolean" },
     help: { type: "boolean", short: "h" },
   },
 });
@@ -45,7 +47,7 @@ if (values["write-page"] === true) {
   process.exit(0);
 }
 if (values["write-logs"] === true) {
-  print(`${await writeStoredRuns()} bytes`);
+  print(`${await writeStoredRuns(values["meaning-changed"] === true ? [] : readStoredRuns())} bytes`);
   process.exit(0);
 }
 const firstSeed = Number(values.seed ?? randomInt(1, 2 ** 30));

@@ -64,7 +64,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   BACKUP_CORRUPT: "Check the key. Use another backup, or another copy of this one (`quipu backup verify`).",
   BACKUP_LOCATION_UNUSABLE: "The message says why: check owner and permissions, or the credentials of the store.",
   STATE_DIVERGED:
-    "Retry on another node. If a start, a restore or a standby ends with this error and names two versions, use the one that wrote the log. Otherwise keep the data directory and report a bug.",
+    "Retry on another node. If a start, a restore or a standby ends with this error and names two versions, use the one that wrote the log. Otherwise keep the data directory and report a bug. To go on without that build, see [operations](../operate/operations.md#a-replay-computes-other-numbers).",
   REPLICA_STOPPED:
     "Retry, on another node if there is one. `quipu status` says whether an operator has to act: [operations](../operate/operations.md#a-command-stops-a-shard).",
   INTERNAL: "Report the bug, with the line from the server's log. The same request will probably fail again.",

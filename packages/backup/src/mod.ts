@@ -46,13 +46,7 @@ export { planRecovery, recoverInto, type RecoveryPlan } from "./recovery/recover
 export type { NewClusterPorts } from "./restore/new-cluster.ts";
 export { type Chosen, RestoreChoice, type RestoreSelector } from "./restore/restore-choice.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./restore/restore.ts";
-export {
-  lastSystemState,
-  mapOfReplayed,
-  type RestoredMachine,
-  restoreMachines,
-  type Skipped,
-} from "./restore/restored-machine.ts";
+export { lastSystemState, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
 export { verifyBackup } from "./restore/verify.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";

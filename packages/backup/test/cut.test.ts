@@ -227,7 +227,7 @@ describe("verifying a backup with a later split", () => {
       },
       beginsAfter: () => begin,
       requireArchived: (child, timeMs) => {
-        throw new Error(`shard ${child} is needed from ${timeMs} on`);
+        if (begin === undefined) throw new Error(`shard ${child} is needed from ${timeMs} on`);
       },
     });
   }

@@ -1,14 +1,15 @@
 /** Copies of a log end with a hash, and whatever replays them notices other numbers (docs/design/replays.md). */
+import { version as ownVersion } from "@quipu/core";
 import { TestCluster } from "@quipu/simulator/testing";
 import { readRecordId } from "@quipu/state";
 import { expect, test } from "vitest";
 import { type Chunks, recordsOf } from "../src/format/backup.ts";
-import { restoreMachines, type StoredBackup, verifyBackup } from "../src/mod.ts";
+import { restoreMachines, type StoredBackup } from "../src/mod.ts";
 import { backUp, during, MemoryLocation, sourceOf } from "./memory-backup.ts";
 
 /** A single server of an earlier version. With `keysMax` 1, it refuses a key that this version would create. */
-async function earlierServer(keysMax: number): Promise<TestCluster> {
-  const cluster = new TestCluster(1, { initialEngine: "local", settings: { machine: { version: "0.0.1", keysMax } } });
+async function earlierServer(keysMax: number, version: string = "0.0.1"): Promise<TestCluster> {
+  const cluster = new TestCluster(1, { initialEngine: "local", settings: { machine: { version, keysMax } } });
   cluster.isAlone = true;
   await cluster.startAll();
   await cluster.add(1, "first");
@@ -29,16 +30,16 @@ async function restore(backup: StoredBackup): Promise<void> {
   for await (const { shard } of restoreMachines({ backup, initialMember: 9, ageMs: 0, skip: 0 })) expect(shard).toBe(0);
 }
 
-test.each([
-  ["a restore", restore],
-  ["a verification", verifyBackup],
-])("%s accepts another version only if it computed the same numbers", async (_, check) => {
-  await check(await backupOf(await earlierServer(100)));
-  await expect(check(await backupOf(await earlierServer(1)))).rejects.toMatchObject({
-    code: "STATE_DIVERGED",
-    message: expect.stringContaining("Quipu 0.0.1 had") as string,
-  });
-});
+test.each(["0.0.1", ownVersion])(
+  "a restore accepts a build of %s only if it computed the same numbers",
+  async (version) => {
+    await restore(await backupOf(await earlierServer(100, version)));
+    await expect(restore(await backupOf(await earlierServer(1, version)))).rejects.toMatchObject({
+      code: "STATE_DIVERGED",
+      message: expect.stringContaining(`Quipu ${version} had`) as string,
+    });
+  },
+);
 
 async function endHashOf(chunks: Chunks | readonly Uint8Array[]): Promise<unknown> {
   let last: Uint8Array = new Uint8Array();

@@ -1,6 +1,7 @@
 /** Nodes put state hashes into their logs, and compare them when they replay (docs/design/replays.md). */
 import type { ClusterNodeOptions } from "@quipu/cluster";
 import { lsn } from "@quipu/core";
+import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { type LoggedHash, readRecordId } from "@quipu/state";
 import { expect, test } from "vitest";
@@ -87,4 +88,19 @@ test("if all replicas differ after an upgrade, none serves, and each keeps its s
   for (const { number } of cluster.hosts) cluster.crash(number);
   await cluster.startAll();
   expect(await cluster.read(2, "key 2")).toBe("1:1");
+});
+
+test("replicas that start across a flush compare the hashes after it", async () => {
+  const cluster = new TestCluster(3, { settings: { ...rare.settings, machine: { flushedAtOnceMax: 0 } } });
+  await cluster.startAll();
+  await cluster.add(1, "first");
+  const caller = new RecordingCaller();
+  cluster.host(1).up.handler.submit(caller, 0, { type: "write", command: { type: "flush", database: 0 } });
+  await cluster.until(() => caller.replies.length > 0);
+  await write(cluster, 1);
+  for (const { number } of cluster.hosts) cluster.crash(number);
+  const settings = { machine: { flushedAtOnceMax: 0, keysMax: 1 } };
+  for (const { number } of cluster.hosts) void cluster.start(number, false, { settings });
+  await cluster.run(5_000);
+  for (const { up } of cluster.hosts) expect(up.shard.failure?.what).toContain("a hash of Quipu");
 });

@@ -3,7 +3,8 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
-import { type Manifest, verifyCheckpoint } from "@quipu/store";
+import { CounterMachine } from "@quipu/state";
+import { filesOf, loadMachine, type Manifest } from "@quipu/store";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
@@ -73,8 +74,9 @@ test("a follower with damaged state files, then with a damaged manifest, recover
     // The files are repaired too, and not only the memory.
     await victim.server.stop("SIGTERM");
     const store = new ThreadedStore(victim.dataDirectory);
-    const manifest = (await store.manifest(0)) as Manifest;
-    expect(await verifyCheckpoint(manifest, (file) => store.chunksOf(file))).toMatchObject({ keys });
+    const machine = new CounterMachine();
+    for (const file of filesOf((await loadMachine(store, 0, machine)) as Manifest)) await store.verify(file);
+    expect(machine.databases.reduce((sum, each) => sum + each.keys, 0)).toBe(keys);
     await store.close();
     await victim.server.restart();
   }

@@ -3,7 +3,7 @@
  * cluster.
  */
 import { createHash } from "node:crypto";
-import { existsSync, readdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync, statSync, symlinkSync } from "node:fs";
 import path from "node:path";
 import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
@@ -79,6 +79,8 @@ test.each([1, 4])(
     const held = await runCli(["cluster", "recover", "--from", n3.dataDirectory]);
     expect(held).toMatchObject({ code: 1, stderr: expect.stringContaining("DATA_DIRECTORY_IN_USE") as unknown });
     await cluster.stop("SIGKILL");
+    const majority = await runCli(["cluster", "recover", "--from", n1.dataDirectory, n2.dataDirectory]);
+    expect(majority.stdout).toContain("WARNING: These nodes are a majority");
     for (const { dataDirectory } of [n1, n2]) rmSync(dataDirectory, { recursive: true });
 
     const old = `${n3.dataDirectory}.old`;
@@ -89,11 +91,13 @@ test.each([1, 4])(
     expect(await recover()).toMatchObject({ code: 2, stdout: expect.stringContaining("n3 would become") as unknown });
     expect((await recover("--data", old)).stderr).toContain("is not empty");
     expect((await recover("--data", path.join(old, "new"))).stderr).toContain("is inside");
+    symlinkSync(old, `${old}.link`);
+    expect((await recover("--data", path.join(`${old}.link`, "new", "data"))).stderr).toContain("is inside");
     const done = await recover("--data", n3.dataDirectory, "--output", "json");
     expect(filesIn(old)).toEqual(files);
     expect(done.code).toBe(0);
     const answer = JSON.parse(done.stdout) as Record<string, unknown>;
-    expect(answer).toMatchObject({ outcome: "recovered", node: 3, name: "n3", others: ["n1", "n2"] });
+    expect(answer).toMatchObject({ outcome: "recovered", node: 3, name: "n3", others: ["n1", "n2"], warnings: [] });
     expect(answer["shards"]).toHaveLength(shards);
 
     await n3.server.restart();

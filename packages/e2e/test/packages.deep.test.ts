@@ -281,7 +281,5 @@ test.each([
   await own.restart();
   expect(await RawConnection.askOnce(own.respPort, "MGET", ...keys)).toEqual(keys);
   expect(await order()).toBe(1);
-  expect(await run(program, ["backup", "verify", "--from", `${name} backups`, "--trial-restore"])).toContain(
-    "301 keys",
-  );
+  expect(await run(program, ["backup", "verify", "--from", `${name} backups`])).toContain("301 keys");
 });

@@ -2,7 +2,7 @@
 import { recordsOf } from "@quipu/backup";
 import { operationCodec, operationsOf, readableCommandsOf } from "@quipu/state";
 import { expect, test } from "vitest";
-import { readStoredRuns, replayRun } from "./fuzz/stored-logs.ts";
+import { readStoredRuns, replayRun, writeStoredRuns } from "./fuzz/stored-logs.ts";
 
 const runs = readStoredRuns();
 
@@ -14,6 +14,11 @@ const neverLogged = [35, 36, 69, 70, 71, 72, 73, 74, 75, 76, 86, 92, 95, 120];
 
 test.each(runs)("the commands of $name mean what they meant", (run) => {
   replayRun(run, ({ machine, position }) => expect(machine.check.checkedUpTo).toBe(position));
+});
+
+test("logs whose meaning has changed are not replaced", async () => {
+  const changed = runs.map((run) => ({ ...run, limits: { ...run.limits, keysMax: 0 } }));
+  await expect(writeStoredRuns(changed)).rejects.toThrow("is not replayed as it was");
 });
 
 test("the stored logs have the operations, transactions over shards, splits and merges", () => {

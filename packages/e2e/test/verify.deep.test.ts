@@ -1,4 +1,4 @@
-/** `quipu backup verify` needs no temporary files, and its trial restore leaves none. */
+/** `quipu backup verify` leaves no temporary files. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
@@ -21,12 +21,9 @@ beforeAll(async () => {
   await cluster.archive(1, add("later", 1));
 });
 
-test("only a trial restore applies the archive, and needs a directory", async () => {
+test("a verification applies the archive, and removes its files", async () => {
   const words = ["backup", "verify", "--from", from];
-  expect((await runCli(words, { TMPDIR: "/dev/null" })).stdout).toContain(
-    "1 keys in 1 shard at the time of the backup",
-  );
-  expect((await runCli([...words, "--trial-restore"], { TMPDIR: temporary })).stdout).toContain("2 keys in 1 shard.");
+  expect((await runCli(words, { TMPDIR: temporary })).stdout).toContain("2 keys in 1 shard.");
   expect(workspaces()).toEqual([]);
 });
 
@@ -46,7 +43,7 @@ test("Ctrl-C removes the files of a trial restore", async () => {
     AWS_SECRET_ACCESS_KEY: "secret",
   };
   const program = path.resolve(import.meta.dirname, "../../server/bin/quipu");
-  const child = spawn(program, ["backup", "verify", "--from", "s3://bucket/shop", id, "--trial-restore"], { env });
+  const child = spawn(program, ["backup", "verify", "--from", "s3://bucket/shop", id], { env });
   onTestFinished(() => void child.kill("SIGKILL"));
   const exited = once(child, "exit");
   await Promise.race([once(bucket, "stalled"), exited]);

@@ -8,6 +8,7 @@ import {
   restoreBackup,
   StandbyFiles,
   stateName,
+  type StoredBackup,
   verifyBackup,
 } from "@quipu/backup";
 import { SeededRandom } from "@quipu/core";
@@ -15,7 +16,7 @@ import type { BlobStore } from "@quipu/log";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { SimulatedDisk, storeOn } from "@quipu/simulator";
 import { CounterMachine } from "@quipu/state";
-import { type Checkpoint, filesOf, type StateFile } from "@quipu/store";
+import { type Checkpoint, filesOf, type StateFile, Workspace } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { describe, expect, test } from "vitest";
@@ -28,6 +29,16 @@ const newDirectory = (): string => mkdtempSync(`${root}/`);
 const keys = 100;
 const [oneKey, otherKey] = [Buffer.alloc(32, "a"), Buffer.alloc(32, "b")];
 const newDisk = (): SimulatedDisk => new SimulatedDisk({ random: new SeededRandom(1), complete: queueMicrotask });
+
+async function verify(backup: StoredBackup): Promise<number> {
+  const clock = new NodeClock();
+  const workspace = new Workspace(storeOn(newDisk()), clock);
+  try {
+    return await verifyBackup(backup, { clock, workspace });
+  } finally {
+    await workspace.close();
+  }
+}
 
 /** A shard that never compacts its files, and a location for its backups. */
 class World {
@@ -67,7 +78,7 @@ class World {
 
   async expectRestorable(id: string): Promise<void> {
     const [backup, disk] = [await this.files.open(id), newDisk()];
-    expect(await verifyBackup(backup)).toBe(keys);
+    expect(await verify(backup)).toBe(keys);
     const ports = { disk, store: storeOn(disk), clock: new NodeClock(), random: new SeededRandom(2) };
     expect(await restoreBackup({ backup, ...ports, skip: 0, keepsLocks: true })).toMatchObject({ keys });
   }
@@ -187,13 +198,13 @@ describe("a backup whose parts have the right tags", () => {
     writer.finish = (described) =>
       finish({ ...described, shards: described.shards.map((each) => ({ ...each, ...forge(each) })) });
     await createBackup(world.source, writer);
-    await expect(world.files.open(writer.id).then(verifyBackup)).rejects.toThrow(message);
+    await expect(world.files.open(writer.id).then(verify)).rejects.toThrow(message);
   });
 
   test.each<[string, "files" | "retained", (bytes: Uint8Array) => Uint8Array, string]>([
     ["a block of counters", "files", (bytes) => flipped(bytes, 20), "offset 0: the block"],
     ["a block of idempotency keys", "retained", (bytes) => flipped(bytes, 20), "offset 0: the block"],
-    ["an index", "retained", (bytes) => flipped(bytes, bytes.length - 1), "the index"],
+    ["an index", "retained", (bytes) => flipped(bytes, bytes.length - 1), "the hash that is its name"],
     ["the end of a file", "files", (bytes) => Buffer.concat([bytes, bytes]), "bytes instead of"],
   ])("is refused if %s is wrong", async (_name, kind, damage, message) => {
     const world = new World();
@@ -202,7 +213,7 @@ describe("a backup whose parts have the right tags", () => {
     async function* read(name: string): AsyncGenerator<Uint8Array, void> {
       for await (const chunk of backup.read(name)) yield wrong.includes(name) ? damage(chunk) : chunk;
     }
-    await expect(verifyBackup({ ...backup, read })).rejects.toThrow(message);
+    await expect(verify({ ...backup, read })).rejects.toThrow(message);
   });
 
   test("is refused if a file has the sound blocks of another one", async () => {
@@ -213,7 +224,7 @@ describe("a backup whose parts have the right tags", () => {
     const [shard] = backup.description.shards as readonly [Checkpoint & { readonly shard: number }];
     const [base, changes] = shard.files as readonly [StateFile, StateFile];
     const description = { ...backup.description, shards: [{ ...shard, files: [{ ...base, name }, changes] }] };
-    const verifying = verifyBackup({ description, read: (each) => backup.read(each.replace(name, base.name)) });
+    const verifying = verify({ description, read: (each) => backup.read(each.replace(name, base.name)) });
     await expect(verifying).rejects.toThrow("the hash that is its name");
   });
 });

@@ -55,7 +55,6 @@ export {
   type MachineLimits,
   requestStepsRange,
 } from "@quipu/tables/common/limits";
-export { HashingMachine } from "./machine/hashing-machine.ts";
 export {
   commandHasOutcome,
   commandWaits,

@@ -125,10 +125,20 @@ describe("the hash at the end of a copy", () => {
     expect(() => log.replay(differing("1.0.0"))).toThrow(HashMismatch);
   });
 
-  test("stops only other versions if no majority has confirmed it", () => {
+  test("stops only other versions at once if no majority has confirmed it", () => {
     const log = new WrittenLog().write(1, [add(1)]).endWithHash(false);
-    expect(log.replay(differing("1.0.0")).check.checkedUpTo).toBe(0);
+    expect(log.replay(new CounterMachine({ version: "1.0.0" })).check.checkedUpTo).toBe(1);
+    expect(log.replay(differing("1.0.0")).check.doubt).toBeInstanceOf(HashMismatch);
     expect(() => log.replay(differing())).toThrow(HashMismatch);
+  });
+
+  test("of a wrong leader is outvoted by the next equal hash", () => {
+    const log = new WrittenLog().write(1, [add(1)]);
+    const wrong = { ...log.present, hash: "0".repeat(16), isConfirmed: false };
+    log.records[0] = withEndHash(log.records[0] as Uint8Array, wrong);
+    const machine = log.replay(new CounterMachine({ version: "1.0.0" }));
+    expect(machine.check.doubt).toBeDefined();
+    expect(log.write(2, [], log.present).replay(machine).check.doubt).toBeUndefined();
   });
 
   test("is that of the divided state if the last record splits the shard", () => {
@@ -140,10 +150,41 @@ describe("the hash at the end of a copy", () => {
   });
 });
 
-test("after a voided command, only the hashes of nodes that have started since are compared", () => {
-  const log = new WrittenLog().write(1_000, [add(1)]).write(1_001, [add(1)]);
-  log.records[0] = withVoided(log.records[0] as Uint8Array, [{ lsn: lsn(1), command: 0 }]);
-  const machine = log.replay(new CounterMachine());
-  const started = new RecordBuilder().finish({ node: 1, incarnation: 2, number: 1, hash: log.present }, 1_002);
-  expect(() => machine.apply(lsn(3), started)).toThrow(HashMismatch);
+describe("after a voided command", () => {
+  const voided = (): WrittenLog => {
+    const log = new WrittenLog().write(1_000, [add(1)]).write(1_001, [add(1)]);
+    log.records[0] = withVoided(log.records[0] as Uint8Array, [{ lsn: lsn(1), command: 0 }]);
+    return log;
+  };
+  /** Applies the first record of a node's start, with this hash of the present state. */
+  const start = (machine: CounterMachine, incarnation: number, hash: string): void => {
+    const { appliedLsn: position, epoch } = machine;
+    const origin = { node: 1, incarnation, number: 1, epoch, hash: { position, hash, version: "1.0.0" } };
+    machine.workOffBacklog(Infinity);
+    machine.apply(lsn(position + 1), new RecordBuilder().finish(origin, 1_002));
+  };
+
+  test("hashes from before the decision stop nothing, also after a restart, and those after an equal one do", () => {
+    const log = voided();
+    const machine = log.replay(new CounterMachine());
+    start(machine, 2, log.present.hash);
+    expect(machine.check.doubt).toBeDefined();
+    start(machine, 3, machine.stateHash());
+    expect(machine.check.doubt).toBeUndefined();
+    expect(() => start(machine, 4, log.present.hash)).toThrow(HashMismatch);
+  });
+
+  test("the same goes for the child of a split", () => {
+    const leaving = SlotSet.of([[keySlot(key), keySlot(key)]]);
+    const staying = SlotSet.of([[0, slotCount - 1]]).without(leaving);
+    const machine = voided().replay(new CounterMachine());
+    const builder = new RecordBuilder();
+    builder.command({ type: "split", child: 1, epoch: 2, base: lsn(100), leaving, staying });
+    machine.apply(lsn(3), builder.finish({ node: 1, incarnation: 1, number: 3 }, 1_002));
+    const split = machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>;
+    while (split.next(Infinity));
+    start(split.child, 1, "0".repeat(16));
+    start(split.child, 2, split.child.stateHash());
+    expect(() => start(split.child, 3, "0".repeat(16))).toThrow(HashMismatch);
+  });
 });

@@ -1,7 +1,6 @@
 /** The state store: the states of shards as immutable files of blocks (docs/design/storage.md). */
 export { Compactor, type CompactorOptions, damagedFilesOf, mayHaveDamage } from "./checkpoint/compactor.ts";
 export { loadCheckpoint, loadIntoMemory, loadMachine, readCheckpoint, readRetained } from "./checkpoint/load.ts";
-export { verifyCheckpoint } from "./checkpoint/verify.ts";
 export { Workspace } from "./checkpoint/workspace.ts";
 export { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./checkpoint/write.ts";
 export { diskReserveBytes } from "./files/compaction-room.ts";

@@ -105,6 +105,8 @@ export interface StoredBackup {
   readonly description: BackupDescription;
   /** The files that contain the backup's chunks, for progress bars. */
   readonly files?: readonly StoredFile[];
+  /** True for the copy of a standby, which has compared the hashes of its logs as they came. */
+  readonly isChecked?: boolean;
   /** Reads the chunks that were stored under this name. */
   read(name: string): Chunks;
   /** For a shard that was split off after the backup, returns the position above which the archive has its log. */

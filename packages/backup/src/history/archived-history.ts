@@ -284,6 +284,7 @@ class KeySearch {
     };
     const replay = new Replay(shard, history.machine, undefined);
     for await (const change of replay.follow(this.#logOf(replay, backup), apply)) {
+      if (change.type === "paused") break;
       if (change.type === "takeover" && change.merge.id === until?.id) return "takeover";
       if (change.type !== "split" || !change.child.origin.leaving.has(slot)) continue;
       history.continueOn(change.child.machine);

@@ -3,9 +3,10 @@
  * surviving nodes, and writes that of a new cluster with one node (docs/design/backup.md#recovery).
  */
 import { readStoppedNode, type StoppedNode } from "@quipu/cluster";
+import { memberOf } from "@quipu/consensus";
 import { type Disk, invariant, InvariantViolation, QuipuError } from "@quipu/core";
 import { retainedFilesOf, StateStore, writeCheckpoint } from "@quipu/store";
-import { withSubject } from "../replay/replay.ts";
+import { type ReplayOptions, withSubject } from "../replay/replay.ts";
 import { NewCluster, type NewClusterPorts } from "../restore/new-cluster.ts";
 import { bestCopies, copiesOn, type SurvivingCopies } from "./surviving-copies.ts";
 
@@ -20,6 +21,8 @@ export interface RecoverySource {
 export interface RecoveryPlan extends SurvivingCopies, Pick<StoppedNode, "inherited"> {
   /** The node of the first source. The new cluster's only node gets its name and its number. */
   readonly first: StoppedNode;
+  /** True if the sources are a majority of the voters, and have their logs, so the old cluster may still start. */
+  readonly isMajority: boolean;
   /** Closes the files of the sources. */
   close(): Promise<void>;
 }
@@ -28,7 +31,10 @@ export interface RecoveryPlan extends SurvivingCopies, Pick<StoppedNode, "inheri
  * Replays the shards of all sources. Rejects with INVALID_CONFIGURATION if one has nothing to recover or belongs to another
  * cluster, and with LOG_CORRUPT or STORE_CORRUPT if its data is damaged.
  */
-export async function planRecovery(sources: readonly RecoverySource[]): Promise<RecoveryPlan> {
+export async function planRecovery(
+  sources: readonly RecoverySource[],
+  { acceptsDivergence, warn }: Pick<ReplayOptions, "acceptsDivergence" | "warn"> = {},
+): Promise<RecoveryPlan> {
   const nodes: StoppedNode[] = [];
   const copies: SurvivingCopies[] = [];
   const opened = sources.map(({ name, disk }) => ({ name, store: new StateStore(readOnly(disk)) }));
@@ -39,7 +45,7 @@ export async function planRecovery(sources: readonly RecoverySource[]): Promise<
         const node = await readStoppedNode(store.disk);
         for (const earlier of nodes) requirePeer(node, earlier);
         nodes.push(node);
-        const found = await copiesOn(node, store);
+        const found = await copiesOn(node, store, { acceptsDivergence, warn: (text) => warn?.(`${name}: ${text}`) });
         const detached = found.detached.map((each) => ({ ...each, error: withSubject(name, each.error) }));
         copies.push({ ...found, detached });
       } catch (error) {
@@ -48,7 +54,10 @@ export async function planRecovery(sources: readonly RecoverySource[]): Promise<
     }
     const [first] = nodes;
     invariant(first !== undefined, "a recovery has no source");
-    return { ...bestCopies(copies), first, inherited: latestOf(first, nodes).inherited, close };
+    const [best, { inherited, voters }] = [bestCopies(copies), latestOf(first, nodes)];
+    const present = nodes.filter(({ identity }) => voters.includes(memberOf(identity.node, identity.generation)));
+    const isMajority = 2 * present.length > voters.length && best.shards.every((each) => each.missingOn === undefined);
+    return { ...best, first, inherited, isMajority, close };
   } catch (error) {
     await close();
     throw error;

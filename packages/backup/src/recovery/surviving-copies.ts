@@ -9,7 +9,7 @@ import { CounterMachine } from "@quipu/state";
 import { loadMachine, type StateStore } from "@quipu/store";
 import { ChunkBuilder, type Chunks } from "../format/backup.ts";
 import { mapOfCopies, type SlotClaim } from "../replay/map-of-copies.ts";
-import { Replay } from "../replay/replay.ts";
+import { Replay, type ReplayOptions } from "../replay/replay.ts";
 
 /** One node's copy of a shard, replayed to the end of its log. */
 export interface ShardCopy extends Omit<SurvivingLog, "records" | "gap"> {
@@ -38,7 +38,7 @@ export interface SurvivingCopies {
   readonly shards: readonly ShardCopy[];
   /** The shards of which no copy is known to be complete, with the nodes of their replicas. */
   readonly elsewhere: readonly { readonly shard: number; readonly nodes: readonly number[] }[];
-  /** The logs that do not continue their node's state. Each is an error, unless another copy reaches its `end`. */
+  /** The logs that do not fit their node's state. Each is an error, unless another copy reaches its `end`. */
   readonly detached: readonly { readonly shard: number; readonly end: Lsn; readonly error: unknown }[];
 }
 
@@ -46,7 +46,11 @@ export interface SurvivingCopies {
  * Replays all shards of a node in memory. Rejects with INVALID_CONFIGURATION if there is nothing to recover from it, and
  * with LOG_CORRUPT or STORE_CORRUPT if its data is damaged.
  */
-export async function copiesOn(stopped: StoppedNode, store: StateStore): Promise<SurvivingCopies> {
+export async function copiesOn(
+  stopped: StoppedNode,
+  store: StateStore,
+  options: ReplayOptions,
+): Promise<SurvivingCopies> {
   const { node } = stopped.identity;
   let { map } = stopped;
   const merges = [...map.merged, ...map.merges.filter(({ phase }) => phase === "certain")];
@@ -55,31 +59,24 @@ export async function copiesOn(stopped: StoppedNode, store: StateStore): Promise
   const elsewhere: SurvivingCopies["elsewhere"][number][] = [];
   const detached: SurvivingCopies["detached"][number][] = [];
   const replayShard = async (shard: number): Promise<ShardCopy | SurvivingCopies["detached"][number]> => {
-    const stored = new CounterMachine();
-    await loadMachine(store, shard, stored);
-    const storedPosition = stored.appliedLsn;
-    const replay = (storedPosition === 0 ? children.get(shard) : undefined) ?? new Replay(shard, stored, undefined);
-    const { machine } = replay;
-    const { records, gap, ...log } = await stopped.logOf(shard, machine.appliedLsn);
-    if (gap !== undefined) return { shard, end: records.at(-1)?.[0] ?? gap.upTo, error: gap.error };
-    const hashes = new Map<Lsn, string>();
-    const apply = (position: Lsn, record: Uint8Array): boolean => {
-      hashes.set(machine.appliedLsn, machine.stateHash());
-      machine.apply(position, record);
-      return true;
-    };
-    for await (const change of replay.follow(chunksOf(records), apply)) {
-      if (change.type === "takeover") merges.push(change.merge);
-      else {
-        children.set(change.child.shard, change.child);
-        map = map.learn({ past: [], splits: [change.child.origin] });
-      }
+    const machine = new CounterMachine();
+    await loadMachine(store, shard, machine);
+    const storedPosition = machine.appliedLsn;
+    const replay = (storedPosition === 0 && children.get(shard)) || new Replay(shard, machine, undefined, options);
+    const { records, gap, ...log } = await stopped.logOf(shard, replay.machine.appliedLsn);
+    const end = records.at(-1)?.[0] ?? gap?.upTo ?? storedPosition;
+    if (gap !== undefined) return { shard, end, error: gap.error };
+    try {
+      const replayed = await replayAll(replay, records, merges, (child) => {
+        children.set(child.shard, child);
+        map = map.learn({ past: [], splits: [child.origin] });
+      });
+      return { shard, node, store, storedPosition, ...log, ...replayed, claim: claimIn(map, replay) };
+    } catch (error) {
+      if (!isDivergence(error)) throw error;
+      options.warn?.(`Its copy of shard ${shard} differs from a hash in its log, and is not used.`);
+      return { shard, end, error };
     }
-    if (machine.frozenFor !== undefined) merges.push(machine.frozenFor);
-    const position = machine.appliedLsn;
-    hashes.set(position, machine.stateHash());
-    const replayed = { machine, position, hashes, keptRecords: records.length, claim: claimIn(map, replay) };
-    return { shard, node, store, storedPosition, ...log, ...replayed };
   };
   const after = (shard: number): number => Math.min(...[...map.remembered].filter((each) => each > shard));
   // Go in ascending order: the replay may reveal a split that the stored map lacks, and its child has a higher number.
@@ -96,7 +93,7 @@ export async function copiesOn(stopped: StoppedNode, store: StateStore): Promise
     const mayBeIncomplete = !isHere || !isPresent || map.mergeOf(shard)?.source === shard;
     try {
       const copy = await replayShard(shard);
-      if ("error" in copy) detached.push(...(mayBeIncomplete ? [] : [copy]));
+      if ("error" in copy) detached.push(...(mayBeIncomplete && !isDivergence(copy.error) ? [] : [copy]));
       else if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
     } catch (error) {
       const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
@@ -105,11 +102,39 @@ export async function copiesOn(stopped: StoppedNode, store: StateStore): Promise
   }
   if (detached.length > 0) return { map, merges, shards, elsewhere, detached };
   // If this node is the only voter, the cluster can have lost only a log in an external service.
-  if (stopped.isOnlyVoter && elsewhere.length === 0 && shards.every(({ missingOn }) => missingOn === undefined))
+  const isWhole = elsewhere.length === 0 && shards.every(({ missingOn }) => missingOn === undefined);
+  if (stopped.isOnlyVoter && isWhole && options.acceptsDivergence !== true)
     throw nothingToRecover("is that of its cluster's only voter, which needs no other node: start it as usual");
   if (shards.every(({ position }) => position === 0))
     throw nothingToRecover("holds no record: start its node empty instead");
   return { map, merges, shards, elsewhere, detached };
+}
+
+/** Replays the records, and adds the merges that they show to be certain to `merges`. */
+async function replayAll(
+  replay: Replay,
+  records: SurvivingLog["records"],
+  merges: ShardMerge[],
+  onChild: (child: Replay<ShardSplit>) => void,
+): Promise<Pick<ShardCopy, "machine" | "position" | "hashes" | "keptRecords">> {
+  const { machine } = replay;
+  const hashes = new Map<Lsn, string>();
+  const apply = (position: Lsn, record: Uint8Array): boolean => {
+    hashes.set(machine.appliedLsn, machine.stateHash());
+    machine.apply(position, record);
+    return true;
+  };
+  for await (const change of replay.follow(chunksOf(records), apply)) {
+    if (change.type === "takeover") merges.push(change.merge);
+    else if (change.type === "split") onChild(change.child);
+  }
+  if (machine.frozenFor !== undefined) merges.push(machine.frozenFor);
+  hashes.set(machine.appliedLsn, machine.stateHash());
+  return { machine, position: machine.appliedLsn, hashes, keptRecords: records.length };
+}
+
+function isDivergence(error: unknown): boolean {
+  return error instanceof QuipuError && error.code === "STATE_DIVERGED";
 }
 
 async function* chunksOf(records: SurvivingLog["records"]): Chunks {

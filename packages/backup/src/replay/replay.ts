@@ -5,7 +5,7 @@
 import { type Clock, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { ShardMerge, ShardSplit, SlotSet } from "@quipu/routing";
 import { recordNotUnderstood, splitState } from "@quipu/shard";
-import { type CounterMachine, readRecordId } from "@quipu/state";
+import { CounterMachine, readRecordId } from "@quipu/state";
 import type { Workspace } from "@quipu/store";
 import { type Chunks, recordsOf } from "../format/backup.ts";
 import type { SlotClaim } from "./map-of-copies.ts";
@@ -15,12 +15,19 @@ export interface ReplayOptions {
   readonly clock?: Pick<Clock, "endOfTurn">;
   /** Has the files of the machines until the caller drops them. If absent, retained entries stay in memory. */
   readonly workspace?: Workspace | undefined;
+  /** True if a difference from a hash in the log is only a warning. */
+  readonly acceptsDivergence?: boolean | undefined;
+  /** Receives warnings for the operator. */
+  readonly warn?: ((text: string) => void) | undefined;
 }
 
 type RecordId = NonNullable<ReturnType<typeof readRecordId>>;
 
-/** Gives a record to the machine, or passes over it. Returns false to end the replay. */
+/** Gives a record to the machine, or passes over it. Returns false to pause the replay before that record. */
 export type ApplyRecord = (position: Lsn, record: Uint8Array, header: RecordId) => boolean;
+
+/** Begins a replay from a stored state. */
+export type BeginReplay = () => Promise<Replay>;
 
 /** The shard has taken over the slots of the merge's source. */
 interface Takeover {
@@ -29,7 +36,8 @@ interface Takeover {
 }
 
 /** Why a replay has stopped within a chunk. After `split`, it goes on only when {@link Replay.divide} has resolved. */
-export type ReplayStop = { readonly type: "split" | "ended" } | Takeover;
+export type ReplayStop = Split | Takeover | { readonly type: "paused" };
+type Split = { readonly type: "split" };
 
 /** The replay of one shard. `Origin` is the split that has made the shard, if the replay of its parent has passed it. */
 export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefined> {
@@ -46,13 +54,19 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
     this.origin = origin;
     this.#options = options;
     this.#position = machine.appliedLsn;
+    if (options.acceptsDivergence !== true) return;
+    machine.check.onMismatch = ({ difference }) => {
+      if (machine.check.checkedUpTo < Infinity)
+        options.warn?.(`Shard ${shard} replays to other numbers: ${difference}.`);
+      machine.check.checkedUpTo = Infinity;
+    };
   }
 
-  /** Replays a log to its end, or until `apply` ends it. Yields each change of the shard's slots. */
+  /** Replays a log to its end. Yields each change of the shard's slots, and each pause. */
   async *follow(
     log: Chunks,
     apply: ApplyRecord,
-  ): AsyncGenerator<Takeover | { readonly type: "split"; readonly child: Replay<ShardSplit> }, void> {
+  ): AsyncGenerator<Exclude<ReplayStop, Split> | (Split & { readonly child: Replay<ShardSplit> }), void> {
     const checked: ApplyRecord = (position, record, header) => {
       // A split or a flush leaves a backlog, and a machine with a backlog compares no hashes.
       this.machine.workOffBacklog(Infinity);
@@ -60,8 +74,7 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
     };
     for await (const chunk of log) {
       for (let stop = this.advance(chunk, checked); stop !== undefined; stop = this.advance(chunk, checked)) {
-        if (stop.type === "ended") return;
-        yield stop.type === "takeover" ? stop : { type: "split", child: await this.divide() };
+        yield stop.type === "split" ? { ...stop, child: await this.divide() } : stop;
       }
       await this.#options.workspace?.maintain(this.machine);
     }
@@ -69,16 +82,19 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
 
   /**
    * Replays the new records of a chunk, up to the first change of the shard's slots. Returns undefined at the end of the
-   * chunk. Throws VERSION_TOO_OLD, LOG_CORRUPT, and what the machine throws, such as STATE_DIVERGED.
+   * chunk. Throws VERSION_TOO_OLD, LOG_CORRUPT, BACKUP_CORRUPT, and what the machine throws, such as STATE_DIVERGED.
    */
   advance(chunk: Uint8Array, apply: ApplyRecord): ReplayStop | undefined {
     const { machine, shard } = this;
     invariant(machine.stateSplit === undefined, `B2: shard ${shard} goes on at ${this.#position} before it is divided`);
     try {
+      let previous = -1;
       for (const [position, record] of recordsOf(chunk)) {
+        if (position <= previous) throw new QuipuError("BACKUP_CORRUPT", `position ${position} follows ${previous}`);
+        previous = position;
         // Pieces of an archive may overlap.
         if (position <= this.#position) continue;
-        if (!apply(position, record, understoodHeader(position, record, machine))) return { type: "ended" };
+        if (!apply(position, record, understoodHeader(position, record, machine))) return { type: "paused" };
         this.#position = position;
         if (machine.appliedLsn !== position) continue;
         if (machine.stateSplit !== undefined) return { type: "split" };
@@ -114,6 +130,26 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
     return new Replay(child, stateSplit.child, origin, this.#options);
   }
 
+  /** Stores the present state, from which one more replay can begin. Resolves to undefined without a workspace. */
+  async keep(): Promise<BeginReplay | undefined> {
+    const [{ shard, origin, machine }, options, copy] = [this, this.#options, new CounterMachine()];
+    if (machine.check.voidedAt > machine.check.checkedUpTo) copy.check.voidedAt = machine.check.voidedAt;
+    const load = await options.workspace?.keep(machine, copy);
+    return load && (() => load().then(() => new Replay(shard, copy, origin, options)));
+  }
+
+  /** Called when no more hashes follow. Throws STATE_DIVERGED if those since `position` have all differed (H5). */
+  requireChecked(position: number): void {
+    const { check } = this.machine;
+    if (check.checkedUpTo >= position) return;
+    try {
+      if (check.doubt !== undefined) check.onMismatch(check.doubt);
+      else this.#options.warn?.(`The last changes of shard ${this.shard} are not checked: no hash follows them.`);
+    } catch (error) {
+      throw this.#failure(error);
+    }
+  }
+
   /** `firstSlots` count if the shard has never changed its slots, since its state then does not name them. */
   claim(firstSlots: SlotSet): SlotClaim {
     const { shard, origin, machine } = this;
@@ -127,7 +163,7 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
 }
 
 /** Decodes the header of a record. Throws VERSION_TOO_OLD or LOG_CORRUPT. */
-export function understoodHeader(position: Lsn, record: Uint8Array, { featureLevelMax }: CounterMachine): RecordId {
+function understoodHeader(position: Lsn, record: Uint8Array, { featureLevelMax }: CounterMachine): RecordId {
   const header = readRecordId(record, featureLevelMax);
   if (header === undefined) throw recordNotUnderstood(position, record, featureLevelMax);
   return header;

@@ -19,7 +19,7 @@ import {
 } from "./restored-machine.ts";
 
 export interface RestoreBackupOptions
-  extends NewClusterPorts, Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks"> {
+  extends NewClusterPorts, Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks" | "acceptsDivergence" | "warn"> {
   readonly backup: StoredBackup;
   readonly clock: Clock;
   /** The amount by which counters with an ONLYUP rule jump ahead. */

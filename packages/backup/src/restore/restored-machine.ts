@@ -15,7 +15,7 @@ import {
   readBehindCut,
   RecordBuilder,
 } from "@quipu/state";
-import { filesFrom, loadIntoMemory, type StateFile, type Workspace } from "@quipu/store";
+import { filesFrom, loadIntoMemory, type StateFile } from "@quipu/store";
 import {
   addAncestor,
   type BackupShard,
@@ -26,7 +26,7 @@ import {
   type StoredBackup,
 } from "../format/backup.ts";
 import { mapOfCopies, type SlotClaim } from "../replay/map-of-copies.ts";
-import { type ApplyRecord, Replay, type ReplayOptions } from "../replay/replay.ts";
+import { type ApplyRecord, type BeginReplay, Replay, type ReplayOptions } from "../replay/replay.ts";
 
 /** An ONLYUP counter that the restore has moved ahead. */
 export interface Skipped extends KeyName {
@@ -97,11 +97,15 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   // Doing this first, where the need is known, keeps the shard from being in memory twice.
   let withOwnLog =
     skip > 0 && shards.some(({ hasOnlyUp }) => hasOnlyUp === true) ? await numbersGiven(options) : undefined;
-  let needsCheck = false;
-  for await (const { replay, late, mayHaveLateNumbers, lateByClock, isUnchecked } of replayed(options, cutMs)) {
+  const unchecked: LastChange[] = [];
+  const keepMs = backup.isChecked === true ? Infinity : cutMs - keptBeforeCutMs;
+  for await (const { replay, late, mayHaveLateNumbers, lateByClock, lastChange } of replayed(options, cutMs, keepMs)) {
     const { shard, machine } = replay;
     if (replay.origin !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
-    needsCheck ||= isUnchecked;
+    if (backup.isChecked !== true && lastChange.position > machine.check.checkedUpTo) {
+      if (lastChange.hasMore) unchecked.push(lastChange);
+      else replay.requireChecked(lastChange.position);
+    }
     const claim = claimIn(backup, replay);
     machine.abandonMerge();
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
@@ -120,16 +124,33 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots: claim.slots }) : [];
     yield { shard, machine, writer, skipped, claim, lateByClock };
   }
-  if (needsCheck) await checkHashes(options);
+  await checkBeyondCut(unchecked, options);
 }
 
 /** The log time within which a hash follows a change, in the log or at the end of an archived piece. */
 const hashFollowsMsMax = 10_000;
+/** A shard's state is kept a little before the cut, because a transaction may bring a later time into a record. */
+const keptBeforeCutMs = 1_000;
 
-/** Replays a backup a little beyond its cut, so that all changes up to the cut meet a hash. Throws STATE_DIVERGED. */
-export async function checkHashes(options: Parameters<typeof replayed>[0]): Promise<void> {
-  for await (const { replay } of replayed(options, options.backup.description.cutMs + hashFollowsMsMax))
-    await options.workspace?.drop(replay.machine);
+/** Replays from the kept states beyond the cut, until these changes have met a hash. Throws STATE_DIVERGED. */
+async function checkBeyondCut(changes: readonly LastChange[], options: RestoredMachinesOptions): Promise<void> {
+  const { backup, workspace, warn } = options;
+  const positions = new Map(changes.map(({ shard, position }) => [shard, position]));
+  const isDone = ({ shard, machine }: Replay): boolean =>
+    machine.check.checkedUpTo >= (positions.get(shard) ?? Infinity);
+  const end = { cutMs: backup.description.cutMs + hashFollowsMsMax, isDone };
+  for (const begin of new Set(changes.map((each) => each.begin))) {
+    try {
+      for await (const { replay } of withChildren(backup, begin, end)) {
+        replay.requireChecked(positions.get(replay.shard) ?? 0);
+        await workspace?.drop(replay.machine);
+      }
+    } catch (error) {
+      // The restore itself does not need the log of a shard that was split off after the cut.
+      if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
+      warn?.(`The last changes are not fully checked: ${error.message}.`);
+    }
+  }
 }
 
 export function claimIn({ description }: StoredBackup, replay: Replay): SlotClaim {
@@ -149,7 +170,14 @@ export function mapOfReplayed({ description }: StoredBackup, claims: readonly Sl
  */
 async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> {
   const numbers = new Map(options.later?.numbers);
-  await noteGivenOut(numbers, options);
+  // A difference after the cut must not keep an operator from going back to before it.
+  const advice =
+    "If counters with the rule ONLYUP gave out more numbers after that, restore again with a higher --skip.";
+  await noteGivenOut(numbers, {
+    ...options,
+    acceptsDivergence: true,
+    warn: (text) => options.warn?.(`${text} ${advice}`),
+  });
   return numbers;
 }
 
@@ -205,7 +233,8 @@ export async function givenOutBy(backups: readonly LaterBackup[], options: Repla
 export async function lastSystemState(backup: LaterBackup, options: ReplayOptions): Promise<CounterMachine> {
   try {
     const shard = backup.description.shards.find((each) => each.shard === 0);
-    const first = shard && (await withChildren(backup, shard, Infinity, options).next()).value;
+    const first =
+      shard && (await withChildren(backup, () => loaded(backup, shard, options), { cutMs: Infinity }).next()).value;
     if (first === undefined) throw damaged("it lacks the first shard");
     return first.replay.machine;
   } catch (error) {
@@ -214,26 +243,38 @@ export async function lastSystemState(backup: LaterBackup, options: ReplayOption
   }
 }
 
-/** Yields all shards, also those that were split off since the backup, replayed up to `cutMs`. Throws BACKUP_CORRUPT. */
+/**
+ * Yields all shards, also those that were split off since the backup, replayed up to `cutMs`. Keeps the state of each before its
+ * first record after `keepMs`. Throws BACKUP_CORRUPT.
+ */
 export async function* replayed(
   { backup, ...options }: ReplayOptions & Pick<RestoredMachinesOptions, "backup">,
   cutMs: number,
+  keepMs: number = Infinity,
 ): AsyncGenerator<Replayed, void> {
-  for (const shard of backup.description.shards) yield* withChildren(backup, shard, cutMs, options);
+  for (const shard of backup.description.shards)
+    yield* withChildren(backup, () => loaded(backup, shard, options), { cutMs, keepMs });
 }
 
-async function* withChildren(
-  backup: StoredBackup,
-  shard: BackupShard,
-  cutMs: number,
-  options: ReplayOptions,
-): AsyncGenerator<Replayed, void> {
-  const machine = await loadState(backup, shard, options.workspace);
-  const pending: Replay[] = [new Replay(shard.shard, machine, undefined, options)];
+/** A replay, and how to begin it again: from a state of its shard, or of an ancestor. */
+type Pending = readonly [replay: Replay, begin: BeginReplay];
+
+interface ReplayEnd {
+  readonly cutMs: number;
+  readonly keepMs?: number;
+  /** Ends the replay of a shard early. */
+  readonly isDone?: (replay: Replay) => boolean;
+}
+
+async function* withChildren(backup: StoredBackup, begin: BeginReplay, end: ReplayEnd): AsyncGenerator<Replayed, void> {
+  const pending: Pending[] = [[await begin(), begin]];
   for (let next = pending.shift(); next !== undefined; next = pending.shift()) {
-    const after = next.origin === undefined ? undefined : backup.beginsAfter?.(next.shard);
-    if (after !== undefined && after > next.machine.appliedLsn) throw firstChangesMissing(next.shard, shard.shard);
-    yield await replayUpTo(backup, next, cutMs, pending);
+    const [{ shard, origin, machine }] = next;
+    if (origin !== undefined && (backup.beginsAfter?.(shard) ?? 0) > machine.appliedLsn)
+      throw damaged(
+        `the archive lacks the first changes of shard ${shard}, which was split from shard ${origin.shard}`,
+      );
+    yield await replayUpTo(backup, next, end, pending);
   }
 }
 
@@ -250,19 +291,26 @@ function nameOf({ database, key }: KeyName): string {
 }
 
 /** Loads a shard's state. Rejects with BACKUP_CORRUPT if a file is damaged, or the hash or the position is wrong. */
-async function loadState(
-  backup: StoredBackup,
-  shard: BackupShard,
-  workspace: Workspace | undefined,
-): Promise<CounterMachine> {
+async function loaded(backup: StoredBackup, shard: BackupShard, options: ReplayOptions): Promise<Replay> {
+  const { workspace } = options;
   const machine = new CounterMachine();
   const chunksOf = (file: StateFile): Chunks => backup.read(stateName(file));
   try {
     await (workspace?.load(machine, shard, chunksOf) ?? loadIntoMemory(filesFrom(chunksOf), shard, machine));
-    return machine;
+    return new Replay(shard.shard, machine, undefined, options);
   } catch (cause) {
-    throw errorOfState(shard.shard, cause);
+    const isDamage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT";
+    throw isDamage ? damaged(`the state of shard ${shard.shard}: ${cause.message}`) : cause;
   }
+}
+
+/** The last record with commands before the cut. */
+interface LastChange {
+  readonly shard: number;
+  readonly position: number;
+  /** True if the log goes on after the cut. */
+  readonly hasMore: boolean;
+  readonly begin: BeginReplay;
 }
 
 interface Replayed {
@@ -271,23 +319,28 @@ interface Replayed {
   readonly late: readonly FinishCommand[];
   /** True if an ONLYUP rule may apply after the cut, in this log or in that of a target. */
   readonly mayHaveLateNumbers: boolean;
-  /** True if the log is of another version, and its last commands before the cut have met no hash. */
-  readonly isUnchecked: boolean;
+  readonly lastChange: LastChange;
   readonly lateByClock: LateByClock | undefined;
 }
 
 /** Applies the log up to the cut. Shards that are split from this one are added to `pending`. */
-async function replayUpTo(backup: StoredBackup, replay: Replay, cutMs: number, pending: Replay[]): Promise<Replayed> {
+async function replayUpTo(
+  backup: StoredBackup,
+  [replay, begin]: Pending,
+  { cutMs, keepMs = Infinity, isDone }: ReplayEnd,
+  pending: Pending[],
+): Promise<Replayed> {
   const { shard, machine } = replay;
   const late: FinishCommand[] = [];
   let isBefore = true;
   let hasLateRule = false;
   let lateByClock: LateByClock | undefined;
-  let [isOfOtherVersion, changedAt] = [false, 0];
+  // A child has changes from its parent that may have met no hash there.
+  let changedAt: number = replay.origin === undefined ? 0 : machine.appliedLsn;
   const apply: ApplyRecord = (position, record, header) => {
     const { stampMs, clockMs, commandCount } = header;
+    if ((isBefore && stampMs > keepMs) || isDone?.(replay) === true) return false;
     if (isBefore) isBefore = machine.applyUntil(position, record, cutMs);
-    isOfOtherVersion ||= machine.check.isOfOtherVersion(header);
     if (commandCount > 0 && machine.appliedLsn === position) changedAt = position;
     if (!isBefore) {
       const { finishes, bringsOnlyUp } = readBehindCut(record.slice(), cutMs);
@@ -299,15 +352,18 @@ async function replayUpTo(backup: StoredBackup, replay: Replay, cutMs: number, p
     else if (commandCount > 0) lateByClock ??= { logTimeMs: stampMs, clockMs };
     return true;
   };
-  for await (const change of replay.follow(logIn(backup, shard), apply))
-    if (change.type === "split") pending.push(change.child);
+  for await (const change of replay.follow(logIn(backup, shard), apply)) {
+    if (change.type === "split") pending.push([change.child, begin]);
+    else if (isDone?.(replay) === true) break;
+    else if (change.type === "paused") [begin, keepMs] = [(await replay.keep()) ?? begin, Infinity];
+  }
   const hasRule = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
   // A new list of rules may be among the commands that wait for a transaction.
   return {
     replay,
     late,
     lateByClock,
-    isUnchecked: isOfOtherVersion && changedAt > machine.check.checkedUpTo,
+    lastChange: { shard, position: changedAt, hasMore: !isBefore, begin },
     mayHaveLateNumbers: hasRule || (!isBefore && (hasLateRule || machine.hasWaiting)),
   };
 }
@@ -351,17 +407,7 @@ function skipAhead(
   });
 }
 
-/** Turns STORE_CORRUPT into BACKUP_CORRUPT. Other errors stay as they are. */
-export function errorOfState(shard: number, cause: unknown): unknown {
-  const isDamage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT";
-  return isDamage ? damaged(`the state of shard ${shard}: ${cause.message}`) : cause;
-}
-
-export function firstChangesMissing(child: number, parent: number): QuipuError {
-  return damaged(`the archive lacks the first changes of shard ${child}, which was split from shard ${parent}`);
-}
-
-export function damaged(what: string): QuipuError {
+function damaged(what: string): QuipuError {
   return new QuipuError("BACKUP_CORRUPT", `the backup is damaged: ${what}`);
 }
 

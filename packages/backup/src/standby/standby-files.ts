@@ -194,7 +194,7 @@ export class StandbyFiles {
     const backup = await this.stored();
     if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.#directory.path} has no state`);
     const isComplete = (await this.#location.blobs.get(markFile))?.[0] === 1;
-    const report = await this.#directory.restore(backup, skip, isComplete);
+    const report = await this.#directory.restore({ ...backup, isChecked: true }, skip, isComplete);
     await this.#writePromotion({ untold: backup.description.cluster, id: await this.id() });
     await this.#directory.removeCopy();
     return report;

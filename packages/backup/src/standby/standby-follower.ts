@@ -398,7 +398,7 @@ export class StandbyFollower implements ShardSet {
         if (stop?.type === "takeover") this.#fetched.closePieces();
         if (applied.length > 0) this.#fetched.add(shard.shard, after, applied);
         isBuffered = true;
-        if (stop?.type === "ended") throw missedChange(shard.shard);
+        if (stop?.type === "paused") throw missedChange(shard.shard);
         if (stop?.type === "takeover") this.#join(stop.merge);
         else if (stop?.type === "split") await this.#divide(shard);
         if (stop !== undefined) return true;

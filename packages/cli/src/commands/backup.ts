@@ -99,13 +99,11 @@ function listCommand(): Command {
 
 function verifyCommand(): Command {
   return locationOptions(
-    new Command("verify").description("read every byte of a backup, and check it; needs little memory and no disk"),
+    new Command("verify").description(
+      "read every byte of a backup, and restore it on trial; needs the memory of the largest shard, and room for its files in TMPDIR",
+    ),
   )
     .argument("[ID]", "id of the backup; default: the newest, with the archive after it")
-    .option(
-      "--trial-restore",
-      "also apply the log, as a restore does; needs the memory of the largest shard, and room for its files in TMPDIR",
-    )
     .addOption(clusterOption())
     .addOption(outputOption())
     .action(async (id: string | undefined, options) => {

@@ -112,6 +112,7 @@ function promoteStandbyCommand(): Command {
 }
 
 interface RecoverOptions {
+  readonly acceptDivergence?: boolean;
   readonly from: readonly string[];
   readonly data?: string;
   readonly output: OutputForm;
@@ -127,11 +128,12 @@ function recoverCommand(): Command {
       "data directories of remaining nodes, which must be stopped, or copies of them. They are only read. The new cluster's first node gets the name of the first one",
     )
     .option("--data <DIR>", "new, empty data directory to write; without it, the command only shows what would happen")
+    .option("--accept-divergence", "go on if this build computes other numbers than the one that wrote the log")
     .addOption(outputOption())
-    .action(async ({ from, data, output }: RecoverOptions) => {
+    .action(async ({ from, data, acceptDivergence, output }: RecoverOptions) => {
       // Loaded only when needed, as in `quipu start`.
       const { runRecover } = await import("./run-recover.ts");
-      const answer = await runRecover(from, data);
+      const answer = await runRecover(from, data, acceptDivergence);
       printResult(output, answer, () => answer.text);
       if (answer.outcome === "would")
         throw new QuipuError("INVALID_CONFIGURATION", "nothing was written; to do it, add --data with a new directory");

@@ -20,6 +20,7 @@ export function restoreCommand(): Command {
     .option("--shards <N>", "number of shards; default: as many as the old cluster had, and never less", parseCount)
     .option("--skip <N>", "how far counters that may only grow jump ahead", parseCount, skipDefault)
     .option("--ignore-cluster <ID...>", "other clusters in the location whose numbers have nothing to do with this one")
+    .option("--accept-divergence", "go on if this build computes other numbers than the one that wrote the log")
     .addOption(outputOption())
     .addHelpText(
       "after",

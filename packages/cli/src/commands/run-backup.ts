@@ -12,15 +12,11 @@ import {
   type ClusterSelector,
   createBackup,
   type ListedBackup,
-  mapOfReplayed,
   plainFileNotes,
-  type RestoredMachine,
-  restoreMachines,
   type StoredBackup,
   timeOf,
   verifyBackup,
 } from "@quipu/backup";
-import { generationMax, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { compressInline, openLocation } from "quipudb/backup/location";
@@ -184,33 +180,30 @@ export async function runRemove(
   process.stdout.write(`Removed ${what}.\n`);
 }
 
-interface VerifyOptions extends LocationOptions, ClusterSelector {
-  readonly trialRestore?: boolean;
-}
-
 /** Checks a backup, and resolves to its number of keys. */
 type Check = (backup: StoredBackup) => Promise<number>;
 
-export async function runVerify(given: string | undefined, options: VerifyOptions): Promise<void> {
-  const { from, keyFile, output, trialRestore = false } = options;
+export async function runVerify(given: string | undefined, options: LocationOptions & ClusterSelector): Promise<void> {
+  const { from, keyFile, output } = options;
+  const warnings = new Set<string>();
   const progress = new ReadProgress();
   const location = { ...(await openLocation(from, keyFile)), onRead: progress.onRead };
   const files = new BackupFiles(location);
   const id = given ?? (await newestOf(location, options));
   const check: Check = (backup) => {
     progress.begin([backup]);
-    return trialRestore ? restoreOnTrial(backup) : verifyBackup(backup);
+    return withTemporaryWorkspace((replay) => verifyBackup(backup, { ...replay, warn: (text) => warnings.add(text) }));
   };
   const result =
     given === undefined
       ? await verifiedWithArchive(files, location, id, check)
       : await verified(files, id, await files.open(id), check);
   progress.finish();
-  const { keys, shards, moment, notes = [] } = result;
+  const { keys, shards, moment } = result;
+  const notes = [...(result.notes ?? []), ...warnings];
   const what = moment === undefined ? "is sound" : `and the archive after it, up to ${moment}, are sound`;
-  const when = moment === undefined || trialRestore ? "" : " at the time of the backup";
-  const text = `Backup ${id} ${what}: ${formatCount(keys)} keys in ${countOf(shards, "shard")}${when}.`;
-  printResult(output, { id, ...result }, () => [text, ...notes].join("\n"));
+  const text = `Backup ${id} ${what}: ${formatCount(keys)} keys in ${countOf(shards, "shard")}.`;
+  printResult(output, { id, ...result, notes }, () => [text, ...notes].join("\n"));
 }
 
 interface Verified {
@@ -250,26 +243,6 @@ async function verifiedWithArchive(
     const text = `backup ${id} is sound, but the archive after it is not: ${end}\n  ${problems.join("\n  ")}`;
     throw new QuipuError("BACKUP_CORRUPT", `${text}\nMake a new backup now: quipu backup create`);
   }
-}
-
-/** Restores one shard after another, with its files in a temporary directory. Resolves to the number of keys. */
-async function restoreOnTrial(backup: StoredBackup): Promise<number> {
-  const claims: (RestoredMachine["claim"] & { readonly keys: number })[] = [];
-  await withTemporaryWorkspace(async (replay) => {
-    for await (const { machine, claim } of restoreMachines({
-      ...replay,
-      backup,
-      // The records of a writer that the log has used would be taken for duplicates.
-      initialMember: memberOf(1, generationMax),
-      ageMs: 0,
-      skip: 0,
-    })) {
-      claims.push({ ...claim, keys: machine.databases.reduce((sum, { keys }) => sum + keys, 0) });
-      await replay.workspace.drop(machine);
-    }
-  });
-  const { shards } = mapOfReplayed(backup, claims);
-  return claims.reduce((sum, { shard, keys }) => sum + (shards.includes(shard) ? keys : 0), 0);
 }
 
 /** Checks a backup. If it is damaged, the error names all damaged files. */

@@ -1,5 +1,5 @@
 /** Implements `quipu cluster recover`: locks the directories, runs the recovery, and explains it to the operator. */
-import { existsSync } from "node:fs";
+import { existsSync, realpathSync } from "node:fs";
 import { planRecovery, recoverInto, type RecoveryPlan } from "@quipu/backup";
 import { clusterMetadataDirectory } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
@@ -39,11 +39,16 @@ export interface RecoveryAnswer {
   readonly lacking: readonly LackingAnswer[];
   /** The names of the other nodes in the node registry. They have to rejoin with empty data directories. */
   readonly others: readonly string[];
+  readonly warnings: readonly string[];
   readonly text: string;
 }
 
 /** Recovers the directories in `from` into `data`. Without `data`, it only reports what would happen. */
-export async function runRecover(from: readonly string[], data: string | undefined): Promise<RecoveryAnswer> {
+export async function runRecover(
+  from: readonly string[],
+  data: string | undefined,
+  acceptsDivergence: boolean = false,
+): Promise<RecoveryAnswer> {
   const sources = from.map((each) => path.resolve(each));
   const target = data === undefined ? undefined : path.resolve(data);
   for (const source of sources) requireSource(source, target);
@@ -51,14 +56,25 @@ export async function runRecover(from: readonly string[], data: string | undefin
   const held: { close(): Promise<void> }[] = [];
   try {
     for (const source of sources) held.push(await lockDataDirectory(source));
-    const plan = await planRecovery(sources.map((name) => ({ name, disk: new NodeDisk(name) })));
+    const warnings: string[] = [];
+    const disks = sources.map((name) => ({ name, disk: new NodeDisk(name) }));
+    const plan = await planRecovery(disks, { acceptsDivergence, warn: (text) => warnings.push(text) });
     held.push(plan);
-    if (target === undefined) return answerOf(plan, undefined);
+    if (plan.isMajority && !acceptsDivergence) warnings.push(startInstead);
+    if (target === undefined) return answerOf(plan, warnings, undefined);
     const cluster = await emptiedOnFailure(target, () => fillDirectory(target, (ports) => recoverInto(plan, ports)));
-    return answerOf(plan, { cluster, directory: target });
+    return answerOf(plan, warnings, { cluster, directory: target });
   } finally {
     for (const each of held.toReversed()) await each.close();
   }
+}
+
+const startInstead =
+  "These nodes are a majority of the voters. Start them instead: unless a shard has lost most of its replicas, nothing is lost then.";
+
+/** Resolves the symbolic links in a path whose end need not exist. */
+function realPathOf(file: string): string {
+  return existsSync(file) ? realpathSync(file) : path.join(realPathOf(path.dirname(file)), path.basename(file));
 }
 
 function requireSource(source: string, target: string | undefined): void {
@@ -68,7 +84,7 @@ function requireSource(source: string, target: string | undefined): void {
     throw new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: ${what}`);
   }
   // It would be deleted with the old data.
-  if (target?.startsWith(source + path.sep) === true)
+  if (target !== undefined && realPathOf(target).startsWith(realPathOf(source) + path.sep))
     throw new QuipuError(
       "INVALID_CONFIGURATION",
       `${target} is inside ${source}: name a directory beside it in --data`,
@@ -77,6 +93,7 @@ function requireSource(source: string, target: string | undefined): void {
 
 function answerOf(
   { first, inherited, shards, elsewhere }: RecoveryPlan,
+  warnings: readonly string[],
   written: { readonly cluster: number; readonly directory: string } | undefined,
 ): RecoveryAnswer {
   const { node, cluster } = first.identity;
@@ -93,6 +110,7 @@ function answerOf(
     }),
     lacking: elsewhere.map(({ shard, nodes }) => ({ shard, on: nodes.map(nameOf) })),
     others: registry.filter((each) => each.node !== node).map(({ name }) => name),
+    warnings,
   };
   const voters = first.voters.map((member) => nameOf(nodeOf(member))).join(", ");
   const lines = [
@@ -102,6 +120,7 @@ function answerOf(
       : `${written.directory} is now the data directory of ${nameOf(node)}, the only voter of the new cluster ${facts.toCluster}.`,
     "",
     ...contents(facts),
+    ...warnings.map((text) => `WARNING: ${text}`),
     "",
     ...next(facts, written?.directory ?? "NEW"),
   ];
@@ -161,7 +180,7 @@ function next({ outcome, name, others }: Facts, directory: string): readonly str
   return [
     "Next:",
     ...steps,
-    `${number}. Start ${name ?? "this node"} as before, with the same secret, but with --data ${directory}. It serves alone.`,
+    `${number}. Start ${name ?? "this node"} as before, with the same secret, but with --data ${directory}, and without --standby-of. It serves alone.`,
     `${number + 1}. Start ${rest} with EMPTY data directories under their old names. They fetch the state and vote again.`,
     `${number + 2}. quipu status: until all are voters, only the new directory has everything. Keep the old ones until then.`,
   ];

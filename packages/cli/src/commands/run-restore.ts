@@ -26,6 +26,7 @@ interface RestoreOptions extends LocationOptions, RestoreSelector {
   readonly shards?: number;
   /** True if `at` is log time, even where log time was behind the wall clocks. */
   readonly logTime?: boolean;
+  readonly acceptDivergence?: boolean;
 }
 
 /**
@@ -70,8 +71,10 @@ async function restoreChosen(
   );
   progress.begin([backup, ...read]);
   let users: readonly UserAccess[] = [];
+  const warnings = new Set<string>();
+  const replay = { acceptsDivergence: options.acceptDivergence, warn: (text: string) => warnings.add(text) };
   const report = await restoreInto(
-    { ...options, onSystemState: (machine) => (users = usersIn(machine)) },
+    { ...options, ...replay, onSystemState: (state) => (users = usersIn(state)) },
     backup,
     read,
   );
@@ -85,7 +88,7 @@ async function restoreChosen(
     .map(({ description: { cluster } }) => {
       return `Counters with the rule ONLYUP also go on above those of cluster ${cluster}. If that belongs to another application, restore again with --ignore-cluster ${cluster}.`;
     });
-  return { report, notes: [...notes, ...unrelated, ...userNotes(users, laterUsers)] };
+  return { report, notes: [...notes, ...warnings, ...unrelated, ...userNotes(users, laterUsers)] };
 }
 
 /**

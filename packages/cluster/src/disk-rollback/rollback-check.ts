@@ -14,7 +14,7 @@
  * quorum that includes this node has confirmed its disk. The check does not wait for nodes that are down.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, invariant, QuipuError } from "@quipu/core";
 import type { PeerHandler, PeerHub, PeerHubStatistics, PeerMessageType } from "@quipu/log";
 import type { DiskWatermark as DiskWatermarkReport, DiskWatermarkSeen, PeerMessage } from "@quipu/protocol";
 import { type DiskStart, type DiskWatermark, isRolledBack, type WatermarkRegister } from "./watermark-register.ts";
@@ -123,8 +123,10 @@ export class RollbackCheck {
 
   get #watermark(): DiskWatermark | undefined {
     const { register, durableFrames } = this.#options;
-    const { starts } = register.history;
-    return this.#hasBegun ? { starts, tag: this.#start.tag, frames: durableFrames() } : undefined;
+    if (!this.#hasBegun) return undefined;
+    const [{ starts, recent }, { tag }] = [register.history, this.#start];
+    invariant(recent.at(-1)?.tag === tag, `D1: the start that this node reports is not start ${starts} of its disk`);
+    return { starts, tag, frames: durableFrames() };
   }
 
   /**

@@ -9,9 +9,9 @@ import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { type RequestHandler, type EventReader, KeyEvents, machinesOf } from "@quipu/shard";
 import { SimulatedDisk, storeOn } from "@quipu/simulator";
-import { channelDatabases, type CounterFailpoint, type CounterMachine, type MachineLimits } from "@quipu/state";
+import { channelDatabases, type CounterFailpoint, CounterMachine, type MachineLimits } from "@quipu/state";
 import { claimChecker, nextHoldEndMs, storedEntries, type StoredEntry } from "@quipu/state/testing";
-import { verifyCheckpoint } from "@quipu/store";
+import { filesFrom, loadIntoMemory } from "@quipu/store";
 import type { RedisClusterView } from "quipudb/resp/base/cluster-view";
 import { embeddedRespServer, type RespServer } from "quipudb/resp/resp-server";
 import { keepRules } from "quipudb/rules/keep-rules";
@@ -266,12 +266,16 @@ export class MemoryNode {
 
   async checkpoint(): Promise<void> {
     await this.#finish(this.#up.node.checkpoint(), "a checkpoint");
-    // As `quipu backup verify` does, but with each slot apart: no entry's hash may depend on another slot or table.
+    // A load compares the state hash.
     const store = storeOn(this.#disk);
     for (const shard of this.#up.node.shards.map.shards) {
       if (!(await store.has(shard))) continue;
       const pins = store.pin();
-      await verifyCheckpoint(await store.pinManifest(shard, pins), (file) => store.chunksOf(file), 0);
+      await loadIntoMemory(
+        filesFrom((file) => store.chunksOf(file)),
+        await store.pinManifest(shard, pins),
+        new CounterMachine(),
+      );
       pins.release();
     }
   }

@@ -65,8 +65,12 @@ export function readStoredRuns(): readonly StoredRun[] {
   return runs;
 }
 
-/** Runs the scenarios, and replaces the stored logs. Resolves to the size of the file. */
-export async function writeStoredRuns(): Promise<number> {
+/**
+ * Runs the scenarios, and replaces the stored logs. Resolves to the size of the file. Rejects, and writes nothing, if a run in
+ * `kept` no longer means what it meant.
+ */
+export async function writeStoredRuns(kept: readonly StoredRun[]): Promise<number> {
+  for (const run of kept) replayRun(run, () => undefined);
   const writer = new ByteWriter();
   for (const [name, scenario] of scenarios()) {
     const { logs, ...head } = withHashes(await recorded(name, scenario));

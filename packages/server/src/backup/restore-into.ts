@@ -3,6 +3,7 @@ import {
   type LaterBackup,
   type NewClusterPorts,
   restoreBackup,
+  type RestoreBackupOptions,
   type RestoreReport,
   type StoredBackup,
 } from "@quipu/backup";
@@ -10,26 +11,22 @@ import { takeDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/d
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
-import type { CounterMachine } from "@quipu/state";
 
-export interface RestoreIntoOptions {
+export interface RestoreIntoOptions extends Pick<
+  RestoreBackupOptions,
+  "skip" | "isComplete" | "onSystemState" | "acceptsDivergence" | "warn"
+> {
   readonly data: string;
-  /** The amount by which counters with the rule ONLYUP jump ahead. */
-  readonly skip: number;
-  /** True in a planned switchover, which loses no change. */
-  readonly isComplete?: boolean;
   /** The number of shards of the new cluster. The default is that of the backup. */
   readonly shards?: number;
-  /** Called with the restored state of the first shard, which has the system database. */
-  readonly onSystemState?: (machine: CounterMachine) => void;
 }
 
 export function restoreInto(
-  { data, skip, isComplete, shards: shardCount, onSystemState }: RestoreIntoOptions,
+  { data, skip, isComplete, shards: shardCount, onSystemState, acceptsDivergence, warn }: RestoreIntoOptions,
   backup: StoredBackup,
   later: readonly LaterBackup[] = [],
 ): Promise<RestoreReport> {
-  const options = { backup, clock: new NodeClock(), skip, isComplete, later, onSystemState };
+  const options = { backup, clock: new NodeClock(), skip, isComplete, later, onSystemState, acceptsDivergence, warn };
   return fillDirectory(data, (ports) =>
     restoreBackup({ ...ports, ...options, ...(shardCount !== undefined && { shardCount }) }),
   );

@@ -375,7 +375,14 @@ export class Replica implements ReplicaHandler {
       }
       let position: number = delivery.first;
       const pauseAtSteps = this.machine.spentSteps + stepsPerTurn;
+      const isChecked = this.#isCheckedReplay(delivery.records);
       for (const record of delivery.records) {
+        // A machine with a backlog takes no hashes.
+        if (isChecked) this.machine.workOffBacklog(backlogPerTurn);
+        if (isChecked && this.machine.hasBacklog) {
+          this.#pause();
+          break;
+        }
         const at = lsn(position++);
         this.#apply(at, this.#markVoided?.(at, record) ?? record);
         // The callback may have found the state wrong and stopped the replica.
@@ -393,6 +400,16 @@ export class Replica implements ReplicaHandler {
     } catch (error) {
       this.#failed(error);
     }
+  }
+
+  /**
+   * True if these records must meet their hashes: after a start, all replicas may differ alike. The child of a split that has
+   * just happened has no hashes in its log, and serves at once.
+   */
+  #isCheckedReplay(records: readonly Uint8Array[]): boolean {
+    if (this.#batcher.proposer.hasBegun) return false;
+    if (!this.#sharing.isShared || this.machine.check.loggedUpTo > 0) return true;
+    return records.some((record) => readRecordId(record)?.hash !== undefined);
   }
 
   /** Stops the replica after an error that may have left a record partly applied. */
@@ -432,8 +449,6 @@ export class Replica implements ReplicaHandler {
     const id = readRecordId(record, this.machine.featureLevelMax);
     // A later version of Quipu has written this record. Skipping it would lose acknowledged changes.
     if (id === undefined) throw recordNotUnderstood(position, record, this.machine.featureLevelMax);
-    // A machine with a backlog compares no hashes, and here no other replica would notice a difference later.
-    if (!this.#sharing.isShared && !this.#batcher.proposer.hasBegun) this.machine.workOffBacklog(Infinity);
     const verdict = this.machine.beginRecord(position, record);
     const { proposer } = this.#batcher;
     const own = proposer.ownNumber(id);
@@ -548,6 +563,8 @@ export class Replica implements ReplicaHandler {
   }
 }
 
+/** About 5 ms of work. */
+const backlogPerTurn = 50_000;
 /** Wait before a log without a quorum is asked again. */
 const tailRetryMs = 100;
 

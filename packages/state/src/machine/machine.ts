@@ -243,7 +243,7 @@ export class CounterMachine extends MachineView {
    * call applyNext next.
    */
   beginRecord(position: Lsn, record: Uint8Array): Admission {
-    invariant(!this.#inRecord, `record ${position} begins inside another`);
+    invariant(!this.#inRecord, `H3: record ${position} begins inside another, or after a failure`);
     invariant(this.state.split === undefined, `M2: record ${position} begins before the state is divided`);
     invariant(position > this.#appliedLsn, `position went back: ${this.#appliedLsn} -> ${position}`);
     const previous = this.#appliedLsn;
@@ -578,6 +578,8 @@ export class CounterMachine extends MachineView {
       try {
         const onDivided = (): void => this.check.afterRecord(this.#appliedLsn, this.#header);
         this.#stateSplit = new StateSplit(this.state, split, this.#preparationOf(split.leaving), onDivided);
+        const { check } = this;
+        if (check.voidedAt > check.checkedUpTo) this.#stateSplit.child.check.voidedAt = check.voidedAt;
       } catch (error) {
         throw this.failed("the split of the shard", error);
       }
@@ -747,7 +749,7 @@ export class CounterMachine extends MachineView {
 
   /** Freezes the entries that have changed since the last freeze. Release it before the next one. */
   freezeChanges(): FrozenChanges {
-    invariant(!this.#inRecord && this.state.split === undefined, "frozen inside a record");
+    invariant(!this.#inRecord && this.state.split === undefined, "H3: frozen inside a record, or after a failure");
     invariant(this.#frozen === undefined, "frozen twice");
     this.#frozen = new FrozenSet(this.state, this.#appliedLsn, !this.#isStored, (isWritten) => {
       this.#isStored ||= isWritten;

@@ -14,14 +14,22 @@ import { hasBacklog, hashChanges, hashPendingCountOf, stateHashOf } from "./chec
 export class HashMismatch extends QuipuError {
   /** Names both versions, for the description of a stopped replica. */
   readonly comparison: string;
+  /** The message without its advice. */
+  readonly difference: string;
+  readonly position: number;
 
   constructor(logged: LoggedHash, own: LoggedHash) {
     const advice =
       logged.version === own.version
         ? "The cause is a bug, faulty memory, or another build of this version"
         : `Replay this log with ${logged.version}; then stop that in an orderly way, or make a backup with it`;
+    const otherwise =
+      "To keep this build's numbers, run quipu restore or quipu cluster recover with --accept-divergence";
     const what = `Quipu ${logged.version} had the state hash ${logged.hash} at position ${logged.position}`;
-    super("STATE_DIVERGED", `${what}, but this replay with Quipu ${own.version} has ${own.hash}. ${advice}`);
+    const difference = `${what}, but this replay with Quipu ${own.version} has ${own.hash}`;
+    super("STATE_DIVERGED", `${difference}. ${advice}. ${otherwise}`);
+    this.difference = difference;
+    this.position = own.position;
     this.comparison = `the comparison of a hash of Quipu ${logged.version} with that of Quipu ${own.version}`;
   }
 }
@@ -37,14 +45,19 @@ export class ReplayCheck {
   loggedUpTo = 0;
   /** The highest position at which a hash in a record was compared, and was equal. */
   checkedUpTo = 0;
+  /** The position of the last voided command. Until a later hash is equal, hashes may be from before that decision. */
+  voidedAt = 0;
+  /** Replaced if the operator accepts other numbers. */
+  onMismatch = (mismatch: HashMismatch): void => {
+    throw mismatch;
+  };
   readonly #state: State;
   readonly #version: string;
   /** In ascending order of position. */
   readonly #recent: LoggedHash[] = [];
   /** The moment of the state before the present record. */
   readonly #before = { position: 0, logTimeMs: 0 };
-  /** Set once a command was voided: the nodes that have started since. The hashes of the others may include it. */
-  #startedSinceVoid: Set<number> | undefined;
+  #doubt: HashMismatch | undefined;
 
   constructor(state: State, version: string) {
     this.#state = state;
@@ -54,6 +67,11 @@ export class ReplayCheck {
   /** The last hash that was taken. */
   get newest(): LoggedHash | undefined {
     return this.#recent.at(-1);
+  }
+
+  /** A difference that may be the fault of the hash, unless a later hash has been equal (H5). */
+  get doubt(): HashMismatch | undefined {
+    return (this.#doubt?.position ?? 0) > this.checkedUpTo ? this.#doubt : undefined;
   }
 
   /** The hash that was taken at `position`, if that is recent. */
@@ -95,14 +113,12 @@ export class ReplayCheck {
   beforeRecord(position: Lsn, header: RecordHeader): void {
     this.#before.position = position;
     this.#before.logTimeMs = this.#state.logTimeMs;
-    if (header.voided.length > 0) this.#startedSinceVoid = new Set();
-    else if (header.number === 1 && !header.isRemote) this.#startedSinceVoid?.add(header.node);
+    if (header.voided.length > 0) this.voidedAt = position + 1;
     const { hash: logged } = header;
     if (logged === undefined || !this.#state.writers.expects(header)) return;
     this.loggedUpTo = Math.max(this.loggedUpTo, logged.position);
-    if (this.#startedSinceVoid?.has(header.node) === false) return;
     const own = this.at(logged.position) ?? (logged.position === position ? this.present(position) : undefined);
-    if (own !== undefined) this.#compare(logged, own);
+    if (own !== undefined) this.#compare(logged, own, true);
   }
 
   /** Called when the record at `position` is applied as a whole, or was passed over. Throws {@link HashMismatch}. */
@@ -113,14 +129,16 @@ export class ReplayCheck {
     const occasion = occasionOf(this.#before, now);
     if (occasion === "no") hashAhead(state, now);
     else if (occasion === "seldom" || this.isCheap) this.take(position);
+    if (endHash === undefined) return;
+    const own = { position, hash: stateHashOf(state), version: this.#version };
     // Without a majority, a difference within one version does not show which side is wrong (H5).
-    if (endHash !== undefined && (endHash.isConfirmed || endHash.version !== this.#version))
-      this.#compare(endHash, { position, hash: stateHashOf(state), version: this.#version });
+    this.#compare(endHash, own, endHash.isConfirmed || endHash.version !== this.#version);
   }
 
-  #compare(logged: LoggedHash, own: LoggedHash): void {
-    if (logged.hash !== own.hash) throw new HashMismatch(logged, own);
-    this.checkedUpTo = Math.max(this.checkedUpTo, own.position);
+  #compare(logged: LoggedHash, own: LoggedHash, isTrusted: boolean): void {
+    if (logged.hash === own.hash) this.checkedUpTo = Math.max(this.checkedUpTo, own.position);
+    else if (isTrusted && this.checkedUpTo >= this.voidedAt) this.onMismatch(new HashMismatch(logged, own));
+    else this.#doubt = new HashMismatch(logged, own);
   }
 }
 

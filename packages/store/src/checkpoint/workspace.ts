@@ -80,6 +80,16 @@ export class Workspace {
     compactor.poll();
   }
 
+  /** Stores the machine's present state. Resolves to a function that loads it into `copy`, a new machine, once. */
+  async keep(machine: CounterMachine, copy: CounterMachine): Promise<() => Promise<void>> {
+    this.add(copy);
+    const [store, from, to] = [this.#store, this.#scratchOf(machine).number, this.#scratchOf(copy)];
+    await writeCheckpoint(store, from, machine);
+    const manifest = await store.pinManifest(from, to.pins);
+    await store.update(to.number, () => manifest);
+    return () => loadCheckpoint(store, manifest, copy);
+  }
+
   /** Durably makes the machine's state that of `shard` in the store, and drops the machine. */
   async saveAs(machine: CounterMachine, shard: number, logStart: StoredLogStart | undefined): Promise<void> {
     const { number, compactor } = this.#scratchOf(machine);
