@@ -152,7 +152,7 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     expect([await world.run("sale", sale), world.read("a")]).toEqual(["[!INDOUBT]", "1"]);
   });
 
-  test("a retry on one shard is in doubt while the transaction is incomplete, and then gets its reply", async () => {
+  test("a retry on one shard waits until the transaction is complete, and gets its reply", async () => {
     const world = new World(4, protocol);
     const fenced = async (lock: string): Promise<Inner> => {
       const name = { database, key: bytes(lock) };
@@ -162,9 +162,11 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     };
     const [far, near] = [await fenced("{b}lock"), await fenced("{a}lock")];
     world.losesComplete = true;
-    expect([await world.run("sale", far), await world.run("sale", near)]).toEqual(["[1]", "!INDOUBT"]);
+    expect(await world.run("sale", far)).toBe("[1]");
+    const retry = world.run("sale", near);
+    await world.shards.clock.settle();
     await world.recover();
-    expect([await world.run("sale", near), world.read("a")]).toEqual(["[1]", "1"]);
+    expect([await retry, world.read("a")]).toEqual(["[1]", "1"]);
   });
 });
 

@@ -140,9 +140,7 @@ export class Asker {
     for (;;) {
       const answer = await this.ask(once, user);
       const outcome = answer instanceof QuipuError ? refusalOf(answer) : answer;
-      // A shard answers so until an earlier transaction with this key is complete.
-      const isInDoubt = outcome?.type === "error" && outcome.code === "INDOUBT";
-      if (outcome !== undefined && !isInDoubt && !isRetriable(outcome)) {
+      if (outcome !== undefined && !isRetriable(outcome)) {
         this.#unknown.delete(name);
         return outcome;
       }

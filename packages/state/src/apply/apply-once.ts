@@ -39,6 +39,9 @@ const unstoredCodes: readonly ErrorCode[] = ["OVERLOADED", "FENCED", "NO_SCRIPT"
 /** The resources that a stored reply takes. */
 const ofStoring = resourceBits.idempotencyKeys | resourceBits.replyBytes;
 
+/** The answer to a repetition of a transaction over shards that is not complete. The request has to wait for the reply. */
+export const replyIsPending: OutcomeValue = { type: "error", code: "INDOUBT" };
+
 /** The request whose fingerprint is being computed. */
 const encoded = new ByteWriter();
 const innerRun = new RunOutcome();
@@ -215,7 +218,7 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     // An incomplete cross-shard transaction uses this idempotency key. The same request can need only one shard now
     // if it names another lock, or if the shards were merged while the first one ran.
     const { low, high } = pending.once.fingerprint;
-    return failure(low === fingerprint.low && high === fingerprint.high ? "INDOUBT" : "IDEMPOTENCY_MISMATCH");
+    return low === fingerprint.low && high === fingerprint.high ? replyIsPending : failure("IDEMPOTENCY_MISMATCH");
   }
   const found = idempotency.find(slot, bytes, idStart, idEnd);
   if (found !== undefined) {
@@ -232,6 +235,14 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
   }
   return (state.context.exhausted & ofStoring) === 0 ? null : refusalOfLimit(state, bytes);
+}
+
+/** True if the command would get {@link replyIsPending}. */
+export function awaitsReply(state: State, { id, command }: OnceCommand): boolean {
+  const scope = scopeOf(command);
+  const first = state.pendingReplies.get(scope === undefined ? 0 : keySlot(scope.key), id)?.once.fingerprint;
+  const own = first && fingerprintOf(command);
+  return own !== undefined && (own.low | 0) === first?.low && (own.high | 0) === first.high;
 }
 
 function refusalOfLimit(state: State, bytes: Uint8Array): OutcomeValue {

@@ -29,7 +29,7 @@ import { encodeStepAnswer, type StepAnswer } from "@quipu/tables/transactions/an
 import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
 import { ApplyFailure, type FailedWork } from "../apply/apply-failure.ts";
-import { applyEncodedOnce } from "../apply/apply-once.ts";
+import { applyEncodedOnce, replyIsPending } from "../apply/apply-once.ts";
 import { applySession } from "../apply/apply-session.ts";
 import { applyTransaction } from "../apply/apply-transaction.ts";
 import { abandonMerge, applyMerge } from "../merge/apply-merge.ts";
@@ -400,8 +400,7 @@ export class CounterMachine extends MachineView {
       applyEncodedRun(state, reader, this.run, hash);
       return commandWasRun;
     }
-    if (opcode === opcodes.once && (!isContended || isAddFree(state, reader)))
-      return this.#finishWith(applyEncodedOnce(state, reader));
+    if (opcode === opcodes.once && (!isContended || isAddFree(state, reader))) return this.#applyOnce(start);
     const step = readStep(reader, opcode);
     if (step !== undefined) {
       const answer = applyStep(state, step);
@@ -424,15 +423,24 @@ export class CounterMachine extends MachineView {
       const stall = stallOf(state, needs);
       if (stall !== undefined) return this.#wait(stall, start, null);
     }
-    if (command.type === "once") {
-      const reader = this.#reader;
-      reader.reset(reader.source, start + 1, reader.end);
-      return this.#finishWith(applyEncodedOnce(state, reader));
-    }
+    if (command.type === "once") return this.#applyOnce(start);
     if (command.type === "session") return this.#finishWith(applySession(state, command));
     if (command.type === "transaction") return this.#finishWith(applyTransaction(state, command));
     if (command.type === "awaitLock") return this.#awaitLock(command);
     return this.#finishWith(applyOperation(state, command));
+  }
+
+  #applyOnce(start: number): 1 | 2 {
+    const state = this.state;
+    const reader = this.#reader;
+    const { index } = state;
+    reader.reset(reader.source, start + 1, reader.end);
+    const outcome = applyEncodedOnce(state, reader);
+    if (outcome !== replyIsPending) return this.#finishWith(outcome);
+    state.index = index;
+    const needs = needsNow(state, commandOf(reader.source.subarray(start, reader.position)));
+    const stall = needs && stallOf(state, needs, true);
+    return stall === undefined ? this.#finishWith(outcome) : this.#wait(stall, start, null);
   }
 
   #awaitLock(command: AwaitLock): 1 | 2 {

@@ -34,7 +34,10 @@ export function storeReply(
   once: TransactionOnce,
   outcomes: readonly OutcomeValue[] | null,
 ): void {
-  const { plan = plainList, describes = false } = once;
+  const { plan = plainList, describes = false, first } = once;
+  // A repetition of the request may be waiting for the reply, in the queue of this key.
+  const intent = state.intents.find(first.database, first.key);
+  if (intent?.first !== undefined) state.waitQueue.changed(intent);
   const made = outcomes === null ? undefined : replyOf(plan, outcomes, describes);
   if (made === undefined || !isEncodable(made.reply))
     return storeOnce(state, primarySlot, once, failure("INDOUBT"), false);

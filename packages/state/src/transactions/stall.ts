@@ -8,6 +8,9 @@ import { type Age, isOlder, oldestOf } from "@quipu/tables/common/transaction-id
 import type { State } from "@quipu/tables/state";
 import type { IntentMode, KeyIntents, Need, Needs, Waiting } from "@quipu/tables/storage/intents";
 import { refusalOfAdd } from "../access/apply-run.ts";
+import { awaitsReply } from "../apply/apply-once.ts";
+import { opcodes } from "../record/opcodes.ts";
+import { commandOf } from "../record/record.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
 import { needsOfBytes, needsOfRun } from "./needs.ts";
 
@@ -33,13 +36,13 @@ export class Stall {
 
 /**
  * Returns the stall of a new command, or undefined if all its keys are free. A command that is resumed from the wait
- * queue never stalls.
+ * queue never stalls. With `mustWait`, the command stalls even if its keys are free.
  */
-export function stallOf(state: State, needs: Needs): Stall | undefined {
+export function stallOf(state: State, needs: Needs, mustWait: boolean = false): Stall | undefined {
   const { intents, waitQueue } = state;
-  if (intents.size === 0 || waitQueue.running !== undefined) return undefined;
+  if ((intents.size === 0 && !mustWait) || waitQueue.running !== undefined) return undefined;
   const { everything } = intents;
-  let isStalled = everything.first !== undefined || needs.everything;
+  let isStalled = mustWait || everything.first !== undefined || needs.everything;
   let oldest = everything.first === undefined ? null : everything.oldest;
   if (needs.everything) for (const intent of intents.all()) oldest = oldestOf(oldest, intent.oldest);
   const check = ({ database, key }: KeyName, mode: IntentMode): void => {
@@ -57,6 +60,8 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
 
 /** True if a command must keep waiting although it is first in all its queues and the intents allow it. */
 export function mustStillWait(state: State, { tickets, fields }: Waiting): boolean {
+  const command = fields.bytes[0] === opcodes.once ? commandOf(fields.bytes) : undefined;
+  if (command?.type === "once" && awaitsReply(state, command)) return true;
   if (!tickets.some(({ intent }) => intent.isOwned)) return false;
   return (
     tickets.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)

@@ -3,6 +3,7 @@
  * keys.
  */
 import { describe, expect, test } from "vitest";
+import { fingerprintOf } from "../../src/apply/apply-once.ts";
 import { bytes } from "../bench.ts";
 import { add, deadlineMs, decide, finish, get, id, prepare, remove, set, ShardBench } from "./shard-bench.ts";
 
@@ -87,6 +88,42 @@ describe("a transaction under an idempotency key", () => {
     expect(shard.get("a")).toBe("5");
     shard.tick(70_000);
     expect(shard.machine.statistics.idempotencyEntries).toBe(0);
+  });
+
+  describe("is repeated as a command of one shard, as after a merge", () => {
+    const operations = [add("a", 5), add("{a}b", 5)];
+    const command = { type: "transaction", watches: [], conditions: [], atomicity: "all", operations } as const;
+    const first = { ...once, fingerprint: fingerprintOf(command) };
+    const retry = { type: "once", id: once.id, retentionMs: 60_000, bornAtMs: null, command } as const;
+    const complete = { type: "complete", transactions: [{ transaction: id(1), outcomes: reply.items }] } as const;
+    const resumedOf = (shard: ShardBench) => shard.takeResumed().map(([, outcome]) => outcome);
+
+    test("the retry waits for the reply, also in a snapshot, and later writes on its keys stay behind it", () => {
+      const before = new ShardBench();
+      before.step(decide(1, [add("a", 5)], { once: first }));
+      expect([before.run(retry), before.run(set("{a}b", "1"))]).toEqual(["waits", "waits"]);
+      const shard = before.restored();
+      shard.step(complete);
+      expect([resumedOf(shard), shard.get("a")]).toEqual([[["5"], "OK"], "5"]);
+    });
+
+    test("a retry that has waited for the reservations goes on waiting for the reply", () => {
+      const shard = new ShardBench();
+      shard.step(prepare(1, [set("a", "5")], { once: first, protocol: "three" }));
+      shard.run(retry);
+      shard.step(finish(1, true));
+      expect(resumedOf(shard)).toEqual([]);
+      shard.step(complete);
+      expect(resumedOf(shard)).toEqual([["5"]]);
+    });
+
+    test("the retry runs if the transaction is aborted", () => {
+      const shard = new ShardBench();
+      shard.step(prepare(1, [add("a", 5)], { once: first, protocol: "three" }));
+      shard.run(retry);
+      shard.step(finish(1, false));
+      expect(resumedOf(shard)).toEqual([["5", "5"]]);
+    });
   });
 
   test("a refusal is remembered like any reply", () => {
