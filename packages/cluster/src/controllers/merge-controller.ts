@@ -56,8 +56,8 @@ const unansweredMsMax = 3_000;
 export class MergeController {
   readonly #options: MergeControllerOptions;
   readonly #loop: Controller;
-  /** The work in progress, by shard. */
-  readonly #busy = new Map<number, Promise<unknown>>();
+  /** The shards with work in progress. */
+  readonly #busy = new Set<number>();
   /** The time at which this node learned of each merged shard. Infinity once it has deleted the shard. */
   readonly #endedMs = new Map<number, number>();
   /** The number of failed attempts of this node, by the id of the merge. */
@@ -150,10 +150,8 @@ export class MergeController {
     const { logs, chainOf, shards } = this.#options;
     const leads = logs.has(shard) && chainOf(shard).isLeader && shards.find(shard)?.isServing === true;
     if (!leads || this.#busy.has(shard)) return;
-    this.#busy.set(
-      shard,
-      this.#loop.attempt(work, shard).finally(() => this.#busy.delete(shard)),
-    );
+    this.#busy.add(shard);
+    void this.#loop.attempt(work, shard).finally(() => this.#busy.delete(shard));
   }
 
   async #asTarget(merge: AnnouncedMerge): Promise<void> {
@@ -165,7 +163,7 @@ export class MergeController {
         isDone = outcome.type !== "integer";
       }
       await topology.change({ type: "dropMerge", id: merge.id });
-    } else if (machine.epoch >= merge.targetEpoch) await this.#complete(merge);
+    } else if (machine.epoch >= merge.targetEpoch) await topology.change({ type: "finishMerge", id: merge.id });
     else if (!this.#hasJumped(merge)) {
       const { log, segment } = logs.get(merge.target) ?? {};
       if (segment !== undefined) await log?.reconfigure(segment.engine, undefined, segment, lsn(merge.base));
@@ -197,11 +195,7 @@ export class MergeController {
       }
       throw error;
     }
-    await this.#complete(merge);
-  }
-
-  async #complete({ id }: AnnouncedMerge): Promise<void> {
-    await this.#options.topology.change({ type: "finishMerge", id });
+    await topology.change({ type: "finishMerge", id: merge.id });
   }
 
   #mayDelete(shard: number): boolean {

@@ -10,10 +10,12 @@ import { applyFinish } from "../transactions/finish.ts";
 import { discardImported, importEntries } from "./import-entries.ts";
 
 /**
- * The length of a source's first drain; each further one is twice as long, so any value lets a merge end. A drain ends
+ * The length of a source's first drain; each further one is twice as long, so slow commits let a merge end. A drain ends
  * with the freeze. So only a stuck transaction makes clients wait this long, which is well within their timeouts.
  */
 const firstDrainMs = 2_000;
+/** Far more than a coordinator gives an attempt. A shard that fails again and again must not cause drains of hours. */
+const drainMsMax = 128_000;
 
 /**
  * Returns ok if the step is done, and 0 if it has to be sent again. Errors: CONFLICT if the attempt cannot go on, and
@@ -54,7 +56,7 @@ function freeze(state: State, merge: ShardMerge, flushes: number): OutcomeValue 
   if (!state.counters.rules.areWindowsSettled || awaitsTransactions(state)) return zero;
   if (state.branches.size > 0 || state.decisions.commitments.size > 0) {
     const { role } = state.merge.progress;
-    const lengthMs = role.type === "draining" ? 2 * role.lengthMs : firstDrainMs;
+    const lengthMs = role.type === "draining" ? Math.min(2 * role.lengthMs, drainMsMax) : firstDrainMs;
     state.merge.change({ role: { type: "draining", untilMs: state.logTimeMs + lengthMs, lengthMs } });
     return zero;
   }

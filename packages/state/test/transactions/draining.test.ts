@@ -73,3 +73,14 @@ test.each([100, 5_000, 100_000])("a source freezes beside constant transactions 
   }
   expect(shard.machine.isFrozen).toBe(true);
 });
+
+test("a drain lasts at most 128 s, however many have run out", () => {
+  const shard = new ShardBench();
+  begin(shard, 1);
+  for (let number = 2; number < 15; number++) {
+    expect([shard.run(freeze), begin(shard, 100 + number)]).toEqual(["0", "die"]);
+    shard.tick(128_000);
+    expect(begin(shard, number)).toBe("prepared");
+    shard.step(finish(number - 1, false));
+  }
+});
