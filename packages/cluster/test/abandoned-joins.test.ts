@@ -2,8 +2,10 @@
 import { QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
 import type { LeaderRequest } from "../src/admin/execute.ts";
+import type { NodeChange } from "../src/topology/node-life.ts";
 import type { NodeRegistry } from "../src/topology/node-registry.ts";
 import { AbandonedJoins, abandonedMs } from "../src/runtime/abandoned-joins.ts";
+import { after, newTopology } from "./topology-states.ts";
 
 const address = { host: "10.0.0.1", port: 7381 };
 const nodeRegistry: NodeRegistry = {
@@ -68,13 +70,23 @@ test("a removal that fails is tried again later", async () => {
   expect(leader.asked).toEqual(["drain n2", "drain n2", "remove n2"]);
 });
 
-test.each([
-  ["active", []],
-  ["draining", ["drain n2", "remove n2"]],
-] as const)("if it becomes %s while it is away, the leader asks for %j", async (state, asked) => {
-  const leader = new Leader();
-  await leader.run(1_000);
-  const nodes = nodeRegistry.nodes.map((node) => (node.name === "n2" ? { ...node, state } : node));
-  await leader.run(abandonedMs, { ...nodeRegistry, nodes });
-  expect(leader.asked).toEqual(asked);
+const drain = { type: "drainNode", node: 2 } as const;
+const cancel = { type: "cancelDrain", node: 2 } as const;
+const serve = { type: "updateNode", node: 2, from: address, address, labels: [], hasServed: true } as const;
+
+test.each<readonly [string, readonly NodeChange[], string, boolean]>([
+  ["it has served", [serve], "active", false],
+  ["it is draining", [drain], "draining", true],
+  ["its drain was cancelled", [drain, cancel], "joining", true],
+  ["its removal was cancelled", [{ type: "decommissionNode", node: 2 }, cancel], "joining", true],
+  ["it has served during a drain", [drain, serve, cancel], "active", false],
+])("this leader and the next one know if it has ever served: %s", async (_, changes, state, isRemoved) => {
+  const { registry } = after(newTopology(nodeRegistry), ...changes);
+  expect(registry?.nodes[1]?.state).toBe(state);
+  for (const knownForMs of [1_000, 0]) {
+    const leader = new Leader();
+    await leader.run(knownForMs);
+    await leader.run(abandonedMs + 500, registry);
+    expect(leader.asked).toEqual(isRemoved ? ["drain n2", "remove n2"] : []);
+  }
 });

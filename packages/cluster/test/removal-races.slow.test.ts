@@ -172,6 +172,28 @@ test("a machine that is down with the only copy of a shard is replaced only by f
   );
 });
 
+test("a machine is not replaced if it gets the only copy of a shard just before the replacement is stored", async () => {
+  const cluster = await started({ nodes: 3 });
+  await move(cluster, [1, 2, 3]);
+  const topology = cluster.host(1).up.topology ?? expect.fail();
+  const change = topology.change.bind(topology);
+  topology.change = async (next) => {
+    if (next.type === "decommissionNode")
+      await change({ type: "moveShard", shard: 1, nodes: [3], reason: "", nowMs: 0 });
+    return await change(next);
+  };
+  expect(await cluster.operate(1, { type: "replace", name: "n3", force: true })).toContain("shard 1 needs n3");
+});
+
+test("a request that was repeated during a replacement does not replace the next machine too", async () => {
+  const cluster = await started({ nodes: 4 });
+  cluster.crash(4);
+  const replace = () => cluster.request(1, { type: "replace", name: "n4", force: true });
+  const answers = await cluster.result(Promise.all([replace(), replace()]));
+  expect(answers).toEqual([expect.stringContaining("start n4"), expect.stringContaining("start n4")]);
+  expect(cluster.host(1).up.topology?.registry?.nodes[3]).toMatchObject({ state: "active", replacements: 1 });
+});
+
 test("the logs keep a leaving node while they need it, because another one has died meanwhile", async () => {
   const cluster = await started({ nodes: 3 });
   const topology = cluster.host(1).up.topology ?? expect.fail();

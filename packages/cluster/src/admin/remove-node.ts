@@ -4,12 +4,11 @@
  * becomes leader and resumes the request.
  */
 import { nodeOf } from "@quipu/consensus";
-import { formatAddress, type PeerAddress } from "@quipu/core";
+import { formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
 import { z } from "zod";
 import { lackOfVoters, runningMembers } from "../controllers/node-controller.ts";
-import { shardThatNeeds } from "../topology/node-life.ts";
+import { type DecommissionNode, shardThatNeeds } from "../topology/node-life.ts";
 import { isDeparting, nodeNumbered, type RegisteredNode } from "../topology/node-registry.ts";
-import { hasReplicaOn } from "../topology/placement.ts";
 import { drainMoves } from "../topology/shard-steps.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
@@ -43,7 +42,7 @@ export const drainNode: AdminOperation<DrainRequest> = {
     }
     // Scripts repeat the drain before they repeat a removal.
     if (isDeparting(registered) && registered.replacedAt === undefined) {
-      await waitForDeparture(admin, node, undefined, untilMs);
+      await waitForDeparture(admin, registered, untilMs);
       return removalAnswer(admin, registered);
     }
     requireOthers(admin, node);
@@ -76,7 +75,7 @@ export const removeNode: AdminOperation<RemoveRequest> = {
   isResumable: true,
   async run({ name }, admin) {
     const registered = await current(admin, name);
-    await decommission(admin, registered.node, undefined);
+    await decommission(admin, { type: "decommissionNode", node: registered.node });
     return removalAnswer(admin, registered);
   },
 };
@@ -95,14 +94,15 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
   runsOn: ["cluster"],
   isResumable: true,
   async run({ name, address, force }, admin) {
-    const { node, address: former, replacements } = await current(admin, name);
+    const { node, address: former, replacements = 0 } = await current(admin, name);
     if (nodeOf(admin.requireLeader().view.member) === node)
       throw refuse(`${name} leads, so it is alive; it need not be replaced`);
     const isAlive = admin.nodes.running.includes(node);
     if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
-    if (isAlive || !force) requireCopies(admin, node, isAlive);
-    await decommission(admin, node, address ?? former);
-    if ((nodeNumbered(admin.topology.registry, node)?.replacements ?? 0) <= (replacements ?? 0))
+    const [replacedAt, running] = [address ?? former, isAlive || !force ? admin.nodes.running : undefined];
+    await decommission(admin, { type: "decommissionNode", node, replacedAt, replacements, running });
+    const after = nodeNumbered(admin.topology.registry, node);
+    if (after === undefined || (after.replacements ?? 0) <= replacements || !isSameAddress(after.address, replacedAt))
       throw refuse(`the replacement of ${name} was cancelled`);
     const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
     return { text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself` };
@@ -116,22 +116,18 @@ async function current(admin: AdminContext, name: string): Promise<RegisteredNod
 }
 
 /** Begins the departure of a node, and resolves when it is complete or was cancelled. */
-function decommission(admin: AdminContext, node: number, replacedAt: PeerAddress | undefined): Promise<void> {
-  const { topology } = admin;
+function decommission(admin: AdminContext, change: DecommissionNode): Promise<void> {
+  const [{ topology }, { node }] = [admin, change];
   return admin.inTurn(async (untilMs) => {
     // A refusal says that the node stays, but a departure that is stored goes on as soon as the voters are back.
     if (topology.registry?.nodes.find(isDeparting)?.node !== node) requireOthers(admin, node);
-    await topology.change({ type: "decommissionNode", node, replacedAt });
-    await waitForDeparture(admin, node, replacedAt, untilMs);
+    await topology.change(change);
+    await waitForDeparture(admin, change, untilMs);
   });
 }
 
-function waitForDeparture(
-  admin: AdminContext,
-  node: number,
-  replacedAt: PeerAddress | undefined,
-  untilMs: number,
-): Promise<void> {
+function waitForDeparture(admin: AdminContext, who: Omit<DecommissionNode, "type">, untilMs: number): Promise<void> {
+  const { node, replacedAt } = who;
   const what = `${admin.nameOf(node)} is being ${replacedAt === undefined ? "removed; do not stop it yet" : "replaced"}`;
   return admin.waitFor(untilMs, what, () => {
     const departing = nodeNumbered(admin.topology.registry, node);
@@ -144,23 +140,6 @@ function waitForDeparture(
 function removalAnswer({ topology }: AdminContext, { name, node }: RegisteredNode): ClusterAnswer {
   if (nodeNumbered(topology.registry, node) !== undefined) throw refuse(`the removal of ${name} was cancelled`);
   return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
-}
-
-/**
- * Throws INVALID_ARGUMENT if a shard with listed nodes depends on the node, because a replacement does not wait for such
- * shards. A node that is down is no help to their majority, but it may return with the only copy.
- */
-function requireCopies({ topology, nameOf, nodes: { running } }: AdminContext, node: number, isAlive: boolean): void {
-  const shard = topology.map?.shards.find((each) => {
-    const placement = topology.state.placementOf(each);
-    const { phase, nodes } = placement;
-    if (phase === "everywhere" || !hasReplicaOn(placement, node)) return false;
-    const others = nodes.filter((other) => other !== node && (!isAlive || running.includes(other)));
-    return isAlive ? phase !== "placed" || 2 * others.length <= nodes.length : others.length === 0;
-  });
-  if (shard === undefined) return;
-  const advice = isAlive ? "drain it first" : "start it, or add --force if its data is lost for good";
-  throw refuse(`shard ${shard} needs ${nameOf(node)} for its majority or its only copy; ${advice}`);
 }
 
 function requireOthers(admin: AdminContext, node: number): void {

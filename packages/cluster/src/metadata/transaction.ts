@@ -20,6 +20,12 @@ export interface TransactionalStore extends MetadataStore {
 
 /** The limit on attempts while other nodes change the same registers. One node succeeds in each. */
 export const attemptsMax = 100;
+/**
+ * A transaction that reads more registers, such as those of all shards, would lose against any steady stream of small
+ * ones. So after a conflict it raises a barrier, which fails the small ones in flight and delays the next ones.
+ */
+const smallReadsMax = 32;
+const barrierKey = "barrier";
 
 /**
  * Runs a transaction, and resolves to its result. `work` may be called several times, also on top of its own writes.
@@ -39,9 +45,17 @@ export async function transact<Result>(
     };
     const { values: all, result } = work(read);
     const values = new Map([...all].filter(([key, value]) => !isSame(read(key)?.value, value)));
+    if (values.size === 0) return result;
+    const isSmall = seen.size <= smallReadsMax;
+    if ((isSmall ? read(barrierKey) : registers.get(barrierKey))?.value[0] === 1) {
+      // Any commit lowers it, so its owner may die. One round trip is enough for that to be first.
+      values.set(barrierKey, Uint8Array.of(0));
+      if (isSmall) await store.get(barrierKey);
+    }
     const versions = new Map(seen);
-    if (values.size === 0 || (await store.commit({ versions, values }))) return result;
+    if (await store.commit({ versions, values })) return result;
     if (hasVersions(store.registers, versions)) throw metadataFull();
+    if (!isSmall) await store.commit({ versions: new Map(), values: new Map([[barrierKey, Uint8Array.of(1)]]) });
   }
   throw new QuipuError("OVERLOADED", "nothing was changed: too many nodes change the cluster at once; retry");
 }

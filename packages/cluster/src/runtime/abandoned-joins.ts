@@ -5,7 +5,7 @@
 import type { Clock, Logger } from "@quipu/core";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import type { LeaderRequest } from "../admin/execute.ts";
-import type { NodeRegistry } from "../topology/node-registry.ts";
+import { hasNeverServed, type NodeRegistry } from "../topology/node-registry.ts";
 
 export interface AbandonedJoinsOptions {
   readonly clock: Pick<Clock, "monotonicMs">;
@@ -35,14 +35,9 @@ export class AbandonedJoins {
    */
   async reconcile(nodeRegistry: NodeRegistry | undefined, isReachable: (name: string) => boolean): Promise<void> {
     const nowMs = this.#options.clock.monotonicMs();
-    // A node whose removal has failed here is draining by now. An active one has served, or an operator wants it.
-    const away = (nodeRegistry?.nodes ?? []).filter(
-      ({ name, state }) => state !== "active" && (state === "joining" || this.#awayMs.has(name)) && !isReachable(name),
-    );
+    const away = (nodeRegistry?.nodes ?? []).filter((node) => hasNeverServed(node) && !isReachable(node.name));
     for (const name of this.#awayMs.keys()) if (!away.some((node) => node.name === name)) this.#awayMs.delete(name);
-    for (const { name } of away) {
-      if (!this.#awayMs.has(name)) this.#awayMs.set(name, nowMs);
-    }
+    for (const { name } of away) if (!this.#awayMs.has(name)) this.#awayMs.set(name, nowMs);
     // One node per pass, since the others may come back while it is removed.
     const [name] = [...this.#awayMs].find(([, sinceMs]) => nowMs - sinceMs >= abandonedMs) ?? [];
     if (name !== undefined) await this.#remove(name);

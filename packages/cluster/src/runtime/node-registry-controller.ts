@@ -25,7 +25,7 @@ import type { ClusterNode } from "../node/cluster-node.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import { type NamedAddress, PeerAddresses } from "../peers/peer-addresses.ts";
-import { nodeNamed, type NodeRegistry, type RegisteredNode } from "../topology/node-registry.ts";
+import { hasNeverServed, nodeNamed, type NodeRegistry, type RegisteredNode } from "../topology/node-registry.ts";
 import type { Topology } from "../topology/topology.ts";
 
 export class NodeRegistryController {
@@ -229,7 +229,7 @@ export class NodeRegistryController {
       // A node that is started without labels keeps its previous ones, just as it keeps its name.
       const reported = this.#labels.get(known.name) ?? [];
       const labels = withLabels && reported.length > 0 ? reported : (known.labels ?? []);
-      const hasServed = known.state === "joining" && this.#served.has(known.name);
+      const hasServed = hasNeverServed(known) && this.#served.has(known.name);
       const isSame = isSameAddress(address, known.address) && labels.join() === (known.labels ?? []).join();
       if (isSame && !hasServed) continue;
       const what = isSame ? "a new node serves" : "a node has another address or other labels";

@@ -16,7 +16,7 @@
  *                                  ▼
  *                  not registered, or active again if it was replaced
  *
- * - `joining`: it has never served. It can be drained and decommissioned like an active node.
+ * - `joining`: it has never served. It can be drained and decommissioned too; a cancellation brings it back here.
  * - `draining`: it gets no replicas, votes or leaderships, and gives up those that other nodes can take.
  * - `decommissioning`: the same, and it leaves as soon as every shard can do without it.
  * - `leaving`: the logs drop it, and then the metadata group. It keeps its links meanwhile, and cannot rejoin.
@@ -29,6 +29,7 @@
 import { nodeNumberMax } from "@quipu/consensus";
 import { clusterNodesMax, formatAddress, isLoopback, isSameAddress, type PeerAddress, unreachable } from "@quipu/core";
 import {
+  hasNeverServed,
   isDeparting,
   nodeNamed,
   nodeNumbered,
@@ -37,7 +38,7 @@ import {
   type RegisteredNode,
   unknownNodeText,
 } from "./node-registry.ts";
-import { ascending, type Placement, replicaNodes } from "./placement.ts";
+import { ascending, hasReplicaOn, type Placement, replicaNodes } from "./placement.ts";
 import { busy, liveShards, noWrites, refuse, type TopologyState, type TopologyWrites } from "./state.ts";
 
 interface AdmitNode {
@@ -50,8 +51,20 @@ interface AdmitNode {
   readonly running: readonly number[];
 }
 
+export interface DecommissionNode {
+  readonly type: "decommissionNode";
+  readonly node: number;
+  /** The node keeps its name and its placements for another machine at this address. */
+  readonly replacedAt?: PeerAddress | undefined;
+  /** For a replacement: the node's count of them when it was requested. It has no effect on a later machine. */
+  readonly replacements?: number | undefined;
+  /** For a replacement: the nodes that run. Absent if the operator has declared the node's data lost. */
+  readonly running?: readonly number[] | undefined;
+}
+
 export type NodeChange =
   | AdmitNode
+  | DecommissionNode
   | { readonly type: "addNode" | "moveNode"; readonly name: string; readonly address: PeerAddress }
   /** Records what a node has reported. It has no effect if the registered address is no longer `from`. */
   | {
@@ -62,8 +75,6 @@ export type NodeChange =
       readonly labels: readonly string[];
       readonly hasServed: boolean;
     }
-  /** With `replacedAt`, the node keeps its name and its placements for another machine at that address. */
-  | { readonly type: "decommissionNode"; readonly node: number; readonly replacedAt?: PeerAddress | undefined }
   | { readonly type: "drainNode" | "cancelDrain" | "beginLeaving"; readonly node: number }
   /** The metadata group has dropped the node. It has no effect on the machine of a later replacement. */
   | { readonly type: "finishLeaving"; readonly node: number; readonly replacements: number };
@@ -78,24 +89,27 @@ export function changeNode(state: TopologyState, change: NodeChange): TopologyWr
   // It has left, which is as far as any request about it can go.
   if (node === undefined) return noWrites;
   const become = (changed: Partial<RegisteredNode>): TopologyWrites => withNode(registry, { ...node, ...changed });
+  const wasJoining = hasNeverServed(node) || undefined;
   switch (change.type) {
     case "updateNode": {
       const { from, address, labels, hasServed } = change;
       if (!isSameAddress(node.address, from)) return noWrites;
-      return become({ address, labels, ...(hasServed && node.state === "joining" && { state: "active" }) });
+      const served = { state: node.state === "joining" ? "active" : node.state, wasJoining: undefined };
+      return become({ address, labels, ...(hasServed && served) });
     }
     case "drainNode":
       if (isDeparting(node)) throw refuse(`${node.name} is being ${departureOf(node)} already`);
-      return { ...become({ state: "draining" }), ...askLogs(state, node.node, true) };
+      return { ...become({ state: "draining", wasJoining }), ...askLogs(state, node.node, true) };
     case "cancelDrain":
       if (node.state === "leaving")
         throw refuse(`${node.name} is being ${departureOf(node)}; it is too late to cancel`);
-      if (node.state === "joining") return noWrites;
-      return { ...become({ state: "active", replacedAt: undefined }), ...askLogs(state, node.node, false) };
+      return { ...withNode(registry, staying(node)), ...askLogs(state, node.node, false) };
     case "decommissionNode":
-      if (!mayDepart(state, registry, node, change.replacedAt)) return noWrites;
+      if ((change.replacements ?? Infinity) < (node.replacements ?? 0)) return noWrites;
+      if (!mayDepart(state, registry, node.name, change)) return noWrites;
+      if (change.running !== undefined) requireCopies(state, node, change.running);
       return {
-        ...become({ state: "decommissioning", replacedAt: change.replacedAt }),
+        ...become({ state: "decommissioning", wasJoining, replacedAt: change.replacedAt }),
         ...askLogs(state, node.node, true),
       };
     case "beginLeaving":
@@ -107,14 +121,19 @@ export function changeNode(state: TopologyState, change: NodeChange): TopologyWr
       if (node.replacedAt === undefined)
         return { registry: { ...registry, nodes: registry.nodes.filter((each) => each !== node) } };
       return become({
+        ...staying(node),
         state: "active",
         address: node.replacedAt,
-        replacedAt: undefined,
         replacements: change.replacements + 1,
       });
     default:
       return unreachable(change);
   }
+}
+
+/** Returns the node without its drain, removal or replacement. */
+export function staying(node: RegisteredNode): RegisteredNode {
+  return { ...node, state: hasNeverServed(node) ? "joining" : "active", wasJoining: undefined, replacedAt: undefined };
 }
 
 /** The next step of the node that is being removed or replaced. */
@@ -149,12 +168,8 @@ function departureOf({ replacedAt }: RegisteredNode): string {
 }
 
 /** Returns false if the same departure has begun already. Throws if it cannot begin now. */
-function mayDepart(
-  state: TopologyState,
-  registry: NodeRegistry,
-  { name, node }: RegisteredNode,
-  replacedAt: PeerAddress | undefined,
-): boolean {
+function mayDepart(state: TopologyState, registry: NodeRegistry, name: string, change: DecommissionNode): boolean {
+  const { node, replacedAt } = change;
   const other = registry.nodes.find(isDeparting);
   if (other?.node === node && JSON.stringify(other.replacedAt) === JSON.stringify(replacedAt)) return false;
   if (other !== undefined) {
@@ -167,6 +182,24 @@ function mayDepart(
   if (shards.length === 0 || replacedAt !== undefined) return true;
   const which = shards.length === 1 ? `shard ${shards[0]}` : `${shards.length} shards`;
   throw refuse(`${name} has a replica of ${which}; first: quipu cluster drain ${name}`);
+}
+
+/**
+ * Throws INVALID_ARGUMENT if a shard with listed nodes depends on the node, because a replacement does not wait for such
+ * shards. A node that is down is no help to their majority, but it may return with the only copy.
+ */
+function requireCopies(state: TopologyState, { node, name }: RegisteredNode, running: readonly number[]): void {
+  const isAlive = running.includes(node);
+  const shard = liveShards(state).find((each) => {
+    const placement = state.placementOf(each);
+    const { phase, nodes } = placement;
+    if (phase === "everywhere" || !hasReplicaOn(placement, node)) return false;
+    const others = nodes.filter((other) => other !== node && (!isAlive || running.includes(other)));
+    return isAlive ? phase !== "placed" || 2 * others.length <= nodes.length : others.length === 0;
+  });
+  if (shard === undefined) return;
+  const advice = isAlive ? "drain it first" : "start it, or add --force if its data is lost for good";
+  throw refuse(`shard ${shard} needs ${name} for its majority or its only copy; ${advice}`);
 }
 
 /** Asks the logs on all nodes to release the node, or withdraws that request. */

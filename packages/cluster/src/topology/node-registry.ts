@@ -20,6 +20,8 @@ export interface RegisteredNode {
   /** The node's labels as `key=value`, sorted. */
   readonly labels?: readonly string[] | undefined;
   readonly state: NodeState;
+  /** Set while a node that has never served is draining or departing. A cancellation makes it `joining` again. */
+  readonly wasJoining?: true | undefined;
   /** Counts the completed replacements of its machine. Absent if there were none. */
   readonly replacements?: number | undefined;
   /** Set while the node is departing only to be replaced: the address of the machine that takes its place. */
@@ -42,6 +44,7 @@ export const registrySchema: z.ZodType<NodeRegistry> = z.object({
       address: addressSchema,
       labels: z.array(z.string()).optional(),
       state: z.enum(nodeStates),
+      wasJoining: z.literal(true).optional(),
       replacements: z.number().int().optional(),
       replacedAt: addressSchema.optional(),
     }),
@@ -60,6 +63,10 @@ export function nodeNumbered(nodeRegistry: NodeRegistry | undefined, number: num
 /** Returns a node's name, for messages. */
 export function nameIn(nodeRegistry: NodeRegistry | undefined, number: number): string {
   return nodeNumbered(nodeRegistry, number)?.name ?? `node ${number}`;
+}
+
+export function hasNeverServed({ state, wasJoining }: RegisteredNode): boolean {
+  return state === "joining" || wasJoining === true;
 }
 
 /** True if the node is being removed or replaced. */

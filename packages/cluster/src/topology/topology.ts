@@ -13,6 +13,7 @@ import { registryKey } from "../metadata/register-names.ts";
 import { decodeRegister, SharedRegister } from "../metadata/shared-register.ts";
 import { transact, type TransactionalStore } from "../metadata/transaction.ts";
 import { type TopologyChange, TopologyViolation, writesOf } from "./change.ts";
+import { staying } from "./node-life.ts";
 import { isDraining, type NodeRegistry, registrySchema } from "./node-registry.ts";
 import { type Placement, withMembers } from "./placement.ts";
 import { noPlanning, type Planning, planningSchema } from "./planning.ts";
@@ -36,11 +37,8 @@ export interface InitialTopology {
 /** Returns the values that a recovery passes on to the new cluster. Drains and removals end with the old one. */
 export function inheritedFrom(registers: ReadonlyMap<string, Register>): InitialTopology {
   const registry = decodeRegister(registryKey, registers.get(registryKey), registrySchema);
-  const nodes = (registry?.nodes ?? []).map((node) =>
-    node.state === "joining" ? node : { ...node, state: "active" as const, replacedAt: undefined },
-  );
   return {
-    registry: registry && { ...registry, nodes },
+    registry: registry && { ...registry, nodes: registry.nodes.map(staying) },
     planning: decodeRegister("planning", registers.get("planning"), planningSchema),
     replicas: decodeRegister("replicas", registers.get("replicas"), z.number()),
   };
@@ -233,13 +231,12 @@ function zoneIn(labels: readonly string[] = []): string | undefined {
 /** Returns the configuration without the members of a node, unless that would leave no voter. */
 function without(configuration: Configuration, node: number): Configuration {
   const { voters, outgoing, learners, learnersNext } = configuration;
-  const staying = (members: readonly MemberId[]): readonly MemberId[] =>
-    members.filter((each) => nodeOf(each) !== node);
-  if (staying(voters).length === 0) return configuration;
+  const others = (members: readonly MemberId[]): readonly MemberId[] => members.filter((each) => nodeOf(each) !== node);
+  if (others(voters).length === 0) return configuration;
   return {
-    voters: staying(voters),
-    outgoing: staying(outgoing),
-    learners: staying(learners),
-    learnersNext: staying(learnersNext),
+    voters: others(voters),
+    outgoing: others(outgoing),
+    learners: others(learners),
+    learnersNext: others(learnersNext),
   };
 }
