@@ -30,6 +30,7 @@ test("every two features meet in some seed, except that a service loses batches 
     "planner split a shard / lost batches refused",
     "planner merged shards / lost batches refused",
     "node left the cluster / lost batches refused",
+    "machine replaced / lost batches refused",
     "log switched / lost batches refused",
     "archive complete / lost batches refused",
     "whole archive restored / lost batches refused",

@@ -6,6 +6,7 @@
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
 import { strayMs, strayUsMax } from "../clock.ts";
+import type { Effects } from "../effects.ts";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { ConsensusChecker } from "./checker.ts";
 import { isPossible } from "./features.ts";
@@ -22,6 +23,7 @@ export interface ChaosOptions {
   readonly swarm: ClusterSwarm;
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
+  readonly effects: Effects;
   readonly hosts: readonly ClusterHost[];
   readonly checkerOf: (group: number) => ConsensusChecker | undefined;
   /** Returns the metadata group and the groups that accept appends. */
@@ -53,6 +55,8 @@ const slowUsMax = 700_000;
 /** The expected duration of an engine switch: that of a few elections. */
 const switchUsMax = 1_000_000;
 const cancelUsMax = 400_000;
+/** The longest pause between two requests to replace a machine. They may overlap, as after a client's timeout. */
+const replaceUsMax = 1_500_000;
 /**
  * The limit on failed switches. Each leaves a group behind until a later one succeeds, and a simulated node has room
  * for 32 groups, not for 4,096.
@@ -202,9 +206,7 @@ export class Chaos {
         host.met("killed");
         return host.crash("by a kill");
       case "wipe":
-        if (!this.#options.mayDamage(host) && !this.#options.mayWipeEarly(host)) return;
-        host.met("disk lost");
-        return host.wipe();
+        return this.#wipe(host);
       case "setBack":
         return this.#setBack(host);
       case "wallJump":
@@ -222,6 +224,37 @@ export class Chaos {
       case "merge":
         return this.#merge(host);
     }
+  }
+
+  /** Gives the host an empty disk. It takes the place of its old member by itself, or after `quipu cluster replace`. */
+  #wipe(host: ClusterHost): void {
+    const { random, swarm, mayDamage, mayWipeEarly } = this.#options;
+    const isMember = mayDamage(host);
+    if (!isMember && !mayWipeEarly(host)) return;
+    host.awaitsReplacement = isMember && !swarm.isExternalLog && random.chance(2, 3);
+    host.met("disk lost");
+    host.wipe();
+    if (host.awaitsReplacement) this.#replace(host);
+  }
+
+  /** Asks until the cluster says that the machine is replaced, also after the faults. Then starts the new one. */
+  #replace(lost: ClusterHost): void {
+    const { scheduler, random, effects } = this.#options;
+    const request = { type: "replace", name: nameOf(lost.node), force: false } as const;
+    let isDone = false;
+    const start = (): void => {
+      if (isDone) return;
+      isDone = true;
+      effects.count("machine replaced");
+      lost.awaitsReplacement = false;
+      lost.start();
+    };
+    const ask = (): void => {
+      if (isDone || lost.hasLeft) return;
+      this.#anyHost().operate("replacement", request, start);
+      scheduler.schedule(random.below(replaceUsMax), undefined, ask);
+    };
+    scheduler.schedule(random.below(replaceUsMax), undefined, ask);
   }
 
   #damageBlock(host: ClusterHost): void {

@@ -101,6 +101,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "planner split a shard": ({ plansShards }) => plansShards,
   "planner merged shards": ({ plansShards, grows }) => plansShards && grows,
   "node left the cluster": ({ grows }) => grows,
+  "machine replaced": (swarm) => swarm.wipes > 0 && swarm.nodes >= 3 && !swarm.isExternalLog && isCalm(swarm),
   // At lower rates, most runs end before a switch is requested.
   "log switched": ({ switches }) => switches >= 500,
   "state files compacted": ({ checkpointIntervalMs }) => checkpointIntervalMs <= 1_000,
@@ -123,6 +124,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "standby switched over": ({ isFollowed }) => isFollowed,
   "lost majority recovered": ({ recovers }) => recovers,
   "healed cluster recovered": ({ recovers }) => recovers,
+  "recovery repeated after a power cut": ({ recovers }) => recovers,
   "published snapshot installed": ({ isExternalLog, losesBatches }) => isExternalLog && !losesBatches,
   "lost batches refused": ({ losesBatches }) => losesBatches,
   "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),
@@ -218,6 +220,11 @@ export class EffectSummary {
 /** Only a node that the others can do without gets damage, and only after a checkpoint. Calmer runs get there. */
 function hasBadBlocks({ badBlocks, nodes, checkpointIntervalMs, opportunism }: ClusterSwarm): boolean {
   return badBlocks > 0 && opportunism === 0 && nodes >= 3 && checkpointIntervalMs <= 1_000;
+}
+
+/** A disk is lost only while all nodes are full members, which they seldom are in other runs. */
+function isCalm({ opportunism, memberChanges, disturbsBootstrap }: ClusterSwarm): boolean {
+  return opportunism === 0 && memberChanges === 0 && !disturbsBootstrap;
 }
 
 function hasMerges({ merges, shards }: ClusterSwarm): boolean {

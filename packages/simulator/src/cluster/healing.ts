@@ -71,6 +71,8 @@ export class Healing {
   #step: Step = "resolving";
   #sinceUs = 0;
   #hasDamaged = false;
+  /** True if the cluster was converged after the last quiet time. A single node then trusts its clock. */
+  #wasQuiet = false;
   /** The permanent cut, until it is made. */
   #cut: readonly DirectedLink[] = [];
 
@@ -178,7 +180,9 @@ export class Healing {
         load.finish?.();
         if (!load.isResolved) return;
         this.#step = "quiet";
-        scheduler.schedule(this.#quietMs * 1000, undefined, () => guard(() => this.#quiet()));
+        scheduler.schedule((this.#wasQuiet ? quietMs : this.#quietMs) * 1000, undefined, () =>
+          guard(() => this.#quiet()),
+        );
         return;
       case "stopping":
         if (living.some((host) => host.phase !== "down")) return;
@@ -266,7 +270,8 @@ export class Healing {
   #quiet(): void {
     const { checkStates, load, note, swarm, histories, archive } = this.#options;
     const isRewriting = this.#living.some(({ process }) => process?.machines.some(hasUnsplitFiles));
-    if (!this.#isConverged() || archive?.isSettled === false || isRewriting) {
+    this.#wasQuiet = this.#isConverged();
+    if (!this.#wasQuiet || archive?.isSettled === false || isRewriting) {
       // A tick, or a disk error from before the healing: wait until it is quiet again.
       this.#step = "resolving";
       return;

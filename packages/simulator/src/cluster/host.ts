@@ -80,6 +80,8 @@ export class ClusterHost {
   isLeaving = false;
   /** True if the host was removed from the cluster and is switched off permanently. */
   hasLeft = false;
+  /** True while the machine is lost, and an operator has yet to make room for its successor. It stays off until then. */
+  awaitsReplacement = false;
   /** True if the disk has ever lost or changed data. */
   hasLostDisk = false;
 
@@ -222,7 +224,7 @@ export class ClusterHost {
   // Starting and stopping
 
   start(): void {
-    if (this.#incarnation.alive || this.isRetired) return;
+    if (this.#incarnation.alive || this.isRetired || this.awaitsReplacement) return;
     if (!this.#around.enrolment.mayStart(this.node)) {
       this.#around.scheduler.schedule(turnCheckUs, undefined, () => this.start());
       return;
@@ -442,8 +444,12 @@ export class ClusterHost {
   }
 
   /** Sends an operator's request to the node, and counts `effect` if the cluster answers that it is done. */
-  operate(name: string, request: ClusterRequest, effect?: Effect): void {
-    this.#act(name, (process) => process.operate(request).then(() => effect && this.#around.effects.count(effect)));
+  operate(name: string, request: ClusterRequest, done?: Effect | (() => void)): void {
+    this.#act(name, async (process) => {
+      await process.operate(request);
+      if (typeof done === "string") this.#around.effects.count(done);
+      else if (done !== undefined) this.#around.scheduler.schedule(0, undefined, () => this.#around.guard(done));
+    });
   }
 
   /** Runs `action` on the node, if it is reachable and not paused. */

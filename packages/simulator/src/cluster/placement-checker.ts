@@ -16,6 +16,7 @@ export interface TrackedPlacement {
   readonly settled?: readonly [group: number, index: number];
 }
 
+const cancelledMove = "an operator cancelled its move";
 /** Matches the reasons of the placements that the planner has not chosen. */
 const otherReasons = /^an operator|^it was split|is drained$/;
 
@@ -29,6 +30,8 @@ export class PlacementChecker {
   readonly #settledNodes = new Map<number, string>();
   /** The shards whose old nodes may have given up their replicas. */
   readonly #wereListed = new Set<number>();
+  /** For each shard, the `settled` of its last placement, as JSON. A move inherits that of the log on all nodes. */
+  readonly #settledAt = new Map<number, string>();
   /** The last placements of merged shards. */
   readonly #ended = new Map<number, TrackedPlacement | undefined>();
 
@@ -89,25 +92,23 @@ export class PlacementChecker {
   stored(shard: number, value: Uint8Array): void {
     const placement = JSON.parse(new TextDecoder().decode(value)) as TrackedPlacement;
     const before = this.of(shard);
-    if (placement.phase === "everywhere") {
-      // Only a first move can be cancelled back to all nodes, and only while no node has given up its replica.
-      const mayReturn = before === undefined || (before.phase === "copying" && !this.#wereListed.has(shard));
-      check(mayReturn, "placement", () => `shard ${shard} is on all nodes again, without a move`);
+    const { phase, settled } = placement;
+    const hasSettled = JSON.stringify(settled ?? null) !== (this.#settledAt.get(shard) ?? "null");
+    this.#settledAt.set(shard, JSON.stringify(settled ?? null));
+    if (phase === "everywhere") {
+      // Only an operator can take a shard back to all nodes, and only while no node may have given up its replica.
+      const isCancelled = placement.reason === cancelledMove && !hasSettled && !this.#wereListed.has(shard);
+      check(before === undefined || isCancelled, "placement", () => `shard ${shard} is on all nodes again`);
+      if (this.hasEnded(shard)) this.#ended.set(shard, undefined);
       return void this.#placements.delete(shard);
     }
+    if (phase !== "copying" || placement.drained !== undefined) this.#wereListed.add(shard);
     if (this.hasEnded(shard)) return void this.#ended.set(shard, placement);
-    if (placement.phase !== "copying") this.#wereListed.add(shard);
     this.#placements.set(shard, placement);
     const isPlanned = placement.nodes.join() !== before?.nodes.join() && !otherReasons.test(placement.reason);
     if (isPlanned) this.#effects.count("planner changed a placement");
-    const { settled } = placement;
-    // A placement inherits the record of the log on all nodes.
-    if (
-      placement.phase !== "placed" ||
-      settled === undefined ||
-      JSON.stringify(settled) === JSON.stringify(before?.settled)
-    )
-      return;
+    if (settled === undefined || !hasSettled) return;
+    check(phase === "placed", "placement", () => `shard ${shard} has settled while it is ${phase}`);
     const [group, index] = settled;
     const configuration = this.#checkerOf(group)?.configuration;
     const others = [...(configuration?.voters ?? []), ...(configuration?.outgoing ?? [])].filter(

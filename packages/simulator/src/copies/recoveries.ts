@@ -1,10 +1,12 @@
 /**
  * Copies the disks of some nodes as a power cut would leave them: at random moments of the faults, and once the cluster
- * has healed. After the run, each copy is recovered as if all other nodes were lost, at times after an attempt that a
- * power cut has ended. It must keep what its nodes had applied from their disks, and its new cluster must serve.
+ * has healed. After the run, each copy is recovered as if all other nodes were lost, after up to three attempts that
+ * power cuts have ended. It must keep what its nodes had applied from their disks, and its new cluster must serve.
  */
 import { planRecovery, recoverInto, type RecoveryPlan } from "@quipu/backup";
-import { QuipuError, type Random, SeededRandom } from "@quipu/core";
+import { clusterMetadataDirectory, IdentityRegister } from "@quipu/cluster";
+import { type Disk, QuipuError, type Random, SeededRandom } from "@quipu/core";
+import { fileMetadataStore } from "@quipu/log";
 import { CounterMachine } from "@quipu/state";
 import { loadMachine } from "@quipu/store";
 import type { ClusterHost } from "../cluster/host.ts";
@@ -16,6 +18,7 @@ import { SpareMachine } from "./spare-machine.ts";
 const eventsBeforeCopies = [2_000, 8_000, 16_000] as const;
 /** About the number of I/O operations with which a recovery writes each shard. */
 const operationsPerShard = 16;
+const powerCutsMax = 3;
 /** An arbitrary constant that derives a separate random stream. */
 const recoverySeed = 0x2ec0;
 
@@ -90,15 +93,8 @@ export class Recoveries {
     const expected = statesOf(planned.shards);
     trace.add(`${name}: ${expected}`);
     const machine = new SpareMachine(this.#options, this.#random);
-    const { disks, random } = machine;
-    const recover = (plan: RecoveryPlan): Promise<number> => {
-      disks.wipe();
-      return recoverInto(plan, { disk: disks.disk, store: disks.store, random });
-    };
-    const operations = random.chance(1, 2) ? Infinity : random.below(operationsPerShard * (1 + planned.shards.length));
-    const cluster =
-      (await machine.untilPowerCut(operations, recover(planned))) ?? (await recover(await planRecovery(sources)));
-    machine.crash();
+    const { disks } = machine;
+    const cluster = await this.#recoverWithPowerCuts(machine, planned, () => planRecovery(sources));
     const stored = planned.shards.map(({ shard }) => ({ shard, machine: new CounterMachine() }));
     for (const each of stored) await loadMachine(disks.store, each.shard, each.machine);
     check(statesOf(stored) === expected, "recovery", () => `${name} has left ${statesOf(stored)}, not ${expected}`);
@@ -108,6 +104,30 @@ export class Recoveries {
     machine.crash();
     effects.count(isHealed ? "healed cluster recovered" : "lost majority recovered");
     if (stored.some((shard) => shard.machine.hasImported)) effects.count("recovered across a merge");
+  }
+
+  /**
+   * Resolves to the id of the new cluster. A node would start from a directory that has an identity, so an attempt that
+   * has left one counts, even if the power has failed before its end. After any other, the operator empties the directory.
+   */
+  async #recoverWithPowerCuts(
+    machine: SpareMachine,
+    first: RecoveryPlan,
+    planAgain: () => Promise<RecoveryPlan>,
+  ): Promise<number> {
+    const { disks, random } = machine;
+    for (let [plan, cuts] = [first, random.below(powerCutsMax + 1)]; ; plan = await planAgain(), cuts--) {
+      const operations = cuts > 0 ? random.below(operationsPerShard * (1 + plan.shards.length)) : Infinity;
+      disks.wipe();
+      const done = await machine.untilPowerCut(
+        operations,
+        recoverInto(plan, { disk: disks.disk, store: disks.store, random }),
+      );
+      machine.crash();
+      const cluster = done ?? (await clusterOn(disks.disk));
+      if (cluster !== undefined) return cluster;
+      this.#options.effects.count("recovery repeated after a power cut");
+    }
   }
 
   /** Checks the positions of the shards, and the states that are known to have only committed records. */
@@ -122,6 +142,12 @@ export class Recoveries {
       if (isCommitted) this.#options.histories[shard]?.checkState(machine);
     }
   }
+}
+
+/** Returns the cluster in the identity of a data directory, if it has one. */
+async function clusterOn(disk: Disk): Promise<number | undefined> {
+  if (!(await disk.exists(clusterMetadataDirectory))) return undefined;
+  return (await new IdentityRegister(await fileMetadataStore(disk, clusterMetadataDirectory)).load())?.cluster;
 }
 
 function statesOf(shards: readonly { readonly shard: number; readonly machine: CounterMachine }[]): string {

@@ -151,6 +151,7 @@ export class ClusterSimulation {
       swarm: this.#swarm,
       scheduler: this.#scheduler,
       network: this.#network,
+      effects: this.#effects,
       hosts: this.#hosts,
       checkerOf: (group) => this.#groupCheckers.get(group),
       openGroups: () => this.#chains.openGroups,
