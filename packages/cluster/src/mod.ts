@@ -94,5 +94,6 @@ export type {
   ShardStatus,
   StandbyStatus,
 } from "./status/node-status.ts";
+export { nodeStatusSchema } from "./status/node-status.ts";
 export { awayText, chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
 export { CapacityWatch } from "./controllers/capacity-watch.ts";

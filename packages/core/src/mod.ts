@@ -21,6 +21,7 @@ export {
   type Outcome,
   QuipuError,
 } from "./errors.ts";
+export type { Frozen } from "./frozen.ts";
 export {
   assertInt64,
   type Int64,

@@ -4,7 +4,7 @@
  * A change also asks for a description, so that the reply has value, version, bounds and expiry right after the change.
  * Preconditions are checked where the change is applied.
  */
-import { type Int64, int64Parse, invariant, lsn, type NamedResult, QuipuError } from "@quipu/core";
+import { type Frozen, type Int64, int64Parse, invariant, lsn, type NamedResult, QuipuError } from "@quipu/core";
 import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import {
   type Condition,
@@ -24,7 +24,6 @@ import {
   type Call,
   type ChangeHeaders,
   databaseQuery,
-  type Frozen,
   keyHeader,
   type Route,
   route,

@@ -2,7 +2,7 @@
  * /v1/counters: reads, lists and changes counters. Each change maps to a Redis command, so a retry may use either
  * protocol.
  */
-import { dateMsMax, QuipuError } from "@quipu/core";
+import { dateMsMax, type Frozen, QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
 import { type Answer, readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
@@ -43,7 +43,6 @@ import {
   changeHeaders,
   database,
   databaseQuery,
-  type Frozen,
   int64Text,
   keyParameters,
   type Route,

@@ -4,7 +4,7 @@
  */
 import type { NodeBackupSource } from "@quipu/backup";
 import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
-import type { Clock } from "@quipu/core";
+import type { Clock, Frozen } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import type { KeyEvents, RequestHandler } from "@quipu/shard";
 import type { FastifyReply, FastifyRequest } from "fastify";
@@ -55,9 +55,6 @@ export interface Call<Params = unknown, Query = unknown, Body = unknown> {
   readonly request: FastifyRequest;
   readonly reply: FastifyReply;
 }
-
-/** Lets a route answer with readonly arrays, although zod infers mutable ones. */
-export type Frozen<Value> = Value extends object ? { readonly [Name in keyof Value]: Frozen<Value[Name]> } : Value;
 
 export interface RouteSchema<Params, Query, Body, Reply> {
   readonly method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";

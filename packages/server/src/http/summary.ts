@@ -1,5 +1,5 @@
 /** `GET /v1/summary`: counts and sums the keys with a prefix, on all shards (docs/design/interfaces.md#web-page). */
-import { QuipuError } from "@quipu/core";
+import { type Frozen, QuipuError } from "@quipu/core";
 import { hashTagOf, type KeyBalance, SummaryBuilder } from "@quipu/page";
 import { prefixPattern } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
@@ -11,7 +11,7 @@ import type { User } from "../users/rights.ts";
 import { holdForRequest } from "./client-connections.ts";
 import { encodeText } from "./counter-commands.ts";
 import { userOf } from "./request-user.ts";
-import { type Call, database, type Frozen, int64Text, type Route, route } from "./route.ts";
+import { type Call, database, int64Text, type Route, route } from "./route.ts";
 
 /** The keys of one scan: a few milliseconds, for which other clients may have to wait. */
 const scanKeys = 500;

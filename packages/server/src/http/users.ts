@@ -3,7 +3,7 @@ import type { Clock } from "@quipu/core";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { defaultLimits, stateResources } from "@quipu/state";
 import { z } from "zod";
-import { type Resource, resources, type UserLimits, userLimitsSchema } from "../common/user-limits.ts";
+import { type Resource, resources, userLimitsSchema } from "../common/user-limits.ts";
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
 import { catchUp, type MeasuredUser, measureUsers } from "../users/usage.ts";
 import { type ListedUser, prefixesMax } from "../users/users.ts";
