@@ -34,65 +34,7 @@ const unknown = (status: number, resp: string, summary: string): ErrorDescriptio
   summary,
 });
 
-/** All error codes. */
-export type ErrorCode =
-  | "INVALID_ARGUMENT"
-  | "NOT_AN_INTEGER"
-  | "WRONG_TYPE"
-  | "NOT_A_FLOAT"
-  | "NOT_FINITE"
-  | "OVERFLOW"
-  | "OUT_OF_BOUNDS"
-  | "BOUND_EXCLUDES_VALUE"
-  | "HELD"
-  | "HOLD_ENDED"
-  | "NO_HOLD"
-  | "GONE"
-  | "ONLY_UP"
-  | "FENCED"
-  | "PRECONDITION_FAILED"
-  | "CONFLICT"
-  | "CROSS_SLOT"
-  | "NO_SCRIPT"
-  | "NOT_FOUND"
-  | "KEY_TOO_LARGE"
-  | "VALUE_TOO_LARGE"
-  | "TOO_MANY_STEPS"
-  | "IDEMPOTENCY_MISMATCH"
-  | "IDEMPOTENCY_EXPIRED"
-  | "SESSION_EXPIRED"
-  | "SESSION_NUMBER_USED"
-  | "OVERLOADED"
-  | "UNAUTHENTICATED"
-  | "NOT_PERMITTED"
-  | "ORIGIN_REFUSED"
-  | "READ_ONLY"
-  | "INDOUBT"
-  | "CONNECTION_LOST"
-  | "SHUTTING_DOWN"
-  | "NOT_READY"
-  | "LOG_SEALED"
-  | "LOG_APPEND_UNKNOWN"
-  | "LOG_CORRUPT"
-  | "LOG_FULL"
-  | "NOQUORUM"
-  | "STORE_CORRUPT"
-  | "BACKUP_CORRUPT"
-  | "BACKUP_LOCATION_UNUSABLE"
-  | "STATE_DIVERGED"
-  | "REPLICA_STOPPED"
-  | "INTERNAL"
-  | "VERSION_TOO_OLD"
-  | "DATA_DIRECTORY_IN_USE"
-  | "DATA_DIRECTORY_UNUSABLE"
-  | "DATA_DIRECTORY_LOST"
-  | "DISK_FULL"
-  | "DISK_FAILED"
-  | "PORT_IN_USE"
-  | "PUBLIC_BIND_REFUSED"
-  | "INVALID_CONFIGURATION";
-
-export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
+export const errorCatalogue = {
   INVALID_ARGUMENT: definite(400, "ERR", "The request is malformed; the message says which part."),
   NOT_AN_INTEGER: definite(409, "ERR", "The stored value or the argument is not a signed 64-bit integer."),
   WRONG_TYPE: definite(
@@ -252,7 +194,10 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
     "SERVERERROR",
     "A flag, variable or setting is unknown, or its value is invalid.",
   ),
-};
+} as const satisfies Record<string, ErrorDescription>;
+
+/** All error codes. */
+export type ErrorCode = keyof typeof errorCatalogue;
 
 /** An expected failure. Switch on `code`; `outcome` tells whether a retry without an idempotency key is safe. */
 export class QuipuError extends Error {

@@ -2,8 +2,8 @@
 import {
   errorCatalogue,
   type ErrorCode,
+  type Frozen,
   InternalError,
-  type Outcome,
   QuipuError,
   type RefusalFields,
 } from "@quipu/core";
@@ -12,15 +12,7 @@ import { z } from "zod";
 
 export const problemMediaType = "application/problem+json";
 
-export interface Problem {
-  readonly type: string;
-  readonly title: string;
-  readonly status: number;
-  readonly detail: string;
-  readonly code: ErrorCode;
-  readonly outcome: Outcome;
-  readonly refusal?: object | undefined;
-}
+export type Problem = Frozen<z.infer<typeof problemSchema>>;
 
 const refusalSchema = z.object({
   key: z.string().describe("The counter or hash that has refused; for a hold that has ended, its id"),
@@ -39,7 +31,7 @@ function refusalOf({ available, windowEndMs, holdEndMs, ...others }: RefusalFiel
   return { ...others, available: available?.toString(), ...times };
 }
 
-export const problemSchema: z.ZodType<Problem> = z
+export const problemSchema = z
   .object({
     type: z.string().describe("Where docs/reference/errors.md describes the code"),
     title: z.string(),
@@ -53,22 +45,14 @@ export const problemSchema: z.ZodType<Problem> = z
   })
   .meta({ id: "Problem" });
 
-interface ProblemReply {
-  readonly description: string;
-  readonly content: { readonly "application/problem+json": { readonly schema: typeof problemSchema } };
-}
-
 /** The schema of a reply that is always an error. */
-export const problemReply: ProblemReply = {
+export const problemReply = {
   description: "The code says what is wrong, and the outcome whether anything was changed",
   content: { "application/problem+json": { schema: problemSchema } },
 };
 
 /** The errors of every route, for its schema. */
-export const problems: { readonly "4xx": ProblemReply; readonly "5xx": ProblemReply } = {
-  "4xx": problemReply,
-  "5xx": problemReply,
-};
+export const problems = { "4xx": problemReply, "5xx": problemReply };
 
 /** The number of seconds after which a client should retry. */
 const retryAfterSeconds = 1;

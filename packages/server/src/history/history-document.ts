@@ -1,41 +1,14 @@
 /** Formats the history of a counter: as JSON, which is the same over HTTP and on the command line, and as a table. */
 import type { FoundHistory } from "@quipu/backup";
-import type { Int64 } from "@quipu/core";
+import type { Frozen, Int64 } from "@quipu/core";
 import { formatTable } from "@quipu/platform/terminal/table";
 import type { ChangeCause, KeyChange } from "@quipu/state";
 import { z } from "zod";
 import { batchOfRequestId } from "../common/session-id.ts";
 
-export interface ListedChange {
-  readonly at: string;
-  readonly change: string | null;
-  readonly value: string | null;
-  readonly held: string;
-  readonly operation: string;
-  readonly requests: number;
-  readonly user: string | null;
-  readonly idempotencyKey: string | null;
-  readonly session: { readonly id: string; readonly batch: number } | null;
-  readonly transaction: string | null;
-  readonly holds: readonly { readonly id: string; readonly owner: string | null }[];
-  readonly grant?: string | undefined;
-  readonly pastWindow?: { readonly amount: string; readonly endedAt: string } | undefined;
-  readonly position: string;
-}
+export type ListedChange = Frozen<z.infer<typeof listedChange>>;
 
-export interface HistoryDocument {
-  readonly key: string;
-  /** The field, if the key is a hash. */
-  readonly field?: string | undefined;
-  readonly database: number;
-  readonly from: string;
-  readonly until: string;
-  readonly before: string | null;
-  readonly value: string | null;
-  readonly held: string;
-  readonly changes: readonly ListedChange[];
-  readonly omitted: number;
-}
+export type HistoryDocument = Frozen<z.infer<typeof historyReply>>;
 
 const text = z.string();
 const value = text.nullable().describe("An integer in decimal, or any other text; null: the counter did not exist");
@@ -43,7 +16,7 @@ const time = text.describe("UTC");
 const operation =
   'What the request did, such as "add"; "end": an expiry, or the end of a hold or a grant; "unknown": these changes are not in the archive';
 
-const listedChange: z.ZodType<ListedChange> = z.object({
+const listedChange = z.object({
   at: time,
   change: text.nullable().describe('By how much, such as "-3"; null if one of the values is not an integer'),
   value: value.describe("The value after it"),
@@ -63,7 +36,7 @@ const listedChange: z.ZodType<ListedChange> = z.object({
   position: text.describe("The record in the log of the shard"),
 });
 
-export const historyReply: z.ZodType<HistoryDocument> = z.object({
+export const historyReply = z.object({
   key: text,
   field: text.optional().describe("The key is a hash, and this is one of its fields"),
   database: z.number().int(),

@@ -117,15 +117,9 @@ const readBody = z.strictObject({
   keys: z.array(z.string().min(1)).min(1).max(readKeysMax),
 });
 
-interface ListQuery {
-  readonly database: number;
-  readonly prefix: string;
-  readonly contains: string;
-  readonly cursor?: string | undefined;
-  readonly limit: number;
-}
+type ListQuery = Frozen<z.infer<typeof listQuery>>;
 
-export const listQuery: z.ZodType<ListQuery> = z.strictObject({
+export const listQuery = z.strictObject({
   database,
   prefix: z.string().default("").describe("What the keys begin with"),
   contains: z.string().default("").describe("What the keys have somewhere after the prefix"),
@@ -587,13 +581,7 @@ function fieldInteger(number: bigint | string): string {
 
 // Reads
 
-export interface CounterReply extends Subject {
-  readonly value: string;
-  readonly version: string;
-  readonly min: string | null;
-  readonly max: string | null;
-  readonly expiresAtMs: string | null;
-}
+export type CounterReply = Frozen<z.infer<typeof counterReply>>;
 
 /** Reads a counter. Rejects with NOT_FOUND or NOT_AN_INTEGER if the key is not one. */
 export async function readCounter(

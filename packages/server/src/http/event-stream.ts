@@ -35,10 +35,7 @@ export interface EventSource {
 }
 
 /** Returns the schema of a stream. The document describes the body as a string, but the handler streams it. */
-export function streamSchema(description: string): {
-  readonly description: string;
-  readonly content: { readonly "text/event-stream": { readonly schema: z.ZodType<Readable> } };
-} {
+export function streamSchema(description: string): object {
   return { description, content: { "text/event-stream": { schema: z.string() as unknown as z.ZodType<Readable> } } };
 }
 

@@ -1,7 +1,7 @@
 /** /v1/key-rules: the rules for single keys, such as the limit and the billing day of a customer. */
 import { databaseQuery, int64Text, keyParameters, type Route, route } from "./route.ts";
 import { errorOf, exactText, fieldsOf, integerText } from "../common/outcome-values.ts";
-import { QuipuError } from "@quipu/core";
+import { type Frozen, QuipuError } from "@quipu/core";
 import { readNow, type RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { ownRuleLines } from "../resp/commands/rules.ts";
@@ -47,14 +47,9 @@ const boundsReply = z
   .meta({ id: "Bounds" });
 
 /** The rule of one key. A missing property comes from its prefixes. */
-export type KeyRuleDocument = { readonly key: string } & {
-  readonly [Name in "min" | "max" | "warnBelow" | "warnAbove" | "from"]?: string | null;
-};
+export type KeyRuleDocument = Frozen<z.infer<typeof ruleReply>>;
 
-export interface KeyRuleList {
-  readonly rules: readonly KeyRuleDocument[];
-  readonly cursor: string | null;
-}
+export type KeyRuleList = Frozen<z.infer<typeof listReply>>;
 
 /** Returns undefined if the key has no rule of its own, or is not UTF-8. */
 async function readRule(

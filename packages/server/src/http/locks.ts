@@ -1,4 +1,5 @@
 /** /v1/locks: takes, renews, releases and lists locks. Each request maps to one Redis command. */
+import type { Frozen } from "@quipu/core";
 import { readNow } from "@quipu/shard";
 import { defaultLimits, type OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
@@ -89,15 +90,7 @@ const locksReply = z
   })
   .meta({ id: "LockList" });
 
-export interface ListedLock {
-  readonly name: string;
-  readonly token: string;
-  readonly state: "held" | "lost" | "waiting";
-  readonly permits: number;
-  readonly owner: string | null;
-  readonly sinceMs: string | null;
-  readonly endsAtMs: string;
-}
+export type ListedLock = Frozen<z.infer<typeof locksReply>>["locks"][number];
 
 export const lockRoutes: readonly Route[] = [
   route({

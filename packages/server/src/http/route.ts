@@ -118,7 +118,7 @@ export function addRoutes(
   }
 }
 
-export const timeText: z.ZodString = z.string().describe("Milliseconds since the Unix epoch");
+export const timeText = z.string().describe("Milliseconds since the Unix epoch");
 
 const asDecimal = 'an integer is a decimal string without + and leading zeros, such as "5"';
 
@@ -127,26 +127,15 @@ export const int64Text: z.ZodType<string> = z
   .regex(/^(0|-?[1-9]\d{0,18})$/, { error: asDecimal })
   .describe("A signed 64-bit integer in decimal");
 
-export const keyParameters: z.ZodType<{ readonly key: string }> = z.object({
+export const keyParameters = z.object({
   key: z.string().min(1).describe("The counter's name, UTF-8, percent-encoded"),
 });
 
-export const database: z.ZodDefault<z.ZodCoercedNumber> = z.coerce
-  .number()
-  .int()
-  .min(0)
-  .max(15)
-  .default(0)
-  .describe("One of the 16 namespaces");
+export const database = z.coerce.number().int().min(0).max(15).default(0).describe("One of the 16 namespaces");
 
-export const databaseQuery: z.ZodType<{ readonly database: number }> = z.strictObject({ database });
+export const databaseQuery = z.strictObject({ database });
 
-export interface ChangeHeaders {
-  readonly "quipu-fence"?: string | undefined;
-  readonly "idempotency-key"?: string | undefined;
-  readonly "if-match"?: string | undefined;
-  readonly "if-none-match"?: string | undefined;
-}
+export type ChangeHeaders = Frozen<z.infer<typeof changeHeaders>>;
 
 const idempotencyKey = z
   .string()
@@ -162,16 +151,11 @@ const fence = z
     examples: ["12 job:7"],
   });
 
-export const onceHeader: z.ZodType<Pick<ChangeHeaders, "idempotency-key">> = z.object({
-  "idempotency-key": idempotencyKey,
-});
+export const onceHeader = z.object({ "idempotency-key": idempotencyKey });
 
-export const keyHeader: z.ZodType<Pick<ChangeHeaders, "idempotency-key" | "quipu-fence">> = z.object({
-  "idempotency-key": idempotencyKey,
-  "quipu-fence": fence,
-});
+export const keyHeader = onceHeader.extend({ "quipu-fence": fence });
 
-export const changeHeaders: z.ZodType<ChangeHeaders> = z.object({
+export const changeHeaders = z.object({
   "idempotency-key": idempotencyKey,
   "if-match": z.string().optional().describe('A version in quotes, or * for "exists"; else 412'),
   "if-none-match": z.string().optional().describe('Only * ("does not exist yet"); else 412'),

@@ -2,12 +2,13 @@
  * /v1/rules: the settings for all counters with a prefix. Every user can read the rules of their own keys; only admins
  * can change rules.
  */
+import type { Frozen } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { readNow } from "@quipu/shard";
 import { decodeRules } from "@quipu/state";
 import { z } from "zod";
 import { errorOf, unexpected } from "../common/outcome-values.ts";
-import { applyRules, documentOf, type RuleDifference, type RuleDocument, ruleSchema } from "../rules/rule-document.ts";
+import { applyRules, documentOf, ruleSchema } from "../rules/rule-document.ts";
 import { databaseQuery, route, type Route } from "./route.ts";
 
 const flag = (what: string): z.ZodDefault<z.ZodBoolean> => z.boolean().default(false).describe(what);
@@ -36,13 +37,9 @@ const changesSchema = z
   })
   .meta({ id: "RuleChanges" });
 
-export interface RuleListReply {
-  readonly rules: readonly RuleDocument[];
-}
+export type RuleListReply = Frozen<z.infer<typeof listSchema>>;
 
-export interface RuleChangesReply {
-  readonly changes: readonly RuleDifference[];
-}
+export type RuleChangesReply = Frozen<z.infer<typeof changesSchema>>;
 
 /** The limit of a request body, which is enough for the rules of 1,000 prefixes. */
 const bodyBytesMax = 1024 * 1024;

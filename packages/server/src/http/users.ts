@@ -1,12 +1,12 @@
 /** /v1/users: lets admins manage users, their rights and their limits, and see their usage. */
-import type { Clock } from "@quipu/core";
+import type { Clock, Frozen } from "@quipu/core";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { defaultLimits, stateResources } from "@quipu/state";
 import { z } from "zod";
 import { type Resource, resources, userLimitsSchema } from "../common/user-limits.ts";
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
 import { catchUp, type MeasuredUser, measureUsers } from "../users/usage.ts";
-import { type ListedUser, prefixesMax } from "../users/users.ts";
+import { prefixesMax } from "../users/users.ts";
 import { type Route, route, type RouteServices } from "./route.ts";
 
 const prefixes = z
@@ -67,31 +67,15 @@ const tokenSchema = z
   .meta({ id: "UserToken" });
 const params = z.object({ name: z.string() });
 
-export interface UserList {
-  readonly users: readonly ListedUser[];
-}
+export type UserList = Frozen<z.infer<typeof listSchema>>;
 
-export interface UserToken {
-  readonly name: string;
-  readonly token: string | null;
-}
+export type UserToken = Frozen<z.infer<typeof tokenSchema>>;
 
-export interface UserUsage {
-  readonly users: readonly (Pick<ListedUser, "name" | "limits"> & {
-    readonly exhausted: readonly Resource[];
-    readonly usage: Readonly<Record<Resource, number>>;
-  })[];
-}
+export type UserUsage = Frozen<z.infer<typeof usageSchema>>;
 
-export interface LimitsOfUser {
-  readonly name: string;
-  readonly limits: UserLimits;
-}
+export type LimitsOfUser = Frozen<z.infer<typeof limitsReply>>;
 
-export interface UserEnded {
-  readonly name: string;
-  readonly releasedHolds: number;
-}
+export type UserEnded = Frozen<z.infer<typeof endReply>>;
 
 async function usageOfAll(
   { users, events, clients, replica }: RouteServices,

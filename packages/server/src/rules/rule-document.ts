@@ -2,7 +2,7 @@
  * Converts rules from and to JSON and YAML documents. Their values are the words of `Q.RULE SET`, so both forms are
  * validated alike.
  */
-import { QuipuError } from "@quipu/core";
+import { type Frozen, QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { changeRules, presentMsOf, type RulesPort } from "@quipu/shard";
 import type { Rule, RuleProperties } from "@quipu/state";
@@ -31,22 +31,9 @@ const properties = {
 };
 
 /** A rule in a document. A missing property is inherited from the next shorter prefix that has it. */
-export interface RuleDocument {
-  readonly prefix: string;
-  readonly min?: string | undefined;
-  readonly max?: string | undefined;
-  readonly every?: string | undefined;
-  readonly zone?: string | undefined;
-  readonly from?: string | undefined;
-  readonly warnBelow?: string | undefined;
-  readonly warnAbove?: string | undefined;
-  readonly onlyUp?: boolean | undefined;
-  readonly overdraft?: boolean | undefined;
-  readonly retention?: string | undefined;
-  readonly refusals?: string | undefined;
-}
+export type RuleDocument = Frozen<z.infer<typeof ruleSchema>>;
 
-export const ruleSchema: z.ZodType<RuleDocument> = z
+export const ruleSchema = z
   .strictObject({
     prefix: z.string().describe("What the keys begin with; the empty one stands for all keys"),
     ...properties,
