@@ -72,7 +72,9 @@ export const settleCommand: Operation = operation("Q.SETTLE", (reply) => {
     else pastWindows.push({ key: replyText(past.key ?? null) ?? "", amount, windowEndMs: Number(past.windowEndMs) });
   }
   const word = replyText(state ?? null);
-  return word === "SETTLED" || word === "LATE" ? new SettleResult(word === "LATE", values, pastWindows) : invalidReply;
+  return word === "SETTLED" || word === "LATE"
+    ? new SettleResult({ isLate: word === "LATE", values, pastWindows })
+    : invalidReply;
 });
 
 export const releaseCommand: Operation = operation("Q.RELEASE", (reply) =>

@@ -5,7 +5,7 @@
 import { int64Parse, namedResult, QuipuError, type ResultFields, resultFields } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { replyQuipuError } from "./reply-errors.ts";
-import { AddWithinResult, Bounds, CompareAndSetResult, GrantResult, ThrottleResult, withJson } from "./results.ts";
+import { AddWithinResult, CompareAndSetResult, GrantResult, ThrottleResult, withJson } from "./results.ts";
 
 /** The reply to any command: integers as bigint, scores of sorted sets as number, other values as text. */
 export type CommandReply = bigint | number | string | null | readonly CommandReply[];
@@ -54,7 +54,9 @@ export const compareAndSet: Operation = operation("CAS", (reply) => {
   const { isSet: ok, value } = namedResult("compareAndSet", itemsOf(reply));
   const number = value === null ? null : readInteger(value);
   if (ok === 0 && value instanceof Uint8Array && number === undefined) return notAnInteger();
-  return (ok === 0 || ok === 1) && number !== undefined ? new CompareAndSetResult(ok === 1, number) : invalidReply;
+  return (ok === 0 || ok === 1) && number !== undefined
+    ? new CompareAndSetResult({ ok: ok === 1, value: number })
+    : invalidReply;
 });
 
 export const deleteCounter: Operation = operation("DEL", (reply) =>
@@ -71,19 +73,30 @@ export const whether: Operation = operation("command", (reply) =>
 
 export const addWithin: Operation = operation("INCREX", (reply) => {
   const { value, applied } = namedResult("addWithin", integersIn(reply));
-  return typeof value === "bigint" && typeof applied === "bigint" ? new AddWithinResult(value, applied) : invalidReply;
+  return typeof value === "bigint" && typeof applied === "bigint"
+    ? new AddWithinResult({ value, applied })
+    : invalidReply;
 });
 
 export const grant: Operation = operation("Q.GRANT", (reply) => {
   const { isNew, value } = namedResult("grant", integersIn(reply));
-  return typeof value === "bigint" ? new GrantResult(isNew === 1n, value) : invalidReply;
+  return typeof value === "bigint" ? new GrantResult({ isNew: isNew === 1n, value }) : invalidReply;
 });
 
 export const throttle: Operation = operation("CL.THROTTLE", (reply) => {
   const numbers = integersIn(reply);
   if (numbers.length !== resultFields.throttle.length || !numbers.every((number) => typeof number === "bigint"))
     return invalidReply;
-  return new ThrottleResult(namedResult("throttle", numbers) as ResultFields<"throttle", bigint>);
+  const fields = namedResult("throttle", numbers) as ResultFields<"throttle", bigint>;
+  const { limit, remaining, resetAfterSeconds } = fields;
+  const retryAfterSeconds = fields.retryAfterSeconds < 0n ? null : fields.retryAfterSeconds;
+  return new ThrottleResult({
+    isLimited: fields.isLimited === 1n,
+    limit,
+    remaining,
+    retryAfterSeconds,
+    resetAfterSeconds,
+  });
 });
 
 /** Any command without scores, with its reply converted to a {@link CommandReply}. */
@@ -145,11 +158,6 @@ export function itemsOf(reply: ReplyValue | undefined): readonly ReplyValue[] {
 /** The items of an array: integers, null, or undefined for anything else. */
 export function integersIn(reply: ReplyValue): readonly (bigint | null | undefined)[] {
   return Array.isArray(reply) ? reply.map((item: ReplyValue) => (item === null ? null : readInteger(item))) : [];
-}
-
-export function boundsOf(items: readonly (bigint | null | undefined)[]): Bounds | undefined {
-  const { min, max } = namedResult("keyRule", items);
-  return min === undefined || max === undefined ? undefined : new Bounds(min, max);
 }
 
 export function readInteger(value: ReplyValue | undefined): bigint | undefined {

@@ -2,7 +2,6 @@
  * Results with several values. JSON has no exact 64-bit integers, and `JSON.stringify` refuses a bigint, so `toJSON`
  * writes them as decimal strings, as HTTP does.
  */
-import type { ResultFields } from "@quipu/core";
 
 /** Converts a bigint to a decimal string, also inside arrays and objects. */
 function forJson(value: unknown): unknown {
@@ -13,7 +12,12 @@ function forJson(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, forJson(each)]));
 }
 
-abstract class Result {
+/** A subclass only declares its fields, and names itself as `Self`. The constructor takes them all. */
+abstract class Result<Self> {
+  constructor(fields: Omit<Self, "toJSON">) {
+    Object.assign(this, fields);
+  }
+
   toJSON(): object {
     return toJSON.call(this);
   }
@@ -33,76 +37,48 @@ export function withJson<Items extends object>(items: Items): Items {
 }
 
 /** The result of {@link Counter.compareAndSet}. `ok` is true if the value was set. */
-export class CompareAndSetResult extends Result {
-  readonly ok: boolean;
+export class CompareAndSetResult extends Result<CompareAndSetResult> {
+  declare readonly ok: boolean;
   /**
    * The value afterwards: the new one, or the current one if it was not as expected. Null if the counter does not
    * exist.
    */
-  readonly value: bigint | null;
-
-  constructor(ok: boolean, value: bigint | null) {
-    super();
-    this.ok = ok;
-    this.value = value;
-  }
+  declare readonly value: bigint | null;
 }
 
 /** The result of {@link Counter.addWithin}. */
-export class AddWithinResult extends Result {
+export class AddWithinResult extends Result<AddWithinResult> {
   /** The value afterwards. */
-  readonly value: bigint;
+  declare readonly value: bigint;
   /** The amount that was added; 0n if the result would be outside the limits. */
-  readonly applied: bigint;
-
-  constructor(value: bigint, applied: bigint) {
-    super();
-    this.value = value;
-    this.applied = applied;
-  }
+  declare readonly applied: bigint;
 }
 
 /** The result of {@link Counter.throttle}. */
-export class ThrottleResult extends Result {
+export class ThrottleResult extends Result<ThrottleResult> {
   /** True if there were too few tokens, so that none was taken. */
-  readonly isLimited: boolean;
+  declare readonly isLimited: boolean;
   /** The capacity of the bucket, in tokens. */
-  readonly limit: bigint;
+  declare readonly limit: bigint;
   /** The number of tokens left in the bucket. */
-  readonly remaining: bigint;
+  declare readonly remaining: bigint;
   /**
    * The seconds until there are enough tokens for this call. Null if the call was not limited, or if it needs more
    * tokens than the bucket can hold.
    */
-  readonly retryAfterSeconds: bigint | null;
+  declare readonly retryAfterSeconds: bigint | null;
   /** The seconds until the bucket is full again. */
-  readonly resetAfterSeconds: bigint;
-
-  constructor(fields: ResultFields<"throttle", bigint>) {
-    super();
-    this.isLimited = fields.isLimited === 1n;
-    this.limit = fields.limit;
-    this.remaining = fields.remaining;
-    this.retryAfterSeconds = fields.retryAfterSeconds < 0n ? null : fields.retryAfterSeconds;
-    this.resetAfterSeconds = fields.resetAfterSeconds;
-  }
+  declare readonly resetAfterSeconds: bigint;
 }
 
 /** The result of {@link Hold.settle}. */
-export class SettleResult extends Result {
+export class SettleResult extends Result<SettleResult> {
   /** True if the hold had expired, and its amounts were taken again. */
-  readonly isLate: boolean;
+  declare readonly isLate: boolean;
   /** The new values, in the order of the amounts. */
-  readonly values: readonly bigint[];
+  declare readonly values: readonly bigint[];
   /** The amounts that count for the window that admitted the hold, if that has ended. They have changed no value. */
-  readonly pastWindows: readonly PastWindow[];
-
-  constructor(isLate: boolean, values: readonly bigint[], pastWindows: readonly PastWindow[]) {
-    super();
-    this.isLate = isLate;
-    this.values = values;
-    this.pastWindows = pastWindows;
-  }
+  declare readonly pastWindows: readonly PastWindow[];
 }
 
 /** An amount that was settled after the end of the window in which it was held. */
@@ -114,17 +90,11 @@ export interface PastWindow {
 }
 
 /** The result of {@link Counter.grant}. */
-export class GrantResult extends Result {
+export class GrantResult extends Result<GrantResult> {
   /** False if the id was used before, so that nothing was added. */
-  readonly isNew: boolean;
+  declare readonly isNew: boolean;
   /** The value afterwards. */
-  readonly value: bigint;
-
-  constructor(isNew: boolean, value: bigint) {
-    super();
-    this.isNew = isNew;
-    this.value = value;
-  }
+  declare readonly value: bigint;
 }
 
 /** Credit that expires. */
@@ -141,26 +111,16 @@ export interface Grant {
  * A hold, as {@link Hold.info} and {@link Client.holds} return it. Once it is settled or released, only its state and
  * its end are known. Times are in milliseconds since the Unix epoch.
  */
-export class HoldInfo extends Result {
-  readonly id: string;
+export class HoldInfo extends Result<HoldInfo> {
+  declare readonly id: string;
   /** An expired hold can still be settled, if its amounts are available. */
-  readonly state: "open" | "expired" | "settled" | "released";
-  readonly owner: string | null;
-  readonly openedAtMs: number | null;
+  declare readonly state: "open" | "expired" | "settled" | "released";
+  declare readonly owner: string | null;
+  declare readonly openedAtMs: number | null;
   /** The time at which it ends, or has ended. */
-  readonly endsAtMs: number;
+  declare readonly endsAtMs: number;
   /** The amount of each counter, by key. */
-  readonly amounts: Readonly<Record<string, bigint>>;
-
-  constructor(fields: Omit<HoldInfo, "toJSON">) {
-    super();
-    this.id = fields.id;
-    this.state = fields.state;
-    this.owner = fields.owner;
-    this.openedAtMs = fields.openedAtMs;
-    this.endsAtMs = fields.endsAtMs;
-    this.amounts = fields.amounts;
-  }
+  declare readonly amounts: Readonly<Record<string, bigint>>;
 }
 
 /** A client that has a lock, has lost it, or waits for it. Times are in milliseconds since the Unix epoch. */
@@ -175,71 +135,43 @@ export interface ListedLock {
   readonly endsAtMs: number;
 }
 
-export class Bounds extends Result {
+export class Bounds<Self = unknown> extends Result<Self> {
   /** The lowest and the highest value that the counter can have. Null if there is no such bound. */
-  readonly min: bigint | null;
-  readonly max: bigint | null;
-
-  constructor(min: bigint | null, max: bigint | null) {
-    super();
-    this.min = min;
-    this.max = max;
-  }
+  declare readonly min: bigint | null;
+  declare readonly max: bigint | null;
 }
 
 /** What holds for a key after {@link Counter.setRule}. */
-export class RuleResult extends Bounds {
+export class RuleResult extends Bounds<RuleResult> {
   /** 0n if the counter does not exist. It may be outside the bounds, and can then only move towards them. */
-  readonly value: bigint;
+  declare readonly value: bigint;
   /** The end of the present window, in milliseconds since 1970. Null if the key has no windows. */
-  readonly windowEndsAtMs: number | null;
-
-  constructor({ min, max }: Bounds, value: bigint, windowEndsAtMs: number | null) {
-    super(min, max);
-    this.value = value;
-    this.windowEndsAtMs = windowEndsAtMs;
-  }
+  declare readonly windowEndsAtMs: number | null;
 }
 
 /** A counter's value, bounds, expiry, holds and grants, as {@link Counter.info} and {@link Client.list} return them. */
-export class CounterInfo extends Result {
-  readonly key: string;
-  readonly value: bigint;
+export class CounterInfo extends Result<CounterInfo> {
+  declare readonly key: string;
+  declare readonly value: bigint;
   /** See {@link Bounds}. */
-  readonly min: bigint | null;
-  readonly max: bigint | null;
+  declare readonly min: bigint | null;
+  declare readonly max: bigint | null;
   /** The time of expiry, in milliseconds since the Unix epoch. Null if the counter does not expire. */
-  readonly expiresAtMs: number | null;
+  declare readonly expiresAtMs: number | null;
   /** The version, which differs after each change. Over HTTP it is the ETag. Empty for a quota that is not used yet. */
-  readonly version: string;
+  declare readonly version: string;
   /** See {@link Counter.available}. */
-  readonly available: bigint | null;
+  declare readonly available: bigint | null;
   /** The amount that open holds will take. `value` still has it. */
-  readonly held: bigint;
+  declare readonly held: bigint;
   /** The amount that open holds will add, as to a quota. */
-  readonly adding: bigint;
+  declare readonly adding: bigint;
   /** The amount that fits below the maximum. Null if there is none. */
-  readonly room: bigint | null;
+  declare readonly room: bigint | null;
   /** The number of open holds. */
-  readonly holds: number;
+  declare readonly holds: number;
   /** The grants that expire, in the order in which they are spent. */
-  readonly grants: readonly Grant[];
-
-  constructor(fields: Omit<CounterInfo, "toJSON">) {
-    super();
-    this.key = fields.key;
-    this.value = fields.value;
-    this.min = fields.min;
-    this.max = fields.max;
-    this.expiresAtMs = fields.expiresAtMs;
-    this.version = fields.version;
-    this.available = fields.available;
-    this.held = fields.held;
-    this.adding = fields.adding;
-    this.room = fields.room;
-    this.holds = fields.holds;
-    this.grants = fields.grants;
-  }
+  declare readonly grants: readonly Grant[];
 
   /** Returns the same names and values as the HTTP API. */
   override toJSON(): object {
@@ -259,68 +191,45 @@ export interface ChangeAuthor {
 }
 
 /** One change in a {@link CounterHistory}. `atMs` is its time, in milliseconds since the Unix epoch. */
-export class CounterChange extends Result {
-  readonly atMs: number;
+export class CounterChange extends Result<CounterChange> {
+  declare readonly atMs: number;
   /** The difference to the previous value. Null if one of the values is not an integer. */
-  readonly change: bigint | null;
+  declare readonly change: bigint | null;
   /** The value after the change. A string if it is not an integer; null if the counter does not exist. */
-  readonly value: bigint | string | null;
+  declare readonly value: bigint | string | null;
   /** The part of `value` that open holds have taken. */
-  readonly held: bigint;
+  declare readonly held: bigint;
   /**
    * The operation of the request, such as `add`. `end` means an expiry or the end of a hold, and `unknown` means
    * changes that are not in the archive.
    */
-  readonly operation: string;
+  declare readonly operation: string;
   /**
    * The number of requests in this change. Equal requests without an idempotency key that arrive together form one
    * change.
    */
-  readonly requests: number;
-  readonly by: ChangeAuthor;
-
-  constructor(fields: Omit<CounterChange, "toJSON">) {
-    super();
-    this.atMs = fields.atMs;
-    this.change = fields.change;
-    this.value = fields.value;
-    this.held = fields.held;
-    this.operation = fields.operation;
-    this.requests = fields.requests;
-    this.by = fields.by;
-  }
+  declare readonly requests: number;
+  declare readonly by: ChangeAuthor;
 }
 
 /**
  * The result of {@link Counter.history}: the changes of a counter in a period. Times are in milliseconds since the Unix
  * epoch.
  */
-export class CounterHistory extends Result {
-  readonly key: string;
+export class CounterHistory extends Result<CounterHistory> {
+  declare readonly key: string;
   /** The value at the end of the period. A string if it is not an integer; null if the counter does not exist. */
-  readonly value: bigint | string | null;
+  declare readonly value: bigint | string | null;
   /** The part of `value` that open holds have taken. */
-  readonly held: bigint;
+  declare readonly held: bigint;
   /** The value before the first change of the period, counting omitted changes too. */
-  readonly before: bigint | string | null;
+  declare readonly before: bigint | string | null;
   /** Changes before this time are not known. */
-  readonly fromMs: number;
+  declare readonly fromMs: number;
   /** The time of the last record that the archive had. */
-  readonly untilMs: number;
+  declare readonly untilMs: number;
   /** The changes, oldest first. */
-  readonly changes: readonly CounterChange[];
+  declare readonly changes: readonly CounterChange[];
   /** The number of earlier changes in the period that were left out because of the limit. */
-  readonly omitted: number;
-
-  constructor(fields: Omit<CounterHistory, "toJSON">) {
-    super();
-    this.key = fields.key;
-    this.value = fields.value;
-    this.held = fields.held;
-    this.before = fields.before;
-    this.fromMs = fields.fromMs;
-    this.untilMs = fields.untilMs;
-    this.changes = fields.changes;
-    this.omitted = fields.omitted;
-  }
+  declare readonly omitted: number;
 }

@@ -5,7 +5,7 @@ import { replyText, type ReplyValue } from "@quipu/protocol";
 import { checkText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, sendAlone } from "./commands.ts";
 import { everyKey, type Lanes } from "./lanes.ts";
-import { boundsOf, integersIn, invalidReply, itemsOf, operation, type Operation, readInteger } from "./operations.ts";
+import { integersIn, invalidReply, itemsOf, operation, type Operation, readInteger } from "./operations.ts";
 
 /**
  * The properties of a rule. An omitted property stays as it is. Null means no value, even if the rule of a shorter
@@ -158,10 +158,9 @@ export async function listRules(lanes: Lanes, prefix: string): Promise<readonly 
 }
 
 export const setKeyRule: Operation = operation("Q.BOUND", (reply) => {
-  const items = integersIn(reply);
-  const [bounds, { value, windowEndsAtMs }] = [boundsOf(items), namedResult("keyRule", items)];
-  if (bounds === undefined || typeof value !== "bigint" || windowEndsAtMs === undefined) return invalidReply;
-  return new RuleResult(bounds, value, windowEndsAtMs === null ? null : Number(windowEndsAtMs));
+  const { min, max, value, windowEndsAtMs: end } = namedResult("keyRule", integersIn(reply));
+  if (min === undefined || max === undefined || typeof value !== "bigint" || end === undefined) return invalidReply;
+  return new RuleResult({ min, max, value, windowEndsAtMs: end === null ? null : Number(end) });
 });
 
 const keyRuleNames: Readonly<Record<string, keyof KeyRule>> = {
