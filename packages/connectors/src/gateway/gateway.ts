@@ -2,11 +2,10 @@
  * `quipu gateway`: one address for a whole cluster, for clients that support only one. It stores nothing, so you can
  * run several.
  */
-import type { Server } from "node:net";
 import { isLoopback } from "@quipu/core";
 import { descriptorLimit } from "@quipu/platform/connections/client-slots";
 import { Closers } from "@quipu/platform/process/closers";
-import { listenFailure } from "@quipu/platform/process/listen-failure";
+import { listenOn } from "@quipu/platform/process/listen-failure";
 import { clientsWithoutTls, type ClientTls } from "@quipu/platform/tls/tls-listener";
 import { GatewayNodes, type GatewayNodesOptions } from "./gateway-nodes.ts";
 import { HttpProxy } from "./http-proxy.ts";
@@ -48,9 +47,9 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   try {
     await nodes.start();
     closers.add("the health checks", () => nodes.close());
-    const respPort = await listen(resp.server, "--resp-port", bind, options.respPort);
+    const respPort = await listenOn(resp.server, "--resp-port", bind, options.respPort);
     closers.add("RESP", () => resp.close());
-    const httpPort = await listen(http.server, "--http-port", bind, options.httpPort);
+    const httpPort = await listenOn(http.server, "--http-port", bind, options.httpPort);
     closers.add("HTTP", () => http.close());
     return {
       respPort,
@@ -64,17 +63,4 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     await closers.closeAll();
     throw error;
   }
-}
-
-async function listen(server: Server, setting: string, bind: string, port: number): Promise<number> {
-  await new Promise<void>((resolve, reject) => {
-    const fail = (error: Error): void => reject(listenFailure(error, setting, bind, port));
-    server.once("error", fail);
-    server.listen({ host: bind, port }, () => {
-      server.off("error", fail);
-      resolve();
-    });
-  });
-  const address = server.address();
-  return typeof address === "object" && address !== null ? address.port : port;
 }

@@ -4,7 +4,7 @@
  */
 import type { Server } from "node:http";
 import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
-import { listenFailure } from "../process/listen-failure.ts";
+import { listenOn } from "../process/listen-failure.ts";
 
 /** The number of connections that may wait: enough for probes and early clients. Any more are closed. */
 const waitingMax = 1_024;
@@ -32,10 +32,9 @@ export class HeldPort {
       socket.on("error", () => waiting.delete(socket));
     });
     listener.maxConnections = waitingMax;
-    await new Promise<void>((resolve, reject) => {
-      listener.once("error", (error) => reject(listenFailure(error, "--http-port", bind, port)));
-      listener.listen(port, bind, resolve);
-    });
+    await listenOn(listener, "--http-port", bind, port);
+    // A connection that cannot be accepted must not end the process.
+    listener.on("error", () => undefined);
     return new HeldPort(bind, listener, waiting);
   }
 

@@ -28,7 +28,7 @@ import {
 import { featureLevelMax, firstFeatureLevel } from "@quipu/state";
 import { descriptorLimit } from "../connections/client-slots.ts";
 import { UnauthenticatedConnections } from "../connections/unauthenticated.ts";
-import { listenFailure } from "../process/listen-failure.ts";
+import { listenOn } from "../process/listen-failure.ts";
 import type { Log } from "../process/log.ts";
 import { mismatchOf } from "./handshake.ts";
 import { IncomingLinks } from "./incoming-links.ts";
@@ -224,14 +224,7 @@ export class PeerTransport implements PeerLinks {
 
   async #open(): Promise<void> {
     const { host, port } = this.#options.listen;
-    try {
-      await new Promise<void>((resolve, reject) => {
-        this.#server.once("error", reject);
-        this.#server.listen({ host, port }, resolve);
-      });
-    } catch (error) {
-      throw listenFailure(error, "--peer-port", host, port);
-    }
+    await listenOn(this.#server, "--peer-port", host, port);
     const { clock, log } = this.#options;
     this.#server.on("error", (error) => log.warn({ reason: error.message }, "the peer port failed"));
     const { beatMs } = this.#settings;

@@ -1,4 +1,6 @@
 /** Explains why a port could not be opened, and what to do. */
+import { once } from "node:events";
+import type { AddressInfo, Server } from "node:net";
 import { QuipuError } from "@quipu/core";
 
 /** Converts an error of `listen` into a QuipuError. `setting` is the flag that chooses the port. */
@@ -34,4 +36,20 @@ export function listenFailure(error: unknown, setting: string, bind: string, por
   return new QuipuError("INVALID_CONFIGURATION", `cannot listen on ${bind} port ${port}: ${reason} (${setting})`, {
     cause: error,
   });
+}
+
+/** Makes `server` listen, and returns its port. `setting` is the flag that chooses another port. */
+export async function listenOn(
+  server: Server,
+  setting: string,
+  host: string,
+  port: number,
+  backlog?: number,
+): Promise<number> {
+  try {
+    await once(server.listen({ host, port, backlog }), "listening");
+  } catch (error) {
+    throw listenFailure(error, setting, host, port);
+  }
+  return (server.address() as AddressInfo).port;
 }

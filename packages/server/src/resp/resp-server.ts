@@ -4,7 +4,7 @@ import { type Clock, type Lineage, type Random, withTimeout } from "@quipu/core"
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type ClientStream, refuseConnection } from "@quipu/platform/connections/client-stream";
-import { listenFailure } from "@quipu/platform/process/listen-failure";
+import { listenOn } from "@quipu/platform/process/listen-failure";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
@@ -241,15 +241,9 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   }
 
   async listen(): Promise<void> {
-    await new Promise<void>((resolve, reject) => {
-      const setting = this.cluster === undefined ? "--resp-port" : "--cluster-port";
-      this.#server.once("error", (error) => reject(listenFailure(error, setting, this.bind, this.#setup.port)));
-      this.#server.listen({ host: this.bind, port: this.#setup.port, backlog: connectionBacklog }, resolve);
-    });
-    this.#server.removeAllListeners("error");
+    const setting = this.cluster === undefined ? "--resp-port" : "--cluster-port";
+    this.#port = await listenOn(this.#server, setting, this.bind, this.#setup.port, connectionBacklog);
     this.#server.on("error", (error) => this.#setup.log.error({ error: error.message }, "the RESP listener failed"));
-    const address = this.#server.address();
-    if (typeof address === "object" && address !== null) this.#port = address.port;
   }
 
   accept(socket: ClientStream, user?: User): void {
