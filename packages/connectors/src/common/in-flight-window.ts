@@ -14,19 +14,19 @@ export class Window {
     return this.#open < this.#limit && this.#failure === undefined;
   }
 
-  /** Counts new work. `weight` allows limits in other units, such as bytes. */
-  enter(weight: number = 1): void {
+  /** Counts `work` until it has ended. `weight` allows limits in other units, such as bytes. */
+  add(work: Promise<unknown>, weight: number = 1): void {
     this.#open += weight;
-  }
-
-  leave(weight: number = 1): void {
-    this.#open -= weight;
-    if (this.#open <= this.#wakeBelow) this.#wakeUp();
-  }
-
-  fail(error: unknown): void {
-    this.#failure ??= { error };
-    this.#wakeUp();
+    work.then(
+      () => {
+        this.#open -= weight;
+        if (this.#open <= this.#wakeBelow) this.#wakeUp();
+      },
+      (error: unknown) => {
+        this.#failure ??= { error };
+        this.#wakeUp();
+      },
+    );
   }
 
   /** Waits until half of the window is free, so that the next requests form large batches again. */

@@ -72,26 +72,16 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
   const report = new Report();
   const window = new Window(changesOpenMax);
   const write = async (entry: BoundedEntry): Promise<void> => {
-    const weight = weightOf(entry);
     if (!window.hasRoom) await window.room();
-    window.enter(weight);
     const creating = isField(entry) ? createField(target, entry, overwrites) : createBounded(target, entry, overwrites);
-    creating.then(
-      (result) => {
-        report.count(result);
-        window.leave(weight);
-      },
-      (error: unknown) => window.fail(error),
-    );
+    const counted = creating.then((result) => report.count(result));
+    window.add(counted, weightOf(entry));
   };
   // The SDK keeps the order of the changes of a key, so a counter that follows gets the window of its rule.
   const setKeyRule = async ({ key, properties }: KeyRuleRecord): Promise<void> => {
     if (!window.hasRoom) await window.room();
-    window.enter(1);
-    target.run(["Q.BOUND", key, ...properties.split(" ")]).then(
-      () => window.leave(1),
-      (error: unknown) => window.fail(errorOfRule(decodeUtf8(key), error)),
-    );
+    const bounded = target.run(["Q.BOUND", key, ...properties.split(" ")]);
+    window.add(bounded.catch((error: unknown) => Promise.reject(errorOfRule(decodeUtf8(key), error) as Error)));
   };
   for await (const record of readRecords(options, report)) {
     if ("properties" in record) {

@@ -165,13 +165,8 @@ class ChangeRun {
       const entry = read.get(addition.key);
       if (entry === undefined || !isField(entry) || !isEqual(entry.key, next.key)) continue;
       if (!window.hasRoom) await window.room();
-      const weight = weightOf(entry);
-      window.enter(weight);
       // The addition reports a refusal.
-      createField(this.#options.target, { ...entry, value: encodeUtf8("0") }, false).then(
-        () => window.leave(weight),
-        (error: unknown) => window.fail(error),
-      );
+      window.add(createField(this.#options.target, { ...entry, value: encodeUtf8("0") }, false), weightOf(entry));
     }
   }
 
@@ -182,55 +177,40 @@ class ChangeRun {
       taken.set(name, header);
       return;
     }
-    const weight = weightOf(header);
-    window.enter(weight);
-    expireCollection(this.#options.target, header, isExtended(header, before)).then(
-      (refusal) => {
-        if (refusal === undefined) taken.set(name, header);
-        else this.#count(refusal);
-        window.leave(weight);
-      },
-      (error: unknown) => window.fail(error),
-    );
+    const expired = expireCollection(this.#options.target, header, isExtended(header, before)).then((refusal) => {
+      if (refusal === undefined) taken.set(name, header);
+      else this.#count(refusal);
+    });
+    window.add(expired, weightOf(header));
   }
 
   #change(content: PartContent, name: string, change: OtherChange, window: Window): void {
     const { target, overwrites } = this.#options;
     const weight = weightOf(change.entry, change.step.type === "replace" ? change.step.from : undefined);
-    window.enter(weight);
-    makeChange(target, change, overwrites).then(
-      (result) => {
-        this.#note(content, name, this.#judge(content, name, change, result));
-        window.leave(weight);
-      },
-      (error: unknown) => window.fail(error),
-    );
+    const note = (result: Result): void => this.#note(content, name, this.#judge(content, name, change, result));
+    window.add(makeChange(target, change, overwrites).then(note), weight);
   }
 
   #create(content: PartContent, creations: ReadonlyMap<string, OtherChange>, window: Window): void {
     const entries = [...creations.values()].map(({ entry }) => entry);
     const weight = entries.reduce((sum, entry) => sum + weightOf(entry), 0);
-    window.enter(weight);
-    this.#options.target.bulk.runAll(entries.map(creationOf)).then(
-      (replies) => {
-        // These errors do not concern one entry, so it is useless to try them one by one.
-        const loss = replies.find(
-          (reply) => reply instanceof QuipuError && (reply.outcome === "unknown" || reply.code === "CONNECTION_LOST"),
-        );
-        if (loss !== undefined) return window.fail(loss);
-        let at = 0;
-        for (const [name, change] of creations) {
-          const present = replies[at++];
-          if (present === null) this.#note(content, name, "created");
-          else if (present instanceof Uint8Array && isEqual(present, change.entry.value) && !this.#options.overwrites)
-            this.#note(content, name, this.#judge(content, name, change, "unchanged"));
-          // The creation was refused, or Quipu has another value.
-          else this.#change(content, name, change, window);
-        }
-        window.leave(weight);
-      },
-      (error: unknown) => window.fail(error),
-    );
+    const created = this.#options.target.bulk.runAll(entries.map(creationOf)).then((replies) => {
+      // These errors do not concern one entry, so it is useless to try them one by one.
+      const loss = replies.find(
+        (reply) => reply instanceof QuipuError && (reply.outcome === "unknown" || reply.code === "CONNECTION_LOST"),
+      );
+      if (loss !== undefined) throw loss as QuipuError;
+      let at = 0;
+      for (const [name, change] of creations) {
+        const present = replies[at++];
+        if (present === null) this.#note(content, name, "created");
+        else if (present instanceof Uint8Array && isEqual(present, change.entry.value) && !this.#options.overwrites)
+          this.#note(content, name, this.#judge(content, name, change, "unchanged"));
+        // The creation was refused, or Quipu has another value.
+        else this.#change(content, name, change, window);
+      }
+    });
+    window.add(created, weight);
   }
 
   async #add(part: number, job: AdditionJob, content: PartContent): Promise<void> {

@@ -204,15 +204,11 @@ async function repair(target: Pick<Client, "transaction">, id: string, result: R
   for (const [index, drift] of result.drifts.entries()) {
     if (drift.problem !== undefined) continue;
     if (!window.hasRoom) await window.room();
-    window.enter();
-    repairOne(target, drift, `${id}:${index}`).then(
-      (problem) => {
-        if (problem === undefined) result.repaired += 1;
-        else drift.problem = problem;
-        window.leave();
-      },
-      (error: unknown) => window.fail(error),
-    );
+    const repaired = repairOne(target, drift, `${id}:${index}`).then((problem) => {
+      if (problem === undefined) result.repaired += 1;
+      else drift.problem = problem;
+    });
+    window.add(repaired);
   }
   await window.empty();
 }

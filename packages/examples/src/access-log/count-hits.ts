@@ -26,19 +26,14 @@ export async function countHits(options: CountHitsOptions): Promise<number> {
   let acknowledgedAdds = 0;
   const acknowledged = (): void => {
     acknowledgedAdds += 1;
-    window.leave();
     if (acknowledgedAdds % fieldCount === 0) options.onProgress?.(acknowledgedAdds / fieldCount);
   };
-  const refused = (error: unknown): void => window.fail(error);
   for await (const hit of options.hits) {
     hits += 1;
     for (const field of options.fields) {
       if (!window.hasRoom) await window.room();
-      window.enter();
-      options.client
-        .counter(counterKey(options.prefix, field, hit[field]))
-        .add(1)
-        .then(acknowledged, refused);
+      const counter = options.client.counter(counterKey(options.prefix, field, hit[field]));
+      window.add(counter.add(1).then(acknowledged));
     }
   }
   await window.empty();
