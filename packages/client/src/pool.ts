@@ -3,7 +3,7 @@
  * links to avoid, the usual latency, and the retry budget.
  */
 import type { Clock, QuipuError } from "@quipu/core";
-import { type Balancer, createBalancer, LatencyQuantile, RetryBudget, retryBudgetDefaults } from "@quipu/routing";
+import { Balancer, LatencyQuantile, RetryBudget } from "@quipu/routing";
 import { askForNodes, type ClusterNode } from "./discovery.ts";
 import { type Address, type Endpoint, endpointName, linksMax } from "./endpoints.ts";
 import { Link } from "./link.ts";
@@ -54,8 +54,8 @@ export class Pool {
     this.#clock = options.ports.clock;
     this.#events = events;
     this.balanced = address.endpoints.length > 1 || options.discover === true;
-    this.#balancer = createBalancer({ policy: options.balancer, random: options.ports.random, zone: options.zone });
-    this.budget = new RetryBudget(retryBudgetDefaults, this.#clock.monotonicMs());
+    this.#balancer = new Balancer({ policy: options.balancer, random: options.ports.random, zone: options.zone });
+    this.budget = new RetryBudget(this.#clock.monotonicMs());
   }
 
   start(): void {

@@ -4,7 +4,7 @@
  */
 import { type Client, type ClientOptions, connect, sessionsMax } from "quipudb-client";
 import { SeededRandom } from "@quipu/core";
-import { policyNames, retryBudgetDefaults } from "@quipu/routing";
+import { policyNames, retriesPerSecond, savedRetriesMax } from "@quipu/routing";
 import { beforeEach, describe, expect, test } from "vitest";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
 import { VirtualClock } from "quipudb-client/testing";
@@ -152,7 +152,7 @@ describe("retry budget", () => {
       const seconds = 30;
       await clock.pass(seconds * 1000);
       const sent = received().reduce((sum, count) => sum + count, 0) - before;
-      const byBudget = retryBudgetDefaults.tokensMax + seconds * retryBudgetDefaults.perSecond + 16;
+      const byBudget = savedRetriesMax + seconds * retriesPerSecond + 16;
       // A pause lasts 50 ms at least; behind it every batch is sent once.
       expect(sent).toBeLessThanOrEqual(16 + byBudget + 20 * seconds * 16);
       // Lost links rest as well, so a pause is seldom due: without the budget there would be 1,108.

@@ -24,32 +24,6 @@ export interface EndpointTraits {
   readonly zone?: string | undefined;
 }
 
-/**
- * Chooses among endpoints, which are identified by index in the order in which they were added. All times are in ms,
- * from one monotonic clock.
- */
-export interface Balancer {
-  /** Adds an endpoint and returns its index. With `index`, it replaces an endpoint that has no open requests. */
-  add(traits?: EndpointTraits, index?: number): number;
-  /** Sets whether requests can be sent to the endpoint at all. An endpoint that comes back gets a slow start. */
-  setUp(index: number, up: boolean, nowMs: number): void;
-  /**
-   * Returns the endpoint for a request, or undefined if there is none. It is never down or not `usable`, and is an
-   * ejected one only if all are ejected. `present` is the endpoint that the caller has used so far; some policies keep
-   * it unless another is better.
-   */
-  pick(nowMs: number, usable?: (index: number) => boolean, present?: number): number | undefined;
-  /** Reports that a request was sent to the endpoint. */
-  started(index: number): void;
-  /**
-   * Reports that a request has ended; call it exactly once for each `started`. `failed` means no answer, or an error
-   * that another endpoint might not have given. Omit the latency if it does not reflect speed, for example for a
-   * connection that was open for hours.
-   */
-  finished(index: number, result: "succeeded" | "failed", latencyMs: number | undefined, nowMs: number): void;
-  isEjected(index: number, nowMs: number): boolean;
-}
-
 export interface BalancerOptions {
   readonly policy: PolicyName;
   readonly random: Random;
@@ -57,11 +31,11 @@ export interface BalancerOptions {
   readonly zone?: string | undefined;
 }
 
-export function createBalancer(options: BalancerOptions): Balancer {
-  return new PolicyBalancer(options);
-}
-
-class PolicyBalancer implements Balancer {
+/**
+ * Chooses among endpoints, which are identified by index in the order in which they were added. All times are in ms,
+ * from one monotonic clock.
+ */
+export class Balancer {
   readonly #endpoints: EndpointLoad[] = [];
   readonly #ejection = new OutlierEjection(this.#endpoints);
   readonly #random: Random;
@@ -72,6 +46,7 @@ class PolicyBalancer implements Balancer {
     this.#choose = policy(options.policy, options.random, options.zone);
   }
 
+  /** Adds an endpoint and returns its index. With `index`, it replaces an endpoint that has no open requests. */
   add(traits: EndpointTraits = {}, index: number = this.#endpoints.length): number {
     const { weight = 1, zone } = traits;
     invariant(Number.isSafeInteger(weight) && weight > 0, `a weight must be an integer > 0: ${weight}`);
@@ -79,12 +54,18 @@ class PolicyBalancer implements Balancer {
     return index;
   }
 
+  /** Sets whether requests can be sent to the endpoint at all. An endpoint that comes back gets a slow start. */
   setUp(index: number, up: boolean, nowMs: number): void {
     const endpoint = this.#at(index);
     if (up && !endpoint.up) endpoint.warmFromMs = Math.max(endpoint.warmFromMs, nowMs);
     endpoint.up = up;
   }
 
+  /**
+   * Returns the endpoint for a request, or undefined if there is none. It is never down or not `usable`, and is an
+   * ejected one only if all are ejected. `present` is the endpoint that the caller has used so far; some policies keep
+   * it unless another is better.
+   */
   pick(nowMs: number, usable: (index: number) => boolean = () => true, present?: number): number | undefined {
     const able = this.#endpoints.filter((endpoint) => endpoint.up && usable(endpoint.index));
     if (able.length <= 1) return able[0]?.index;
@@ -98,10 +79,16 @@ class PolicyBalancer implements Balancer {
     return this.#choose(others, nowMs).index;
   }
 
+  /** Reports that a request was sent to the endpoint. */
   started(index: number): void {
     this.#at(index).outstanding++;
   }
 
+  /**
+   * Reports that a request has ended; call it exactly once for each `started`. `failed` means no answer, or an error
+   * that another endpoint might not have given. Omit the latency if it does not reflect speed, for example for a
+   * connection that was open for hours.
+   */
   finished(index: number, result: "succeeded" | "failed", latencyMs: number | undefined, nowMs: number): void {
     const endpoint = this.#at(index);
     invariant(endpoint.outstanding > 0, `endpoint ${index} finished a request that was never started`);

@@ -2,7 +2,7 @@
  * Request routing: the slot of a key (as defined by Redis Cluster), the shard of a slot, and the choice among several
  * endpoints. Pure.
  */
-export { type Balancer, type BalancerOptions, createBalancer, type EndpointTraits, slowStartMs } from "./balancer.ts";
+export { Balancer, type BalancerOptions, type EndpointTraits, slowStartMs } from "./balancer.ts";
 export { LatencyQuantile } from "./latency-quantile.ts";
 export {
   consecutiveFailuresMax,
@@ -12,7 +12,7 @@ export {
   rateWindowMs,
 } from "./outlier-ejection.ts";
 export { type PolicyName, policyNames } from "./policies.ts";
-export { RetryBudget, retryBudgetDefaults, type RetryBudgetOptions } from "./retry-budget.ts";
+export { retriesPerSecond, RetryBudget, savedRetriesMax } from "./retry-budget.ts";
 export {
   type AnnouncedMerge,
   firstEpoch,

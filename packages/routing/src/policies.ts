@@ -2,16 +2,7 @@
 import { type Random, unreachable } from "@quipu/core";
 import type { EndpointLoad } from "./endpoint-load.ts";
 
-export type PolicyName =
-  | "random"
-  | "round-robin"
-  | "weighted"
-  | "least-outstanding"
-  | "power-of-two-choices"
-  | "latency-aware"
-  | "locality";
-
-export const policyNames: readonly PolicyName[] = [
+export const policyNames = [
   "random",
   "round-robin",
   "weighted",
@@ -19,7 +10,9 @@ export const policyNames: readonly PolicyName[] = [
   "power-of-two-choices",
   "latency-aware",
   "locality",
-];
+] as const;
+
+export type PolicyName = (typeof policyNames)[number];
 
 /**
  * Chooses one of `candidates`, which are at least one and sorted by index. `present` is the endpoint that the caller

@@ -2,9 +2,8 @@
 import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import {
-  type Balancer,
+  Balancer,
   consecutiveFailuresMax,
-  createBalancer,
   ejectedMax,
   ejectionFirstMs,
   ejectionMaxMs,
@@ -18,7 +17,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 function make(policy: PolicyName, traits: readonly EndpointTraits[], seed = 1, zone?: string): Balancer {
-  const balancer = createBalancer({ policy, random: new SeededRandom(seed), zone });
+  const balancer = new Balancer({ policy, random: new SeededRandom(seed), zone });
   for (const each of traits) balancer.add(each);
   return balancer;
 }

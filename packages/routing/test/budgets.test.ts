@@ -6,11 +6,10 @@ import { describe, expect, test } from "vitest";
 
 describe("RetryBudget", () => {
   test("over every stretch: at most burst + share of requests + so many per second", () => {
-    const event = fc.record({ ms: fc.nat(400), requests: fc.nat(8), retries: fc.nat(20) });
+    const event = fc.record({ ms: fc.nat(400), requests: fc.nat(8), retries: fc.nat(100) });
     fc.assert(
       fc.property(fc.array(event, { maxLength: 60 }), (script) => {
-        const options = { share: 0.25, perSecond: 10, tokensMax: 16 };
-        const budget = new RetryBudget(options, 0);
+        const budget = new RetryBudget(0);
         const made: { readonly nowMs: number; readonly requests: number; readonly retries: number }[] = [];
         let nowMs = 0;
         for (const { ms, requests, retries } of script) {
@@ -27,7 +26,7 @@ describe("RetryBudget", () => {
             requests += made[to]?.requests ?? 0;
             retries += made[to]?.retries ?? 0;
             const seconds = ((made[to]?.nowMs ?? 0) - (made[from]?.nowMs ?? 0)) / 1000;
-            expect(retries).toBeLessThanOrEqual(16 + requests * 0.25 + seconds * 10 + 1e-6);
+            expect(retries).toBeLessThanOrEqual(200 + requests * 0.2 + seconds * 10 + 1e-6);
           }
         }
       }),
@@ -35,18 +34,18 @@ describe("RetryBudget", () => {
   });
 
   test("grants what it says it affords", () => {
-    const budget = new RetryBudget({ share: 0.5, perSecond: 1, tokensMax: 3 }, 0);
-    expect(budget.affords(3, 0)).toBe(true);
-    expect(budget.affords(4, 0)).toBe(false);
-    expect([1, 2, 3, 4].map(() => budget.withdraw(0))).toEqual([true, true, true, false]);
-    budget.deposit();
+    const budget = new RetryBudget(0);
+    expect(budget.affords(200, 0)).toBe(true);
+    expect(budget.affords(201, 0)).toBe(false);
+    expect(Array.from({ length: 201 }, () => budget.withdraw(0)).indexOf(false)).toBe(200);
+    for (let request = 0; request < 4; request++) budget.deposit();
     expect(budget.withdraw(0)).toBe(false);
     budget.deposit();
     expect(budget.withdraw(0)).toBe(true);
-    expect(budget.withdraw(999)).toBe(false);
-    expect(budget.withdraw(1000)).toBe(true);
+    expect(budget.withdraw(50)).toBe(false);
+    expect(budget.withdraw(100)).toBe(true);
     // A clock that stands still or goes back earns no retries.
-    expect(budget.withdraw(500)).toBe(false);
+    expect(budget.withdraw(50)).toBe(false);
   });
 });
 

@@ -6,7 +6,7 @@
 import { type Clock, ClusterPin, lineageHeader, parseLineage, QuipuError, type Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
-import { type Balancer, createBalancer, type PolicyName } from "@quipu/routing";
+import { Balancer, type PolicyName } from "@quipu/routing";
 import { Controller } from "@quipu/shard";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { type NodeAddresses, nodesIn, requireCluster, urlOf, withoutParameters } from "./discovery.ts";
@@ -60,7 +60,7 @@ export class GatewayNodes {
       for (const node of this.all) this.#setReady(node, false, "its cluster has a successor");
     });
     const { policy, random, zone } = options;
-    this.#balancer = createBalancer({ policy, random, zone });
+    this.#balancer = new Balancer({ policy, random, zone });
   }
 
   get all(): readonly GatewayNode[] {
