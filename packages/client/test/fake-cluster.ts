@@ -166,7 +166,9 @@ export class FakeServer {
     connection.parser.feed(bytes);
     while (connection.parser.next() === "command") {
       const { parser } = connection;
-      const args = Array.from({ length: parser.argumentCount }, (_, index) => parser.argumentText(index));
+      const args = Array.from({ length: parser.argumentCount }, (_, index) =>
+        Buffer.from(parser.argument(index)).toString(),
+      );
       this.#answer(args, writer);
       if (args[0] !== "Q.BATCH") continue;
       if (this.cutsOnBatch) this.#cut(connection);

@@ -105,7 +105,8 @@ export class FakeServer {
       parser.feed(chunk);
       while (ending !== "at once" && parser.next() === "command") {
         const args: string[] = [];
-        for (let index = 0; index < parser.argumentCount; index++) args.push(parser.argumentText(index));
+        for (let index = 0; index < parser.argumentCount; index++)
+          args.push(Buffer.from(parser.argument(index)).toString());
         this.commands.push(args);
         const before = writer.length;
         const fault = this.#answer(args, writer);

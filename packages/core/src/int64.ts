@@ -4,7 +4,6 @@
  * An {@link Int64} is a `number` if and only if it is a safe integer, otherwise a `bigint` within [-2^63, 2^63 - 1].
  * The representation is canonical: equal values are `===`.
  */
-import { invariant } from "./invariant.ts";
 
 /** Canonical: `number` for safe integers, `bigint` beyond them. */
 export type Int64 = number | bigint;
@@ -88,9 +87,4 @@ export function int64Format(value: Int64): string {
 export function isInt64(value: Int64): boolean {
   if (typeof value === "number") return Number.isSafeInteger(value) && !Object.is(value, -0);
   return int64FromBigInt(value) === value;
-}
-
-/** Checks that a value of unknown origin is a canonical Int64; otherwise it is a bug of the caller. */
-export function assertInt64(value: Int64): void {
-  invariant(isInt64(value), `not a canonical int64: ${value}${typeof value === "bigint" ? "n" : ""}`);
 }

@@ -23,7 +23,6 @@ export {
 } from "./errors.ts";
 export type { Frozen } from "./frozen.ts";
 export {
-  assertInt64,
   type Int64,
   int64Add,
   int64Compare,

@@ -33,8 +33,6 @@ export interface PeerStatus extends Readonly<Traffic> {
   readonly cluster: number | undefined;
   readonly queuedBytes: number;
   readonly roundTripMs: number | undefined;
-  /** Time since the last bytes from the node arrived. Undefined if there is no link in either direction. */
-  readonly lastHeardMsAgo: number | undefined;
   /** The reason why the node is unreachable: the last refusal or failure. Cleared when a link is up again. */
   readonly problem: string | undefined;
 }

@@ -1,6 +1,5 @@
 /** Int64 against `bigint` arithmetic as the model: results are exact, canonical, and never beyond 64 bits. */
 import {
-  assertInt64,
   type Int64,
   int64Add,
   int64Compare,
@@ -10,7 +9,7 @@ import {
   int64Min,
   int64Negate,
   int64Parse,
-  InvariantViolation,
+  isInt64,
 } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
@@ -56,7 +55,7 @@ describe("arithmetic", () => {
       fc.property(int64Value, int64Value, (left, right) => {
         const sum = int64Add(canonical(left), canonical(right));
         expect(sum).toBe(model(left + right)); // toBe tells 0 from -0.
-        if (sum !== undefined) assertInt64(sum);
+        if (sum !== undefined) expect(isInt64(sum)).toBe(true);
       }),
       runs,
     );
@@ -139,9 +138,9 @@ describe("text", () => {
   });
 });
 
-test("assertInt64 takes the canonical form only", () => {
-  for (const edge of edges.filter(fits)) assertInt64(canonical(edge));
+test("isInt64 takes the canonical form only", () => {
+  for (const edge of edges.filter(fits)) expect(isInt64(canonical(edge))).toBe(true);
   for (const bad of [0.5, Number.NaN, Number.POSITIVE_INFINITY, -0, 2 ** 53, 0n, 1n, safeMax, int64Max + 1n]) {
-    expect(() => assertInt64(bad), String(bad)).toThrow(InvariantViolation);
+    expect(isInt64(bad), String(bad)).toBe(false);
   }
 });

@@ -34,7 +34,6 @@ export {
   decodeJournalRecord,
   encodeJournalCut,
   encodeJournalEntry,
-  encodeJournalRecord,
   type JournalRecord,
 } from "./peer/journal-record.ts";
 export { decodeHello, encodeHello, helloNonceBytes, isNodeName, type LinkHello } from "./peer/link-hello.ts";

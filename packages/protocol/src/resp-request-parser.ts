@@ -16,7 +16,6 @@ import {
   unauthenticatedArgumentsMax,
   unauthenticatedBulkBytesMax,
 } from "./resp-limits.ts";
-import { decodeUtf8 } from "./utf8.ts";
 
 /** `command`: read its arguments. `more`: feed the next chunk. `error`: reply with errorText and close. */
 export type RequestEvent = "command" | "more" | "error";
@@ -80,10 +79,6 @@ export class RespRequestParser {
   /** A view that is valid until the next feed(); copy it to keep it longer. */
   argument(index: number): Uint8Array {
     return this.#window.bytes.subarray(this.#starts[index], this.#ends[index]);
-  }
-
-  argumentText(index: number): string {
-    return decodeUtf8(this.#window.bytes, this.#starts[index] as number, this.#ends[index] as number);
   }
 
   /** Approximate size of the allocated memory. */

@@ -31,10 +31,8 @@ const typeOf = {
   set: 126, // ~
   push: 62, // >
   null: 95, // _
-  boolean: 35, // #
   double: 44, // ,
   verbatim: 61, // =
-  bigNumber: 40, // (
 } as const;
 
 export class RespWriter {
@@ -169,25 +167,13 @@ export class RespWriter {
     else this.bulkText(text);
   }
 
-  /** RESP3 `#t`; in RESP2 the integers 1 and 0. */
-  boolean(value: boolean): void {
-    if (this.version === 3) this.#line(typeOf.boolean, value ? "t" : "f");
-    else this.integer(value ? 1 : 0);
-  }
-
-  /** Readable text, such as INFO. RESP3 `=` with a format of three letters; in RESP2 a bulk string. */
-  verbatim(text: string, format: "txt" | "mkd" = "txt"): void {
+  /** Readable text, such as INFO. RESP3 `=` with the format `txt`; in RESP2 a bulk string. */
+  verbatim(text: string): void {
     if (this.version === 2) return this.bulkText(text);
     this.#blob(typeOf.verbatim, utf8Length(text) + 4);
-    this.#length = writeUtf8(`${format}:`, this.#buffer, this.#length);
+    this.#length = writeUtf8("txt:", this.#buffer, this.#length);
     this.#length = writeUtf8(text, this.#buffer, this.#length);
     this.#endLine();
-  }
-
-  /** An integer beyond 64 bits. RESP3 `(`; in RESP2 a bulk string. */
-  bigNumber(value: bigint): void {
-    if (this.version === 3) this.#line(typeOf.bigNumber, value.toString());
-    else this.bulkText(value.toString());
   }
 
   /**

@@ -22,10 +22,12 @@ import {
   decodeLogStart,
   encodeEntry,
   encodeGroupState,
-  encodeJournalRecord,
+  encodeJournalCut,
+  encodeJournalEntry,
   encodeLogStart,
-  groupStateBytesMax,
   type GroupState,
+  groupStateBytesMax,
+  type JournalRecord,
 } from "@quipu/protocol";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -255,4 +257,8 @@ function rawStart(configuration: Configuration, index: number = 1, term: number 
     return bytes;
   });
   return Uint8Array.from([1, index, term, ...lists.flatMap((bytes) => [...bytes])]);
+}
+
+function encodeJournalRecord(record: JournalRecord): Uint8Array {
+  return record.kind === "cut" ? encodeJournalCut(record.from) : encodeJournalEntry(record.entry);
 }

@@ -154,7 +154,8 @@ describe("round trip", () => {
         writer.double(node.value);
         return Object.is(node.value, -0) ? 0 : node.value;
       case "boolean":
-        writer.boolean(node.value);
+        if (writer.version === 2) writer.integer(Number(node.value));
+        else writer.raw(Buffer.from(node.value ? "#t\r\n" : "#f\r\n"));
         return node.value;
       case "null":
         writer.null();

@@ -95,7 +95,7 @@ describe("commands", () => {
     expect(parser.bufferedBytes).toBe("*1\r\n$5\r\nTHR".length);
     parser.feed(fromLatin("EE\r\n"));
     expect(parser.next()).toBe("command");
-    expect(parser.argumentText(0)).toBe("THREE");
+    expect(Buffer.from(parser.argument(0)).toString()).toBe("THREE");
   });
 
   test("a caller may feed before it has read everything", () => {
@@ -103,9 +103,9 @@ describe("commands", () => {
     const read: string[] = [];
     parser.feed(fromLatin("A\r\nB\r\nC"));
     parser.next();
-    read.push(parser.argumentText(0));
+    read.push(Buffer.from(parser.argument(0)).toString());
     parser.feed(fromLatin("\r\nD\r\n"));
-    while (parser.next() === "command") read.push(parser.argumentText(0));
+    while (parser.next() === "command") read.push(Buffer.from(parser.argument(0)).toString());
     expect(read).toEqual(["A", "B", "C", "D"]);
   });
 });

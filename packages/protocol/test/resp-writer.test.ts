@@ -30,10 +30,7 @@ describe("bytes", () => {
     ["double", (w) => w.double(1.5), "$3\r\n1.5\r\n", ",1.5\r\n"],
     ["double, infinite", (w) => w.double(-Infinity), "$4\r\n-inf\r\n", ",-inf\r\n"],
     ["double, not a number", (w) => w.double(NaN), "$3\r\nnan\r\n", ",nan\r\n"],
-    ["boolean", (w) => w.boolean(true), ":1\r\n", "#t\r\n"],
-    ["boolean", (w) => w.boolean(false), ":0\r\n", "#f\r\n"],
     ["verbatim", (w) => w.verbatim("a:1"), "$3\r\na:1\r\n", "=7\r\ntxt:a:1\r\n"],
-    ["bigNumber", (w) => w.bigNumber(2n ** 70n), "$22\r\n1180591620717411303424\r\n", "(1180591620717411303424\r\n"],
     ["raw", (w) => w.raw(fromLatin("+OK\r\n")), "+OK\r\n", "+OK\r\n"],
   ])("%s", (_name, write, resp2, resp3) => {
     expect(written(2, write)).toBe(resp2);

@@ -1,6 +1,6 @@
 /** Compares runs in closed form with additions made one by one in BigInt, near every edge of the integer ranges. */
 import fc from "fast-check";
-import { assertInt64, type Int64, int64FromBigInt } from "@quipu/core";
+import { type Int64, int64FromBigInt, isInt64 } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { admittedOf, afterSteps, refusalOf } from "../src/common/fold.ts";
@@ -46,7 +46,7 @@ test("a run admits what one by one would, ends at the same value, refuses for th
       const admitted = admittedOf(start, step, count, minimum, maximum);
       expect(admitted).toBe(expected.admitted);
       const after = afterSteps(start, step, admitted);
-      assertInt64(after);
+      expect(isInt64(after)).toBe(true);
       expect(BigInt(after)).toBe(expected.value);
       if (expected.refusal !== undefined) expect(refusalOf(step, minimum, maximum)).toBe(expected.refusal);
     }),

@@ -341,7 +341,6 @@ export class PeerTransport implements PeerLinks {
     const { name, address, problem, connection } = link;
     const accepted = this.#incoming.get(name);
     const hello = link.connection === undefined ? (accepted?.hello ?? link.hello) : link.hello;
-    const heardMs = Math.max(connection?.heardMs ?? -Infinity, accepted?.connection.heardMs ?? -Infinity);
     return {
       name,
       address,
@@ -352,7 +351,6 @@ export class PeerTransport implements PeerLinks {
       queuedBytes: connection?.queuedBytes ?? 0,
       // A busy connection has pings only from the side that has accepted it.
       roundTripMs: connection && (accepted?.connection.roundTripMs ?? connection.roundTripMs),
-      lastHeardMsAgo: heardMs === -Infinity ? undefined : this.#options.clock.monotonicMs() - heardMs,
       problem,
       ...this.#trafficOf(name),
     };

@@ -20,11 +20,6 @@ const cutMark = 0;
 /** Size of a slot number, which is a safe integer. */
 const slotBytesMax = 8;
 
-/** Encodes a record. The caller owns the returned bytes. */
-export function encodeJournalRecord(record: JournalRecord): Uint8Array {
-  return record.kind === "cut" ? encodeJournalCut(record.from) : encodeJournalEntry(record.entry);
-}
-
 /** Encodes an `entry` without a wrapper object, because this runs for every record of the log. */
 export function encodeJournalEntry(entry: Entry): Uint8Array {
   const writer = writerFor(slotBytesMax + entryBytesBound(entry));

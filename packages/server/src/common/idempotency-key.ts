@@ -2,7 +2,7 @@
 import { QuipuError } from "@quipu/core";
 import { hexDigit } from "@quipu/protocol";
 import type { OnceCommand } from "@quipu/state";
-import { idempotencyRetentionMsDefault as idempotencyRetentionMs } from "./limits.ts";
+import { idempotencyRetentionMs } from "./limits.ts";
 
 /** The maximum length of a key, as in popular HTTP APIs. */
 const idempotencyKeyCharactersMax = 255;

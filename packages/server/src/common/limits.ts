@@ -84,7 +84,7 @@ export const connectionBacklog = 4_096;
 export const namesMax = 256;
 
 /** The default time for which the outcome of an idempotency key is stored. */
-export const idempotencyRetentionMsDefault: number = 24 * 60 * 60 * 1000;
+export const idempotencyRetentionMs: number = 24 * 60 * 60 * 1000;
 
 /** The default lifetime of an SDK session. */
 export const sessionLifetimeMsDefault: number = 10 * 60 * 1000;

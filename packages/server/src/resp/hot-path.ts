@@ -17,6 +17,7 @@ import {
   valueBytesMax,
 } from "@quipu/state/redis";
 import { timeOfUuid7 } from "../common/idempotency-key.ts";
+import { idempotencyRetentionMs } from "../common/limits.ts";
 import { copyOf, viewOf } from "./base/command-arguments.ts";
 import type { CommandRow, CommandStatistics } from "./base/statistics.ts";
 import type { RespConnection } from "./base/connection-interface.ts";
@@ -165,7 +166,7 @@ export class HotPath {
     this.#onceAdding = {
       type: "onceAdd",
       id: this.#onceId,
-      retentionMs: connection.server.idempotencyRetentionMs,
+      retentionMs: idempotencyRetentionMs,
       bornAtMs: null,
       add: this.#adding,
     };

@@ -11,12 +11,7 @@ import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-li
 import { type KeyEvents, machinesOf, type RequestHandler } from "@quipu/shard";
 import type { SharedClients } from "../clients/shared-clients.ts";
 import { logInternalError } from "../common/internal-error.ts";
-import {
-  connectionBacklog,
-  idempotencyRetentionMsDefault,
-  type RespServerLimits,
-  respServerLimits,
-} from "../common/limits.ts";
+import { connectionBacklog, type RespServerLimits, respServerLimits } from "../common/limits.ts";
 import { Turns } from "../common/turns.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { User } from "../users/rights.ts";
@@ -33,7 +28,6 @@ import { crossProtocolWarning } from "./cross-protocol.ts";
 export interface RespServerOptions {
   /** True to allow FLUSHDB and FLUSHALL, which are refused by default. */
   readonly allowFlush?: boolean;
-  readonly idempotencyRetentionMs?: number;
   /** Quipu's version, for INFO. */
   readonly version?: string;
   readonly limits?: Partial<RespServerLimits>;
@@ -121,7 +115,6 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   readonly scriptQueue: ScriptQueue;
   lastTimeUs = 0;
   isFlushAllowed: boolean;
-  readonly idempotencyRetentionMs: number;
   readonly version: string;
   readonly runId: string;
   readonly startedAtMs: number;
@@ -155,7 +148,6 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     this.turns = options.clients?.turns ?? new Turns(clock);
     this.scriptQueue = new ScriptQueue(clock, () => machinesOf(this.replica));
     this.isFlushAllowed = options.allowFlush ?? false;
-    this.idempotencyRetentionMs = options.idempotencyRetentionMs ?? idempotencyRetentionMsDefault;
     this.version = options.version ?? "0.0.0";
     this.startedAtMs = clock.monotonicMs();
     this.statistics = new ServerStatistics(clock);

@@ -118,7 +118,6 @@ class PeerPort implements PeerLinks {
       // Only the status shows the rest.
       member: undefined,
       roundTripMs: undefined,
-      lastHeardMsAgo: undefined,
       queuedBytes: 0,
       bytesSent: 0,
       bytesReceived: 0,

@@ -159,7 +159,6 @@ export interface ServerServices {
   readonly events: KeyEvents | undefined;
   readonly subscribers: Subscribers;
   readonly isFlushAllowed: boolean;
-  readonly idempotencyRetentionMs: number;
   /** The port of the listening socket. */
   readonly port: number;
   readonly bind: string;

@@ -18,6 +18,7 @@ import {
   wrongArity,
 } from "@quipu/state/redis";
 import { timeOfUuid7 } from "../../common/idempotency-key.ts";
+import { idempotencyRetentionMs } from "../../common/limits.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
 import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
@@ -48,10 +49,9 @@ function readHeader(args: CommandArguments): OnceHeader {
 function once(table: CommandTable, connection: RespConnection, args: CommandArguments): void {
   const { id: given, bornAtMs, inner } = readHeader(args);
   const { command, format, context } = readInner(table, connection, inner, "Q.ONCE");
-  const retentionMs = connection.server.idempotencyRetentionMs;
   // For users with an owner, authorizing-handler.ts adds the owner to the key.
   const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
-  const terms = { type: "once", id, retentionMs, bornAtMs, forgetsRefusals: true } as const;
+  const terms = { type: "once", id, retentionMs: idempotencyRetentionMs, bornAtMs, forgetsRefusals: true } as const;
   if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);
   else connection.submitCommand({ ...terms, command }, format, context);
 }
