@@ -1,4 +1,5 @@
 /** `quipu certificates create`: certificates for a cluster that has no authority of its own yet. */
+import { namePattern } from "@quipu/core";
 import type { Holder } from "@quipu/platform/tls/create-certificates";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { wholeNumber } from "./output.ts";
@@ -41,7 +42,7 @@ Examples:
 /** Parses `NAME=HOST,HOST`. The name becomes a directory, and the hosts are written into the certificate. */
 function parseHolder(text: string, before: readonly Holder[] | undefined): readonly Holder[] {
   const [name = "", hosts = ""] = text.split(/=(.*)/s);
-  if (!/^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/.test(name)) {
+  if (!namePattern.test(name)) {
     throw new InvalidArgumentError('expected NAME or NAME=HOST,HOST; a name has letters, digits, ".", "-" and "_"');
   }
   const list = hosts.split(",").filter((host) => host !== "");

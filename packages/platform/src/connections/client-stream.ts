@@ -1,4 +1,5 @@
 /** The server's end of a connection: a TCP socket, or a stream from within the process. */
+import type { EventEmitter } from "node:events";
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
 
@@ -10,7 +11,7 @@ export type ClientStream = Duplex &
  * Calls `left` when the client has closed the connection, or its side of it. Returns a function that removes the
  * listener.
  */
-export function onLeave(stream: ClientStream, left: () => void): () => void {
+export function onLeave(stream: EventEmitter, left: () => void): () => void {
   stream.once("end", left).once("close", left);
   return () => void stream.off("end", left).off("close", left);
 }

@@ -2,7 +2,7 @@
  * The first frame of each side of a link: its identity. The layout never changes, so that any two versions can tell
  * each other why they are incompatible. Later versions append fields, which this code ignores.
  */
-import { ByteReader, ByteWriter, type Codec, codec, DecodeError } from "@quipu/core";
+import { ByteReader, ByteWriter, type Codec, codec, DecodeError, namePattern } from "@quipu/core";
 import { randomId } from "./fields.ts";
 
 export interface LinkHello {
@@ -27,8 +27,6 @@ export interface LinkHello {
 
 export const helloNonceBytes = 32;
 
-/** The syntax of a node name. It resembles a host name, because it is used in logs, command lines and files. */
-const namePattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 export const nodeNameMax = 63;
 
 /** "QPH", and the version of this layout in the highest byte. */

@@ -1,8 +1,8 @@
 /** /v1/locks: takes, renews, releases and lists locks. Each request maps to one Redis command. */
 import type { Frozen } from "@quipu/core";
+import { onLeave } from "@quipu/platform/connections/client-stream";
 import { readNow } from "@quipu/shard";
 import { defaultLimits, type OutcomeValue } from "@quipu/state";
-import type { FastifyReply } from "fastify";
 import { z } from "zod";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { fieldsOf, integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
@@ -108,7 +108,7 @@ export const lockRoutes: readonly Route[] = [
       const client = {
         handler,
         clock,
-        onLeave: (left: () => void) => onLeave(reply, left),
+        onLeave: (left: () => void) => onLeave(reply.raw, left),
         mayLock: (name: Uint8Array) => node.users.renewed(userOf(request))?.mayWrite(name) === true,
       };
       const once = header === undefined ? undefined : onceOf(parseIdempotencyKey(header));
@@ -155,12 +155,6 @@ export const lockRoutes: readonly Route[] = [
     },
   }),
 ];
-
-/** Calls `left` if the client closes the connection before it has the reply. */
-function onLeave(reply: FastifyReply, left: () => void): () => void {
-  reply.raw.once("close", left);
-  return () => void reply.raw.off("close", left);
-}
 
 function lockWords(body: z.infer<typeof lockBody>): readonly string[] {
   const { name, forMs, waitMs, permits, isShared, owner, delayMs } = body;

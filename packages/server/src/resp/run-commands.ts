@@ -1,6 +1,13 @@
 /** Runs commands for a client that has no connection to the Redis port, on a private connection within this process. */
 import { QuipuError } from "@quipu/core";
-import { type ReplyLimits, replyLimits, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
+import {
+  appendCommand,
+  type ReplyLimits,
+  replyLimits,
+  type ReplyValue,
+  RespReplyParser,
+  RespWriter,
+} from "@quipu/protocol";
 import type { CommandArguments } from "@quipu/state/redis";
 import { InProcessSocket } from "../clients/in-process-socket.ts";
 import type { User } from "../users/rights.ts";
@@ -63,15 +70,8 @@ export function runCommands(
     server.memory.add(holder);
     onLeave(() => socket.destroy());
     server.accept(socket, user);
-    socket.client.write(written(commands));
+    const writer = new RespWriter(2);
+    for (const words of commands) appendCommand(writer, words);
+    socket.client.write(writer.take());
   });
-}
-
-function written(commands: readonly CommandArguments[]): Uint8Array {
-  const writer = new RespWriter(2);
-  for (const words of commands) {
-    writer.arrayHeader(words.length);
-    for (const word of words) writer.bulk(word);
-  }
-  return writer.take();
 }

@@ -7,7 +7,7 @@
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { SystemEntry } from "@quipu/cluster";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, namePattern, QuipuError } from "@quipu/core";
 import { Controller, type ControllerMonitor, machinesOf, presentMsOf, type RequestHandler } from "@quipu/shard";
 import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
@@ -36,8 +36,6 @@ const tokensMax = 2;
 const usersMax = 1_000;
 export const prefixesMax = 100;
 const tokenBytes = 32;
-
-export const userNamePattern: RegExp = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 
 const storedUser = z.object({
   name: z.string(),
@@ -198,7 +196,7 @@ export class Users {
     if (name === adminName || name === unnamed) {
       throw new QuipuError("INVALID_ARGUMENT", `the name ${name} is reserved; choose another one`);
     }
-    if (!userNamePattern.test(name)) {
+    if (!namePattern.test(name)) {
       const text = `${JSON.stringify(name)} cannot be the name of a user: use letters, digits, and ._- inside`;
       throw new QuipuError("INVALID_ARGUMENT", text);
     }

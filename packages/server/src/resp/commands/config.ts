@@ -21,17 +21,27 @@ interface Setting {
   get(server: ServerServices): string;
   /** True if Redis refuses to set it while the server runs, even to its current value. */
   readonly isImmutable?: boolean;
-  readonly changeText?: {
-    readonly pattern: RegExp;
-    readonly refusal: string;
-    set(server: ServerServices, value: string): void;
-  };
-  /** Changes a numeric setting. If this and `changeText` are absent, only the current value is accepted. */
-  readonly change?: { readonly min: number; readonly max: number; set(server: ServerServices, value: number): void };
+  /** Checks a new value. Returns what applies it, or why it is refused. If absent, only the current value is accepted. */
+  readonly change?: (server: ServerServices, value: string) => (() => void) | string;
 }
 
 const fixed = (value: string): Setting => ({ get: () => value });
 const immutable = (value: string): Setting => ({ get: () => value, isImmutable: true });
+
+type IntegerName = "latencyMonitorThreshold" | "slowlogLogSlowerThan" | "slowlogMaxLen";
+
+const integer = (name: IntegerName, min: number, max: number): Setting => ({
+  get: ({ settings }) => String(settings[name]),
+  change({ settings, slowLog }, value) {
+    const number = int64Parse(encodeUtf8(value));
+    if (number === undefined) return "argument couldn't be parsed into an integer";
+    if (number < min || number > max) return `argument must be between ${min} and ${max} inclusive`;
+    return () => {
+      settings[name] = Number(number);
+      slowLog.shorten(settings.slowlogMaxLen);
+    };
+  },
+});
 
 const redisSettings: ReadonlyMap<string, Setting> = new Map<string, Setting>([
   ["appendfsync", fixed("always")],
@@ -41,13 +51,7 @@ const redisSettings: ReadonlyMap<string, Setting> = new Map<string, Setting>([
   ["cluster-enabled", { get: ({ cluster }) => (cluster === undefined ? "no" : "yes"), isImmutable: true }],
   ["databases", immutable(String(databaseCount))],
   ["io-threads", immutable("1")],
-  [
-    "latency-monitor-threshold",
-    {
-      get: ({ settings }) => String(settings.latencyMonitorThreshold),
-      change: { min: 0, max: integerMax, set: ({ settings }, value) => (settings.latencyMonitorThreshold = value) },
-    },
-  ],
+  ["latency-monitor-threshold", integer("latencyMonitorThreshold", 0, integerMax)],
   ["latency-tracking", fixed("yes")],
   ["latency-tracking-info-percentiles", fixed("50 99 99.9")],
   ["maxclients", { get: ({ slots }) => String(slots.max) }],
@@ -58,11 +62,10 @@ const redisSettings: ReadonlyMap<string, Setting> = new Map<string, Setting>([
     "notify-keyspace-events",
     {
       get: ({ settings }) => settings.notifyKeyspaceEvents,
-      changeText: {
-        pattern: /^[Ag$lshzxeKEtmdn]*$/,
-        refusal: "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.",
-        set: ({ settings }, value) => (settings.notifyKeyspaceEvents = value),
-      },
+      change: ({ settings }, value) =>
+        /^[Ag$lshzxeKEtmdn]*$/.test(value)
+          ? () => (settings.notifyKeyspaceEvents = value)
+          : "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.",
     },
   ],
   ["port", { get: ({ port }) => String(port) }],
@@ -72,26 +75,8 @@ const redisSettings: ReadonlyMap<string, Setting> = new Map<string, Setting>([
   ["requirepass", { get: ({ users }) => (users.areRequired ? "(hidden)" : "") }],
   ["save", fixed("")],
   ["slaveof", immutable("")],
-  [
-    "slowlog-log-slower-than",
-    {
-      get: ({ settings }) => String(settings.slowlogLogSlowerThan),
-      change: { min: -1, max: integerMax, set: ({ settings }, value) => (settings.slowlogLogSlowerThan = value) },
-    },
-  ],
-  [
-    "slowlog-max-len",
-    {
-      get: ({ settings }) => String(settings.slowlogMaxLen),
-      change: {
-        ...{ min: 0, max: slowLogLengthMax },
-        set: (server, value) => {
-          server.settings.slowlogMaxLen = value;
-          server.slowLog.shorten(value);
-        },
-      },
-    },
-  ],
+  ["slowlog-log-slower-than", integer("slowlogLogSlowerThan", -1, integerMax)],
+  ["slowlog-max-len", integer("slowlogMaxLen", 0, slowLogLengthMax)],
   ["tcp-backlog", immutable(String(connectionBacklog))],
   ["tcp-keepalive", fixed("300")],
   ["timeout", fixed("0")],
@@ -127,23 +112,10 @@ function set({ server }: RespConnection, args: CommandArguments, reply: RespWrit
     if (setting.isImmutable === true) throw refuse("can't set immutable config");
     if (changes.has(name)) throw refuse("duplicate parameter");
     const value = textAt(args, index + 1);
-    const { change, changeText } = setting;
-    if (changeText !== undefined) {
-      if (!changeText.pattern.test(value)) throw refuse(changeText.refusal);
-      changes.set(name, () => changeText.set(server, value));
-      continue;
-    }
-    if (change === undefined) {
-      if (setting.get(server) !== value) throw refuse("can't set immutable config");
-      changes.set(name, () => undefined);
-      continue;
-    }
-    const number = int64Parse(args[index + 1] as Uint8Array);
-    if (number === undefined) throw refuse("argument couldn't be parsed into an integer");
-    if (number < change.min || number > change.max) {
-      throw refuse(`argument must be between ${change.min} and ${change.max} inclusive`);
-    }
-    changes.set(name, () => change.set(server, Number(number)));
+    const unchanged = setting.get(server) === value ? () => undefined : "can't set immutable config";
+    const change = setting.change?.(server, value) ?? unchanged;
+    if (typeof change === "string") throw refuse(change);
+    changes.set(name, change);
   }
   for (const apply of changes.values()) apply();
   reply.simpleString("OK");
