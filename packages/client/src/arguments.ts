@@ -76,3 +76,9 @@ export function toInt64(value: bigint | number): Int64 | undefined {
 export function notInt64(): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", "not a signed 64-bit integer (a number must be a safe integer)");
 }
+
+export function exactInt64(value: bigint | number): Int64 {
+  const exact = toInt64(value);
+  if (exact === undefined) throw notInt64();
+  return exact;
+}

@@ -1,6 +1,6 @@
 /** The client, as used by applications. Connects the pool and the lanes. */
 import process from "node:process";
-import { checkOptions, nodeVersionProblem, QuipuError } from "@quipu/core";
+import { checkOptions, formatAddress, nodeVersionProblem, QuipuError } from "@quipu/core";
 import { prefixPattern, type ReplyValue } from "@quipu/protocol";
 import { checkKey, checkText, refuseOptions } from "./arguments.ts";
 import type { Resolve } from "./batch.ts";
@@ -16,7 +16,7 @@ import {
   withFence,
 } from "./commands.ts";
 import { Counter } from "./counter.ts";
-import { type Address, endpointName, parseAddress } from "./endpoints.ts";
+import { type Address, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
 import { type Amounts, Hold, type HoldOptions, holdOptions, openHold } from "./hold.ts";
 import { Lanes } from "./lanes.ts";
@@ -447,7 +447,7 @@ export class Client {
   }
 
   #names(): string {
-    return this.#pool.links.map((link) => endpointName(link.endpoint)).join(", ");
+    return this.#pool.links.map((link) => formatAddress(link.endpoint)).join(", ");
   }
 }
 

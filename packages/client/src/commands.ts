@@ -6,7 +6,7 @@
  */
 import crypto from "node:crypto";
 import { type OptionNames, QuipuError } from "@quipu/core";
-import { checkRecord, checkSize, checkText, isLonger, notInt64, toInt64, wordText } from "./arguments.ts";
+import { checkRecord, checkSize, checkText, exactInt64, isLonger, wordText } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
 import type { Key, Keys, Lanes } from "./lanes.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
@@ -64,9 +64,7 @@ export const expiryOptions: OptionNames<ExpiryOptions> = { expiresInMs: true, ex
 
 /** Returns an integer argument in decimal. Throws INVALID_ARGUMENT if it is not a signed 64-bit integer. */
 export function digitsOf(value: bigint | number): string {
-  const exact = toInt64(value);
-  if (exact === undefined) throw notInt64();
-  return exact.toString();
+  return exactInt64(value).toString();
 }
 
 /** Returns the expiry options of SET and INCREX. */

@@ -1,7 +1,7 @@
 /** One connection: handshake, then dispatches replies to their expectations, in order. Independent of batches. */
-import { type ClusterPin, parseLineage, QuipuError } from "@quipu/core";
+import { type ClusterPin, formatAddress, parseLineage, QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
-import { type Address, type Endpoint, endpointName } from "./endpoints.ts";
+import { type Address, type Endpoint } from "./endpoints.ts";
 import type { ClientPorts, ClientSocket } from "./ports.ts";
 import {
   isReply,
@@ -59,7 +59,7 @@ export function helloOf(
   { user, token, database, pin }: Address,
   silenceTimeoutMs: number,
 ): Handshake {
-  const name = endpointName(endpoint);
+  const name = formatAddress(endpoint);
   const heartbeat = ["HEARTBEAT", String(Math.ceil(silenceTimeoutMs / heartbeatsPerTimeout))];
   const hello = ["HELLO", "3", ...(token === undefined ? [] : ["AUTH", user, token]), ...heartbeat];
   return {
@@ -106,7 +106,7 @@ export class Connection {
     this.#ports = ports;
     this.#limits = limits;
     this.#events = events;
-    this.#name = endpointName(endpoint);
+    this.#name = formatAddress(endpoint);
     this.#socket = ports.connectSocket(endpoint, {
       opened: () => this.#greet(handshake),
       received: (bytes) => this.#receive(bytes),

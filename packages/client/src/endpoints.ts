@@ -1,5 +1,5 @@
 /** Parses the addresses of one or several endpoints. */
-import { clusterNodesMax, ClusterPin, QuipuError } from "@quipu/core";
+import { clusterNodesMax, ClusterPin, formatAddress, QuipuError } from "@quipu/core";
 
 export interface Endpoint {
   readonly host: string;
@@ -38,11 +38,6 @@ const endpointsMax = 64;
 /** The maximum number of endpoints to which a client keeps a connection: those given, and those of all nodes. */
 export const linksMax: number = endpointsMax + clusterNodesMax;
 
-/** `host:port`, the name of an endpoint in options. */
-export function endpointName({ host, port }: Endpoint): string {
-  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
-}
-
 /**
  * Parses `quipu://[[user]:token@]host[:port][,host[:port]…][/database][?parameters]`, or several such addresses;
  * `quipus://` uses TLS. `redis://` and `rediss://` mean the same. Errors do not quote the address, which may have a token.
@@ -64,7 +59,7 @@ export function parseAddress(address: string | readonly string[], defaultPort: n
     if (database !== first.database) {
       throw new QuipuError("INVALID_CONFIGURATION", "the addresses must name the same database");
     }
-    endpoints.set(endpointName(endpoint), endpoint);
+    endpoints.set(formatAddress(endpoint), endpoint);
   }
   if (endpoints.size > endpointsMax) {
     throw new QuipuError("INVALID_CONFIGURATION", `${endpoints.size} endpoints; at most ${endpointsMax} are allowed`);

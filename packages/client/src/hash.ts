@@ -15,30 +15,27 @@ import {
   operation,
   type Operation,
   readInteger,
+  readOnly,
 } from "./operations.ts";
 
 const addToField: Operation = operation("HINCRBY", add.read);
-const getField: Operation = { ...operation("HGET", get.read), isRead: true };
+const getField: Operation = readOnly("HGET", get.read);
 const setField: Operation = operation("HSET", (reply) => (reply === 0 || reply === 1 ? undefined : invalidReply));
 const deleteField: Operation = operation("HDEL", deleteCounter.read);
-const countFields: Operation = {
-  ...operation("HLEN", (reply) => (typeof reply === "number" ? { count: reply } : invalidReply)),
-  isRead: true,
-};
+const countFields: Operation = readOnly("HLEN", (reply) =>
+  typeof reply === "number" ? { count: reply } : invalidReply,
+);
 
-const getAllFields: Operation = {
-  ...operation("HGETALL", (reply) => {
-    if (!(reply instanceof Map)) return invalidReply;
-    const values = new Map<string, bigint>();
-    for (const [field, value] of reply) {
-      const exact = readInteger(value);
-      if (exact === undefined) return notAnInteger();
-      values.set(String(field), exact);
-    }
-    return values;
-  }),
-  isRead: true,
-};
+const getAllFields: Operation = readOnly("HGETALL", (reply) => {
+  if (!(reply instanceof Map)) return invalidReply;
+  const values = new Map<string, bigint>();
+  for (const [field, value] of reply) {
+    const exact = readInteger(value);
+    if (exact === undefined) return notAnInteger();
+    values.set(String(field), exact);
+  }
+  return values;
+});
 
 /**
  * A handle for a hash: counters (fields) under one key. Its methods fail like the same methods of {@link Counter}, and

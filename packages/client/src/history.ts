@@ -1,8 +1,8 @@
 /** Implements `counter.history()`, which lists the changes that led to a counter's value. */
 import { QuipuError } from "@quipu/core";
-import { replyText, type ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol";
 import { digitsOf } from "./commands.ts";
-import { invalidReply, type Operation, operation, readInteger, readResult } from "./operations.ts";
+import { invalidReply, itemsOf, type Operation, readInteger, readOnly, readResult, textOf } from "./operations.ts";
 import { CounterChange, type ChangeAuthor, CounterHistory } from "./results.ts";
 import type { SlowRequests } from "./slow-requests.ts";
 
@@ -46,7 +46,7 @@ function historyOf(key: string): Operation {
       omitted: numberIn(reply, "omitted"),
     });
   };
-  return { ...operation("Q.WHY", read), isRead: true };
+  return readOnly("Q.WHY", read);
 }
 
 function changeOf(reply: ReplyValue): CounterChange {
@@ -56,23 +56,21 @@ function changeOf(reply: ReplyValue): CounterChange {
     change: change === null ? null : BigInt(change),
     value: valueIn(reply, "value"),
     held: BigInt(valueIn(reply, "held") ?? 0),
-    operation: textIn(reply, "operation") ?? "",
+    operation: textOf(field(reply, "operation")) ?? "",
     requests: numberIn(reply, "requests"),
     by: authorOf(reply),
   });
 }
 
 function authorOf(reply: ReplyValue): ChangeAuthor {
-  const holds = field(reply, "holds");
   return {
-    user: textIn(reply, "user"),
-    idempotencyKey: textIn(reply, "idempotency-key"),
-    session: textIn(reply, "session"),
-    transaction: textIn(reply, "transaction"),
-    holds: (Array.isArray(holds) ? (holds as readonly ReplyValue[]) : []).map((hold) => {
-      const [id = null, owner = null] = Array.isArray(hold) ? (hold as readonly ReplyValue[]) : [];
-      return { id: replyText(id) ?? "", owner: owner === null ? null : (replyText(owner) ?? null) };
-    }),
+    user: textOf(field(reply, "user")),
+    idempotencyKey: textOf(field(reply, "idempotency-key")),
+    session: textOf(field(reply, "session")),
+    transaction: textOf(field(reply, "transaction")),
+    holds: itemsOf(field(reply, "holds"))
+      .map(itemsOf)
+      .map(([id, owner]) => ({ id: textOf(id) ?? "", owner: textOf(owner) })),
   };
 }
 
@@ -84,14 +82,9 @@ function field(reply: ReplyValue, name: string): ReplyValue {
 /** Returns a field as an integer, as text if it is not an integer, or null if it is missing. */
 function valueIn(reply: ReplyValue, name: string): bigint | string | null {
   const value = field(reply, name);
-  return value === null ? null : (readInteger(value) ?? replyText(value) ?? null);
+  return readInteger(value) ?? textOf(value);
 }
 
 function numberIn(reply: ReplyValue, name: string): number {
   return Number(readInteger(field(reply, name)) ?? 0);
-}
-
-function textIn(reply: ReplyValue, name: string): string | null {
-  const value = field(reply, name);
-  return value === null ? null : (replyText(value) ?? null);
 }

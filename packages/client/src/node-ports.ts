@@ -28,9 +28,7 @@ function connectWith(tls: TlsSettings): ConnectSocket {
     const socket = connectTls({
       ...{ host, port, ...socketOptions },
       ...(isIP(name) === 0 ? { servername: name } : {}),
-      ...(tls.ca === undefined ? {} : { ca: tls.ca }),
-      ...(tls.certificate === undefined ? {} : { cert: tls.certificate }),
-      ...(tls.key === undefined ? {} : { key: tls.key }),
+      ...{ ca: tls.ca, cert: tls.certificate, key: tls.key },
     });
     socket.on("secureConnect", () => events.opened());
     return attach(socket, events);

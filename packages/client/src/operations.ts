@@ -38,6 +38,11 @@ export function operation(name: string, read: Operation["read"]): Operation {
   return { name, word: encodeUtf8(`$${name.length}\r\n${name}\r\n`), read };
 }
 
+/** Returns an operation that changes nothing, so that its failures are definite. */
+export function readOnly(name: string, read: Operation["read"]): Operation {
+  return { ...operation(name, read), isRead: true };
+}
+
 export const add: Operation = operation("ADD", (reply) => (isInteger(reply) ? BigInt(reply) : invalidReply));
 
 export const get: Operation = operation("GET", (reply) => {
@@ -157,7 +162,7 @@ export function itemsOf(reply: ReplyValue | undefined): readonly ReplyValue[] {
 
 /** The items of an array: integers, null, or undefined for anything else. */
 export function integersIn(reply: ReplyValue): readonly (bigint | null | undefined)[] {
-  return Array.isArray(reply) ? reply.map((item: ReplyValue) => (item === null ? null : readInteger(item))) : [];
+  return itemsOf(reply).map((item) => (item === null ? null : readInteger(item)));
 }
 
 export function readInteger(value: ReplyValue | undefined): bigint | undefined {
@@ -165,3 +170,5 @@ export function readInteger(value: ReplyValue | undefined): bigint | undefined {
   const parsed = value instanceof Uint8Array ? int64Parse(value) : undefined;
   return parsed === undefined ? undefined : BigInt(parsed);
 }
+
+export const textOf = (reply: ReplyValue | undefined): string | null => replyText(reply ?? null) ?? null;

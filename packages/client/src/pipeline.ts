@@ -3,10 +3,10 @@
  * RESP2. They create no promise and no objects for each command, which would cost eight times as much as everything
  * here. Nothing is retried: the caller knows which commands are safe to repeat.
  */
-import { type Clock, QuipuError, withTimeout } from "@quipu/core";
+import { type Clock, formatAddress, QuipuError, withTimeout } from "@quipu/core";
 import { appendCommand, ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
 import { Connection, type Handshake } from "./connection.ts";
-import { type Address, defaultUser, type Endpoint, endpointName, parseAddress } from "./endpoints.ts";
+import { type Address, defaultUser, type Endpoint, parseAddress } from "./endpoints.ts";
 import { nodePorts } from "./node-ports.ts";
 import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
@@ -32,7 +32,7 @@ export class Pipeline {
 
   private constructor(endpoint: Endpoint, address: Address, opened: (result: Pipeline | QuipuError) => void) {
     const { user, token, database, isTls } = address;
-    const name = `${isTls ? "rediss" : "redis"}://${endpointName(endpoint)}${database === 0 ? "" : `/${database}`}`;
+    const name = `${isTls ? "rediss" : "redis"}://${formatAddress(endpoint)}${database === 0 ? "" : `/${database}`}`;
     this.name = name;
     const handshake: Handshake = {
       commands: [

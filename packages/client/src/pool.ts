@@ -2,10 +2,10 @@
  * The links to all endpoints, one each, and what is learned from their requests: the link to use next (a Balancer), the
  * links to avoid, the usual latency, and the retry budget.
  */
-import type { Clock, QuipuError } from "@quipu/core";
+import { type Clock, formatAddress, type QuipuError } from "@quipu/core";
 import { Balancer, LatencyQuantile, RetryBudget } from "@quipu/routing";
 import { askForNodes, type ClusterNode } from "./discovery.ts";
-import { type Address, type Endpoint, endpointName, linksMax } from "./endpoints.ts";
+import { type Address, type Endpoint, linksMax } from "./endpoints.ts";
 import { Link } from "./link.ts";
 import type { ResolvedOptions } from "./options.ts";
 
@@ -133,7 +133,7 @@ export class Pool {
   }
 
   #add(endpoint: Endpoint, replaced?: Link): void {
-    const name = endpointName(endpoint);
+    const name = formatAddress(endpoint);
     const { weights, zones } = this.#options;
     const index = this.#balancer.add({ weight: weights[name] ?? 1, zone: zones[name] }, replaced?.index);
     const link = new Link(endpoint, index, this.#address, this.#options, {
@@ -179,12 +179,12 @@ export class Pool {
   }
 
   #connectTo(nodes: readonly ClusterNode[]): void {
-    const listed = new Set([...this.#address.endpoints, ...nodes.map(({ endpoint }) => endpoint)].map(endpointName));
-    const known = new Set(this.#links.map(({ endpoint }) => endpointName(endpoint)));
-    const isGone = (link: Link): boolean => link.lastLoss !== undefined && !listed.has(endpointName(link.endpoint));
+    const listed = new Set([...this.#address.endpoints, ...nodes.map(({ endpoint }) => endpoint)].map(formatAddress));
+    const known = new Set(this.#links.map(({ endpoint }) => formatAddress(endpoint)));
+    const isGone = (link: Link): boolean => link.lastLoss !== undefined && !listed.has(formatAddress(link.endpoint));
     for (const { endpoint } of nodes) {
-      if (known.has(endpointName(endpoint))) continue;
-      known.add(endpointName(endpoint));
+      if (known.has(formatAddress(endpoint))) continue;
+      known.add(formatAddress(endpoint));
       // A new node takes the place of one that has left, so that a client outlives any number of them.
       const gone = this.#links.find(isGone);
       if (gone !== undefined || this.#links.length < linksMax) this.#add(endpoint, gone);

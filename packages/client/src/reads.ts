@@ -3,8 +3,8 @@
  * locks, and a scan for keys.
  */
 import { namedResult } from "@quipu/core";
-import { replyText, type ReplyValue } from "@quipu/protocol";
-import { invalidReply, itemsOf, notAnInteger, type Operation, operation, readInteger } from "./operations.ts";
+import type { ReplyValue } from "@quipu/protocol";
+import { invalidReply, itemsOf, notAnInteger, type Operation, readInteger, readOnly, textOf } from "./operations.ts";
 import { CounterInfo, HoldInfo, type ListedLock, withJson } from "./results.ts";
 
 /** Marks a key whose value is not an integer, so that it is not a counter. */
@@ -55,7 +55,6 @@ function readInfo(key: string, reply: ReplyValue): CounterInfo | null | typeof i
   });
 }
 
-const textOf = (reply: ReplyValue | undefined): string | null => replyText(reply ?? null) ?? null;
 const timeOf = (reply: ReplyValue | undefined): number | null => (typeof reply === "number" ? reply : null);
 
 const amountOf = (reply: ReplyValue): bigint | null | typeof invalidReply =>
@@ -150,8 +149,4 @@ function exactText(bytes: ReplyValue): readonly string[] {
   } catch {
     return [];
   }
-}
-
-function readOnly(name: string, read: Operation["read"]): Operation {
-  return { ...operation(name, read), isRead: true };
 }

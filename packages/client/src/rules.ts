@@ -5,7 +5,17 @@ import { replyText, type ReplyValue } from "@quipu/protocol";
 import { checkText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, sendAlone } from "./commands.ts";
 import { everyKey, type Lanes } from "./lanes.ts";
-import { integersIn, invalidReply, itemsOf, operation, type Operation, readInteger } from "./operations.ts";
+import {
+  deleteCounter,
+  integersIn,
+  invalidReply,
+  itemsOf,
+  operation,
+  type Operation,
+  readInteger,
+  readOnly,
+  set,
+} from "./operations.ts";
 
 /**
  * The properties of a rule. An omitted property stays as it is. Null means no value, even if the rule of a shorter
@@ -94,14 +104,11 @@ export interface KeyRule {
 }
 
 const none = "NONE";
-const setCommand: Operation = operation("Q.RULE", (reply) => (reply === "OK" ? undefined : invalidReply));
-const deleteCommand: Operation = operation("Q.RULE", (reply) =>
-  reply === 0 || reply === 1 ? reply === 1 : invalidReply,
+const setCommand: Operation = operation("Q.RULE", set.read);
+const deleteCommand: Operation = operation("Q.RULE", deleteCounter.read);
+const listCommand: Operation = readOnly("Q.RULE", (reply) =>
+  Array.isArray(reply) ? (reply as readonly ReplyValue[]) : invalidReply,
 );
-const listCommand: Operation = {
-  ...operation("Q.RULE", (reply) => (Array.isArray(reply) ? (reply as readonly ReplyValue[]) : invalidReply)),
-  isRead: true,
-};
 
 /** Sets a rule. `rule` is its properties, or their text as in {@link ListedRule}. */
 export function setRule(

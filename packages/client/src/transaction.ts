@@ -9,7 +9,7 @@
 import { Buffer } from "node:buffer";
 import { checkOptions, type Int64, QuipuError } from "@quipu/core";
 import { type ReplyValue, RespWriter } from "@quipu/protocol";
-import { checkKey, checkRecord, notInt64, refuseOptions, toInt64, wordText } from "./arguments.ts";
+import { checkKey, checkRecord, exactInt64, refuseOptions, wordText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, type GrantOptions, grantWords, optionWords, refuseScript } from "./commands.ts";
 import {
   type Amounts,
@@ -266,10 +266,4 @@ function conditionsOf(requirement: Requirement): readonly (readonly string[])[] 
     if (name === "exists" && typeof value === "boolean") return [value ? "EXISTS" : "ABSENT"];
     return [comparisons.get(name) ?? wrong(), digitsOf(value as bigint)];
   });
-}
-
-function exactInt64(value: bigint | number): Int64 {
-  const exact = toInt64(value);
-  if (exact === undefined) throw notInt64();
-  return exact;
 }
