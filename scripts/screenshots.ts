@@ -102,7 +102,7 @@ const browser = await chromium.launch({
 });
 try {
   mkdirSync(folder, { recursive: true });
-  await cluster.startAll();
+  await cluster.startNodes();
   const [first] = cluster.nodes as readonly [LocalNode];
   const connection = await RawConnection.open(first.server.respPort);
   await connection.ask("AUTH", secret);

@@ -38,7 +38,7 @@ test("a cluster whose disks are all gone comes back from its archive", { timeout
   const extraArguments = ["--shards", "4", "--archive", archive];
   const cluster = await LocalCluster.prepare({ directory, nodes: 3, startTimeoutMs, extraArguments });
   stops.push(() => cluster.killNow());
-  await cluster.startAll();
+  await cluster.startNodes();
   const [first, second, third] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode];
   const client = await connect(
     `quipu://${cluster.nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`,

@@ -59,7 +59,7 @@ async function startCluster(): Promise<LocalCluster> {
     extraArguments,
   });
   stops.push(() => cluster.killNow());
-  await cluster.startAll();
+  await cluster.startNodes();
   return cluster;
 }
 

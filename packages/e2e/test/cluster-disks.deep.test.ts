@@ -29,7 +29,7 @@ test(
     expect((await ask(single, ...batch)) as readonly unknown[]).toMatchObject({ 1: 0, 2: [5] });
     await single.stop("SIGTERM");
     try {
-      await cluster.startAll();
+      await cluster.startNodes();
       for (const { server } of cluster.nodes) expect(await ask(server, "GET", "before")).toBe("42");
       expect(await ask(second.server, "Q.ONCE", "order-7", "INCR", "before")).toBe(42);
       expect((await ask(third.server, ...batch)) as readonly unknown[]).toMatchObject({ 1: 1, 2: [5] });

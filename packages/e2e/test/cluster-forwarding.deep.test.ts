@@ -38,7 +38,7 @@ test(
       extraArguments,
     });
     clusters.push(cluster);
-    await cluster.startAll();
+    await cluster.startNodes();
     const forwarder = cluster.nodes[3] as LocalNode;
     for (const shard of ["1", "2", "3"]) await operate(forwarder, "shards", "move", shard, "--to", "n1,n2,n3");
 

@@ -65,7 +65,7 @@ test(
   async () => {
     const directory = temporaryDirectory();
     const before = await prepare(directory);
-    await before.startAll();
+    await before.startNodes();
     expect(await ask(before.nodes[0] as LocalNode, "INCRBY", "kept", "5")).toBe(5);
     await whenRegistryIsWritten(before.nodes[0] as LocalNode);
     await before.stop();
@@ -99,7 +99,7 @@ test(
   { timeout: 200_000 },
   async () => {
     const cluster = await prepare(temporaryDirectory());
-    await cluster.startAll();
+    await cluster.startNodes();
     const [first] = cluster.nodes as readonly [LocalNode];
     await whenStatus(cluster, first, (status) => isWhole(status, 3));
     const leader = (await cluster.leader()) as LocalNode;

@@ -40,7 +40,7 @@ test(
       extraArguments,
     });
     clusters.push(cluster);
-    await cluster.startAll();
+    await cluster.startNodes();
 
     const wanted = new Map(keys.map((key) => [key, 0]));
     let isOver = false;

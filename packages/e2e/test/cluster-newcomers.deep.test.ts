@@ -66,7 +66,7 @@ const add = (first: LocalNode, { name, peerPort }: LocalNode): Promise<void> =>
 
 test("a new node joins a cluster whose leader is not in its list", { timeout: 200_000 }, async () => {
   const cluster = await prepare(4, 1);
-  await cluster.startInitialMembers(1);
+  await cluster.startNodes(1);
   const [one, two, three, four] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode, LocalNode];
   await add(one, two);
   await join(cluster, one, [three, four]);
@@ -86,7 +86,7 @@ test("a new node joins a cluster whose leader is not in its list", { timeout: 20
 
 test("a node that was down rejoins a cluster whose leader is newer", { timeout: 200_000 }, async () => {
   const cluster = await prepare(5, 3);
-  await cluster.startInitialMembers(3);
+  await cluster.startNodes(3);
   const [one, two, , four, five] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode, LocalNode, LocalNode];
   // The node registry on its disk does not contain the newer node.
   await operate(one, "promote", two.name);

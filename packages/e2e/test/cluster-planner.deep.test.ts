@@ -61,7 +61,7 @@ test("nodes that join get their part of the shards while clients count", { timeo
     extraArguments,
   });
   clusters.push(cluster);
-  await cluster.startAll();
+  await cluster.startNodes();
   let isOver = false;
   const clients = cluster.nodes.map((node) => count(node, () => isOver));
   for (const joins of [4, 5]) {

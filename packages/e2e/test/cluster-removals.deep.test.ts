@@ -131,7 +131,7 @@ test("the first node of a grown cluster can be removed", { timeout: 240_000 }, a
   await alone.restart();
   for (const key of keys) expect(await RawConnection.askOnce(alone.respPort, "INCR", key)).toBe(1);
   await alone.stop("SIGTERM");
-  await cluster.startAll();
+  await cluster.startNodes();
   await operate(two, "remove", one.name);
   // It does not ask for help with the healthy ones.
   const sentence = async (): Promise<unknown> => {

@@ -55,7 +55,7 @@ test(
       extraArguments: ["--shards", "6"],
     });
     clusters.push(cluster);
-    await cluster.startAll();
+    await cluster.startNodes();
     const [first, second, third] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode];
     const shards = await whenShards(first, isSpread(3));
     expect(shards.map(({ shard, slots, replicas }) => ({ shard, slots, replicas }))[5]).toEqual({
@@ -92,7 +92,7 @@ test(
       environment: { QUIPU_ADMIN_SECRET: secret },
     });
     clusters.push(cluster);
-    await cluster.startAll();
+    await cluster.startNodes();
     const [first, second] = cluster.nodes as readonly [LocalNode, LocalNode];
     const asAdmin = async (...words: readonly string[]): Promise<unknown> => {
       const { stdout } = await runCli([...words, "--endpoint", first.server.httpUrl, "--output", "json"], {

@@ -103,7 +103,7 @@ test.skipIf(!hasServices && !isRequired)(
     const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 1, extraArguments });
     const other = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 1, extraArguments });
     try {
-      await cluster.startAll();
+      await cluster.startNodes();
       const endpoint = cluster.nodes[0]?.server.httpUrl ?? "";
       const ready = async (): Promise<string> => {
         const response = await fetch(`${endpoint}/readyz`);
@@ -111,7 +111,7 @@ test.skipIf(!hasServices && !isRequired)(
       };
       expect(await ready()).toMatch(/^200/u);
       const refusal = /\/quipu\/ belongs to cluster [\da-f]{12}, this is cluster [\da-f]{12}: choose another prefix/u;
-      await expect(other.startAll()).rejects.toThrow(refusal);
+      await expect(other.startNodes()).rejects.toThrow(refusal);
       await etcd.kill(0);
       const said = /the service that stores the log: etcd http:\/\/127\.0\.0\.1:\d+: .*ECONNREFUSED/u;
       await expect.poll(ready, { timeout: 30_000 }).toMatch(said);
@@ -178,7 +178,7 @@ describe("on request", () => {
         argumentsOf: (name) => (name === "n1" ? ["--engine", "local"] : []),
       });
       try {
-        await cluster.startInitialMembers(1);
+        await cluster.startNodes(1);
         const [one, two] = cluster.nodes;
         const ask = (node: typeof one, ...words: readonly string[]): Promise<unknown> =>
           RawConnection.askOnce(node?.server.respPort ?? 0, ...words);

@@ -16,7 +16,7 @@ afterEach(() => {
 test("nothing is missed and nothing comes twice", { timeout: 300_000 }, async () => {
   const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: timeoutMs });
   clusters.push(cluster);
-  await cluster.startAll();
+  await cluster.startNodes();
   const nodes = cluster.nodes as readonly LocalNode[];
   const node = (at: number): LocalNode => nodes[at % nodes.length] as LocalNode;
   const keys = Array.from({ length: 5 }, (_, i) => `stock:${i}`);

@@ -26,7 +26,7 @@ beforeAll(async () => {
     args: process.getuid?.() === 0 ? ["--no-sandbox"] : [],
   });
   cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: timeoutMs });
-  await cluster.startAll();
+  await cluster.startNodes();
 }, 120_000);
 
 afterAll(async () => {

@@ -48,7 +48,7 @@ test("clients of every node reach every key, also while shards move", { timeout:
     addressSeenBy: (_viewer, _target, port) => `127.1:${port}`,
   });
   clusters.push(cluster);
-  await cluster.startAll();
+  await cluster.startNodes();
   const move = async (shard: string, to: string): Promise<void> => {
     const words = ["shards", "move", shard, "--to", to, "--endpoint", cluster.node("n1").server.httpUrl];
     const moved = async (): Promise<string> => (await runCli(words)).stderr;

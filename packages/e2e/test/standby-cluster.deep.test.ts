@@ -44,7 +44,7 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
     extraArguments: ["--shards", "2"],
   });
   stops.push(() => cluster.killNow());
-  await cluster.startAll();
+  await cluster.startNodes();
   const client = await clientOf(cluster.url);
   for (let key = 0; key < 20; key++) await client.counter(`key:${key}`).add(BigInt(key));
   const order = { idempotencyKey: "order 1" };
@@ -104,7 +104,7 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   for (let key = 1; key < 20; key++) expect(await again.counter(`key:${key}`).get()).toBe(BigInt(key));
 
   // The nodes of the first cluster come back, and learn that they were replaced.
-  await cluster.startAll();
+  await cluster.startNodes();
   await until(async () =>
     JSON.stringify(await RawConnection.askOnce(port, "INCRBY", "stock", "0").catch(String)).includes("READONLY"),
   );

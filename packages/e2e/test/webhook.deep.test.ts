@@ -58,7 +58,7 @@ test("no warning is lost with the leader or the receiver", { timeout: 300_000 },
     extraArguments,
   });
   stops.push(() => cluster.killNow());
-  await cluster.startAll();
+  await cluster.startNodes();
   const client = await connect(
     `quipu://${cluster.nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`,
   );

@@ -61,7 +61,7 @@ export async function runBank(options: BankOptions, resources: DemoResources): P
     ],
   });
   resources.cluster = cluster;
-  await cluster.startAll();
+  await cluster.startNodes();
   const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
   const bank = new Bank(client, options);

@@ -62,7 +62,7 @@ export async function runBudgets(options: BudgetOptions, resources: DemoResource
     extraArguments: ["--log-level", "error", "--shards", String(options.shards)],
   });
   resources.cluster = cluster;
-  await cluster.startAll();
+  await cluster.startNodes();
   const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
   const gateway = new Gateway(client, options);

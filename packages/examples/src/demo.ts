@@ -108,7 +108,7 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
     argumentsOf: (name) => (isTour && name === "n1" ? ["--engine", "local"] : []),
   });
   resources.cluster = cluster;
-  await cluster.startInitialMembers(initialMembers);
+  await cluster.startNodes(initialMembers);
   // The page of the first node. If that node leads, it is killed too; its page then links to the other nodes.
   options.output.write(`watch it in a browser: ${cluster.nodes[0]?.server.httpUrl}/\n`);
   const client = await connect(cluster.url, { requestTimeoutMs });

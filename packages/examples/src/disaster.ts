@@ -58,7 +58,7 @@ export async function runDisaster(options: DisasterOptions, resources: DemoResou
   const extraArguments = ["--log-level", "error", "--shards", String(shards), "--archive", archive];
   const cluster = await LocalCluster.prepare({ directory, nodes: 3, startTimeoutMs, extraArguments });
   resources.cluster = cluster;
-  await cluster.startAll();
+  await cluster.startNodes();
   const client = await connect(cluster.url);
   resources.client = client;
   const shop = new Shop(client, options);

@@ -69,7 +69,7 @@ export async function runGrow(options: GrowOptions, resources: DemoResources): P
     extraArguments: ["--log-level", "error", "--split-load", "200"],
   });
   resources.cluster = cluster;
-  await cluster.startAll();
+  await cluster.startNodes();
   const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
   const watcher = new GrowthWatcher(client, "grow:");

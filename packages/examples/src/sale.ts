@@ -63,7 +63,7 @@ export async function runSale(options: SaleOptions, resources: DemoResources): P
     extraArguments: ["--log-level", "error", "--shards", String(options.shards)],
   });
   resources.cluster = cluster;
-  await cluster.startAll();
+  await cluster.startNodes();
   const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
   const sale = new Sale(client, options);

@@ -109,8 +109,8 @@ class DevCluster {
       },
       write: (text) => output.write(text),
     });
-    const provider = { cluster, started: (node: LocalNode) => this.#keep(node) };
-    this.#provisioner = isAutoscaled ? localProvisioner(provider, (text) => this.#screen.note(text)) : undefined;
+    const keep = (node: LocalNode): void => this.#keep(node);
+    this.#provisioner = isAutoscaled ? localProvisioner(cluster, keep, (text) => this.#screen.note(text)) : undefined;
   }
 
   async run(directory: string): Promise<void> {
@@ -209,34 +209,12 @@ class DevCluster {
 const limits = { min: 3, max: 7, calmSeconds: 20 };
 const timeoutMs = 60_000;
 
-export interface LocalProviderOptions {
-  readonly cluster: LocalCluster;
-  /** Called when a new node is running. The receiver must restart the node if it exits. */
-  readonly started: (node: LocalNode) => void;
-}
-
-class LocalProvider implements NodeProvider {
-  readonly name = "quipu dev";
-  readonly #options: LocalProviderOptions;
-
-  constructor(options: LocalProviderOptions) {
-    this.#options = options;
-  }
-
-  async add(): Promise<string> {
-    const node = await this.#options.cluster.prepareJoiner();
-    await node.server.restart();
-    this.#options.started(node);
-    return node.name;
-  }
-
-  async remove(name: string): Promise<void> {
-    await this.#options.cluster.discard(this.#options.cluster.node(name));
-  }
-}
-
-function localProvisioner(options: LocalProviderOptions, tell: (text: string) => void): Provisioner {
-  const { cluster } = options;
+/** Calls `onStarted` when a new node is running. The receiver must restart the node if it exits. */
+function localProvisioner(
+  cluster: LocalCluster,
+  onStarted: (node: LocalNode) => void,
+  tell: (text: string) => void,
+): Provisioner {
   const ask = async (request: ClusterRequest): ReturnType<typeof askCluster> => {
     const node = cluster.nodes.find(({ server }) => server.isRunning);
     if (node === undefined) throw new QuipuError("OVERLOADED", "no node runs");
@@ -249,7 +227,16 @@ function localProvisioner(options: LocalProviderOptions, tell: (text: string) =>
     await ask({ type: "autoscale", limits });
     return { ...present, planning: { ...present.planning, autoscale: { ...limits, wanted: null, reason: null } } };
   };
-  const provider = new LocalProvider(options);
+  const provider: NodeProvider = {
+    name: "quipu dev",
+    async add() {
+      const node = await cluster.prepareJoiner();
+      await node.server.restart();
+      onStarted(node);
+      return node.name;
+    },
+    remove: async (name) => await cluster.discard(cluster.node(name)),
+  };
   const settings = { checkIntervalMs: 1_000, timeoutMs, lostMs: timeoutMs, pauseMsMin: 2_000 };
   return new Provisioner({ provider, status, ask, clock: new NodeClock(), tell, settings });
 }

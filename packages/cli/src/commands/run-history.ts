@@ -1,4 +1,5 @@
 /** Implements `quipu history`. */
+import { json } from "node:stream/consumers";
 import { readHistory } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { describeError, exitFailure } from "@quipu/platform/process/exit";
@@ -68,7 +69,5 @@ async function asked(key: string, options: HistoryOptions): Promise<HistoryDocum
   if (field !== undefined) query.set("field", field);
   const path = `/v1/counters/${encodeURIComponent(key)}/history?${query.toString()}`;
   // Read the reply as a stream, because it may take longer than other replies.
-  const pieces: Uint8Array[] = [];
-  for await (const piece of await openStream(endpoint, path, process.env)) pieces.push(piece);
-  return JSON.parse(Buffer.concat(pieces).toString()) as HistoryDocument;
+  return (await json(await openStream(endpoint, path, process.env))) as HistoryDocument;
 }

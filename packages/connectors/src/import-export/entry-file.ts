@@ -6,6 +6,7 @@ import { closeSync, fsync, mkdirSync, openSync, writeSync } from "node:fs";
 import { open, readFile, rename } from "node:fs/promises";
 import path from "node:path";
 import { promisify } from "node:util";
+import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { type Entry, type EntryName, nameText } from "./entry.ts";
 
 const syncFile = promisify(fsync);
@@ -129,10 +130,7 @@ export class EntryWriter {
  */
 export async function readPart(directory: string, part: number): Promise<Map<string, Taken>> {
   const entries = new Map<string, Taken>();
-  const bytes = await readFile(partFile(directory, part)).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === "ENOENT") return Buffer.alloc(0);
-    throw error;
-  });
+  const bytes = (await readFile(partFile(directory, part)).catch(undefinedIfMissing)) ?? Buffer.alloc(0);
   for (let at = 0; at < bytes.length;) {
     const valueAt = at + headerBytes + bytes.readUInt32LE(at);
     const end = valueAt + bytes.readUInt32LE(at + 4);

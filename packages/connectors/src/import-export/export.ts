@@ -2,7 +2,7 @@
  * Writes counters, strings, hashes, sets and rules page by page: as CSV or JSON lines, which `quipu import` reads, or as
  * commands for Redis, which `redis-cli --pipe` reads.
  */
-import { appendCommand, encodeUtf8, RespWriter } from "@quipu/protocol";
+import { appendCommand, encodeCommand, encodeUtf8, RespWriter } from "@quipu/protocol";
 import { csvHeader, writeCsvRow, writeJsonLine, writeKeyRuleLine } from "./file-formats.ts";
 import type { BoundedEntry, QuipuReader } from "./quipu-reader.ts";
 
@@ -32,11 +32,7 @@ export async function exportAll(options: ExportOptions): Promise<ExportResult> {
   const { reader, format, prefix, database = 0, write, onProgress } = options;
   const result: ExportResult = { entries: 0, rules: 0, omitted: 0 };
   if (format === "csv") await write(encodeUtf8(csvHeader));
-  if (format === "redis" && database !== 0) {
-    const out = new RespWriter();
-    appendCommand(out, ["SELECT", String(database)]);
-    await write(out.take());
-  }
+  if (format === "redis" && database !== 0) await write(encodeCommand(["SELECT", String(database)]));
   if (format === "jsonl") {
     // Rules come first, so that they apply to the counters when those are imported.
     for (const [rule, properties] of await reader.rules(prefix)) {

@@ -93,10 +93,6 @@ export const lineBytesMax: number = 8 * 1024 * 1024;
 
 const newline = 10;
 
-function isText(bytes: Uint8Array): boolean {
-  return isUtf8(bytes);
-}
-
 /** Reads the lines of a file, or of standard input if `file` is `-`. `onBytes` gets the number of bytes read so far. */
 export async function* readLines(
   file: string,
@@ -220,9 +216,9 @@ export const csvHeader: string = `${fieldNames.join(",")}\n`;
  * or member has an empty name.
  */
 export function writeCsvRow(entry: BoundedEntry): string | undefined {
-  if (!isText(entry.key) || !isText(entry.value) || entry.grants !== undefined) return undefined;
+  if (!isUtf8(entry.key) || !isUtf8(entry.value) || entry.grants !== undefined) return undefined;
   const { field, memberOf, expiresAtMs, min, max } = entry;
-  if (field !== undefined && (field.length === 0 || !isText(field))) return undefined;
+  if (field !== undefined && (field.length === 0 || !isUtf8(field))) return undefined;
   const fields: Fields = {
     key: decodeUtf8(entry.key),
     [memberOf === undefined ? "value" : "score"]: decodeUtf8(entry.value),
@@ -350,7 +346,7 @@ export function writeKeyRuleLine({ key, properties }: KeyRuleRecord): string {
 }
 
 function property(name: string, value: Uint8Array): Readonly<Record<string, string>> {
-  return isText(value) ? { [name]: decodeUtf8(value) } : { [`${name}Base64`]: base64(value) };
+  return isUtf8(value) ? { [name]: decodeUtf8(value) } : { [`${name}Base64`]: base64(value) };
 }
 
 function base64(value: Uint8Array): string {

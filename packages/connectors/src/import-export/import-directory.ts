@@ -9,6 +9,7 @@ import { appendFile, mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { createInterface } from "node:readline";
 import { QuipuError } from "@quipu/core";
 import { type DirectoryLock, lockDirectory } from "@quipu/platform/data-directory/directory-lock";
+import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { EntryWriter, readPart, replaceFile, replacePart, type Taken } from "./entry-file.ts";
 import { namedMax } from "./limits.ts";
 import type { Report } from "./report.ts";
@@ -194,10 +195,7 @@ async function readProgress(directory: string, names: ImportNames): Promise<Prog
   let earlier: Progress | undefined;
   try {
     const file = path.join(directory, progressName);
-    const text = await readFile(file, "utf8").catch((error: NodeJS.ErrnoException) => {
-      if (error.code === "ENOENT") return undefined;
-      throw error;
-    });
+    const text = await readFile(file, "utf8").catch(undefinedIfMissing);
     earlier = text === undefined ? undefined : (JSON.parse(text) as Progress);
   } catch (cause) {
     const why = cause instanceof Error ? cause.message : String(cause);

@@ -6,7 +6,7 @@
 import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue, type RespWriter } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
-import { type Address, parseAddress, Pipeline, refusal } from "quipudb-client/pipeline";
+import { type Address, itemsOf, parseAddress, Pipeline, refusal } from "quipudb-client/pipeline";
 import type { Entry, EntryName } from "./entry.ts";
 import {
   type Collection,
@@ -275,7 +275,7 @@ class RedisServer {
 
   async #readPage(cursor: string): Promise<Found> {
     const found = await this.#link.run("SCAN", cursor, ...this.#match, "COUNT", String(keysPerPage));
-    const [next = null, list] = Array.isArray(found) ? (found as readonly ReplyValue[]) : [];
+    const [next = null, list] = itemsOf(found);
     if (!Array.isArray(list)) throw new QuipuError("INVALID_ARGUMENT", `${this.name} sent an invalid reply to SCAN`);
     const keys = (list as readonly Uint8Array[]).filter((key) => key.length <= keyBytesMax);
     if (keys.length < list.length) this.#skip("key that is too long", list.length - keys.length);
@@ -318,9 +318,7 @@ class RedisServer {
 
 /** Converts the reply to TIME, which has seconds and microseconds. */
 function unixTimeMs(reply: ReplyValue): number {
-  const [seconds = 0, microseconds = 0] = Array.isArray(reply)
-    ? reply.map((part: ReplyValue) => Number(replyText(part)))
-    : [];
+  const [seconds = 0, microseconds = 0] = itemsOf(reply).map((part) => Number(replyText(part)));
   return seconds * 1000 + Math.floor(microseconds / 1000);
 }
 

@@ -93,7 +93,7 @@ export class LocalCluster {
   static async start(options: LocalClusterOptions): Promise<LocalCluster> {
     const cluster = await LocalCluster.prepare(options);
     try {
-      await cluster.startAll();
+      await cluster.startNodes();
       return cluster;
     } catch (error) {
       cluster.killNow();
@@ -139,13 +139,9 @@ export class LocalCluster {
     return `quipu://${this.#nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`;
   }
 
-  async startAll(): Promise<void> {
-    await Promise.all(this.#nodes.map(({ server }) => server.restart()));
-  }
-
-  /** Starts only the first `initialMembers` nodes. */
-  async startInitialMembers(initialMembers: number): Promise<void> {
-    await Promise.all(this.#nodes.slice(0, initialMembers).map(({ server }) => server.restart()));
+  /** Starts the first `count` nodes, by default all. */
+  async startNodes(count?: number): Promise<void> {
+    await Promise.all(this.#nodes.slice(0, count).map(({ server }) => server.restart()));
   }
 
   async stop(signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
@@ -282,12 +278,14 @@ const readyPattern = /^quipu \S+ is ready: RESP \S+:(\d+), HTTP \S+:(\d+)/m;
 export class ChildServer {
   readonly #options: ChildServerOptions;
   #process: ServerProcess | undefined;
-  #respPort = 0;
-  #httpPort = 0;
-  #clusterPort = 0;
+  readonly respPort: number;
+  readonly #httpPort: number;
+  /** The port for Redis Cluster clients. */
+  readonly clusterPort: number;
 
-  private constructor(options: ChildServerOptions) {
+  private constructor(options: ChildServerOptions, ...ports: [resp: number, http: number, cluster: number]) {
     this.#options = options;
+    [this.respPort, this.#httpPort, this.clusterPort] = ports;
   }
 
   static async start(options: ChildServerOptions): Promise<ChildServer> {
@@ -298,21 +296,9 @@ export class ChildServer {
 
   /** Chooses the ports without starting the process. {@link restart} starts it. */
   static async prepare(options: ChildServerOptions): Promise<ChildServer> {
-    const server = new ChildServer(options);
     // Fix the ports now, so that clients find the server again after a restart.
-    server.#respPort = options.respPort ?? (await freePort());
-    server.#httpPort = options.httpPort ?? (await freePort());
-    server.#clusterPort = options.clusterPort ?? (await freePort());
-    return server;
-  }
-
-  get respPort(): number {
-    return this.#respPort;
-  }
-
-  /** The port for Redis Cluster clients. */
-  get clusterPort(): number {
-    return this.#clusterPort;
+    const { respPort = await freePort(), httpPort = await freePort(), clusterPort = await freePort() } = options;
+    return new ChildServer(options, respPort, httpPort, clusterPort);
   }
 
   get httpUrl(): string {
@@ -320,7 +306,7 @@ export class ChildServer {
   }
 
   get url(): string {
-    return `quipu://127.0.0.1:${this.#respPort}`;
+    return `quipu://127.0.0.1:${this.respPort}`;
   }
 
   get pid(): number | undefined {
@@ -340,8 +326,8 @@ export class ChildServer {
   async restart(): Promise<void> {
     const { dataDirectory, extraArguments = [], environment = {}, program = [quipuCommand] } = this.#options;
     const ports = [
-      ...["--resp-port", String(this.#respPort), "--http-port", String(this.#httpPort)],
-      ...["--cluster-port", String(this.#clusterPort)],
+      ...["--resp-port", String(this.respPort), "--http-port", String(this.#httpPort)],
+      ...["--cluster-port", String(this.clusterPort)],
     ];
     const [command, ...before] = program;
     const server = new ServerProcess({
