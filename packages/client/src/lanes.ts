@@ -113,8 +113,7 @@ export class Lanes {
     const earlier = slots === undefined ? noBatches : this.#openOn(slots, isSharer);
     const isSpread = operation === transaction && typeof slots === "object";
     const lane = (isSpread ? this.#coordinating() : undefined) ?? this.#choose(slots ?? 0, earlier);
-    const awaited = this.#options.ports.failpoint === "lanes-ignore-order" ? noBatches : earlier;
-    const batch = lane.batchFor(operation, words, bodyBytes, sending, awaited, reject);
+    const batch = lane.batchFor(operation, words, bodyBytes, sending, earlier, reject);
     if (batch === undefined) return undefined;
     if (batch.operations === 0 && this.#lanes.length > this.#options.sessions) {
       const isAlone = sending === "command" || operation === transaction;

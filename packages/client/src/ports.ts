@@ -38,6 +38,4 @@ export interface ClientPorts {
   readonly clock: Clock;
   /** Used for jitter and by the balancer. */
   readonly random: Random;
-  /** A deliberate bug, which the simulator must catch. */
-  readonly failpoint?: "lanes-ignore-order" | undefined;
 }

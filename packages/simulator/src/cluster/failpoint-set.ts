@@ -2,12 +2,10 @@
 import type { ClusterFailpoints } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
 import type { StoreFailpoint } from "@quipu/store";
-import type { ClientPorts } from "quipudb-client";
 
 export interface ClusterFailpointSet extends ClusterFailpoints {
   /** A failpoint in the driver of logs on an external service, or in the service. */
   readonly external?: ExternalFailpoint;
-  readonly sdk?: SdkFailpoint;
   readonly store?: StoreFailpoint;
   readonly copies?: CopyFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */
@@ -22,5 +20,3 @@ export type CopyFailpoint =
   | "recovery-without-log"
   /** A history is that of the key with the same name in another database. */
   | "history-of-another-database";
-
-export type SdkFailpoint = NonNullable<ClientPorts["failpoint"]>;

@@ -10,7 +10,7 @@ import type { StoreFailpoint } from "@quipu/store";
 import type { CheckName } from "../failure.ts";
 import { externalLogSwarm } from "./external-log-swarm.ts";
 import { loneFailpoints } from "./lone-failpoints.ts";
-import type { ClusterFailpointSet, CopyFailpoint, SdkFailpoint } from "./failpoint-set.ts";
+import type { ClusterFailpointSet, CopyFailpoint } from "./failpoint-set.ts";
 import {
   calm,
   changes,
@@ -276,13 +276,6 @@ const sdk: CounterTraps = {
   "once-entry-not-stored": ["applied-too-often", { ...splits, workloads: ["sdk"], splits: 0 }],
 };
 
-const lanes: Readonly<Record<SdkFailpoint, Trap>> = {
-  "lanes-ignore-order": [
-    "reply-order",
-    { ...splits, workloads: ["sdk"], nodes: 5, initialMembers: 5, shards: 4, splits: 0, thinkUs: 100_000, goes: 60 },
-  ],
-};
-
 const badBlocks: Favours = {
   ...turns,
   workloads: ["tallies", "repeats"],
@@ -351,7 +344,6 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(budgets, (counters) => ({ counters }), "budgets: "),
   ...casesOf(users, (name) => ({ counters: name }), "users: "),
   ...casesOf(sdk, (name) => ({ counters: name }), "sdk: "),
-  ...casesOf(lanes, (name) => ({ sdk: name }), "sdk: "),
   ...loneFailpoints.map(([failpoints, check, favours]) => ({
     name: `alone: ${Object.values(failpoints).join()}`,
     failpoints,

@@ -127,7 +127,7 @@ export class SdkWorkload implements MixedWorkload {
           ...settings,
           connectTimeoutMs: 2_000,
           backoffMaxMs: 300,
-          ports: { connectSocket: this.#connectSocket, clock, random, failpoint: this.#load.failpoints.sdk },
+          ports: { connectSocket: this.#connectSocket, clock, random },
         };
         this.#clients.set(settings, await connect(address, options));
       } catch (error) {
