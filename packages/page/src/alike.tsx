@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { integer } from "./format.ts";
 import { useListing } from "./listing.tsx";
 import type { UserSection } from "./overview.ts";
-import { CounterName, Headings, Section } from "./parts.tsx";
+import { CounterHeading, Section, Table } from "./parts.tsx";
 
 export interface AlikeProps {
   readonly database: number;
@@ -21,19 +21,14 @@ export function Alike({ database, text, user }: AlikeProps): JSX.Element {
   return (
     <Section title="Similar names">
       {counters.length > 0 && (
-        <table>
-          <Headings columns={["Counter", { number: "Value" }]} />
-          <tbody>
-            {counters.map(({ key, value }) => (
-              <tr key={key}>
-                <th scope="row">
-                  <CounterName database={database} name={key} />
-                </th>
-                <td class="number">{integer(value)}</td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
+        <Table columns={["Counter", { number: "Value" }]}>
+          {counters.map(({ key, value }) => (
+            <tr key={key}>
+              <CounterHeading database={database} name={key} />
+              <td class="number">{integer(value)}</td>
+            </tr>
+          ))}
+        </Table>
       )}
       {counters.length === 0 && <p class="note">{isWhole ? "No counter has this in its name." : "None found yet."}</p>}
       {footer}

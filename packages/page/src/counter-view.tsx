@@ -6,14 +6,14 @@ import { Alike } from "./alike.tsx";
 import type { BoundChoice } from "./bound-change.ts";
 import { ChangeBounds } from "./bounds-dialog.tsx";
 import { Chart } from "./chart.tsx";
-import { useCounterPoints } from "./day-view.tsx";
+import { useCurve } from "./day-view.tsx";
 import { clock, duration, integer, moment, ruleName, ruleValue } from "./format.ts";
 import { gather } from "./gather.ts";
 import { History } from "./history.tsx";
 import { HoldTable } from "./holds.tsx";
 import { TaggedKeys } from "./keys-view.tsx";
-import type { DaySection, OpenHold, Overview } from "./overview.ts";
-import { Breadcrumbs, Figure, Headings, Meter, Name, ReadAgain, Section } from "./parts.tsx";
+import type { OpenHold, Overview } from "./overview.ts";
+import { Breadcrumbs, type CounterProps, Figure, Meter, Name, ReadAgain, Section, Table } from "./parts.tsx";
 import { ask, RequestFailed } from "./server.ts";
 import { hashTagOf, usedShare } from "./summary.ts";
 
@@ -62,18 +62,16 @@ function useCounter(database: number, name: string, news: unknown): readonly [Am
   return [amounts, () => changed.current()];
 }
 
-export function CounterView({
-  database,
-  name,
-  overview,
-  news,
-}: {
-  readonly database: number;
-  readonly name: string;
+interface CounterInOverview extends CounterProps {
   readonly overview: Partial<Overview>;
+}
+
+interface CounterViewProps extends CounterInOverview {
   /** Changes whenever the counter changes. */
   readonly news: unknown;
-}): JSX.Element {
+}
+
+export function CounterView({ database, name, overview, news }: CounterViewProps): JSX.Element {
   const [amounts, changed] = useCounter(database, name, news);
   const { user, cluster } = overview;
   const title = (
@@ -103,7 +101,7 @@ export function CounterView({
       {title}
       <Figures amounts={amounts} />
       <div class="grid">
-        <CounterCurve database={database} name={name} day={overview.day} />
+        <CounterCurve database={database} name={name} overview={overview} />
         <Section title="Bounds and rules">
           <Rules amounts={amounts} />
           {user !== undefined && cluster !== undefined && maySetRule(user, name) && (
@@ -140,12 +138,7 @@ function CounterHolds({
   name,
   count,
   overview,
-}: {
-  readonly database: number;
-  readonly name: string;
-  readonly count: number;
-  readonly overview: Partial<Overview>;
-}): JSX.Element {
+}: CounterInOverview & { readonly count: number }): JSX.Element {
   const { oldest = [] } = overview.holds ?? {};
   const isWhole = overview.holds?.isWhole === true && oldest.every(({ omitted }) => omitted === undefined);
   const [found, setFound] = useState<readonly OpenHold[]>();
@@ -195,17 +188,9 @@ const wholeDayMs = 23.5 * 3_600_000;
  * The chart of a counter's last day. The node tracks busy and scarce counters, and others from the first visit to their
  * page. Earlier values come from the archive.
  */
-function CounterCurve({
-  database,
-  name,
-  day,
-}: {
-  readonly database: number;
-  readonly name: string;
-  readonly day: DaySection | undefined;
-}): JSX.Element {
+function CounterCurve({ database, name, overview: { day } }: CounterInOverview): JSX.Element {
   const path = `/v1/counters/${encodeURIComponent(name)}/curve?database=${database}&after=`;
-  const { points, sinceMs, isReading } = useCounterPoints(path, day?.lastAtMs) ?? unread;
+  const { points, sinceMs = 0, isReading } = useCurve(path, day?.lastAtMs);
   const isShown = points.length > 1;
   const isWhole = (points.at(-1)?.[0] ?? 0) - sinceMs >= wholeDayMs;
   return (
@@ -218,9 +203,6 @@ function CounterCurve({
     </Section>
   );
 }
-
-/** The state before the first answer. */
-const unread = { points: [], sinceMs: 0, isReading: false } as const;
 
 function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
   const { counter, rules, available, held, adding, room } = amounts;
@@ -258,30 +240,27 @@ function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
 function Grants({ grants }: Pick<Amounts, "grants">): JSX.Element {
   return (
     <Section title="Grants" isWide note="spent in this order">
-      <table class="stacked">
-        <Headings columns={["Grant", { number: "Granted" }, { number: "Left" }, { number: "Expires" }]} />
-        <tbody>
-          {grants.map(({ id, amount, left, endsAtMs }) => (
-            <tr key={id}>
-              <th scope="row">
-                <Name text={id} />
-              </th>
-              <td class="number" data-name="granted">
-                {integer(amount)}
-              </td>
-              <td class="number" data-name="left">
-                {integer(left)}
-              </td>
-              <td class="number" data-name="expires">
-                <span class="note">
-                  {Number(endsAtMs) > Date.now() ? `in ${duration(Number(endsAtMs) - Date.now())}` : "ended, but held"},
-                </span>{" "}
-                {moment(Number(endsAtMs))}
-              </td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
+      <Table class="stacked" columns={["Grant", { number: "Granted" }, { number: "Left" }, { number: "Expires" }]}>
+        {grants.map(({ id, amount, left, endsAtMs }) => (
+          <tr key={id}>
+            <th scope="row">
+              <Name text={id} />
+            </th>
+            <td class="number" data-name="granted">
+              {integer(amount)}
+            </td>
+            <td class="number" data-name="left">
+              {integer(left)}
+            </td>
+            <td class="number" data-name="expires">
+              <span class="note">
+                {Number(endsAtMs) > Date.now() ? `in ${duration(Number(endsAtMs) - Date.now())}` : "ended, but held"},
+              </span>{" "}
+              {moment(Number(endsAtMs))}
+            </td>
+          </tr>
+        ))}
+      </Table>
     </Section>
   );
 }
@@ -289,18 +268,16 @@ function Grants({ grants }: Pick<Amounts, "grants">): JSX.Element {
 function Rules({ amounts: { rules } }: { readonly amounts: Amounts }): JSX.Element {
   if (rules.length === 0) return <p class="note">It has no bounds, and no rule names it.</p>;
   return (
-    <table class="stacked">
-      <tbody>
-        {rules.map(({ property, value, prefix }) => (
-          <tr key={property}>
-            <th scope="row">{ruleName(property)}</th>
-            <td>{ruleValue(value)}</td>
-            <td class="note key">
-              {prefix === null ? "of this counter" : `rule for ${prefix === "" ? "all keys" : `${prefix}…`}`}
-            </td>
-          </tr>
-        ))}
-      </tbody>
-    </table>
+    <Table class="stacked">
+      {rules.map(({ property, value, prefix }) => (
+        <tr key={property}>
+          <th scope="row">{ruleName(property)}</th>
+          <td>{ruleValue(value)}</td>
+          <td class="note key">
+            {prefix === null ? "of this counter" : `rule for ${prefix === "" ? "all keys" : `${prefix}…`}`}
+          </td>
+        </tr>
+      ))}
+    </Table>
   );
 }

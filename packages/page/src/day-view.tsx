@@ -8,48 +8,34 @@ import { Section } from "./parts.tsx";
 import { joinPoints, type Point, readAfter } from "./points.ts";
 import { ask } from "./server.ts";
 
-/** Loads all points of a chart, and then the new ones whenever `news` changes. `path` ends in `?after=`. */
-export function usePoints(path: string, news: unknown): readonly Point[] {
-  const [points, setPoints] = useState<readonly Point[]>([]);
-  useEffect(() => {
-    const afterMs = readAfter(points);
-    // On a failure there is no chart. The overview reports if the node does not answer.
-    ask<{ readonly points: readonly Point[] }>("GET", `${path}${afterMs}`).then(
-      (found) => setPoints((present) => joinPoints(present, found.points, afterMs)),
-      () => undefined,
-    );
-  }, [path, news]);
-  return points;
-}
-
-/** The reply of `GET /v1/counters/{key}/curve`. */
-export interface CounterPoints {
+/** The points of a chart. Only `GET /v1/counters/{key}/curve` answers with the other members. */
+interface Curve {
   readonly points: readonly Point[];
   /** The time from which the node knows the values. */
-  readonly sinceMs: number;
+  readonly sinceMs?: number;
   /** True while the node reads earlier values from the archive. */
-  readonly isReading: boolean;
+  readonly isReading?: boolean;
 }
 
 const readingMs = 1_000;
 
 /**
- * Like `usePoints`, for a counter. While the node reads the archive, it reloads all points, because earlier ones will
- * appear.
+ * Loads all points of a chart, and then the new ones whenever `news` changes. `path` ends in `?after=`. While the node
+ * reads the archive, it reloads all points, because earlier ones will appear.
  */
-export function useCounterPoints(path: string, news: unknown): CounterPoints | undefined {
-  const [curve, setCurve] = useState<CounterPoints>();
+export function useCurve(path: string, news: unknown): Curve {
+  const [curve, setCurve] = useState<Curve>({ points: [] });
   const [attempt, setAttempt] = useState(0);
   useEffect(() => {
-    const afterMs = curve === undefined || curve.isReading ? 0 : readAfter(curve.points);
-    ask<CounterPoints>("GET", `${path}${afterMs}`).then(
-      (found) =>
-        setCurve((present) => ({ ...found, points: joinPoints(present?.points ?? [], found.points, afterMs) })),
+    const afterMs = curve.isReading === true ? 0 : readAfter(curve.points);
+    // On a failure there is no chart. The overview reports if the node does not answer.
+    ask<Curve>("GET", `${path}${afterMs}`).then(
+      (found) => setCurve((present) => ({ ...found, points: joinPoints(present.points, found.points, afterMs) })),
       () => undefined,
     );
   }, [path, news, attempt]);
   useEffect(() => {
-    if (curve?.isReading !== true) return undefined;
+    if (curve.isReading !== true) return undefined;
     const timer = window.setTimeout(() => setAttempt((count) => count + 1), readingMs);
     return () => window.clearTimeout(timer);
   }, [curve]);
@@ -61,7 +47,7 @@ const stages = ["wait", "disk and network", "apply", "reply"] as const;
 const spansMs = { "5 min": 300_000, "30 min": 1_800_000, "6 h": 21_600_000, "24 h": Infinity } as const;
 
 export function Day({ day: { lastAtMs, events } }: { readonly day: DaySection }): JSX.Element | null {
-  const points = usePoints("/v1/overview/day?after=", lastAtMs);
+  const { points } = useCurve("/v1/overview/day?after=", lastAtMs);
   const [spanMs, setSpan] = useState(Infinity);
   const recent = points.filter(([atMs]) => (atMs ?? 0) >= (lastAtMs ?? 0) - spanMs);
   const chart = (names: readonly string[], column: number, unit = ""): JSX.Element => (

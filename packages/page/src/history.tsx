@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { integer, moment } from "./format.ts";
-import { Headings, Name, ReadAgain, Section } from "./parts.tsx";
+import { type CounterProps, Name, ReadAgain, Section, Table } from "./parts.tsx";
 import { ask } from "./server.ts";
 
 interface Change {
@@ -23,7 +23,7 @@ const changesShown = 20;
  * Shows a counter's history. The node starts a separate process to read the archive, so the history is read once, and
  * again only on request.
  */
-export function History({ database, name }: { readonly database: number; readonly name: string }): JSX.Element {
+export function History({ database, name }: CounterProps): JSX.Element {
   const [found, setFound] = useState<readonly Change[] | Error>();
   const [attempt, setAttempt] = useState(0);
   useEffect(() => {
@@ -51,10 +51,9 @@ export function History({ database, name }: { readonly database: number; readonl
       {found instanceof Error && <p class="note">{found.message}</p>}
       {Array.isArray(found) && found.length === 0 && <p class="note">No change in the last week.</p>}
       {Array.isArray(found) && found.length > 0 && (
-        <table class="stacked">
-          <Headings columns={["Time", { number: "Change" }, { number: "Value" }, "Request"]} />
-          <tbody>{(found as readonly Change[]).map(changeRow)}</tbody>
-        </table>
+        <Table class="stacked" columns={["Time", { number: "Change" }, { number: "Value" }, "Request"]}>
+          {(found as readonly Change[]).map(changeRow)}
+        </Table>
       )}
     </Section>
   );

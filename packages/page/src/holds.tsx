@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { commandOf, mayChange, ReleaseHold } from "./actions.tsx";
 import { duration, integer } from "./format.ts";
 import type { OpenHold, Overview, UserSection } from "./overview.ts";
-import { CounterName, Headings, Name } from "./parts.tsx";
+import { CounterName, Name, Table } from "./parts.tsx";
 
 /** Returns the current time, updated every `everyMs`, so that ages keep growing. */
 function useNow(everyMs: number): number {
@@ -32,40 +32,35 @@ export function HoldTable({
   const { user, cluster } = overview;
   const nowMs = useNow(1_000);
   return (
-    <table class="holds stacked">
-      <Headings columns={["Hold", "Owner", "Held", { number: "Age" }, { number: "Ends in" }, null]} />
-      <tbody>
-        {holds.map((hold) => (
-          <tr key={`${hold.database}:${hold.id}`}>
-            <th scope="row" class="key">
-              <Name text={hold.id} />
-            </th>
-            <td data-name="owner">
-              {hold.owner === null ? <span class="note">none</span> : <Name text={hold.owner} />}
-            </td>
-            <td class="whole">
-              {hold.amounts.map(({ key, delta }) => (
-                <span key={key} class="amount">
-                  {integer(delta.replace(/^-/, ""))} <span class="note">{delta.startsWith("-") ? "of" : "to"}</span>{" "}
-                  <CounterName database={hold.database} name={key} />
-                </span>
-              ))}
-              {hold.omitted !== undefined && <span class="amount note">{hold.omitted} not shown</span>}
-            </td>
-            <td class="number" data-name="age">
-              {duration(nowMs - hold.openedAtMs)}
-            </td>
-            <td class="number" data-name="ends in">
-              {duration(hold.endsAtMs - nowMs)}
-            </td>
-            <td class="number">
-              {user !== undefined && cluster !== undefined && mayRelease(user, hold) && (
-                <ReleaseHold hold={hold} commandOf={commandOf(overview, hold.database)} onDone={onReleased} />
-              )}
-            </td>
-          </tr>
-        ))}
-      </tbody>
-    </table>
+    <Table class="holds stacked" columns={["Hold", "Owner", "Held", { number: "Age" }, { number: "Ends in" }, null]}>
+      {holds.map((hold) => (
+        <tr key={`${hold.database}:${hold.id}`}>
+          <th scope="row" class="key">
+            <Name text={hold.id} />
+          </th>
+          <td data-name="owner">{hold.owner === null ? <span class="note">none</span> : <Name text={hold.owner} />}</td>
+          <td class="whole">
+            {hold.amounts.map(({ key, delta }) => (
+              <span key={key} class="amount">
+                {integer(delta.replace(/^-/, ""))} <span class="note">{delta.startsWith("-") ? "of" : "to"}</span>{" "}
+                <CounterName database={hold.database} name={key} />
+              </span>
+            ))}
+            {hold.omitted !== undefined && <span class="amount note">{hold.omitted} not shown</span>}
+          </td>
+          <td class="number" data-name="age">
+            {duration(nowMs - hold.openedAtMs)}
+          </td>
+          <td class="number" data-name="ends in">
+            {duration(hold.endsAtMs - nowMs)}
+          </td>
+          <td class="number">
+            {user !== undefined && cluster !== undefined && mayRelease(user, hold) && (
+              <ReleaseHold hold={hold} commandOf={commandOf(overview, hold.database)} onDone={onReleased} />
+            )}
+          </td>
+        </tr>
+      ))}
+    </Table>
   );
 }

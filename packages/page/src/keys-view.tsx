@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { clock, integer, type PrefixRoute, prefixLink } from "./format.ts";
-import { CounterName, Figure, Headings, Meter, Name, ReadAgain, Section } from "./parts.tsx";
+import { CounterName, Figure, Meter, Name, ReadAgain, Section, Table } from "./parts.tsx";
 import { ask } from "./server.ts";
 import { type KeyBalance, type Summary, SummaryBuilder, usedShare } from "./summary.ts";
 
@@ -107,26 +107,24 @@ function Tree({ route, summary }: { readonly route: PrefixRoute; readonly summar
       )}
       {prefixes.length > 0 && (
         <Section title="Prefixes" isWide>
-          <table class="stacked">
-            <Headings
-              columns={["Prefix", { number: "Keys" }, { number: "Sum" }, { number: "Held" }, { number: "Left" }]}
-            />
-            <tbody>
-              {prefixes.map(({ prefix, count, sum, held, left, bounded }) => (
-                <tr key={prefix}>
-                  <th scope="row">
-                    <a class="prefix" href={prefixLink({ ...route, prefix })}>
-                      <Name text={prefix} />
-                    </a>
-                  </th>
-                  <Amount name="keys" text={String(count)} />
-                  <Amount name="sum" text={sum} />
-                  <Amount name="held" text={held === "0" ? null : held} />
-                  <Amount name="left" text={bounded === 0 ? null : left} />
-                </tr>
-              ))}
-            </tbody>
-          </table>
+          <Table
+            class="stacked"
+            columns={["Prefix", { number: "Keys" }, { number: "Sum" }, { number: "Held" }, { number: "Left" }]}
+          >
+            {prefixes.map(({ prefix, count, sum, held, left, bounded }) => (
+              <tr key={prefix}>
+                <th scope="row">
+                  <a class="prefix" href={prefixLink({ ...route, prefix })}>
+                    <Name text={prefix} />
+                  </a>
+                </th>
+                <Amount name="keys" text={String(count)} />
+                <Amount name="sum" text={sum} />
+                <Amount name="held" text={held === "0" ? null : held} />
+                <Amount name="left" text={bounded === 0 ? null : left} />
+              </tr>
+            ))}
+          </Table>
         </Section>
       )}
       {keys.length > 0 && (
@@ -169,26 +167,23 @@ function Balances({
   const numbers = ["Value", "Held", "Left", ...(hasQuotas ? ["Limit", "Share"] : [])];
   return (
     <>
-      <table class="stacked">
-        <Headings columns={["Key", ...numbers.map((number) => ({ number }))]} />
-        <tbody>
-          {rows.slice(0, shown).map(({ key, value, held, left, limit }) => (
-            <tr key={key}>
-              <th scope="row">
-                {value === null ? <Name text={key} /> : <CounterName database={database} name={key} />}
-                {value === null && <span class="note"> hash, set or text</span>}
-              </th>
-              <Amount name="value" text={value} />
-              <Amount name="held" text={held === "0" ? null : held} />
-              <Amount name="left" text={left} />
-              {hasQuotas && <Amount name="limit" text={limit} />}
-              {hasQuotas && (
-                <td class="number whole">{limit !== null && <Meter share={usedShare({ left, limit })} />}</td>
-              )}
-            </tr>
-          ))}
-        </tbody>
-      </table>
+      <Table class="stacked" columns={["Key", ...numbers.map((number) => ({ number }))]}>
+        {rows.slice(0, shown).map(({ key, value, held, left, limit }) => (
+          <tr key={key}>
+            <th scope="row">
+              {value === null ? <Name text={key} /> : <CounterName database={database} name={key} />}
+              {value === null && <span class="note"> hash, set or text</span>}
+            </th>
+            <Amount name="value" text={value} />
+            <Amount name="held" text={held === "0" ? null : held} />
+            <Amount name="left" text={left} />
+            {hasQuotas && <Amount name="limit" text={limit} />}
+            {hasQuotas && (
+              <td class="number whole">{limit !== null && <Meter share={usedShare({ left, limit })} />}</td>
+            )}
+          </tr>
+        ))}
+      </Table>
       {rows.length > shown && (
         <button type="button" class="action" onClick={() => setShown(Infinity)}>
           Show {rows.length - shown} more

@@ -17,7 +17,7 @@ import type {
   StuckTransaction,
 } from "./overview.ts";
 import { type ChosenOwner, ownerChoices } from "./owners.ts";
-import { Command, CounterName, Headings, Meter, Name, Section } from "./parts.tsx";
+import { Command, CounterHeading, Meter, Name, Section, Table } from "./parts.tsx";
 
 export function OverviewView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
   const { health, counters, holds, transactions, cluster, day, backup } = overview;
@@ -61,21 +61,18 @@ function Stuck({ transactions }: { readonly transactions: readonly StuckTransact
         They keep others from their counters. Mostly, one of their shards has no leader: then they end when it has one
         again.
       </p>
-      <table>
-        <Headings columns={["Transaction", "Shards", { number: "Age" }, "To end it now"]} />
-        <tbody>
-          {transactions.map(({ id, shards, ageMs }) => (
-            <tr key={id}>
-              <th scope="row">{id}</th>
-              <td>{shards.join(", ")}</td>
-              <td class="number">{duration(ageMs)}</td>
-              <td>
-                <Command text={quipuCommand(["transactions", "resolve", id])} />
-              </td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
+      <Table columns={["Transaction", "Shards", { number: "Age" }, "To end it now"]}>
+        {transactions.map(({ id, shards, ageMs }) => (
+          <tr key={id}>
+            <th scope="row">{id}</th>
+            <td>{shards.join(", ")}</td>
+            <td class="number">{duration(ageMs)}</td>
+            <td>
+              <Command text={quipuCommand(["transactions", "resolve", id])} />
+            </td>
+          </tr>
+        ))}
+      </Table>
     </Section>
   );
 }
@@ -90,10 +87,7 @@ function Scarce({ counters: { scarce, empty, emptyCount } }: { readonly counters
           {scarce === null ? "The node is looking through its counters …" : "No counter has a minimum or maximum."}
         </p>
       ) : (
-        <table>
-          <Headings columns={["Counter", { number: "Value" }, { number: "Left" }]} />
-          <tbody>{rows.map(scarceRow)}</tbody>
-        </table>
+        <Table columns={["Counter", { number: "Value" }, { number: "Left" }]}>{rows.map(scarceRow)}</Table>
       )}
     </Section>
   );
@@ -103,9 +97,7 @@ function scarceRow({ database, key, value, left }: ScarceCounter): JSX.Element {
   const isEmpty = left === "0" || left.startsWith("-");
   return (
     <tr key={`${database}:${key}`}>
-      <th scope="row">
-        <CounterName database={database} name={key} />
-      </th>
+      <CounterHeading database={database} name={key} />
       <td class="number">{integer(value)}</td>
       <td class={isEmpty ? "number empty" : "number"}>{isEmpty ? "none" : integer(left)}</td>
     </tr>
@@ -119,23 +111,18 @@ function Busiest({ counters: { busiest } }: { readonly counters: CountersSection
       {most === undefined ? (
         <p class="note">No counter has changed lately.</p>
       ) : (
-        <table>
-          <Headings columns={["Counter", { number: "Value" }, { number: "Changes" }]} />
-          <tbody>
-            {busiest.slice(0, 10).map(({ database, key, value, share }) => (
-              <tr key={`${database}:${key}`}>
-                <th scope="row">
-                  <CounterName database={database} name={key} />
-                </th>
-                <td class="number">{value === null ? "–" : integer(value)}</td>
-                <td class="number share">
-                  <span class="bar" style={{ width: `${(share / most.share) * 4}rem` }} />
-                  {(share * 100).toFixed(share < 0.1 ? 1 : 0)} %
-                </td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
+        <Table columns={["Counter", { number: "Value" }, { number: "Changes" }]}>
+          {busiest.slice(0, 10).map(({ database, key, value, share }) => (
+            <tr key={`${database}:${key}`}>
+              <CounterHeading database={database} name={key} />
+              <td class="number">{value === null ? "–" : integer(value)}</td>
+              <td class="number share">
+                <span class="bar" style={{ width: `${(share / most.share) * 4}rem` }} />
+                {(share * 100).toFixed(share < 0.1 ? 1 : 0)} %
+              </td>
+            </tr>
+          ))}
+        </Table>
       )}
     </Section>
   );
@@ -192,20 +179,20 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
   const { nodes, name: own, engine, version, keys } = cluster;
   return (
     <Section title="Nodes" isWide note={`${integer(String(keys))} keys, engine ${engine}, version ${version}`}>
-      <table class="stacked">
-        <Headings
-          columns={[
-            "Node",
-            "State",
-            { number: "Commands/s" },
-            { number: "Behind" },
-            { number: "Resident memory" },
-            { number: "Disk left" },
-            ...(mayDrain ? [null] : []),
-          ]}
-        />
-        <tbody>{nodes.map((node) => nodeRow(node, node.name === own, mayDrain))}</tbody>
-      </table>
+      <Table
+        class="stacked"
+        columns={[
+          "Node",
+          "State",
+          { number: "Commands/s" },
+          { number: "Behind" },
+          { number: "Resident memory" },
+          { number: "Disk left" },
+          ...(mayDrain ? [null] : []),
+        ]}
+      >
+        {nodes.map((node) => nodeRow(node, node.name === own, mayDrain))}
+      </Table>
       {isAdmin && <SwitchEngine present={engine} isCluster={nodes.length > 1} />}
     </Section>
   );
@@ -248,24 +235,22 @@ function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element 
 function Capacity({ cluster: { capacity } }: { readonly cluster: ClusterSection }): JSX.Element {
   return (
     <Section title="Memory and disk" note="of this node; at 100 % it refuses new keys">
-      <table class="stacked">
-        <tbody>
-          {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (
-            <tr key={resource}>
-              <th scope="row">{resource === "disk" ? "Disk" : "Memory"}</th>
-              <td>
-                {size(usedBytes / 1024 ** 2)} of {size(limitBytes / 1024 ** 2)}
-                {fullInSeconds !== null && fullInSeconds > 0 && (
-                  <span class="note"> full in {duration(fullInSeconds * 1_000)}</span>
-                )}
-              </td>
-              <td class="number whole">
-                <Meter share={usedBytes / limitBytes} />
-              </td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
+      <Table class="stacked">
+        {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (
+          <tr key={resource}>
+            <th scope="row">{resource === "disk" ? "Disk" : "Memory"}</th>
+            <td>
+              {size(usedBytes / 1024 ** 2)} of {size(limitBytes / 1024 ** 2)}
+              {fullInSeconds !== null && fullInSeconds > 0 && (
+                <span class="note"> full in {duration(fullInSeconds * 1_000)}</span>
+              )}
+            </td>
+            <td class="number whole">
+              <Meter share={usedBytes / limitBytes} />
+            </td>
+          </tr>
+        ))}
+      </Table>
     </Section>
   );
 }
@@ -275,18 +260,16 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
   return (
     <Section title="Backup" note={backup.state === "read" ? "as read from the archive" : undefined}>
       {backup.state === "read" && (
-        <table class="stacked">
-          <tbody>
-            <tr>
-              <th scope="row">Restorable until</th>
-              <td class={backup.isBehind ? "number empty" : "number"}>{time(backup.restorableUntilMs)}</td>
-            </tr>
-            <tr>
-              <th scope="row">Last backup</th>
-              <td class="number">{time(backup.lastBackupMs)}</td>
-            </tr>
-          </tbody>
-        </table>
+        <Table class="stacked">
+          <tr>
+            <th scope="row">Restorable until</th>
+            <td class={backup.isBehind ? "number empty" : "number"}>{time(backup.restorableUntilMs)}</td>
+          </tr>
+          <tr>
+            <th scope="row">Last backup</th>
+            <td class="number">{time(backup.lastBackupMs)}</td>
+          </tr>
+        </Table>
       )}
       {backup.state === "read" && backup.problem !== null && <p class="empty key">{backup.problem}</p>}
       {backup.state === "unknown" && <p class="note">This node has not read the archive.</p>}
@@ -304,26 +287,23 @@ function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): 
   const more = shards.length - shardsShown;
   return (
     <Section title="Shards" isWide note={more > 0 ? `the busiest ${shardsShown} of ${shards.length}` : undefined}>
-      <table>
-        <Headings columns={["Shard", "Leader", "In progress", { number: "Commands/s" }]} />
-        <tbody>
-          {busiestFirst
-            .slice(0, shardsShown)
-            .map(({ shard, leader, move, split, merge, disputed, commandsPerSecond }) => (
-              <tr key={shard}>
-                <th scope="row">{shard}</th>
-                <td class={leader === null ? "empty" : undefined}>{leader ?? "election"}</td>
-                <td>
-                  {move !== null && `moves to ${move.to.join(", ")} (${move.phase})`}
-                  {split !== null && ` splits (${split.phase})`}
-                  {merge !== null && ` merges into shard ${merge.into} (${merge.phase})`}
-                  {disputed && <span class="empty"> replicas differ</span>}
-                </td>
-                <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>
-              </tr>
-            ))}
-        </tbody>
-      </table>
+      <Table columns={["Shard", "Leader", "In progress", { number: "Commands/s" }]}>
+        {busiestFirst
+          .slice(0, shardsShown)
+          .map(({ shard, leader, move, split, merge, disputed, commandsPerSecond }) => (
+            <tr key={shard}>
+              <th scope="row">{shard}</th>
+              <td class={leader === null ? "empty" : undefined}>{leader ?? "election"}</td>
+              <td>
+                {move !== null && `moves to ${move.to.join(", ")} (${move.phase})`}
+                {split !== null && ` splits (${split.phase})`}
+                {merge !== null && ` merges into shard ${merge.into} (${merge.phase})`}
+                {disputed && <span class="empty"> replicas differ</span>}
+              </td>
+              <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>
+            </tr>
+          ))}
+      </Table>
     </Section>
   );
 }

@@ -26,27 +26,35 @@ export function Section({
   );
 }
 
-/** The column headings of a table. Null stands for a column of buttons. */
-export function Headings({
-  columns,
-}: {
-  readonly columns: readonly (string | { readonly number: string } | null)[];
+/** The heading of a column. Null stands for a column of buttons. */
+type Column = string | { readonly number: string } | null;
+
+/** A table whose rows are its children. Without `columns`, it has no headings. */
+export function Table(props: {
+  readonly class?: string;
+  readonly columns?: readonly Column[];
+  readonly children: ComponentChildren;
 }): JSX.Element {
   return (
-    <thead>
-      <tr>
-        {columns.map((column) => {
-          if (column === null) return <td key="" />;
-          const isNumber = typeof column === "object";
-          const text = isNumber ? column.number : column;
-          return (
-            <th key={text} scope="col" class={isNumber ? "number" : undefined}>
-              {text}
-            </th>
-          );
-        })}
-      </tr>
-    </thead>
+    <table class={props.class}>
+      {props.columns !== undefined && (
+        <thead>
+          <tr>{props.columns.map(headingOf)}</tr>
+        </thead>
+      )}
+      <tbody>{props.children}</tbody>
+    </table>
+  );
+}
+
+function headingOf(column: Column): JSX.Element {
+  if (column === null) return <td key="" />;
+  const isNumber = typeof column === "object";
+  const text = isNumber ? column.number : column;
+  return (
+    <th key={text} scope="col" class={isNumber ? "number" : undefined}>
+      {text}
+    </th>
   );
 }
 
@@ -74,12 +82,27 @@ export function Name({ text }: { readonly text: string }): JSX.Element {
   return <bdi class="name">{visibleText(text)}</bdi>;
 }
 
-export function CounterName({ database, name }: { readonly database: number; readonly name: string }): JSX.Element {
+/** Identifies a counter. */
+export interface CounterProps {
+  readonly database: number;
+  readonly name: string;
+}
+
+export function CounterName({ database, name }: CounterProps): JSX.Element {
   return (
     <a href={counterLink(database, name)} class="key">
       <Name text={name} />
       {database !== 0 && <span class="note"> database {database}</span>}
     </a>
+  );
+}
+
+/** The first cell of a row about a counter. */
+export function CounterHeading(counter: CounterProps): JSX.Element {
+  return (
+    <th scope="row">
+      <CounterName {...counter} />
+    </th>
   );
 }
 

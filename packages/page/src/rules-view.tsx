@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { type PrefixRoute, prefixLink, ruleName, ruleValue } from "./format.ts";
 import { useListing } from "./listing.tsx";
 import type { UserSection } from "./overview.ts";
-import { CounterName, Headings, Name, Section } from "./parts.tsx";
+import { CounterHeading, Name, Section, Table } from "./parts.tsx";
 import { ask, hasToken } from "./server.ts";
 
 type Properties = Readonly<Record<string, string | boolean | null>>;
@@ -20,36 +20,30 @@ export function RulesView({ route, user }: { readonly route: PrefixRoute; readon
     <div class="grid">
       <Section title="Rules for prefixes" isWide note="the longest prefix wins">
         {ofPrefixes.isWhole && applying.length === 0 && <p class="note">None.</p>}
-        <table class="stacked rules">
-          <tbody>
-            {applying.map(({ prefix, ...properties }) => (
-              <tr key={prefix}>
-                <th scope="row">
-                  <a class="prefix" href={prefixLink({ view: "keys", database, prefix })}>
-                    {prefix === "" ? "All keys" : <Name text={prefix} />}
-                  </a>
-                </th>
-                {propertyCell(properties)}
-              </tr>
-            ))}
-          </tbody>
-        </table>
+        <Table class="stacked rules">
+          {applying.map(({ prefix, ...properties }) => (
+            <tr key={prefix}>
+              <th scope="row">
+                <a class="prefix" href={prefixLink({ view: "keys", database, prefix })}>
+                  {prefix === "" ? "All keys" : <Name text={prefix} />}
+                </a>
+              </th>
+              {propertyCell(properties)}
+            </tr>
+          ))}
+        </Table>
         {ofPrefixes.footer}
       </Section>
       <Section title="Rules for single keys" isWide note="in no order; they override those of prefixes">
         {ofKeys.isWhole && ofKeys.rows.length === 0 && <p class="note">None.</p>}
-        <table class="stacked rules">
-          <tbody>
-            {ofKeys.rows.map(({ key, ...properties }) => (
-              <tr key={key}>
-                <th scope="row">
-                  <CounterName database={database} name={key} />
-                </th>
-                {propertyCell(properties)}
-              </tr>
-            ))}
-          </tbody>
-        </table>
+        <Table class="stacked rules">
+          {ofKeys.rows.map(({ key, ...properties }) => (
+            <tr key={key}>
+              <CounterHeading database={database} name={key} />
+              {propertyCell(properties)}
+            </tr>
+          ))}
+        </Table>
         {ofKeys.footer}
       </Section>
       {user.isAdmin && hasToken() && <Users />}
@@ -75,26 +69,23 @@ function Users(): JSX.Element {
   if (found instanceof Error) return <p role="alert">{found.message}</p>;
   return (
     <Section title="Users" isWide note="and their prefixes">
-      <table class="stacked">
-        <Headings columns={["User", "Read", "Write", "Rules"]} />
-        <tbody>
-          {found.users.map((user) => (
-            <tr key={user.name}>
-              <th scope="row" class="key">
-                {user.name}
-                {user.isAdmin && <span class="note"> administrator</span>}
-              </th>
-              {(["read", "write", "rules"] as const).map((right) => (
-                <td key={right} data-name={right}>
-                  {user.isAdmin || user[right].includes("")
-                    ? "all keys"
-                    : user[right].length > 0 && <Name text={user[right].join(" ")} />}
-                </td>
-              ))}
-            </tr>
-          ))}
-        </tbody>
-      </table>
+      <Table class="stacked" columns={["User", "Read", "Write", "Rules"]}>
+        {found.users.map((user) => (
+          <tr key={user.name}>
+            <th scope="row" class="key">
+              {user.name}
+              {user.isAdmin && <span class="note"> administrator</span>}
+            </th>
+            {(["read", "write", "rules"] as const).map((right) => (
+              <td key={right} data-name={right}>
+                {user.isAdmin || user[right].includes("")
+                  ? "all keys"
+                  : user[right].length > 0 && <Name text={user[right].join(" ")} />}
+              </td>
+            ))}
+          </tr>
+        ))}
+      </Table>
     </Section>
   );
 }
