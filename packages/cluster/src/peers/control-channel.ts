@@ -40,7 +40,7 @@ const rpcResponseSchema = z.discriminatedUnion("kind", [
 
 const controlMessageSchema = z.discriminatedUnion("kind", [
   z.object({ kind: z.literal("bootstrap"), message: z.unknown() }),
-  z.object({ kind: z.literal("report"), report: nodeReportSchema }),
+  z.object({ kind: z.literal("report"), report: nodeReportSchema as z.ZodType<NodeReport> }),
   z.object({ kind: z.literal("request"), id: natural, rpc: rpcRequestSchema }),
   z.object({ kind: z.literal("response"), id: natural, rpc: rpcResponseSchema }),
   z.object({ kind: z.literal("onward"), from: z.string(), to: z.string(), message: z.unknown() }),

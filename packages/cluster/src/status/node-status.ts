@@ -6,7 +6,7 @@ import type { Frozen, Lineage } from "@quipu/core";
 import type { ControllerStatus } from "@quipu/shard";
 import { z } from "zod";
 import type { Capacity } from "../controllers/capacity-watch.ts";
-import type { StoppedReplica } from "../peers/node-report.ts";
+import { stoppedReplicaSchema } from "../peers/node-report.ts";
 
 const address = z.object({ host: z.string(), port: z.number().int() });
 const count = z.number().int();
@@ -186,14 +186,7 @@ const lineageSchema: z.ZodType<Lineage> = z.object({
   isReplaced: z.boolean(),
 });
 
-const stoppedSchema: z.ZodType<StoppedReplica & { readonly node: string }> = z.object({
-  node: z.string(),
-  shard: count,
-  position: z.string().describe("Of the record"),
-  command: z.string().nullable().describe("As the request voidCommand takes it; null: it cannot be voided"),
-  what: z.string().describe("What the replica was applying"),
-  damage: z.string().optional().describe("The file and the offset, if damage has stopped it"),
-});
+const stoppedSchema = z.object({ node: z.string(), ...stoppedReplicaSchema.shape });
 
 const capacitySchema: z.ZodType<Capacity> = z.object({
   resource: z.enum(["memory", "disk"]),

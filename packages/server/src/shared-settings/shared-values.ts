@@ -4,6 +4,7 @@
  */
 import { createHash } from "node:crypto";
 import path from "node:path";
+import type { Frozen } from "@quipu/core";
 import { z } from "zod";
 import { isAddress, readKey } from "../backup/location.ts";
 import {
@@ -48,22 +49,17 @@ const sharedValuesSchema: z.ZodType<SharedValues> = z.object({
 });
 
 /** The settings that a node was started with. A joining node sends them to the cluster. */
-export interface OwnSettings {
-  readonly values: SharedValues;
+export type OwnSettings = Frozen<z.infer<typeof ownSettingsSchema>>;
+
+export const ownSettingsSchema = z.object({
+  values: sharedValuesSchema,
   /**
    * The hash of the node's archive key. A node may have this key and the webhook secrets without `--archive` and
    * `--webhook`, to use them with the cluster's settings.
    */
-  readonly archiveKey?: string | undefined;
-  readonly webhookSecrets: readonly string[];
-  /** The settings named in `--change-settings`, for which the cluster should adopt this node's values. */
-  readonly changes: readonly SharedName[];
-}
-
-export const ownSettingsSchema: z.ZodType<OwnSettings> = z.object({
-  values: sharedValuesSchema,
   archiveKey: z.string().optional(),
   webhookSecrets: texts,
+  /** The settings named in `--change-settings`, for which the cluster should adopt this node's values. */
   changes: z.array(z.enum(sharedNames)),
 });
 
@@ -130,29 +126,23 @@ export function textOfValue(values: SharedValues, name: SharedName): string | un
 // Decides which settings a cluster has after a node has started, and whether that node can comply with them
 // (docs/design/membership.md#cluster-settings).
 
-export interface StoredSettings {
+export type StoredSettings = Frozen<z.infer<typeof storedSettingsSchema>>;
+
+export const storedSettingsSchema = z.object({
   /** A number that grows with each change. */
-  readonly version: number;
+  version: z.number().int(),
   /**
    * The owner of the settings: the id of a cluster, or `service` for external-log nodes. Null for a single server that
    * no node can join.
    */
-  readonly owner: string | null;
+  owner: z.string().nullable(),
   /** True if an operator has changed the settings, which means that the bootstrap is over. */
-  readonly wasChanged: boolean;
-  readonly values: SharedValues;
+  wasChanged: z.boolean(),
+  values: sharedValuesSchema,
   /**
    * The settings that were on before a restore, or before a single server was started without them, and that no
    * operator has confirmed as off.
    */
-  readonly dropped: SharedValues;
-}
-
-export const storedSettingsSchema: z.ZodType<StoredSettings> = z.object({
-  version: z.number().int(),
-  owner: z.string().nullable(),
-  wasChanged: z.boolean(),
-  values: sharedValuesSchema,
   dropped: sharedValuesSchema,
 });
 
