@@ -3,7 +3,7 @@
  * locks, and a scan for keys.
  */
 import { namedResult } from "@quipu/core";
-import type { ReplyValue } from "@quipu/protocol";
+import { decodeUtf8, exactText, type ReplyValue } from "@quipu/protocol";
 import { invalidReply, itemsOf, notAnInteger, type Operation, readInteger, readOnly, textOf } from "./operations.ts";
 import { CounterInfo, HoldInfo, type ListedLock, withJson } from "./results.ts";
 
@@ -133,20 +133,10 @@ export interface FoundKeys {
   readonly keys: readonly string[];
 }
 
-const decoder = new TextDecoder("utf-8", { fatal: true });
-
 export const scan: Operation = readOnly("SCAN", (reply) => {
   const { cursor, keys } = namedResult("scan", itemsOf(reply));
   if (!(cursor instanceof Uint8Array) || !Array.isArray(keys)) return invalidReply;
-  const found: FoundKeys = { cursor: decoder.decode(cursor), keys: (keys as readonly ReplyValue[]).flatMap(exactText) };
-  return found;
+  // A key that is not UTF-8 is left out, because this SDK cannot name it.
+  const names = itemsOf(keys).flatMap((key) => (key instanceof Uint8Array ? (exactText(key) ?? []) : []));
+  return { cursor: decodeUtf8(cursor), keys: names } satisfies FoundKeys;
 });
-
-/** Decodes a key. Returns no key if it is not UTF-8, because this SDK cannot name such keys. */
-function exactText(bytes: ReplyValue): readonly string[] {
-  try {
-    return bytes instanceof Uint8Array ? [decoder.decode(bytes)] : [];
-  } catch {
-    return [];
-  }
-}

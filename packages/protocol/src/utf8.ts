@@ -111,3 +111,14 @@ function isLowSurrogate(unit: number): boolean {
 export function unitAt(text: string, index: number): number {
   return String.prototype.charCodeAt.call(text, index);
 }
+
+const strictDecoder = new TextDecoder("utf-8", { fatal: true });
+
+/** Decodes text that must not change, such as a key. Returns undefined if the bytes are not UTF-8. */
+export function exactText(bytes: Uint8Array): string | undefined {
+  try {
+    return strictDecoder.decode(bytes);
+  } catch {
+    return undefined;
+  }
+}

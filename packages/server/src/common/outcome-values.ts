@@ -42,17 +42,6 @@ export function describedInteger(description: OutcomeValue | undefined): Int64 |
   return value?.type === "integer" ? value.value : undefined;
 }
 
-const strictDecoder = new TextDecoder("utf-8", { fatal: true });
-
-/** Decodes a key. Returns undefined if it is not UTF-8, and so cannot be named over HTTP. */
-export function exactText(key: Uint8Array): string | undefined {
-  try {
-    return strictDecoder.decode(key);
-  } catch {
-    return undefined;
-  }
-}
-
 export function textOf(outcome: OutcomeValue | undefined): string | null {
   return outcome?.type === "bytes" ? new TextDecoder().decode(outcome.value) : null;
 }

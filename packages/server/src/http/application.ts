@@ -9,6 +9,7 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { type ClientTls, tlsOptions } from "@quipu/platform/tls/tls-listener";
+import { exactText } from "@quipu/protocol";
 import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance, type FastifyRequest } from "fastify";
 import {
   jsonSchemaTransform,
@@ -161,16 +162,11 @@ function ignoreTypeOfNothing(application: HttpApplication): void {
  */
 function readStrictly(application: HttpApplication, inNodeTurn: InTurn): void {
   const parse = application.getDefaultJsonParser("error", "error");
-  const decoder = new TextDecoder("utf-8", { fatal: true });
   const read = (request: FastifyRequest, body: Buffer, done: (error: Error | null, parsed?: unknown) => void): void => {
     // A chunked body without any chunk.
     if (body.length === 0) return done(null, undefined);
-    let text: string;
-    try {
-      text = decoder.decode(body);
-    } catch {
-      return done(new QuipuError("INVALID_ARGUMENT", "the body is not valid UTF-8"));
-    }
+    const text = exactText(body);
+    if (text === undefined) return done(new QuipuError("INVALID_ARGUMENT", "the body is not valid UTF-8"));
     return void parse(request, text, (error, parsed: unknown) => done(error ?? refusalOfBody(parsed) ?? null, parsed));
   };
   application.addContentTypeParser<Buffer>("application/json", { parseAs: "buffer" }, (request, body, done) => {

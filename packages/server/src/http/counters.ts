@@ -3,22 +3,14 @@
  * protocol.
  */
 import { dateMsMax, type Frozen, QuipuError } from "@quipu/core";
-import { prefixPattern } from "@quipu/protocol";
+import { exactText, prefixPattern } from "@quipu/protocol";
 import { type Answer, readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import { type Plan, scanCountMax } from "@quipu/state/redis";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
 import { changesDefault, changesMax, lookBackMsDefault } from "../common/limits.ts";
-import {
-  describedInteger,
-  exactText,
-  fieldsOf,
-  integerText,
-  itemsOf,
-  textOf,
-  unexpected,
-} from "../common/outcome-values.ts";
+import { describedInteger, fieldsOf, integerText, itemsOf, textOf, unexpected } from "../common/outcome-values.ts";
 import { historyReply } from "../history/history-document.ts";
 import { askHistory } from "../history/history-reader.ts";
 import { ruleLines } from "../resp/commands/rules.ts";

@@ -3,11 +3,11 @@
  * (docs/reference/http.md).
  */
 import { type Clock, QuipuError } from "@quipu/core";
+import { exactText } from "@quipu/protocol";
 import { type KeyEvents, parsePositions, type ReadEvent } from "@quipu/shard";
 import type { WatchedValue } from "@quipu/state";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
-import { exactText } from "../common/outcome-values.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { encodeText } from "./counter-commands.ts";

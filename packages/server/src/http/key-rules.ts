@@ -1,6 +1,7 @@
 /** /v1/key-rules: the rules for single keys, such as the limit and the billing day of a customer. */
+import { exactText } from "@quipu/protocol";
 import { databaseQuery, int64Text, keyParameters, type Route, route } from "./route.ts";
-import { errorOf, exactText, fieldsOf, integerText } from "../common/outcome-values.ts";
+import { errorOf, fieldsOf, integerText } from "../common/outcome-values.ts";
 import { type Frozen, QuipuError } from "@quipu/core";
 import { readNow, type RequestHandler } from "@quipu/shard";
 import { z } from "zod";

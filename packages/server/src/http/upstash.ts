@@ -4,7 +4,7 @@
  * same rights, limits and errors.
  */
 import { errorCatalogue, QuipuError } from "@quipu/core";
-import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import { encodeUtf8, exactText, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import type { CommandArguments } from "@quipu/state/redis";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { type Problem, withError } from "../clients/http-problem.ts";
@@ -188,12 +188,10 @@ function statusOf({ code }: ReplyError): number {
 
 // Converts commands and replies from and to the format of Upstash's REST protocol.
 
-const strict = new TextDecoder("utf-8", { fatal: true });
-
 function parseBody(body: Uint8Array): unknown {
   let parsed: unknown;
   try {
-    parsed = JSON.parse(strict.decode(body));
+    parsed = JSON.parse(exactText(body) ?? "");
   } catch {
     throw new QuipuError("INVALID_ARGUMENT", 'the body must be JSON in UTF-8, such as ["INCR","visits"]');
   }

@@ -17,6 +17,7 @@ import type {
   ScarceCounter,
   StuckTransaction,
 } from "@quipu/page";
+import { exactText } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { type BusyKey, machinesOf, type RequestHandler, summariesOf, type WatchedShards } from "@quipu/shard";
 import {
@@ -31,7 +32,7 @@ import {
 } from "@quipu/state";
 import { healthOf, isArchiveBehind, warningsOfStatus } from "../admin/node-health.ts";
 import type { OpenTransactions } from "../common/open-transactions.ts";
-import { exactText, fieldsOf, integerText, listedHold } from "../common/outcome-values.ts";
+import { fieldsOf, integerText, listedHold } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";
 import { Day, type DayOptions } from "./day.ts";
 import { SearchRound } from "./search-round.ts";
