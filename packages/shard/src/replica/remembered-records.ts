@@ -84,11 +84,6 @@ export class RememberedRecords {
     return this.#lastRoom.room;
   }
 
-  /** Called for a record that was not applied because it is a duplicate or void. */
-  passed(id: RecordId, verdict: "duplicate" | "void"): void {
-    if (verdict === "void") this.listener?.voided(id);
-  }
-
   #remember(name: string, results: Uint8Array): void {
     const { logTimeMs } = this.#machine;
     const { rememberedBytesMax, rememberedMax, rememberedMsMax } = this.#limits;

@@ -473,7 +473,7 @@ export class Replica implements ReplicaHandler {
         );
         this.#batches.noteSteps(cost, this.machine.spentSteps - spentSteps);
       }
-    } else if (id.isRemote) this.remembered.passed(id, verdict);
+    } else if (id.isRemote && verdict === "void") this.remembered.listener?.voided(id);
     proposer.checkAlone(this.machine);
     this.#nextPosition = position + 1;
     this.#recordsApplied += 1;

@@ -254,11 +254,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     }
   }
 
-  step(input: LocalInput): void {
-    this.#step(input);
-  }
-
-  #step(input: Input<Message>): void {
+  step(input: LocalInput | Input<Message>): void {
     invariant(this.#isRunning && !this.#isStepping, `group ${this.group}: a step within a step`);
     const { leadership } = this;
     const { delivered, sealedAt } = this.delivery;
@@ -396,7 +392,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       case "paxos": {
         const inner = this.#adapter.fromPeer(message);
         if (inner === undefined || this.#adapter.dataBytes(inner) > this.#messageBytesMax) return;
-        this.#step({ type: "receive", from, message: inner });
+        this.step({ type: "receive", from, message: inner });
         return;
       }
       case "forward":
