@@ -5,7 +5,7 @@
 import { int64Parse, namedResult, QuipuError, type ResultFields, resultFields } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { replyQuipuError } from "./reply-errors.ts";
-import { AddWithinResult, Bounds, CompareAndSetResult, GrantResult, ThrottleResult, withJson } from "./results.ts";
+import { AddWithinResult, CompareAndSetResult, GrantResult, ThrottleResult, withJson } from "./results.ts";
 
 /** The reply to any command: integers as bigint, scores of sorted sets as number, other values as text. */
 export type CommandReply = bigint | number | string | null | readonly CommandReply[];
@@ -38,6 +38,11 @@ export function operation(name: string, read: Operation["read"]): Operation {
   return { name, word: encodeUtf8(`$${name.length}\r\n${name}\r\n`), read };
 }
 
+/** Returns an operation that changes nothing, so that its failures are definite. */
+export function readOnly(name: string, read: Operation["read"]): Operation {
+  return { ...operation(name, read), isRead: true };
+}
+
 export const add: Operation = operation("ADD", (reply) => (isInteger(reply) ? BigInt(reply) : invalidReply));
 
 export const get: Operation = operation("GET", (reply) => {
@@ -54,7 +59,9 @@ export const compareAndSet: Operation = operation("CAS", (reply) => {
   const { isSet: ok, value } = namedResult("compareAndSet", itemsOf(reply));
   const number = value === null ? null : readInteger(value);
   if (ok === 0 && value instanceof Uint8Array && number === undefined) return notAnInteger();
-  return (ok === 0 || ok === 1) && number !== undefined ? new CompareAndSetResult(ok === 1, number) : invalidReply;
+  return (ok === 0 || ok === 1) && number !== undefined
+    ? new CompareAndSetResult({ ok: ok === 1, value: number })
+    : invalidReply;
 });
 
 export const deleteCounter: Operation = operation("DEL", (reply) =>
@@ -71,19 +78,30 @@ export const whether: Operation = operation("command", (reply) =>
 
 export const addWithin: Operation = operation("INCREX", (reply) => {
   const { value, applied } = namedResult("addWithin", integersIn(reply));
-  return typeof value === "bigint" && typeof applied === "bigint" ? new AddWithinResult(value, applied) : invalidReply;
+  return typeof value === "bigint" && typeof applied === "bigint"
+    ? new AddWithinResult({ value, applied })
+    : invalidReply;
 });
 
 export const grant: Operation = operation("Q.GRANT", (reply) => {
   const { isNew, value } = namedResult("grant", integersIn(reply));
-  return typeof value === "bigint" ? new GrantResult(isNew === 1n, value) : invalidReply;
+  return typeof value === "bigint" ? new GrantResult({ isNew: isNew === 1n, value }) : invalidReply;
 });
 
 export const throttle: Operation = operation("CL.THROTTLE", (reply) => {
   const numbers = integersIn(reply);
   if (numbers.length !== resultFields.throttle.length || !numbers.every((number) => typeof number === "bigint"))
     return invalidReply;
-  return new ThrottleResult(namedResult("throttle", numbers) as ResultFields<"throttle", bigint>);
+  const fields = namedResult("throttle", numbers) as ResultFields<"throttle", bigint>;
+  const { limit, remaining, resetAfterSeconds } = fields;
+  const retryAfterSeconds = fields.retryAfterSeconds < 0n ? null : fields.retryAfterSeconds;
+  return new ThrottleResult({
+    isLimited: fields.isLimited === 1n,
+    limit,
+    remaining,
+    retryAfterSeconds,
+    resetAfterSeconds,
+  });
 });
 
 /** Any command without scores, with its reply converted to a {@link CommandReply}. */
@@ -144,12 +162,7 @@ export function itemsOf(reply: ReplyValue | undefined): readonly ReplyValue[] {
 
 /** The items of an array: integers, null, or undefined for anything else. */
 export function integersIn(reply: ReplyValue): readonly (bigint | null | undefined)[] {
-  return Array.isArray(reply) ? reply.map((item: ReplyValue) => (item === null ? null : readInteger(item))) : [];
-}
-
-export function boundsOf(items: readonly (bigint | null | undefined)[]): Bounds | undefined {
-  const { min, max } = namedResult("keyRule", items);
-  return min === undefined || max === undefined ? undefined : new Bounds(min, max);
+  return itemsOf(reply).map((item) => (item === null ? null : readInteger(item)));
 }
 
 export function readInteger(value: ReplyValue | undefined): bigint | undefined {
@@ -157,3 +170,5 @@ export function readInteger(value: ReplyValue | undefined): bigint | undefined {
   const parsed = value instanceof Uint8Array ? int64Parse(value) : undefined;
   return parsed === undefined ? undefined : BigInt(parsed);
 }
+
+export const textOf = (reply: ReplyValue | undefined): string | null => replyText(reply ?? null) ?? null;

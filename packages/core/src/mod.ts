@@ -21,8 +21,8 @@ export {
   type Outcome,
   QuipuError,
 } from "./errors.ts";
+export type { Frozen } from "./frozen.ts";
 export {
-  assertInt64,
   type Int64,
   int64Add,
   int64Compare,

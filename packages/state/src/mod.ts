@@ -55,7 +55,6 @@ export {
   type MachineLimits,
   requestStepsRange,
 } from "@quipu/tables/common/limits";
-export { HashingMachine } from "./machine/hashing-machine.ts";
 export {
   commandHasOutcome,
   commandWaits,
@@ -65,14 +64,7 @@ export {
 } from "./machine/machine.ts";
 export { HashMismatch } from "./machine/replay-check.ts";
 export type { MachineStatistics } from "./machine/machine-view.ts";
-export type {
-  CounterFailpoint,
-  LockFailpoint,
-  ScriptFailpoint,
-  SplitFailpoint,
-  TransactionFailpoint,
-  UserFailpoint,
-} from "@quipu/tables/common/failpoint";
+export type { CounterFailpoint } from "@quipu/tables/common/failpoint";
 export type { DatabaseStatistics } from "@quipu/tables/counters/counter-sizes";
 export { isStep } from "./record/opcodes.ts";
 export {

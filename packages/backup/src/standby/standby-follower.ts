@@ -221,8 +221,8 @@ export class StandbyFollower implements ShardSet {
       shards: this,
       clock,
       transactions: {
-        run: (command, _answer, fail) =>
-          queueMicrotask(() => fail("database" in command && isRead(command) ? notOneMoment() : readOnly())),
+        run: (command, settle) =>
+          queueMicrotask(() => settle("database" in command && isRead(command) ? notOneMoment() : readOnly())),
       },
     });
     return this.#router;
@@ -398,7 +398,7 @@ export class StandbyFollower implements ShardSet {
         if (stop?.type === "takeover") this.#fetched.closePieces();
         if (applied.length > 0) this.#fetched.add(shard.shard, after, applied);
         isBuffered = true;
-        if (stop?.type === "ended") throw missedChange(shard.shard);
+        if (stop?.type === "paused") throw missedChange(shard.shard);
         if (stop?.type === "takeover") this.#join(stop.merge);
         else if (stop?.type === "split") await this.#divide(shard);
         if (stop !== undefined) return true;

@@ -3,7 +3,7 @@
  * cluster or joining one.
  */
 import type { Clock, Disk, Random } from "@quipu/core";
-import type { BootstrapFailpoint } from "@quipu/shard";
+import type { ClusterFailpoint } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { openMetadata } from "../backends/node-log.ts";
 import { type BootstrapLink, checkNames, type Proposal } from "../metadata/bootstrap-messages.ts";
@@ -11,7 +11,7 @@ import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts"
 import { isBootstrappedAlone } from "./alone.ts";
 import { runProtocol } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
-import { type ClusterMembership, membershipOf } from "./membership.ts";
+import { type ClusterMembership, joinedAs, membershipOf } from "./membership.ts";
 import { PeerCheck } from "./opening.ts";
 import { BootstrapProtocol } from "./protocol.ts";
 import { BootstrapRegister } from "./register.ts";
@@ -30,7 +30,7 @@ export interface PrepareClusterOptions {
   /** A stop flag, checked several times a second. When it is set, the promise rejects with SHUTTING_DOWN. */
   readonly signal?: { readonly isStopped: boolean };
   /** Tests only. */
-  readonly failpoint?: BootstrapFailpoint | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /**
@@ -62,9 +62,7 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
     const result = await runProtocol(protocol, options, async (reached) => {
       if (reached.type === "initialMember") await identity.store(initialMemberOf(reached.proposal, link.name));
     });
-    if (result.type === "initialMember") return membershipOf(identity.present, "bootstrapped", register.value);
-    const { cluster, node } = result;
-    return { cluster, node, bootstrap: { type: "join" }, origin: "joined", bootstrappedWith: undefined };
+    return result.type === "joiner" ? joinedAs(result) : membershipOf(identity.present, "bootstrapped", register.value);
   } finally {
     await metadata.close?.();
   }

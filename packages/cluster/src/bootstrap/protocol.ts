@@ -13,8 +13,8 @@
  * - Acknowledgements count only for the incarnation of the coordinator that asked for them.
  * - A proposal names the one that it expects to replace, so a delayed proposal is ignored.
  */
-import { QuipuError, type Random, unreachable } from "@quipu/core";
-import type { BootstrapFailpoint } from "@quipu/shard";
+import { type Random, unreachable } from "@quipu/core";
+import type { ClusterFailpoint } from "@quipu/shard";
 import {
   type BootstrapLink,
   type BootstrapState,
@@ -22,6 +22,7 @@ import {
   parseBootstrapMessage,
   type Proposal,
 } from "../metadata/bootstrap-messages.ts";
+import { onChange, refused } from "./conversation.ts";
 import type { DirectoryKind } from "./directory.ts";
 import type { BootstrapRegister } from "./register.ts";
 
@@ -37,7 +38,7 @@ export interface BootstrapProtocolOptions {
   readonly register: BootstrapRegister;
   readonly kind: DirectoryKind;
   readonly onWaiting: (text: string) => void;
-  readonly failpoint: BootstrapFailpoint | undefined;
+  readonly failpoint: ClusterFailpoint | undefined;
 }
 
 interface Heard {
@@ -75,11 +76,12 @@ export class BootstrapProtocol {
   #refusedRounds = 0;
   /** The proposal that this node is trying to commit as coordinator. */
   #attempt: Attempt | undefined;
-  #waitingText = "";
+  readonly #wait: (text: string) => void;
   #result: BootstrapResult | undefined;
 
   constructor(options: BootstrapProtocolOptions) {
     this.#options = options;
+    this.#wait = onChange(options.onWaiting);
     this.#incarnation = options.random.uint32();
   }
 
@@ -170,12 +172,6 @@ export class BootstrapProtocol {
     return { state: "bootstrap", cluster: accepted.cluster, coordinator: accepted.coordinator };
   }
 
-  #wait(text: string): void {
-    if (text === this.#waitingText) return;
-    this.#waitingText = text;
-    this.#options.onWaiting(text);
-  }
-
   /** Takes the next step, based on the recent answers. */
   async #advance(isTick: boolean): Promise<void> {
     const fresh = new Map([...this.#heard].filter(([, { round }]) => this.#round - round < freshRounds));
@@ -253,7 +249,7 @@ export class BootstrapProtocol {
       const before = name === this.#me ? this.#accepted : acceptedBy(fresh.get(name)?.status);
       if (this.#mustWaitFor(before, name, attempt)) continue;
       if (name === this.#me) {
-        if (before?.cluster !== proposal.cluster) await this.#accept(proposal);
+        if (before?.cluster !== proposal.cluster) await this.#options.register.store(proposal);
         accepted.add(name);
       } else if (isTick || !sent.has(name)) {
         sent.add(name);
@@ -300,16 +296,10 @@ export class BootstrapProtocol {
     if (kind !== "empty" || proposal.coordinator !== from || !isSameNames(proposal.names, link.names)) return;
     if (this.#accepted?.cluster !== proposal.cluster) {
       if (expects !== (this.#accepted?.cluster ?? 0)) return;
-      await this.#accept(proposal);
+      await this.#options.register.store(proposal);
       this.#attempt = undefined;
     }
     link.send(from, { type: "accepted", cluster: proposal.cluster });
-  }
-
-  async #accept(proposal: Proposal): Promise<void> {
-    const { register, failpoint } = this.#options;
-    if (failpoint === "accept-not-durable") register.value = proposal;
-    else await register.store(proposal);
   }
 }
 
@@ -320,8 +310,4 @@ function acceptedBy(status: BootstrapState | undefined): Pick<Proposal, "cluster
 /** Draws a random cluster id from 1 to 2^48 - 1, the range that fits into a network frame. */
 export function drawCluster(random: Random): number {
   return Math.max(1, random.uint32() * 0x1_0000 + random.below(0x1_0000));
-}
-
-function refused(text: string): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", text);
 }

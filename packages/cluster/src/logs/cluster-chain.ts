@@ -14,9 +14,7 @@ import {
   type MemberId,
   memberOf,
   membersOf,
-  type MultiPaxosFailpoint,
   nodeOf,
-  type RaftFailpoint,
 } from "@quipu/consensus";
 import { type Clock, invariant, QuipuError, type Random, sleep } from "@quipu/core";
 import {
@@ -26,7 +24,7 @@ import {
   encodeGroupParameters,
   groupEngines,
   type GroupEngines,
-  type GroupFailpoint,
+  type GroupFailpoints,
   type GroupSettings,
   groupSettings,
   localEngine,
@@ -81,13 +79,7 @@ export interface ClusterChainOptions {
   readonly isStopped?: () => boolean;
   readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
   /** Tests only. */
-  readonly failpoints?: {
-    readonly engine?: GroupFailpoint;
-    readonly core?: RaftFailpoint;
-    readonly multiPaxos?: MultiPaxosFailpoint;
-    readonly chain?: VirtualLogFailpoint;
-    readonly cluster?: ClusterFailpoint;
-  };
+  readonly failpoints?: GroupFailpoints & { readonly chain?: VirtualLogFailpoint; readonly cluster?: ClusterFailpoint };
 }
 
 /** The open files of a node on which its groups and chains are stored. */
@@ -254,9 +246,7 @@ class ClusterChain {
         onlyVoter.onConfiguration(identity.present, configuration, group);
       },
       settings: { ...settings, ...this.#membership() },
-      failpoint: failpoints?.engine,
-      coreFailpoint: failpoints?.core,
-      multiPaxosFailpoint: failpoints?.multiPaxos,
+      failpoints,
       observe: observeGroup,
     });
     wal.onSegmentBegun = (): void => this.engines.rewritePinned();
@@ -431,7 +421,6 @@ class ClusterChain {
       initialEngine,
       onFatal,
       failpoint: failpoints?.chain,
-      clusterFailpoint: failpoints?.cluster,
     });
     this.#shards.set(shard, chain);
     return chain;

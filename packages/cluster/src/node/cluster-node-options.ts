@@ -2,11 +2,10 @@
  * The options of a node (its log backend, ports, settings and callbacks), and those of its shards that follow from
  * them.
  */
-import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { Clock, Disk, Network, QuipuError, Random } from "@quipu/core";
 import type {
   ConsensusGroup,
-  GroupFailpoint,
+  GroupFailpoints,
   GroupSettings,
   LogFailpoint,
   LogletEngine,
@@ -16,17 +15,11 @@ import type {
   WriteAheadLogLimits,
 } from "@quipu/log";
 import type {
-  BootstrapFailpoint,
-  CheckpointerFailpoint,
   CheckpointSettings,
   ClusterFailpoint,
   ControllerMonitor,
   DivergenceReport,
-  EventFailpoint,
-  ForwardingFailpoint,
   PublisherSettings,
-  RemoteShardFailpoint,
-  ReplicaFailpoint,
   ReplicaLimits,
   ShardOptions,
   SnapshotSettings,
@@ -42,19 +35,10 @@ import type { Datastore } from "../datastore/datastore.ts";
 import type { Membership } from "../datastore/membership.ts";
 
 /** Tests only: the failpoints of every layer. */
-export interface ClusterFailpoints {
+export interface ClusterFailpoints extends GroupFailpoints {
   readonly counters?: CounterFailpoint;
   readonly log?: LogFailpoint;
-  readonly engine?: GroupFailpoint;
-  readonly core?: RaftFailpoint;
-  readonly replica?: ReplicaFailpoint;
-  readonly forwarding?: ForwardingFailpoint;
-  readonly remoteShard?: RemoteShardFailpoint;
-  readonly events?: EventFailpoint;
-  readonly checkpointer?: CheckpointerFailpoint;
   readonly cluster?: ClusterFailpoint;
-  readonly bootstrap?: BootstrapFailpoint;
-  readonly multiPaxos?: MultiPaxosFailpoint;
   readonly chain?: VirtualLogFailpoint;
 }
 
@@ -63,8 +47,6 @@ export interface ClusterNodeSettings {
   readonly raft?: Partial<GroupSettings>;
   readonly machine?: Omit<MachineOptions, "seed" | "failpoint" | "featureLevelMax">;
   readonly replica?: Partial<ReplicaLimits>;
-  /** The limits for commands on shards whose replicas are on other nodes. */
-  readonly remoteShard?: Partial<ReplicaLimits>;
   /** The limits for commands that other nodes forward to this one. */
   readonly forwarding?: ShardOptions["forwardingLimits"];
   readonly checkpoints?: Partial<CheckpointSettings>;
@@ -201,8 +183,5 @@ export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> 
     snapshots: settings?.snapshots,
     failpoint: cluster,
     forwardingLimits: settings?.forwarding,
-    forwardingFailpoint: failpoints?.forwarding,
-    replicaFailpoint: failpoints?.replica,
-    checkpointerFailpoint: failpoints?.checkpointer,
   };
 }

@@ -253,8 +253,6 @@ export class ClusterNode {
       },
       trimLimitOf: (shard) => (this.#datastore?.chainOf(shard) ?? this.#snapshots.get(shard))?.trimLimit ?? Infinity,
       observeLog,
-      failpoint: this.#options.failpoints?.cluster,
-      eventFailpoint: this.#options.failpoints?.events,
     });
     this.#shards = shards;
     // Set up snapshots before the shards start, because they limit how far the logs are trimmed.

@@ -26,6 +26,7 @@ import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers
 import type { NodeReport } from "../peers/node-report.ts";
 import { type NamedAddress, PeerAddresses } from "../peers/peer-addresses.ts";
 import {
+  hasNeverServed,
   isNumberFrom,
   nodeNamed,
   nodeNumberAt,
@@ -253,7 +254,7 @@ export class NodeRegistryController {
       // A node that is started without labels keeps its previous ones, just as it keeps its name.
       const reported = this.#labels.get(known.name) ?? [];
       const labels = withLabels && reported.length > 0 ? reported : (known.labels ?? []);
-      const hasServed = known.state === "joining" && this.#served.has(known.name);
+      const hasServed = hasNeverServed(known) && this.#served.has(known.name);
       const isSame = isSameAddress(address, known.address) && labels.join() === (known.labels ?? []).join();
       if (isSame && !hasServed) continue;
       const what = isSame ? "a new node serves" : "a node has another address or other labels";

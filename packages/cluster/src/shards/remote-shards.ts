@@ -7,8 +7,7 @@ import { firstEpoch, type ShardMap } from "@quipu/routing";
 import {
   drainInTime,
   RemoteShard,
-  type RemoteShardFailpoint,
-  type ReplicaLimits,
+  type ClusterFailpoint,
   type Shard,
   type ShardOptions,
   type ReturnedRequest,
@@ -27,8 +26,7 @@ interface ShardsOfNode {
 export interface RemoteShardsOptions {
   readonly backend: Pick<LogBackend, "linkOf" | "nextIdentity">;
   readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
-    readonly settings?: { readonly remoteShard?: Partial<ReplicaLimits> };
-    readonly failpoints?: { readonly remoteShard?: RemoteShardFailpoint };
+    readonly failpoints?: { readonly cluster?: ClusterFailpoint };
   };
   /** Returns this node's shards, or undefined while the node starts. */
   readonly shards: () => ShardsOfNode | undefined;
@@ -48,7 +46,7 @@ export class RemoteShards {
     const known = this.#remoteShards.get(shard);
     if (known !== undefined) return known;
     const { backend, node, shards, isDrained } = this.#options;
-    const { clock, random, settings, writeTimes, gate } = node;
+    const { clock, random, writeTimes, gate } = node;
     const link = backend.linkOf(shard);
     const remoteShard = new RemoteShard({
       shard,
@@ -57,8 +55,7 @@ export class RemoteShards {
       random,
       writeTimes,
       gate,
-      failpoint: node.failpoints?.remoteShard,
-      limits: settings?.remoteShard,
+      failpoint: node.failpoints?.cluster,
       identity: () => backend.nextIdentity(),
       replicas: () => {
         const others = link.peers().filter((member) => !isDrained(shard, member));

@@ -28,7 +28,7 @@ import {
 import { featureLevelMax, firstFeatureLevel } from "@quipu/state";
 import { descriptorLimit } from "../connections/client-slots.ts";
 import { UnauthenticatedConnections } from "../connections/unauthenticated.ts";
-import { listenFailure } from "../process/listen-failure.ts";
+import { listenOn } from "../process/listen-failure.ts";
 import type { Log } from "../process/log.ts";
 import { mismatchOf } from "./handshake.ts";
 import { IncomingLinks } from "./incoming-links.ts";
@@ -224,14 +224,7 @@ export class PeerTransport implements PeerLinks {
 
   async #open(): Promise<void> {
     const { host, port } = this.#options.listen;
-    try {
-      await new Promise<void>((resolve, reject) => {
-        this.#server.once("error", reject);
-        this.#server.listen({ host, port }, resolve);
-      });
-    } catch (error) {
-      throw listenFailure(error, "--peer-port", host, port);
-    }
+    await listenOn(this.#server, "--peer-port", host, port);
     const { clock, log } = this.#options;
     this.#server.on("error", (error) => log.warn({ reason: error.message }, "the peer port failed"));
     const { beatMs } = this.#settings;
@@ -348,7 +341,6 @@ export class PeerTransport implements PeerLinks {
     const { name, address, problem, connection } = link;
     const accepted = this.#incoming.get(name);
     const hello = link.connection === undefined ? (accepted?.hello ?? link.hello) : link.hello;
-    const heardMs = Math.max(connection?.heardMs ?? -Infinity, accepted?.connection.heardMs ?? -Infinity);
     return {
       name,
       address,
@@ -359,7 +351,6 @@ export class PeerTransport implements PeerLinks {
       queuedBytes: connection?.queuedBytes ?? 0,
       // A busy connection has pings only from the side that has accepted it.
       roundTripMs: connection && (accepted?.connection.roundTripMs ?? connection.roundTripMs),
-      lastHeardMsAgo: heardMs === -Infinity ? undefined : this.#options.clock.monotonicMs() - heardMs,
       problem,
       ...this.#trafficOf(name),
     };

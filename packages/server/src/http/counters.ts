@@ -2,23 +2,15 @@
  * /v1/counters: reads, lists and changes counters. Each change maps to a Redis command, so a retry may use either
  * protocol.
  */
-import { dateMsMax, QuipuError } from "@quipu/core";
-import { prefixPattern } from "@quipu/protocol";
+import { dateMsMax, type Frozen, QuipuError } from "@quipu/core";
+import { exactText, prefixPattern } from "@quipu/protocol";
 import { type Answer, readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import { type Plan, scanCountMax } from "@quipu/state/redis";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
 import { changesDefault, changesMax, lookBackMsDefault } from "../common/limits.ts";
-import {
-  describedInteger,
-  exactText,
-  fieldsOf,
-  integerText,
-  itemsOf,
-  textOf,
-  unexpected,
-} from "../common/outcome-values.ts";
+import { describedInteger, fieldsOf, integerText, itemsOf, textOf, unexpected } from "../common/outcome-values.ts";
 import { historyReply } from "../history/history-document.ts";
 import { askHistory } from "../history/history-reader.ts";
 import { ruleLines } from "../resp/commands/rules.ts";
@@ -43,7 +35,6 @@ import {
   changeHeaders,
   database,
   databaseQuery,
-  type Frozen,
   int64Text,
   keyParameters,
   type Route,
@@ -118,15 +109,9 @@ const readBody = z.strictObject({
   keys: z.array(z.string().min(1)).min(1).max(readKeysMax),
 });
 
-interface ListQuery {
-  readonly database: number;
-  readonly prefix: string;
-  readonly contains: string;
-  readonly cursor?: string | undefined;
-  readonly limit: number;
-}
+type ListQuery = Frozen<z.infer<typeof listQuery>>;
 
-export const listQuery: z.ZodType<ListQuery> = z.strictObject({
+export const listQuery = z.strictObject({
   database,
   prefix: z.string().default("").describe("What the keys begin with"),
   contains: z.string().default("").describe("What the keys have somewhere after the prefix"),
@@ -588,13 +573,7 @@ function fieldInteger(number: bigint | string): string {
 
 // Reads
 
-export interface CounterReply extends Subject {
-  readonly value: string;
-  readonly version: string;
-  readonly min: string | null;
-  readonly max: string | null;
-  readonly expiresAtMs: string | null;
-}
+export type CounterReply = Frozen<z.infer<typeof counterReply>>;
 
 /** Reads a counter. Rejects with NOT_FOUND or NOT_AN_INTEGER if the key is not one. */
 export async function readCounter(

@@ -4,19 +4,14 @@ import { type Clock, type Lineage, type Random, withTimeout } from "@quipu/core"
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type ClientStream, refuseConnection } from "@quipu/platform/connections/client-stream";
-import { listenFailure } from "@quipu/platform/process/listen-failure";
+import { listenOn } from "@quipu/platform/process/listen-failure";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
 import { type KeyEvents, machinesOf, type RequestHandler } from "@quipu/shard";
 import type { SharedClients } from "../clients/shared-clients.ts";
 import { logInternalError } from "../common/internal-error.ts";
-import {
-  connectionBacklog,
-  idempotencyRetentionMsDefault,
-  type RespServerLimits,
-  respServerLimits,
-} from "../common/limits.ts";
+import { connectionBacklog, type RespServerLimits, respServerLimits } from "../common/limits.ts";
 import { Turns } from "../common/turns.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { User } from "../users/rights.ts";
@@ -33,7 +28,6 @@ import { crossProtocolWarning } from "./cross-protocol.ts";
 export interface RespServerOptions {
   /** True to allow FLUSHDB and FLUSHALL, which are refused by default. */
   readonly allowFlush?: boolean;
-  readonly idempotencyRetentionMs?: number;
   /** Quipu's version, for INFO. */
   readonly version?: string;
   readonly limits?: Partial<RespServerLimits>;
@@ -121,7 +115,6 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   readonly scriptQueue: ScriptQueue;
   lastTimeUs = 0;
   isFlushAllowed: boolean;
-  readonly idempotencyRetentionMs: number;
   readonly version: string;
   readonly runId: string;
   readonly startedAtMs: number;
@@ -155,7 +148,6 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     this.turns = options.clients?.turns ?? new Turns(clock);
     this.scriptQueue = new ScriptQueue(clock, () => machinesOf(this.replica));
     this.isFlushAllowed = options.allowFlush ?? false;
-    this.idempotencyRetentionMs = options.idempotencyRetentionMs ?? idempotencyRetentionMsDefault;
     this.version = options.version ?? "0.0.0";
     this.startedAtMs = clock.monotonicMs();
     this.statistics = new ServerStatistics(clock);
@@ -241,15 +233,9 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
   }
 
   async listen(): Promise<void> {
-    await new Promise<void>((resolve, reject) => {
-      const setting = this.cluster === undefined ? "--resp-port" : "--cluster-port";
-      this.#server.once("error", (error) => reject(listenFailure(error, setting, this.bind, this.#setup.port)));
-      this.#server.listen({ host: this.bind, port: this.#setup.port, backlog: connectionBacklog }, resolve);
-    });
-    this.#server.removeAllListeners("error");
+    const setting = this.cluster === undefined ? "--resp-port" : "--cluster-port";
+    this.#port = await listenOn(this.#server, setting, this.bind, this.#setup.port, connectionBacklog);
     this.#server.on("error", (error) => this.#setup.log.error({ error: error.message }, "the RESP listener failed"));
-    const address = this.#server.address();
-    if (typeof address === "object" && address !== null) this.#port = address.port;
   }
 
   accept(socket: ClientStream, user?: User): void {

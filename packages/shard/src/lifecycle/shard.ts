@@ -16,14 +16,13 @@
  * first, the next incarnation starts from the store (docs/design/state-machine.md#failed-commands).
  */
 import { type MemberId, membersOf } from "@quipu/consensus";
-import { DiskError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { DiskError, invariant, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
 import { type Checkpoint, damagedFilesOf, loadMachine, mayHaveDamage, type Pins } from "@quipu/store";
 import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
 import { Checkpointer } from "../checkpoint/checkpointer.ts";
 import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
-import { Room } from "../common/room.ts";
 import { ForwardingService } from "../forwarding/forwarding-service.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import { drainInTime, Replica } from "../replica/replica.ts";
@@ -43,6 +42,9 @@ import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
 import { damageText, refusalOfDamaged } from "./damage.ts";
 import type { ReplicaEvent, ShardOptions } from "./shard-options.ts";
 import { type Incarnation, nextPhases, phaseNames, type ShardPhase, type WantedSnapshot } from "./shard-phase.ts";
+
+/** The pause before work that failed on a full disk or on a damaged snapshot is repeated. */
+const retryMs = 500;
 
 /** The state with which an incarnation begins. */
 interface InitialState {
@@ -71,7 +73,6 @@ export interface ShardStatus {
   readonly applyFailures: number;
   readonly agreement: AgreementStatus;
   readonly fetching: SnapshotFetcherStatistics;
-  readonly snapshotsMade: number;
   readonly chunksSent: number;
 }
 
@@ -86,7 +87,6 @@ export class Shard {
   readonly #agreement: Agreement;
   /** Serves nodes without a replica of this shard. */
   readonly #service: ForwardingService;
-  readonly #room: Room;
   readonly #counts = {
     incarnations: 0,
     snapshotsInstalled: 0,
@@ -109,7 +109,6 @@ export class Shard {
     this.#options = options;
     const { shard, link, clock, random } = options;
     this.#settings = { ...defaultSnapshotSettings, ...options.snapshots };
-    this.#room = new Room(clock, () => this.#isStopped);
     this.#handler = new StableHandler(
       () => this.machine,
       () => this.machine.appliedLsn,
@@ -183,7 +182,6 @@ export class Shard {
       ...this.#counts,
       agreement: { ...this.#agreement.status, featureLevel: this.machine.featureLevel },
       fetching: this.#fetcher.statistics,
-      snapshotsMade: this.#source.statistics.made,
       chunksSent: this.#source.statistics.chunksSent,
     };
   }
@@ -285,8 +283,8 @@ export class Shard {
     // A replica that starts later checks this by itself.
     if (this.#replica === undefined) return;
     this.#replica.share();
-    this.#agreement.begin(this.machine, this.#identity as WriterIdentity);
-    if (this.isServing) this.#agreement.served();
+    this.#agreement.begin(this.machine, (this.#identity as WriterIdentity).incarnation);
+    if (this.isServing) this.#agreement.levels.raiseInTurn();
   }
 
   /**
@@ -355,7 +353,7 @@ export class Shard {
     const { recovered, nextIdentity, shard } = this.#options;
     this.#machine = initial.machine;
     const checkpointer = this.#newCheckpointer(initial);
-    const identity = await this.#room.forWork(nextIdentity);
+    const identity = await this.#withRoom(nextIdentity);
     if (this.#isStopped) return await checkpointer.retire();
     this.#identity = identity;
     this.#counts.incarnations += 1;
@@ -366,7 +364,7 @@ export class Shard {
     this.#report({ type: "loaded", epoch: initial.machine.epoch });
     this.#screenAndReportDamage();
     replica.remembered.listener = this.#service;
-    if (this.#isShared) this.#agreement.begin(this.machine, identity);
+    if (this.#isShared) this.#agreement.begin(this.machine, identity.incarnation);
     const isOver = (): boolean => this.#incarnation !== incarnation;
     await replica.start().catch((error: unknown) => {
       if (!isOver()) throw error;
@@ -379,7 +377,7 @@ export class Shard {
       this.#handler.target = replica;
       this.#enter({ type: "serving", incarnation });
       this.#failure = undefined;
-      this.#agreement.served();
+      this.#agreement.levels.raiseInTurn();
       this.#receiver.distrustFiles();
       serving();
     };
@@ -417,7 +415,7 @@ export class Shard {
       };
       const logStart = (await loadMachine(store, shard, machine, { onProgress }))?.logStart;
       this.#throwIfStopped();
-      await this.#room.forWork(() => restoreLogStart(logStart, link.member, this.#replication));
+      await this.#withRoom(() => restoreLogStart(logStart, link.member, this.#replication));
       return { machine, origin: "store", logStart: logStart?.bytes };
     } catch (error) {
       if (this.#isStopped) return undefined;
@@ -429,6 +427,18 @@ export class Shard {
       this.#machine = this.#newMachine();
       this.#enter({ type: "fetching", wanted: this.#wanted(undefined, 0) });
       return undefined;
+    }
+  }
+
+  /** Runs `action`, and repeats it after DISK_FULL until it succeeds or the shard has stopped. */
+  async #withRoom<Result>(action: () => Promise<Result>): Promise<Result> {
+    for (;;) {
+      try {
+        return await action();
+      } catch (error) {
+        if (this.#isStopped || !(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
+        await sleep(this.#options.clock, retryMs);
+      }
     }
   }
 
@@ -450,7 +460,6 @@ export class Shard {
     return new Checkpointer({
       ...{ machine, store, shard, log, clock, isStoreMissing, onGivenUp },
       settings: this.#options.checkpoints,
-      failpoint: this.#options.checkpointerFailpoint,
       storedUpTo: origin === "parent" ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
@@ -465,13 +474,12 @@ export class Shard {
 
   #newReplica(identity: WriterIdentity, checkpointer: Checkpointer): Replica {
     const { shard, log, clock, random, nextIdentity, voided, votersClocks, latest, writeTimes, gate } = this.#options;
-    const { groupCommit, onRecord, forwardingLimits, forwardingFailpoint } = this.#options;
+    const { groupCommit, onRecord, forwardingLimits, failpoint } = this.#options;
     return new Replica({
       ...{ log, clock, identity, votersClocks, latest, writeTimes, gate },
-      ...{ groupCommit, onRecord, forwardingLimits, forwardingFailpoint },
+      ...{ groupCommit, onRecord, forwardingLimits, failpoint },
       machine: this.machine,
       limits: this.#options.replica,
-      failpoint: this.#options.replicaFailpoint,
       onSplit: (applied) => {
         checkpointer.addChild(applied.split.child);
         this.#split(applied);
@@ -671,7 +679,7 @@ export class Shard {
           source = peerAfter(this.#sources.peers(), source);
         } else if (error.code === "DISK_FULL") await this.#receiver.clear();
         else throw error;
-        await this.#room.pause();
+        await sleep(this.#options.clock, retryMs);
       }
     }
     await this.#receiver.clear();
@@ -679,17 +687,10 @@ export class Shard {
   }
 
   async #install(fetched: FetchedSnapshot): Promise<InitialState> {
-    const { store, shard, link, failpoint } = this.#options;
+    const { store, shard, link } = this.#options;
     const replication = this.#replication;
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
-    const options = {
-      store,
-      shard,
-      member: link.member,
-      replication,
-      failpoint,
-      checkStopped: () => this.#throwIfStopped(),
-    };
+    const options = { store, shard, member: link.member, replication, checkStopped: () => this.#throwIfStopped() };
     const machine = this.#newMachine();
     await installSnapshot(fetched, this.#receiver.received as Checkpoint, machine, options);
     this.#counts.snapshotsInstalled += 1;

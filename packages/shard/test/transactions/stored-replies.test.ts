@@ -1,6 +1,6 @@
 /** What an idempotency key stores does not depend on where shards end: neither the reply, nor how long it is kept. */
 import { createHash } from "node:crypto";
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { type CommitProtocol, type OnceCommand, type Operation, operationsOf, outcomeBytes } from "@quipu/state";
 import { commandText, storedEntries } from "@quipu/state/testing";
@@ -49,11 +49,10 @@ class World {
     const only = isOnHold ? undefined : onlyShard(reachOf(map, command));
     const caller = new RecordingCaller();
     if (only === undefined) {
-      this.#coordinator.run(
-        command,
-        (outcome) =>
-          caller.deliver(0, outcomeBytes(outcome) < 100_000 ? outcome : { type: "bytes", value: bytes("long") }),
-        (error) => caller.fail(0, error),
+      this.#coordinator.run(command, (outcome) =>
+        outcome instanceof QuipuError
+          ? caller.fail(0, outcome)
+          : caller.deliver(0, outcomeBytes(outcome) < 100_000 ? outcome : { type: "bytes", value: bytes("long") }),
       );
     } else this.shards.handler(only).submit(caller, 0, { type: "write", command });
     await clock.settle();
@@ -153,7 +152,7 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     expect([await world.run("sale", sale), world.read("a")]).toEqual(["[!INDOUBT]", "1"]);
   });
 
-  test("a retry on one shard is in doubt while the transaction is incomplete, and then gets its reply", async () => {
+  test("a retry on one shard waits until the transaction is complete, and gets its reply", async () => {
     const world = new World(4, protocol);
     const fenced = async (lock: string): Promise<Inner> => {
       const name = { database, key: bytes(lock) };
@@ -163,9 +162,11 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     };
     const [far, near] = [await fenced("{b}lock"), await fenced("{a}lock")];
     world.losesComplete = true;
-    expect([await world.run("sale", far), await world.run("sale", near)]).toEqual(["[1]", "!INDOUBT"]);
+    expect(await world.run("sale", far)).toBe("[1]");
+    const retry = world.run("sale", near);
+    await world.shards.clock.settle();
     await world.recover();
-    expect([await world.run("sale", near), world.read("a")]).toEqual(["[1]", "1"]);
+    expect([await retry, world.read("a")]).toEqual(["[1]", "1"]);
   });
 });
 

@@ -1,19 +1,17 @@
 /** The failpoints that can be switched on in a simulated cluster, from all packages. */
 import type { ClusterFailpoints } from "@quipu/cluster";
 import type { ExternalFailpoint } from "@quipu/log";
-import type { ArchiveFailpoint } from "@quipu/shard";
 import type { StoreFailpoint } from "@quipu/store";
-import type { ClientPorts } from "quipudb-client";
 
 export interface ClusterFailpointSet extends ClusterFailpoints {
   /** A failpoint in the driver of logs on an external service, or in the service. */
   readonly external?: ExternalFailpoint;
-  readonly sdk?: SdkFailpoint;
   readonly store?: StoreFailpoint;
-  readonly archive?: ArchiveFailpoint;
   readonly copies?: CopyFailpoint;
   /** Linearizable reads do not wait for prepared transactions. */
   readonly read?: "read-ignores-transactions";
+  /** A SCAN that continues does so at the last slot. */
+  readonly scan?: "scan-skips-slots";
 }
 
 /** Bugs that the simulator adds around the code that reads copies. */
@@ -22,5 +20,3 @@ export type CopyFailpoint =
   | "recovery-without-log"
   /** A history is that of the key with the same name in another database. */
   | "history-of-another-database";
-
-export type SdkFailpoint = NonNullable<ClientPorts["failpoint"]>;

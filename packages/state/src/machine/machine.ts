@@ -29,7 +29,7 @@ import { encodeStepAnswer, type StepAnswer } from "@quipu/tables/transactions/an
 import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
 import { ApplyFailure, type FailedWork } from "../apply/apply-failure.ts";
-import { applyEncodedOnce } from "../apply/apply-once.ts";
+import { applyEncodedOnce, replyIsPending } from "../apply/apply-once.ts";
 import { applySession } from "../apply/apply-session.ts";
 import { applyTransaction } from "../apply/apply-transaction.ts";
 import { abandonMerge, applyMerge } from "../merge/apply-merge.ts";
@@ -243,7 +243,7 @@ export class CounterMachine extends MachineView {
    * call applyNext next.
    */
   beginRecord(position: Lsn, record: Uint8Array): Admission {
-    invariant(!this.#inRecord, `record ${position} begins inside another`);
+    invariant(!this.#inRecord, `H3: record ${position} begins inside another, or after a failure`);
     invariant(this.state.split === undefined, `M2: record ${position} begins before the state is divided`);
     invariant(position > this.#appliedLsn, `position went back: ${this.#appliedLsn} -> ${position}`);
     const previous = this.#appliedLsn;
@@ -400,8 +400,7 @@ export class CounterMachine extends MachineView {
       applyEncodedRun(state, reader, this.run, hash);
       return commandWasRun;
     }
-    if (opcode === opcodes.once && (!isContended || isAddFree(state, reader)))
-      return this.#finishWith(applyEncodedOnce(state, reader));
+    if (opcode === opcodes.once && (!isContended || isAddFree(state, reader))) return this.#applyOnce(start);
     const step = readStep(reader, opcode);
     if (step !== undefined) {
       const answer = applyStep(state, step);
@@ -424,15 +423,24 @@ export class CounterMachine extends MachineView {
       const stall = stallOf(state, needs);
       if (stall !== undefined) return this.#wait(stall, start, null);
     }
-    if (command.type === "once") {
-      const reader = this.#reader;
-      reader.reset(reader.source, start + 1, reader.end);
-      return this.#finishWith(applyEncodedOnce(state, reader));
-    }
+    if (command.type === "once") return this.#applyOnce(start);
     if (command.type === "session") return this.#finishWith(applySession(state, command));
     if (command.type === "transaction") return this.#finishWith(applyTransaction(state, command));
     if (command.type === "awaitLock") return this.#awaitLock(command);
     return this.#finishWith(applyOperation(state, command));
+  }
+
+  #applyOnce(start: number): 1 | 2 {
+    const state = this.state;
+    const reader = this.#reader;
+    const { index } = state;
+    reader.reset(reader.source, start + 1, reader.end);
+    const outcome = applyEncodedOnce(state, reader);
+    if (outcome !== replyIsPending) return this.#finishWith(outcome);
+    state.index = index;
+    const needs = needsNow(state, commandOf(reader.source.subarray(start, reader.position)));
+    const stall = needs && stallOf(state, needs, true);
+    return stall === undefined ? this.#finishWith(outcome) : this.#wait(stall, start, null);
   }
 
   #awaitLock(command: AwaitLock): 1 | 2 {
@@ -578,6 +586,8 @@ export class CounterMachine extends MachineView {
       try {
         const onDivided = (): void => this.check.afterRecord(this.#appliedLsn, this.#header);
         this.#stateSplit = new StateSplit(this.state, split, this.#preparationOf(split.leaving), onDivided);
+        const { check } = this;
+        if (check.voidedAt > check.checkedUpTo) this.#stateSplit.child.check.voidedAt = check.voidedAt;
       } catch (error) {
         throw this.failed("the split of the shard", error);
       }
@@ -747,7 +757,7 @@ export class CounterMachine extends MachineView {
 
   /** Freezes the entries that have changed since the last freeze. Release it before the next one. */
   freezeChanges(): FrozenChanges {
-    invariant(!this.#inRecord && this.state.split === undefined, "frozen inside a record");
+    invariant(!this.#inRecord && this.state.split === undefined, "H3: frozen inside a record, or after a failure");
     invariant(this.#frozen === undefined, "frozen twice");
     this.#frozen = new FrozenSet(this.state, this.#appliedLsn, !this.#isStored, (isWritten) => {
       this.#isStored ||= isWritten;

@@ -33,15 +33,14 @@ import type { GroupFailpoint } from "./failpoint.ts";
 import { ForwardReceiver } from "./forward-receiver.ts";
 import type { Answer, GroupHost, GroupMessage, Leadership, LocalInput, PersistEffect } from "./group-host.ts";
 import type { LogLayout } from "./log-layout.ts";
-import { LogSizes } from "./log-sizes.ts";
 import { MembershipController } from "./membership-controller.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
-import { noLeaderError } from "./operation.ts";
+import { closedError, noLeaderError } from "./operation.ts";
 import { type GroupWriter, Persister } from "./persister.ts";
 import { replaceLeader } from "./quick-election.ts";
 import { Quiescence } from "./quiescence.ts";
 import type { GroupSettings } from "./settings.ts";
-import { Trimming } from "./trimming.ts";
+import { logBytesOf, Trimming } from "./trimming.ts";
 
 /** A group as seen by status pages, membership policy and the simulator. */
 export interface ConsensusGroup {
@@ -104,7 +103,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   readonly quiesce: Quiescence;
   readonly #adapter: CoreAdapter<Message>;
   readonly #core: ConsensusCore<Message>;
-  readonly #sizes: LogSizes;
   readonly #persister: Persister<Message>;
   readonly #forwards: ForwardReceiver;
   readonly #notices: CommitNotices<Message>;
@@ -158,7 +156,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     const { role, term, leader, configuration } = options.core.inspect();
     this.#leadership = { role, term, leader };
     this.#configuration = configuration;
-    this.#sizes = new LogSizes(restored.start.index, restored.entries, adapter.hasHoles);
     this.delivery = new Delivery(this, options.clock, restored.start.index, (error) => this.#fail(error));
     this.#persister = new Persister(
       this,
@@ -177,7 +174,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       this.hub.send(to, adapter.toPeer(this.group, message));
     });
     this.#repeated = new RepeatedAnswers(adapter);
-    this.#trimming = new Trimming(this, this.delivery, this.#sizes);
+    this.#trimming = new Trimming(this, this.delivery);
     this.#changes = new Changes(this);
     const change = this.changeMembers.bind(this);
     this.#controller = new MembershipController(this, options.nodeHeartbeats, change, adapter.membersChange);
@@ -257,11 +254,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     }
   }
 
-  step(input: LocalInput): void {
-    this.#step(input);
-  }
-
-  #step(input: Input<Message>): void {
+  step(input: LocalInput | Input<Message>): void {
     invariant(this.#isRunning && !this.#isStepping, `group ${this.group}: a step within a step`);
     const { leadership } = this;
     const { delivered, sealedAt } = this.delivery;
@@ -361,7 +354,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   /** Rewrites the log into the newest segment, if it is small, so that the oldest segment can be removed. */
   rewrite(): void {
-    if (this.#sizes.bytes > this.settings.rewriteBytesMax) return;
+    if (logBytesOf(this.#core.inspect()) > this.settings.rewriteBytesMax) return;
     this.runWithoutWaking(() => {
       const { start, last } = this.#core.inspect();
       const entries: Entry[] = [];
@@ -382,7 +375,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.barriers.close();
     this.#changes.close();
     this.#notices.close();
-    const error = new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome: "unknown" });
+    const error = closedError("unknown");
     for (const reject of this.#unfinished) reject(error);
     this.#unfinished.clear();
   }
@@ -399,7 +392,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       case "paxos": {
         const inner = this.#adapter.fromPeer(message);
         if (inner === undefined || this.#adapter.dataBytes(inner) > this.#messageBytesMax) return;
-        this.#step({ type: "receive", from, message: inner });
+        this.step({ type: "receive", from, message: inner });
         return;
       }
       case "forward":
@@ -472,16 +465,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   #persist(effect: PersistEffect<Message>): void {
-    if (effect.restart !== undefined) {
-      this.#sizes.restart(effect.restart.index);
-      this.delivery.begins(effect.restart.index);
-    }
-    if (effect.trim !== undefined) {
-      this.#sizes.trim(effect.trim.index);
-      this.delivery.begins(effect.trim.index);
-    }
-    if (effect.truncateFrom !== undefined) this.#sizes.truncateFrom(effect.truncateFrom);
-    this.#sizes.append(effect.append);
+    if (effect.restart !== undefined) this.delivery.begins(effect.restart.index);
+    if (effect.trim !== undefined) this.delivery.begins(effect.trim.index);
     this.#persister.add(effect);
   }
 
@@ -536,7 +521,7 @@ class Changes {
   }
 
   change(voters: readonly MemberId[], learners: readonly MemberId[]): Promise<void> {
-    if (this.#isClosed) return Promise.reject(new QuipuError("SHUTTING_DOWN", "the log is closed"));
+    if (this.#isClosed) return Promise.reject(closedError());
     return new Promise((resolve, reject) => {
       const deadlineTicks = this.#host.nowTicks + this.#host.settings.changeDeadlineTicks;
       const change: Change = { voters, learners, deadlineTicks, resolve, reject, proposal: undefined };
@@ -575,11 +560,9 @@ class Changes {
 
   close(): void {
     this.#isClosed = true;
-    for (const { reject } of this.#asked) reject(new QuipuError("SHUTTING_DOWN", "the log is closed"));
+    for (const { reject } of this.#asked) reject(closedError());
     this.#asked.clear();
-    for (const { reject } of this.#open.splice(0)) {
-      reject(new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome: "unknown" }));
-    }
+    for (const { reject } of this.#open.splice(0)) reject(closedError("unknown"));
   }
 
   #begin(change: Change): void {
