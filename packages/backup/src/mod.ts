@@ -32,7 +32,6 @@ export {
   type LaterBackup,
   type OpenedState,
   recordsOf,
-  serviceIdPrefix,
   stateName,
   type StoredBackup,
 } from "./format/backup.ts";

@@ -255,7 +255,7 @@ describe("recovery", () => {
     const { disk } = empty.host(1);
     await disk.makeDirectory("metadata");
     const metadata = await fileMetadataStore(disk, "metadata");
-    await metadata.compareAndSet("external-log", 0, bytes("{}"));
+    await metadata.compareAndSet("datastore", 0, bytes("{}"));
     const noCluster = { ...refused, message: expect.stringContaining("no cluster") as unknown };
     await expect(recover(empty, empty.host(1))).rejects.toMatchObject(noCluster);
 

@@ -9,15 +9,8 @@ export { notReady } from "./admin/refusal.ts";
 export { requestMerge } from "./admin/merge-shards.ts";
 export { keyTextOf } from "./admin/void-command.ts";
 export { type AutoscaleLimits, type NodeLoad, type Recommendation, recommend } from "./autoscaler/autoscaler.ts";
-export { type ClusterBootstrap, type ServiceOf } from "./backends/node-log.ts";
-export {
-  type ExternalLogBackend,
-  type ExternalLogIdentity,
-  ExternalLogRegister,
-} from "./backends/service-directory.ts";
-export type { ServiceBackendOptions } from "./backends/service-backend.ts";
+export type { ClusterBootstrap } from "./backends/node-log.ts";
 export { prepareAlone, type PrepareAloneOptions } from "./bootstrap/alone.ts";
-export { openExternalLogDirectory, requireExternalLog } from "./bootstrap/directory.ts";
 export { joinCluster, type JoinClusterOptions } from "./bootstrap/join.ts";
 export type { JoiningLink } from "./bootstrap/joining.ts";
 export { type KnownDirectory, readKnownDirectory } from "./bootstrap/known-directory.ts";
@@ -65,7 +58,6 @@ export type {
   ClusterNodeSettings,
   DatastoreMember,
   NodeOptions,
-  ServiceMember,
 } from "./node/cluster-node-options.ts";
 export { ClusterNode, type ClusterNodeStatus, type ClusterView } from "./node/cluster-node.ts";
 export { isMoving, type Placement, replicaNodes } from "./topology/placement.ts";

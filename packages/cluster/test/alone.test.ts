@@ -7,7 +7,7 @@ import { fileMetadataStore } from "@quipu/log";
 import { stride } from "@quipu/processes/testing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
-import { ExternalLogRegister } from "../src/backends/service-directory.ts";
+import { CacheRegister } from "../src/datastore/cache-directory.ts";
 import { ClusterNode, prepareAlone } from "../src/mod.ts";
 import { type BootstrapHost, BootstrapWorld } from "./bootstrap-world.ts";
 
@@ -116,15 +116,9 @@ describe("a single node", () => {
     world.wipe(host);
     await host.disk.makeDirectory("metadata");
     const metadata = await fileMetadataStore(host.disk, "metadata");
-    await new ExternalLogRegister(metadata).store({
-      engine: "etcd",
-      prefix: "/quipu",
-      log: "a",
-      node: 1,
-      incarnation: 1,
-    });
+    await new CacheRegister(metadata).store({ cluster: 7 });
     await metadata.close?.();
-    await expect(start(world, host)).rejects.toThrow("external-log node on etcd");
+    await expect(start(world, host)).rejects.toThrow("the cache of a cluster in a datastore");
   });
 });
 

@@ -1,10 +1,9 @@
 /** The leader voids a command only if every member answers that it has not applied it. */
 import type { ClusterNode } from "@quipu/cluster";
 import { emptyConfiguration, type MemberId, memberOf } from "@quipu/consensus";
-import { QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
 import type { ReplicaProgress } from "../src/admin/answer.ts";
-import { voidCommandInCluster, voidCommandInService } from "../src/admin/void-command.ts";
+import { voidCommandInCluster } from "../src/admin/void-command.ts";
 
 const stoppedAt = (position: number, command: string | null): ReplicaProgress => {
   const what = command === null ? "the removal of expired entries" : `command ${command} (add)`;
@@ -57,28 +56,4 @@ test.each([
 
 test("without --accept-loss nothing is stored", async () => {
   expect(await tryVoid([stopped], false)).toContain("repeat with --accept-loss");
-});
-
-test.each([
-  ["the decision", "retire"],
-  ["the retirement", "nothing"],
-])("in front of a service, an error in storing %s says that nodes may be retired", async (_, stored) => {
-  const done: string[] = [];
-  const away = (): Promise<never> => Promise.reject(new QuipuError("NOQUORUM", "etcd has no leader"));
-  const failure = { position: 7, commandId: { lsn: 7, command: 2 }, what: "command 7/2 (add)" };
-  const replica = { failure, status: { phase: "failed", appliedLsn: 7 } };
-  const node = {
-    openShards: { find: () => replica, entries: () => [[0, replica]] },
-    stopReports: {
-      notStoppedAt: () => Promise.resolve([2, 3]),
-      retire: () => (stored === "retire" ? Promise.resolve(void done.push("retire")) : away()),
-      registers: { get: () => Promise.resolve(void done.push("decide")), compareAndSet: away },
-    },
-  } as unknown as ClusterNode;
-  const request = { type: "voidCommand", shard: 0, command: "7/2", acceptLoss: true, othersAreLost: true } as const;
-  await expect(voidCommandInService(node, request)).rejects.toMatchObject({
-    code: "NOQUORUM",
-    message: expect.stringMatching(/^etcd has no leader.*node 2, 3 may be given up already.*Repeat/),
-  });
-  expect(done).toEqual(stored === "retire" ? ["retire", "decide"] : []);
 });

@@ -32,8 +32,8 @@ async function start(name: string, flags: Flags): Promise<QuipuServer> {
     flags: { data: path.join(root, name), "resp-port": 0, ...flags },
     environment: {},
   });
-  const { cluster, dataDirectory, standbyOf } = configuration;
-  const isFirst = cluster?.join.length === 0 && standbyOf === undefined && !existsSync(dataDirectory);
+  const { cluster, dataDirectory, standbyOf, datastore } = configuration;
+  const isFirst = cluster?.join.length === 0 && (standbyOf ?? datastore) === undefined && !existsSync(dataDirectory);
   if (isFirst) await createFirstNode(dataDirectory);
   const node = await openNode({ configuration, log: silentLog, onFatal: (error) => expect.unreachable(String(error)) });
   let closing: Promise<void> | undefined;
@@ -223,19 +223,20 @@ test("a standby needs a login like the cluster that it follows, and says that it
 }, 120_000);
 
 test.skipIf(etcdMissing() !== undefined)(
-  "servers in front of a service share their settings",
+  "the nodes of a datastore share their settings",
   async () => {
     const etcd = await startEtcd();
     onTestFinished(() => etcd.stop());
-    const external = { engine: "etcd", endpoints: etcd.endpoints.join(",") };
-    await start("f1", { ...external, ...login, "allow-flush": true });
-    await expect(start("f2", external)).rejects.toThrow("no --admin-secret-file");
-    const ask = await connectTo(await start("f2", { ...external, ...login }), token);
+    const datastore = `etcd://${new URL(etcd.endpoints[0] ?? "").host}`;
+    const place = async (): Promise<Flags> => ({ datastore, advertise: "127.0.0.1", "peer-port": await freePort() });
+    await start("f1", { ...(await place()), ...login, "allow-flush": true });
+    await expect(start("f2", await place())).rejects.toThrow("no --admin-secret-file");
+    const ask = await connectTo(await start("f2", { ...(await place()), ...login }), token);
     expect(await ask("FLUSHALL")).toContain("OK");
 
     // No flag of the second one says that etcd may be compacted so soon.
     const third = await start("f3", {
-      ...external,
+      ...(await place()),
       ...login,
       "etcd-history-seconds": 1,
       "change-settings": "etcd-history-seconds",

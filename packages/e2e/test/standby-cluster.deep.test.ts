@@ -5,7 +5,6 @@ import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { BackupFiles } from "@quipu/backup";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
-import { etcdMissing, startEtcd } from "@quipu/processes";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -178,24 +177,5 @@ test(
     const after = await clientOf(second.url);
     const values = await Promise.all(counted.map((_, key) => after.counter(`key:${key}`).get()));
     expect(values).toEqual(counted.map(BigInt));
-  },
-);
-
-test.skipIf(etcdMissing() !== undefined)(
-  "a standby of external-log nodes is not promoted while they serve",
-  async () => {
-    const etcd = await startEtcd();
-    stops.push(() => etcd.stop());
-    const start = async (name: string, ...extraArguments: readonly string[]): Promise<ChildServer> => {
-      const server = await ChildServer.start({ dataDirectory: path.join(root, name), startTimeoutMs, extraArguments });
-      stops.push(() => server.stop("SIGKILL"));
-      return server;
-    };
-    const primary = await start("on etcd", "--engine", "etcd", "--endpoints", etcd.endpoints.join(","));
-    const standby = await start("standby of etcd", "--standby-of", primary.httpUrl);
-    // Nobody knows all of these nodes, so the standby cannot make sure that each has stopped acknowledging changes.
-    const { code, stderr } = await runCli(["cluster", "promote-standby", "--force", "--endpoint", standby.httpUrl]);
-    expect([code, stderr]).toEqual([1, expect.stringContaining("External-log nodes cannot be told to refuse changes")]);
-    expect(await (await clientOf(primary.url)).counter("stock").add(1n)).toBe(1n);
   },
 );

@@ -1,7 +1,6 @@
 /** The runbook "A command stops a shard" of docs/operate/operations.md, with real processes. */
 import path from "node:path";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
-import { etcdMissing, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
@@ -97,38 +96,3 @@ test("a node that is lost for good can be taken out while shard 0 is stopped, an
   await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("is voided");
   await expect.poll(() => ask(first, "DBSIZE"), patience).toBe("0");
 });
-
-test.skipIf(etcdMissing() !== undefined)(
-  "nodes in front of a service void when all have stopped or are lost",
-  async () => {
-    const etcd = await startEtcd();
-    onTestFinished(() => etcd.stop());
-    const start = async (name: string, version: Partial<typeof withBug> = withBug): Promise<ChildServer> => {
-      const extraArguments = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(",")];
-      const server = await ChildServer.start({ dataDirectory: path.join(root, name), extraArguments, ...version });
-      onTestFinished(() => server.killNow());
-      return server;
-    };
-    const [first, second, lost] = [await start("first"), await start("second"), await start("third", {})];
-    await ask(first, "SET", "b", "5");
-    expect(await ask(first, "INCR", "{b}poison")).toContain("INDOUBT");
-    const words = [...(await advisedWords(first)), "--accept-loss"];
-    await expect
-      .poll(async () => (await quipu(first, ...words)).stderr, patience)
-      .toMatch(/1 other data directory .*node 3\b/);
-    expect(await quipu(first, ...words, "--others-are-lost")).toMatchObject({ code: 0 });
-    for (const server of [first, second]) await expect.poll(() => ask(server, "KEYS", "*"), patience).toBe('["b"]');
-    // The third node has no bug. It was not lost either, so it has to end by itself.
-    await expect.poll(() => ask(lost, "PING"), patience).toContain("ECONNREFUSED");
-    await expect(lost.restart()).rejects.toThrow("start it with an empty data directory");
-    expect(await ask(await start("fourth"), "KEYS", "*")).toBe('["b"]');
-
-    await ask(second, "INCR", "{b}poison");
-    const again = [...(await advisedWords(second)), "--accept-loss"];
-    await expect.poll(async () => (await quipu(second, ...again)).stdout, patience).toContain("is voided");
-    await first.stop("SIGKILL");
-    await first.restart();
-    expect(await ask(first, "INCR", "b")).toBe("6");
-    expect(await ask(first, "DBSIZE")).toBe("1");
-  },
-);

@@ -135,13 +135,17 @@ test("each service has its own setting for addresses to which the log may move",
   expect(refusal({ "etcd-endpoints": "," }).message).toMatch(/^--etcd-endpoints is empty/);
 });
 
+test("an engine in a service without a cluster points to --datastore", () => {
+  expect(refusal({ engine: "etcd", endpoints: "a:2379" }).message).toMatch(/use --datastore etcd:\/\/host instead$/);
+});
+
 test("the password in an address of PostgreSQL is split off, because addresses are stored and shown", () => {
   const endpoints = "postgres://quipu:s%40fe@db:5432/shop?sslmode=require,postgres://quipu@other/shop";
-  const { service } = loadConfiguration({ flags: { data: "d", engine: "postgresql", endpoints }, environment: {} });
+  const { service } = loadConfiguration({ flags: { data: "d", endpoints }, environment: {} });
   expect(service.endpoints).toEqual(["postgres://quipu@db:5432/shop?sslmode=require", "postgres://quipu@other/shop"]);
   expect(service).toMatchObject({ password: "s@fe", user: undefined });
   const environment = { QUIPU_ENGINE_PASSWORD: "other" };
-  const given = loadConfiguration({ flags: { data: "d", engine: "postgresql", endpoints }, environment });
+  const given = loadConfiguration({ flags: { data: "d", endpoints }, environment });
   expect(given.service.password).toBe("other");
   expect(refusal({ "etcd-endpoints": "a:2379" }, environment).message).toMatch(/also needs --engine-user/);
 });

@@ -5,14 +5,12 @@
 import { createHmac } from "node:crypto";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
-import { setImmediate } from "node:timers/promises";
 import { lsn } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { Closers } from "@quipu/platform/process/closers";
 import { silentLog } from "@quipu/platform/process/log";
-import { ControllerMonitor, submit } from "@quipu/shard";
-import { type Operation, systemDatabase, type Warning } from "@quipu/state";
-import { memoryReplica } from "../src/embedded/memory-replica.ts";
+import { ControllerMonitor } from "@quipu/shard";
+import type { Operation, Warning } from "@quipu/state";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -23,7 +21,7 @@ import { expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { parseWebhookSecrets } from "../src/config/value-types.ts";
 import type { QuipuServer } from "../src/node/node.ts";
-import { headersOf, SendingTurn, Webhook } from "../src/webhook/webhook.ts";
+import { headersOf, Webhook } from "../src/webhook/webhook.ts";
 
 const secrets = [Buffer.alloc(32, 7), Buffer.alloc(24, 9)];
 
@@ -151,64 +149,6 @@ test("every warning arrives, though the receiver is away, refuses one, and the s
   await until(() => textsOf(receiver, "stock:3").length === 1);
   expect(receiver.requests).toBe(requests + 1);
   expect(receiver.strangers).toBe(0);
-});
-
-test("of servers that share a log in a service, one sends at a time, and another goes on when it has failed", async () => {
-  const replica = await memoryReplica();
-  afterTest(() => replica.close());
-  const clocks = [0, 1].map(() => ({ nowMs: 1_000 }));
-  const turns = clocks.map((clock) => new SendingTurn(replica, { monotonicMs: () => clock.nowMs }));
-  const [first, second] = turns as [SendingTurn, SendingTurn];
-  const [firstClock, secondClock] = clocks as [{ nowMs: number }, { nowMs: number }];
-  /** Resolves when all earlier requests have been answered, and their answers handled. */
-  const answered = async (): Promise<void> => {
-    await submit(replica, { type: "add", database: 0, key: Buffer.from("x"), delta: 1 });
-    await setImmediate();
-  };
-  await until(() => first.isOurs());
-  expect(second.isOurs()).toBe(false);
-  await answered();
-  expect(second.isOurs()).toBe(false);
-  // The first one renews its lease.
-  firstClock.nowMs += 20_000;
-  expect(first.isOurs()).toBe(true);
-  await answered();
-  firstClock.nowMs += 20_000;
-  expect(first.isOurs()).toBe(true);
-  // As if its lease had ended.
-  const { outcome } = await submit(replica, {
-    ...{ type: "unlock", database: systemDatabase, key: Buffer.from("webhook"), token: 1 },
-  });
-  expect(outcome).toEqual({ type: "integer", value: 1 });
-  secondClock.nowMs += 10_000;
-  await until(() => second.isOurs());
-  firstClock.nowMs += 30_000;
-  expect(first.isOurs()).toBe(false);
-});
-
-test("two servers that share a log in a service send each warning once", async () => {
-  const replica = await memoryReplica();
-  afterTest(() => replica.close());
-  const receiver = await openReceiver();
-  const rule = { database: 0, prefix: Buffer.from("stock:"), warnBelow: { amount: 10, isPercent: false } };
-  await submit(replica, { type: "adoptRules", database: null, list: { version: 1, rules: [rule] } });
-  const clock = new NodeClock();
-  const webhooks = [0, 1].map(() => {
-    const turn = new SendingTurn(replica, clock);
-    return new Webhook({
-      ...{ url: `http://127.0.0.1:${receiver.port}/`, secrets, clock, log: silentLog },
-      led: () => new Map([[0, replica.machine]]),
-      isOurTurn: () => turn.isOurs(),
-      submit: async (operation) => void (await submit(replica, operation)),
-    });
-  });
-  afterTest(() => webhooks.forEach((webhook) => webhook.close()));
-  for (let counter = 0; counter < 20; counter++) {
-    await submit(replica, { type: "add", database: 0, key: Buffer.from(`stock:${counter}`), delta: 1 });
-  }
-  await until(() => webhooks.every(({ waiting }) => waiting === 0));
-  expect(new Set(webhooks.map(({ delivered }) => delivered))).toEqual(new Set([0, 20]));
-  expect(receiver.requests).toBe(20);
 });
 
 test("closing does not wait for a log without a majority", async () => {

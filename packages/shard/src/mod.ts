@@ -2,15 +2,7 @@
 export type { DivergenceReport } from "./agreement/agreement.ts";
 export { Checkpointer, type CheckpointSettings } from "./checkpoint/checkpointer.ts";
 export { defaultReplicaLimits, type ReplicaLimits } from "./common/limits.ts";
-export {
-  isBeyondRetry,
-  isTemporary,
-  notYet,
-  recordNotUnderstood,
-  replicaStopped,
-  stopping,
-  isDamage,
-} from "./common/log-errors.ts";
+export { isTemporary, notYet, recordNotUnderstood, replicaStopped, stopping, isDamage } from "./common/log-errors.ts";
 export type {
   ArchiveFailpoint,
   ClusterFailpoint,
@@ -59,7 +51,7 @@ export { ReadQueue } from "./replica/read-queue.ts";
 export type { ReplicaOptions, WriterIdentity } from "./replica/replica-options.ts";
 export { drainInTime, Replica } from "./replica/replica.ts";
 export { splitState, refuseAll, type SplitApplied, type ReturnedRequest } from "./replica/returned-requests.ts";
-export { storeVoided, VoidedCommands, voidedKey } from "./replica/voided-commands.ts";
+export { storeVoided, VoidedCommands } from "./replica/voided-commands.ts";
 export {
   type AddRequest,
   type Caller,
@@ -92,9 +84,6 @@ export { BlobCheckpoints } from "./snapshot/blob-checkpoints.ts";
 export { CheckpointLink } from "./snapshot/checkpoint-link.ts";
 export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";
 export { installSnapshot, restoreLogStart } from "./snapshot/install.ts";
-export { type PublisherSettings, SnapshotPublisher } from "./snapshot/publisher.ts";
-export { RepositoryLink } from "./snapshot/repository-link.ts";
-export { SnapshotRepository } from "./snapshot/repository.ts";
 export {
   defaultSnapshotSettings,
   type ShardLink,

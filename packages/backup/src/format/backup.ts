@@ -15,12 +15,9 @@ export interface BackupShard extends Checkpoint {
   readonly hasOnlyUp?: boolean | undefined;
 }
 
-/** External-log nodes have no cluster id. In backups, their id is this prefix followed by the id of their log. */
-export const serviceIdPrefix = "service-";
-
 /** The manifest of a backup: its cluster, its cut, and its shards. */
 export interface BackupDescription {
-  /** The id of the cluster, or of the log that external-log nodes share. */
+  /** The id of the cluster. */
   readonly cluster: string;
   /** The clusters from which this cluster was restored, oldest first. Absent if there are none. */
   readonly ancestors?: readonly string[] | undefined;

@@ -6,7 +6,7 @@ import { type ErrorCode, QuipuError, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
 import { ApplyFailure } from "@quipu/state";
 import { type BackupLog, timeText } from "../common/context.ts";
-import { type FollowedCluster, serviceIdPrefix, type StoredBackup } from "../format/backup.ts";
+import type { FollowedCluster, StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
 import { LogSpool } from "./log-spool.ts";
 import { type StandbyDirectory, StandbyFiles } from "./standby-files.ts";
@@ -76,8 +76,7 @@ export async function notifyReplaced({
 }: NoticeOptions): Promise<Controller | undefined> {
   const [files, { clock }] = [new StandbyFiles(directory), directory.location];
   const { untold: cluster, id: by } = await files.promotion();
-  // External-log nodes form no cluster that could be notified.
-  if (cluster === null || cluster.startsWith(serviceIdPrefix)) return undefined;
+  if (cluster === null) return undefined;
   const reconcile = async (): Promise<void> => {
     const isConfirmed = await new PrimaryCluster(link, clock).notify(cluster, by);
     if (!isConfirmed || controller.isClosed) return;
@@ -348,13 +347,9 @@ export class Standby {
    * standby has all of them.
    */
   async #moveHere(follower: StandbyFollower, force: boolean): Promise<void> {
-    // External-log nodes do not know each other, so nobody can make sure that all of them have stopped.
-    const cluster = this.#followed?.startsWith(serviceIdPrefix) === true ? undefined : this.#followed;
+    const cluster = this.#followed;
     if (force && cluster !== undefined) return await this.#primary.retire(follower, cluster, await this.#files.id());
-    const next =
-      cluster === undefined
-        ? "External-log nodes cannot be told to refuse changes: stop their clients, wait some seconds, stop the servers, and run the command again"
-        : "With --force, that cluster accepts no changes from then on, and this one has all of them";
+    const next = "With --force, that cluster accepts no changes from then on, and this one has all of them";
     throw new QuipuError("CONFLICT", `${this.#primary.name} still serves. ${next}`);
   }
 

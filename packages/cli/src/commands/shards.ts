@@ -64,21 +64,19 @@ function voidCommand(): Command {
     .argument("<SHARD>", "number of the shard", parseShard)
     .argument("<COMMAND>", "the command, as quipu status names it: 1204/3")
     .option("--accept-loss", "void it, although a replica may have acknowledged it before a crash")
-    .option("--others-are-lost", "for external-log nodes: all that have not stopped too are gone for good")
     .addHelpText(
       "after",
       `
 Every node has to answer. Without --accept-loss, this only shows the command and checks that it can be voided.
 Stop the client that has sent the command first: if it sends it again, the shard stops again.`,
     );
-  return withRequest<[number, string], { acceptLoss?: true; othersAreLost?: true }>(
+  return withRequest<[number, string], { acceptLoss?: true }>(
     command,
-    ([shard, commandId], { acceptLoss = false, othersAreLost }) => ({
+    ([shard, commandId], { acceptLoss = false }) => ({
       type: "voidCommand",
       shard,
       command: commandId,
       acceptLoss,
-      othersAreLost,
     }),
   );
 }
@@ -144,7 +142,7 @@ function parseNames(text: string): readonly string[] {
   return text.split(",").map((name) => parseNodeName(name.trim(), "quipu shards move"));
 }
 
-/** Returns the status of each shard. An external-log node has no cluster and serves all slots itself. */
+/** Returns the status of each shard. A standby has no cluster and serves all slots itself. */
 function shardsOf({ cluster, shards }: NodeStatus): readonly ClusterShardStatus[] {
   if (cluster !== null) return cluster.shards;
   const slots = [{ first: 0, last: 16_383 }];

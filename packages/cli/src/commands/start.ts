@@ -27,7 +27,7 @@ The settings of the whole cluster, for --change-settings, are ${sharedNames.join
 
 With --cluster-secret-file or QUIPU_CLUSTER_SECRET, the server is a node of a cluster. With an empty data directory, it joins the cluster
 of the nodes in --join, or waits until you create one with quipu cluster init. All nodes can have the same flags.
-With --engine etcd, zookeeper or postgresql, and without a cluster secret, the server stores its log in that service. Several servers can share it.
+With --datastore, the cluster keeps everything in PostgreSQL, etcd or ZooKeeper. Start and stop any number of nodes with the same flags.
 
 SIGTERM and Ctrl-C stop the server without losing changes; a second signal ends it at once. SIGHUP, SIGUSR1 and SIGUSR2 do nothing, but a
 server that was started in a terminal stops when the terminal is closed.
@@ -35,8 +35,7 @@ server that was started in a terminal stops when the terminal is closed.
 Examples:
   quipu start --data ./data
   quipu start --data ./data --cluster-secret-file secret --join 10.0.0.1:7381,10.0.0.2:7381,10.0.0.3:7381   # on each machine
-  quipu start --data ./data --engine etcd --endpoints http://127.0.0.1:2379
-  quipu start --data ./data --engine postgresql --endpoints postgres://quipu@127.0.0.1/shop   # and QUIPU_ENGINE_PASSWORD
+  quipu start --datastore postgres://quipu@db/shop   # on each machine; and QUIPU_DATASTORE_PASSWORD
   QUIPU_ADMIN_SECRET=$(openssl rand -hex 32) quipu start --data /var/lib/quipu --bind 0.0.0.0`,
     )
     .action(async (_options: unknown, self: Command) => {

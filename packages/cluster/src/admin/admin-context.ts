@@ -11,8 +11,8 @@ import { refuse } from "../topology/state.ts";
 import type { Topology } from "../topology/topology.ts";
 import type { ClusterAnswer } from "./answer.ts";
 
-/** The kind of a node: one with cluster settings, one without them, one in a datastore, or an external-log node. */
-export type NodeKind = "cluster" | "single" | "datastore" | "external-log";
+/** The kind of a node: one with cluster settings, one without them, or one in a datastore. */
+export type NodeKind = "cluster" | "single" | "datastore";
 
 export interface AdminOptions {
   readonly node: ClusterNode;
@@ -74,9 +74,8 @@ export class AdminContext {
     this.peers = peers;
   }
 
-  /** The topology of the cluster. Operations that run on external-log nodes must not read it. */
   get topology(): Topology {
-    invariant(this.node.topology !== undefined, "an external-log node has no topology");
+    invariant(this.node.topology !== undefined, "a node takes a request before its log is open");
     return this.node.topology;
   }
 

@@ -43,7 +43,6 @@ const refusals: Readonly<Record<NodeKind, string>> = {
   single: `this server was started alone, so no other node can join its cluster: ${howToFormCluster}`,
   datastore:
     "this cluster is in a datastore, which has its log and its members: to add or remove a node, start or stop its process",
-  "external-log": "these nodes do not form a cluster: you can start and stop them at any time",
 };
 
 /** The longest wait for a new leader. An election takes less time if there is a majority. */

@@ -1,5 +1,5 @@
 /** Implements `quipu shards merge`: announces the merge, and waits while {@link MergeController} carries it out. */
-import { QuipuError, waitUntil } from "@quipu/core";
+import { invariant, QuipuError, waitUntil } from "@quipu/core";
 import type { ShardMerge } from "@quipu/routing";
 import { readNow } from "@quipu/shard";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
@@ -64,7 +64,7 @@ export async function requestMerge(
   draft?: Draft,
 ): Promise<ShardMerge> {
   const { topology, shards } = node;
-  if (topology === undefined) throw new QuipuError("INVALID_ARGUMENT", "external-log nodes have only one shard");
+  invariant(topology !== undefined, "a node with shards has a topology");
   const [from, into] = [source, target].map((number) => draft?.shards.find(({ shard }) => shard === number));
   const before = topology.map ?? shards.map;
   const refusal =

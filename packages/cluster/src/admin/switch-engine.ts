@@ -11,7 +11,7 @@ import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
-import { howToFormCluster, notReady } from "./refusal.ts";
+import { howToFormCluster } from "./refusal.ts";
 
 /**
  * An endpoint of an external log service. It must not contain credentials, because it is shown to anyone who asks about
@@ -40,23 +40,15 @@ export const switchEngine: AdminOperation<SwitchRequest> = {
     endpoints: z.array(endpoint).min(1).max(16).optional(),
     prefix: z.string().max(128).optional(),
   },
-  runsOn: ["cluster", "single", "external-log"],
+  runsOn: ["cluster", "single"],
   run(request, admin) {
-    const { node, kind, clock } = admin;
     const { engine } = request;
-    if (kind === "single" && (engine === "raft" || engine === "multi-paxos")) {
+    if (admin.kind === "single" && (engine === "raft" || engine === "multi-paxos")) {
       throw refuse(
         `${engine} needs several nodes, and this one is alone: ${howToFormCluster}; its log follows by itself`,
       );
     }
-    if (kind !== "external-log") return admin.inTurn(() => switchCluster(request, admin));
-    if (!node.isServing) throw notReady(admin.waitingFor?.());
-    if (!isServiceEngine(engine)) {
-      const how =
-        "it can move to etcd, zookeeper or postgresql; for other engines, start a cluster (--cluster-secret-file)";
-      throw refuse(`these nodes share one log in ${node.log.chain().segments.at(-1)?.engine}: ${how}`);
-    }
-    return switchOnlyLog({ log: node.log, handler: node.handler, clock }, request);
+    return admin.inTurn(() => switchCluster(request, admin));
   },
 };
 

@@ -21,11 +21,6 @@ export interface VoidRequest {
   readonly shard: number;
   readonly command: string;
   readonly acceptLoss: boolean;
-  /**
-   * For external-log nodes: the operator confirms that the nodes that have not stopped at the command are gone and will
-   * never start again.
-   */
-  readonly othersAreLost?: boolean | undefined;
 }
 
 export const voidCommand: AdminOperation<VoidRequest> = {
@@ -34,13 +29,9 @@ export const voidCommand: AdminOperation<VoidRequest> = {
     shard: shardField,
     command: z.string().regex(/^\d{1,16}\/\d{1,10}$/, "a command is named as quipu status does it, such as 1204/3"),
     acceptLoss: z.boolean(),
-    othersAreLost: z.boolean().optional(),
   },
-  runsOn: ["cluster", "datastore", "single", "external-log"],
-  run(request, admin) {
-    if (admin.kind === "external-log") return voidCommandInService(admin.node, request);
-    return admin.inTurn(() => voidCommandInCluster(admin.node, request, admin.peers));
-  },
+  runsOn: ["cluster", "datastore", "single"],
+  run: (request, admin) => admin.inTurn(() => voidCommandInCluster(admin.node, request, admin.peers)),
 };
 
 /** Asks for the progress of a replica. The leader sends it to each member before it voids a command. */
@@ -90,10 +81,8 @@ export async function voidCommandInCluster(
   request: VoidRequest,
   members: AdminPeers,
 ): Promise<ClusterAnswer> {
-  const { shard, command, othersAreLost } = request;
+  const { shard, command } = request;
   const question: ProgressRequest = { type: "replicaProgress", shard };
-  if (othersAreLost === true)
-    throw refuse("--others-are-lost is for nodes without a cluster; use quipu cluster replace");
   const { metadata, view } = node;
   if (metadata === undefined || view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
   const answers = await answersOf(
@@ -117,46 +106,6 @@ export async function voidCommandInCluster(
     );
   return await decide(metadata, request, { ...failed, stopped: failed.stopped });
 }
-
-/**
- * Voids a command on external-log nodes. This node must have stopped at the command. Every other node must have
- * reported the same or, with `othersAreLost`, is retired.
- */
-export async function voidCommandInService(node: ClusterNode, request: VoidRequest): Promise<ClusterAnswer> {
-  const { shard, command, acceptLoss, othersAreLost } = request;
-  const reports = node.stopReports;
-  if (reports === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-  const progress = progressOf(node, shard);
-  const failure = node.openShards?.find(shard)?.failure;
-  const { stopped } = progress;
-  if (stopped?.command !== command || failure === undefined) throw notStoppedAt(shard, command, [progress]);
-  const silent = await reports.notStoppedAt(failure);
-  if (silent.length > 0 && othersAreLost !== true) {
-    const who = silent.length === 1 ? "1 other data directory" : `${silent.length} other data directories`;
-    const problem = `${who} of this log (node ${silent.slice(0, nodesShownMax).join(", ")}) may have applied the command`;
-    const todo =
-      "Start each node with this version, and repeat when it has stopped too. If one of them serves, it has applied the command: do not void it. If they are lost for good, add --others-are-lost";
-    throw new QuipuError("CONFLICT", `${problem}. ${todo}. Nothing was changed`);
-  }
-  if (!acceptLoss || silent.length === 0) return await decide(reports.registers, request, { ...progress, stopped });
-  try {
-    // Retire first: after the decision, a node that has applied the command must never serve again, even if this node
-    // crashes now.
-    await reports.retire(silent);
-    return await decide(reports.registers, request, { ...progress, stopped });
-  } catch (cause) {
-    if (!(cause instanceof QuipuError)) throw cause;
-    const retired = `node ${silent.slice(0, nodesShownMax).join(", ")} may be given up already, and can then start only with an empty data directory`;
-    const text = `${cause.message}. The command may not be voided yet, but ${retired}. Repeat this request`;
-    throw new QuipuError(cause.code, text, { cause });
-  }
-}
-
-/**
- * The maximum number of nodes that a message lists. Nodes that always start with an empty directory leave many numbers
- * behind.
- */
-const nodesShownMax = 20;
 
 /** Stores the decision to void the command, if the operator has accepted the risk. */
 async function decide(

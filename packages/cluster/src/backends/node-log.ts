@@ -1,28 +1,20 @@
 /**
- * The log backend of a cluster node. Opens the files in the data directory, from the identity to the virtual logs. A
+ * The log backend of a node with an own log. Opens the files in the data directory, from the identity to the virtual logs. A
  * node that has lost its log is told apart from a new one, and rejoins as a new member.
  */
 import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, type Disk, invariant, type Network, QuipuError, type Random } from "@quipu/core";
-import {
-  type ExternalService,
-  fileMetadataStore,
-  type LogFailpoint,
-  type LogletName,
-  type MetadataStore,
-  openPeerHub,
-  setAside,
-} from "@quipu/log";
-import { type ClusterFailpoint, SnapshotRepository, type WriterIdentity } from "@quipu/shard";
+import { type Disk, invariant, type Network, QuipuError } from "@quipu/core";
+import { fileMetadataStore, type LogFailpoint, type MetadataStore, openPeerHub, setAside } from "@quipu/log";
+import type { ClusterFailpoint, WriterIdentity } from "@quipu/shard";
 import { type Rollback, RollbackCheck } from "../disk-rollback/rollback-check.ts";
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
 import { clusterWalDirectory, isLogDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
 import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterRolledBack } from "../logs/only-voter.ts";
-import { isClusterEngine, metadataGroup } from "../metadata/group-numbers.ts";
+import { metadataGroup } from "../metadata/group-numbers.ts";
 import { clusterMetadataDirectory, IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
-import type { ClusterBackend, SnapshotLocations } from "./log-backend.ts";
+import type { LogBackend } from "./log-backend.ts";
 
 /** The way in which a node without an identity enters a cluster: it bootstraps one (`create`), or joins one. */
 export type ClusterBootstrap =
@@ -36,8 +28,6 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   readonly node: number;
   /** Used only if the disk has no identity. An initial member that lost its disk has to join. */
   readonly bootstrap: ClusterBootstrap;
-  /** See {@link snapshotLocations}. */
-  readonly serviceOf?: ServiceOf;
   /** Tests only. */
   readonly failpoints?: NonNullable<ClusterChainOptions["failpoints"]> & {
     readonly log?: LogFailpoint;
@@ -46,7 +36,7 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
 }
 
 /** The log backend of a cluster node, with its identity, its connections to peers, and its groups. */
-export interface ClusterLog extends ClusterBackend {
+export interface ClusterLog extends LogBackend {
   readonly identity: IdentityRegister;
   readonly opening: OpeningChain;
   /** The damage that made this node rejoin under a new generation at this start. Undefined if there was none. */
@@ -97,7 +87,6 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
       opened: opening.opened,
       linkOf: (shard) => opening.linkOf(shard),
       nextIdentity: (above) => nextIdentity(identity, options.failpoints?.cluster, above),
-      snapshots: snapshotLocations(options, opening),
       leaveMember,
       close,
     };
@@ -270,46 +259,4 @@ async function becomeNewMember(options: ClusterLogOptions, identity: IdentityReg
   const { present } = identity;
   const generation = newGeneration(options.random, present.generation);
   await identity.store({ ...present, generation, state: "new", initialMembers: [], startsAfter: 0, shards: undefined });
-}
-
-type SnapshotService = Pick<ExternalService, "blobs" | "valueBytesMax">;
-
-/** Returns the service that stores a segment, always as the same object. Undefined if no service does. */
-export type ServiceOf = (name: LogletName) => Promise<SnapshotService | undefined>;
-
-/**
- * The number of replicas that need no snapshot in a service. Three copies survive the loss of one node while another is
- * down.
- */
-const replicasEnough = 3;
-
-/**
- * Decides when a cluster stores snapshots in an external service: if the service stores the log and fewer than three
- * nodes have the state. Otherwise the nodes themselves have enough copies.
- *
- * Returns undefined if the node can use no external service.
- */
-function snapshotLocations(
-  options: { readonly cluster: number; readonly serviceOf?: ServiceOf; readonly clock: Clock; readonly random: Random },
-  { topology }: OpeningChain,
-): SnapshotLocations | undefined {
-  const { cluster, serviceOf, clock, random } = options;
-  if (serviceOf === undefined) return undefined;
-  const repositories = new WeakMap<SnapshotService, Map<number, SnapshotRepository>>();
-  const replicas = (shard: number): number => topology.placementOf(shard).nodes.length;
-  return {
-    locationOf: (shard, { engine, parameters }) =>
-      isClusterEngine(engine) || replicas(shard) >= replicasEnough ? undefined : `${engine} ${parameters}`,
-    repositoryOf: async (shard, segment) => {
-      const service = await serviceOf(segment);
-      if (service === undefined) return undefined;
-      const byShard = repositories.get(service) ?? new Map<number, SnapshotRepository>();
-      repositories.set(service, byShard);
-      const { blobs, valueBytesMax } = service;
-      const prefix = `cluster/${cluster.toString(16)}/${shard}/`;
-      const repository = byShard.get(shard) ?? new SnapshotRepository({ blobs, valueBytesMax, prefix, clock, random });
-      byShard.set(shard, repository);
-      return repository;
-    },
-  };
 }

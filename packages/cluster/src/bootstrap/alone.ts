@@ -27,7 +27,7 @@ const node = 1;
 
 /**
  * Loads or creates the identity of a single node. Rejects with INVALID_CONFIGURATION if the directory belongs to a
- * cluster of several nodes or to an external-log node. Rejects with LOG_CORRUPT if a part of it is missing, since no
+ * cluster of several nodes or to a datastore. Rejects with LOG_CORRUPT if a part of it is missing, since no
  * other node has a copy.
  */
 export async function prepareAlone(options: PrepareAloneOptions): Promise<ClusterMembership> {

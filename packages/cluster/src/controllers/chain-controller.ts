@@ -11,8 +11,7 @@ import { isClusterEngine } from "../metadata/group-numbers.ts";
 export interface ChainControllerOptions extends ControllerContext {
   /** The logs, by shard. */
   readonly logs: ReadonlyMap<number, LogView>;
-  /** Undefined on external-log nodes, which form no cluster. */
-  readonly chainOf: ((shard: number) => ShardLog) | undefined;
+  readonly chainOf: (shard: number) => ShardLog;
 }
 
 /** The interval between two passes. */
@@ -48,28 +47,28 @@ export class ChainController {
     this.#passes += 1;
     for (const [shard, view] of [...this.#options.logs]) {
       if (this.#loop.isClosed) return;
-      await this.#loop.attempt(() => this.#maintain(view, this.#options.chainOf?.(shard)), shard);
+      await this.#loop.attempt(() => this.#maintain(view, this.#options.chainOf(shard)), shard);
     }
   }
 
-  async #maintain(view: LogView, chain: ShardLog | undefined): Promise<void> {
+  async #maintain(view: LogView, chain: ShardLog): Promise<void> {
     const { log } = view;
-    if (this.#passes % passesPerTail === 0) await chain?.groups?.dropAbandoned();
+    if (this.#passes % passesPerTail === 0) await chain.groups?.dropAbandoned();
     if (log.chain().next !== undefined || this.#mayAskTail(view, chain)) await log.finishSealedChain();
     await log.dropTrimmed();
-    // Any external-log node may start a segment. If another node was faster, passing `segment` makes this a no-op.
+    // If another node was faster, passing `segment` makes this a no-op.
     const { segment } = view;
-    if (segment === undefined || !log.needsRollover() || chain?.isLeader === false) return;
+    if (segment === undefined || !log.needsRollover() || !chain.isLeader) return;
     await log.reconfigure(segment.engine, undefined, segment);
   }
 
   /**
    * True if this pass should check the tail for an unfinished switch. The check costs a request to the external
-   * service, or wakes a quiesced group. A cluster node is told of new chains, so it checks rarely. With several logs it
+   * service, or wakes a quiesced group. A node is told of new chains, so it checks rarely. With several logs it
    * never checks those in groups, nor any in a datastore: the next caller notices the switch.
    */
-  #mayAskTail({ segment }: LogView, chain: ShardLog | undefined): boolean {
-    if (chain?.groups === undefined) return chain === undefined;
+  #mayAskTail({ segment }: LogView, chain: ShardLog): boolean {
+    if (chain.groups === undefined) return false;
     const isGroup = segment !== undefined && isClusterEngine(segment.engine);
     return this.#passes % passesPerTail === 0 && (this.#options.logs.size === 1 || !isGroup);
   }

@@ -14,7 +14,6 @@ import { lsn, QuipuError, type Random } from "@quipu/core";
 import type { AnnouncedMerge, ShardMap } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
-import type { SnapshotLocations } from "../backends/log-backend.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { shardOfGroup } from "../metadata/group-numbers.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
@@ -39,8 +38,6 @@ export interface MergeControllerOptions extends ClusterControllerContext {
   readonly forget: (map: ShardMap) => Promise<void>;
   /** Removes what a datastore still has of a merged shard. Absent with an own log. */
   readonly removeRemains?: ((shard: number) => Promise<void>) | undefined;
-  /** Undefined if the node can use no external service. */
-  readonly snapshots: SnapshotLocations | undefined;
 }
 
 const checkIntervalMs = 100;
@@ -226,7 +223,7 @@ export class MergeController {
   }
 
   async #delete(shard: number): Promise<void> {
-    const { shards, logs, chainOf, dropLog, snapshots } = this.#options;
+    const { shards, logs, chainOf, dropLog } = this.#options;
     // All nodes share a service. Only a replica that has waited for them and for the archive may delete anything there.
     const hasWaited = shards.map.endOf(shard) !== undefined && shards.find(shard)?.machine.isFrozen === true;
     const segments = (hasWaited ? logs.get(shard)?.log.chain().segments : undefined) ?? [];
@@ -236,10 +233,7 @@ export class MergeController {
     this.#endedMs.set(shard, Infinity);
     // Nothing waits for the service, which may be away.
     void this.#loop.attempt(async () => {
-      for (const segment of segments) {
-        await chainOf(shard).emptyInService(segment);
-        await (await snapshots?.repositoryOf(shard, segment))?.clear();
-      }
+      for (const segment of segments) await chainOf(shard).emptyInService(segment);
     }, shard);
   }
 }

@@ -13,13 +13,14 @@ import { ShardMap } from "@quipu/routing";
 import {
   CheckpointLink,
   type ControllerMonitor,
+  type ReplicaLimits,
   type ShardLink,
   ShardLinks,
   type SnapshotLink,
   type WriterIdentity,
 } from "@quipu/shard";
 import { z } from "zod";
-import type { ClusterBackend } from "../backends/log-backend.ts";
+import type { LogBackend } from "../backends/log-backend.ts";
 import type { ClusterLogs, ShardLogs } from "../logs/cluster-logs.ts";
 import { replicasLink } from "../logs/placed-members.ts";
 import { createShardLog } from "../logs/shard-log.ts";
@@ -49,6 +50,15 @@ export interface DatastoreBackendOptions {
   readonly onFatal: (error: unknown) => void;
 }
 
+/**
+ * Limits that make a record, including the command that fills it, fit into one value of any datastore (960 KiB in
+ * ZooKeeper). An oversized command is then refused alone, and does not fail the others in its record.
+ */
+export const datastoreReplicaLimits: Partial<ReplicaLimits> = {
+  recordBytesTarget: 256 * 1024,
+  commandBytesMax: 688 * 1024,
+};
+
 const incarnationKey = "incarnation";
 const incarnationSchema = z.number().int().min(1).max(0xffff_ffff);
 /** The ticks of the routes between nodes. A relay is found after a second of silence. */
@@ -58,13 +68,12 @@ const silenceTicks = 4;
 const evictionsMsMax = 30_000;
 const evictionsPollMs = 50;
 
-export class DatastoreBackend implements ClusterBackend, ClusterLogs {
+export class DatastoreBackend implements LogBackend, ClusterLogs {
   readonly member: MemberId;
   readonly hub: PeerHub;
   readonly opening: ClusterLogs = this;
   readonly opened: Promise<ShardLogs>;
   readonly engines: ClusterLogs["engines"] = { group: () => undefined, groups: () => [], made: () => [] };
-  readonly snapshots = undefined;
   readonly #options: DatastoreBackendOptions;
   readonly #links: ShardLinks;
   readonly #logs = new Map<number, DatastoreLog>();
@@ -97,7 +106,7 @@ export class DatastoreBackend implements ClusterBackend, ClusterLogs {
     return this.datastore.topology;
   }
 
-  get identity(): ClusterBackend["identity"] {
+  get identity(): LogBackend["identity"] {
     const [{ member }, { cluster }] = [this, this.datastore.root];
     const { generation = 0 } = registeredAs(this.topology.registry, member)?.process ?? {};
     const own = { cluster, node: nodeOf(member), generation, incarnation: this.#incarnation };

@@ -24,7 +24,6 @@ import type {
   DivergenceReport,
   EventFailpoint,
   ForwardingFailpoint,
-  PublisherSettings,
   RemoteShardFailpoint,
   ReplicaFailpoint,
   ReplicaLimits,
@@ -35,9 +34,10 @@ import type {
 } from "@quipu/shard";
 import type { ApplyFailure, CounterFailpoint, MachineOptions } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
-import type { ClusterBootstrap, ServiceOf } from "../backends/node-log.ts";
-import { type ServiceBackendOptions, serviceReplicaLimits } from "../backends/service-backend.ts";
+import type { ClusterBootstrap } from "../backends/node-log.ts";
+import type { PublishingSettings } from "../controllers/checkpoint-publisher.ts";
 import type { MergeSettings } from "../controllers/merge-controller.ts";
+import { datastoreReplicaLimits } from "../datastore/datastore-backend.ts";
 import type { Datastore } from "../datastore/datastore.ts";
 import type { Membership } from "../datastore/membership.ts";
 
@@ -69,8 +69,8 @@ export interface ClusterNodeSettings {
   readonly forwarding?: ShardOptions["forwardingLimits"];
   readonly checkpoints?: Partial<CheckpointSettings>;
   readonly snapshots?: Partial<SnapshotSettings>;
-  /** The settings for publishing snapshots to an external service. */
-  readonly publisher?: Partial<PublisherSettings>;
+  /** The settings for publishing checkpoints in a datastore. */
+  readonly publisher?: Partial<PublishingSettings>;
   readonly merges?: MergeSettings;
 }
 
@@ -89,26 +89,19 @@ export interface ClusterMember {
   readonly node: number;
   /** Used only if the disk has no identity yet. */
   readonly bootstrap: ClusterBootstrap;
-  readonly backend?: undefined;
   readonly datastore?: undefined;
 }
 
 /** The options of a node that has entered the cluster in a datastore. */
-export interface DatastoreMember extends Pick<ClusterMember, "cluster" | "node" | "backend"> {
+export interface DatastoreMember extends Pick<ClusterMember, "cluster" | "node"> {
   readonly datastore: Datastore;
   readonly membership: Membership;
   readonly network: Network;
 }
 
-/** The options of an external-log node. An external service has its log, its chain and the node numbers. */
-export interface ServiceMember {
-  readonly backend: ServiceBackendOptions;
-  readonly datastore?: undefined;
-}
+export type ClusterNodeOptions = NodeOptions & (ClusterMember | DatastoreMember);
 
-export type ClusterNodeOptions = NodeOptions & (ClusterMember | DatastoreMember | ServiceMember);
-
-/** The options that all kinds of nodes have. */
+/** The options that both kinds of nodes have. */
 export interface NodeOptions {
   readonly store: StateStore;
   readonly clock: Clock;
@@ -132,15 +125,8 @@ export interface NodeOptions {
   readonly engines?: Readonly<Record<string, LogletEngine>>;
   /** True if the owner may start archiving the logs once the node serves. The logs are not trimmed until then. */
   readonly isArchived?: () => boolean;
-  /**
-   * Finds the external service of a segment, to store snapshots there while fewer than three nodes have the state. If
-   * undefined, none are stored.
-   */
-  readonly serviceOf?: ServiceOf;
   /** Called before each retry while an external service that stores a log is unreachable. */
   readonly onWaiting?: (cause: QuipuError) => void;
-  /** Called if a snapshot could not be published. The log is not trimmed until one is. */
-  readonly onPublishFailure?: (error: QuipuError) => void;
   /** Gets the failures of the node's controllers. */
   readonly monitor?: ControllerMonitor | undefined;
   /** See {@link CheckpointerOptions}. */
@@ -184,9 +170,8 @@ export interface NodeOptions {
 export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> {
   const { settings, failpoints, featureLevelMax } = options;
   const { onDivergence, recovered, isStoreMissing, onGivenUp, writeTimes, gate } = options;
-  const isInCluster = options.backend === undefined;
   const cluster = failpoints?.cluster;
-  const drifts = cluster === "state-drifts-on-one-node" && isInCluster && options.node === 1;
+  const drifts = cluster === "state-drifts-on-one-node" && options.node === 1;
   const counters = drifts ? "bounds-lost-on-set" : failpoints?.counters;
   return {
     machine: {
@@ -196,7 +181,7 @@ export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> 
     },
     onApplyFailure: options.onApplyFailure ?? ((_, failure): void => options.onFatal(failure)),
     ...{ onDivergence, recovered, isStoreMissing, onGivenUp, writeTimes, gate },
-    replica: { ...(isInCluster && options.datastore === undefined ? {} : serviceReplicaLimits), ...settings?.replica },
+    replica: { ...(options.datastore === undefined ? {} : datastoreReplicaLimits), ...settings?.replica },
     checkpoints: settings?.checkpoints,
     snapshots: settings?.snapshots,
     failpoint: cluster,

@@ -21,10 +21,8 @@ import {
   VoidedCommands,
 } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import type { ClusterBackend, LogBackend } from "../backends/log-backend.ts";
+import type { LogBackend } from "../backends/log-backend.ts";
 import { type ClusterLog, openClusterLog } from "../backends/node-log.ts";
-import { openServiceBackend } from "../backends/service-backend.ts";
-import type { StopReports } from "../backends/stop-reports.ts";
 import { ChainController } from "../controllers/chain-controller.ts";
 import { CheckpointPublisher } from "../controllers/checkpoint-publisher.ts";
 import type { ClusterControllerContext } from "../controllers/controller-context.ts";
@@ -33,7 +31,6 @@ import { MergeController } from "../controllers/merge-controller.ts";
 import { NodeController } from "../controllers/node-controller.ts";
 import { PlacementController } from "../controllers/placement-controller.ts";
 import { ReplicaController } from "../controllers/replica-controller.ts";
-import { ServiceSnapshots } from "../controllers/service-snapshots.ts";
 import { SplitController } from "../controllers/split-controller.ts";
 import { WallClocks } from "../controllers/wall-clocks.ts";
 import { DatastoreBackend } from "../datastore/datastore-backend.ts";
@@ -107,7 +104,6 @@ export class ClusterNode {
   #shards: NodeShards | undefined;
   /** The request handlers for shards whose replicas are on other nodes. */
   #remoteShards: RemoteShards | undefined;
-  #snapshots: Map<number, ServiceSnapshots> = new Map();
   #damage: string | undefined;
   /** True after a disk rollback was detected, until the log is reopened under a new member id. */
   #isLeaving = false;
@@ -121,21 +117,9 @@ export class ClusterNode {
    * Starts the node. Resolves when it serves, which needs a quorum of its cluster. Rejects if it cannot start, or is
    * stopped first.
    */
-  async start(): Promise<void> {
+  start(): Promise<void> {
     const options = this.#options;
-    if (options.datastore !== undefined) return this.#startInDatastore(options);
-    if (options.backend === undefined) return this.#startInCluster(options);
-    const { backend: service, engines = {}, onWaiting } = options;
-    const opening = openServiceBackend(service, {
-      ...this.#context,
-      engines,
-      onWaiting,
-      isStopped: () => this.#isStopped,
-    });
-    this.#opening = opening;
-    const backend = await opening;
-    this.#backend = backend;
-    await this.#serve(backend, await backend.opened);
+    return options.datastore === undefined ? this.#startWithOwnLog(options) : this.#startInDatastore(options);
   }
 
   readonly #mayDrop = (shard: number, upTo: number): boolean =>
@@ -145,10 +129,10 @@ export class ClusterNode {
     const backend = new DatastoreBackend({ ...options, mayDrop: this.#mayDrop });
     this.#backend = this.#datastore = backend;
     this.#opening = Promise.resolve(backend);
-    await this.#serve(backend, await backend.opened, backend);
+    await this.#serve(backend, await backend.opened);
   }
 
-  async #startInCluster(options: ClusterNodeOptions & ClusterMember): Promise<void> {
+  async #startWithOwnLog(options: ClusterNodeOptions & ClusterMember): Promise<void> {
     for (let rollback: Rollback | undefined; ;) {
       const opening = openClusterLog({
         ...options,
@@ -197,39 +181,36 @@ export class ClusterNode {
     await log.rollbackCheck.settled;
     // After a rollback, the log of the previous member may finish opening late. It is closed, so ignore it.
     if (this.#isLeaving || this.#log !== log) return;
-    await this.#serve(log, opened, log);
+    await this.#serve(log, opened);
   }
 
-  /**
-   * Starts the controllers and shards. `clusterLog` is the same object as `backend` on a cluster node, otherwise
-   * undefined.
-   */
-  async #serve(backend: LogBackend, { map, logs }: ShardLogs, clusterLog?: ClusterBackend): Promise<void> {
+  /** Starts the controllers and shards. */
+  async #serve(backend: LogBackend, { map, logs }: ShardLogs): Promise<void> {
     const { store, clock, random, onFatal, observeLog } = this.#options;
-    const groups = clusterLog?.opening.engines ?? noGroups;
+    const { opening } = backend;
+    const { topology, engines: groups } = opening;
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
-    const chainOf = clusterLog && ((shard: number) => clusterLog.opening.chainOf(shard));
+    const chainOf = (shard: number) => opening.chainOf(shard);
     this.#controllers.push(new ChainController({ ...this.#context, chainOf }));
-    const votersClocks = clusterLog && this.#exchangeClocks(clusterLog);
+    const votersClocks = this.#exchangeClocks(backend);
     const remoteShards = new RemoteShards({
       backend,
       node: this.#options,
       shards: () => this.#shards,
-      isDrained: (shard, member) => this.topology?.placementOf(shard).drained.includes(nodeOf(member)) === true,
+      isDrained: (shard, member) => topology.placementOf(shard).drained.includes(nodeOf(member)),
     });
     this.#remoteShards = remoteShards;
-    const extras = shardExtras(this.#options);
     const shards = new NodeShards({
       map,
-      logs: new Map([...logs].filter(([shard]) => clusterLog?.opening.chainOf(shard).hasReplica !== false)),
+      logs: new Map([...logs].filter(([shard]) => chainOf(shard).hasReplica)),
       store,
       remoteShards,
       logStartOf: (shard) => {
         const segment = this.#logs.get(shard)?.segment;
-        return this.topology?.map?.mergeOf(shard)?.target === shard ? 0 : (segment?.jumpsTo ?? segment?.base ?? 0);
+        return topology.map?.mergeOf(shard)?.target === shard ? 0 : (segment?.jumpsTo ?? segment?.base ?? 0);
       },
       takesPart: (shard) =>
-        this.topology?.map?.hasEnded(shard) !== true && hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
+        topology.map?.hasEnded(shard) !== true && hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
       isElsewhere: (shard) => !servesFromStart(this.placementOf(shard), nodeOf(backend.member)),
       isArchived: this.#options.isArchived,
       linkOf: (shard) => backend.linkOf(shard),
@@ -242,26 +223,20 @@ export class ClusterNode {
         nextIdentity: (above) => backend.nextIdentity(above),
         onFatal,
         isAlone: backend.isAlone,
-        voided: new VoidedCommands(clusterLog?.opening.metadata ?? backend.stopReports),
+        voided: new VoidedCommands(opening.metadata),
         leaderOf: (shard) => (this.#logs.get(shard)?.group ?? this.metadataGroup)?.leadership.leader,
-        ...extras,
+        ...shardExtras(this.#options),
         ...this.#optionsInDatastore,
-        onApplyFailure: (shard, failure) => {
-          backend.stopReports?.stopped(failure);
-          extras.onApplyFailure?.(shard, failure);
-        },
       },
-      trimLimitOf: (shard) => (this.#datastore?.chainOf(shard) ?? this.#snapshots.get(shard))?.trimLimit ?? Infinity,
+      trimLimitOf: (shard) => this.#datastore?.chainOf(shard).trimLimit ?? Infinity,
       observeLog,
       failpoint: this.#options.failpoints?.cluster,
       eventFailpoint: this.#options.failpoints?.events,
     });
     this.#shards = shards;
-    // Set up snapshots before the shards start, because they limit how far the logs are trimmed.
-    for (const [shard, view] of this.#logs) this.#snapshotsOf(backend, shards, shard, view);
     if (this.#isStopped) await this.stop();
     const started = shards.start();
-    if (clusterLog !== undefined) this.#followTopology(clusterLog, shards);
+    this.#followTopology(backend, shards);
     await started;
   }
 
@@ -279,16 +254,6 @@ export class ClusterNode {
     };
   }
 
-  /** The id of the log that the nodes share. Undefined except on external-log nodes. */
-  get logId(): string | undefined {
-    return this.#backend?.logId;
-  }
-
-  /** The reports of stopped replicas. Undefined except on external-log nodes. */
-  get stopReports(): StopReports | undefined {
-    return this.#backend?.stopReports;
-  }
-
   /** The monitor to which the controllers of this node report. */
   get monitor(): ControllerMonitor | undefined {
     return this.#options.monitor;
@@ -301,8 +266,8 @@ export class ClusterNode {
   }
 
   /** Starts to exchange clock readings with the other nodes. Returns undefined if there can be none. */
-  #exchangeClocks({ hub, opening }: ClusterBackend): WallClocks | undefined {
-    if ((this.#options as ClusterMember).network === undefined) return undefined;
+  #exchangeClocks({ hub, opening }: LogBackend): WallClocks | undefined {
+    if (this.#options.network === undefined) return undefined;
     const onRound = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
     const [cluster, service] = [() => opening.topology.members, this.#options.datastore?.service];
     const datastoreOffsetMs = () => service?.clockOffsetMs;
@@ -312,7 +277,7 @@ export class ClusterNode {
   }
 
   /** Starts the controllers that make this node's logs, replicas and leaders follow the topology. */
-  #followTopology({ opening, member, hub }: ClusterBackend, shards: NodeShards): void {
+  #followTopology({ opening, member, hub }: LogBackend, shards: NodeShards): void {
     const [{ topology, engines: groups }, { datastore, settings, initialEngine }] = [opening, this.#options];
     const chainOf = (shard: number) => opening.chainOf(shard);
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
@@ -338,22 +303,18 @@ export class ClusterNode {
     const { random, store, settings } = this.#options;
     const dropLog = async (shard: number): Promise<void> => {
       this.#logs.delete(shard);
-      await this.#snapshots.get(shard)?.close();
-      this.#snapshots.delete(shard);
       await opening.dropLog(shard);
     };
     const forget = (map: ShardMap): Promise<void> => {
       this.#remoteShards?.forget(map);
       return opening.forget(map);
     };
-    const snapshots = this.#backend?.snapshots;
     const removeRemains = this.#datastore?.removeRemains.bind(this.#datastore);
-    const ofLogs = { dropLog, forget, snapshots, removeRemains };
+    const ofLogs = { dropLog, forget, removeRemains };
     return new MergeController({ ...context, random, store, settings: settings?.merges, ...ofLogs });
   }
 
   #followSplits(opening: ClusterLogs, context: ClusterControllerContext): SplitController {
-    const { groups, shards } = context;
     return new SplitController({
       ...context,
       createLog: async (shard, engine, base) => {
@@ -362,26 +323,12 @@ export class ClusterNode {
         return first;
       },
       open: (shard) => opening.openShard(shard),
-      onLog: (shard, log) => {
-        const view = new LogView(log, groups);
-        this.#logs.set(shard, view);
-        if (this.#backend !== undefined) this.#snapshotsOf(this.#backend, shards, shard, view);
-      },
+      onLog: (shard, log) => void this.#logs.set(shard, new LogView(log, context.groups)),
     });
   }
 
-  #snapshotsOf({ snapshots: locations }: LogBackend, shards: NodeShards, number: number, view: LogView): void {
-    const { onPublishFailure: onFailure = (): void => undefined, settings } = this.#options;
-    if (locations === undefined) return;
-    const shard = (): Shard | undefined => shards.find(number);
-    const options = { ...this.#context, locations, onFailure, number, view, shard, settings: settings?.publisher };
-    this.#snapshots.set(number, new ServiceSnapshots(options));
-  }
-
   async #stopShards(): Promise<void> {
-    const closing = [...this.#controllers.splice(0), ...this.#snapshots.values()].map(
-      async (each) => await each.close(),
-    );
+    const closing = this.#controllers.splice(0).map(async (each) => await each.close());
     await Promise.all([this.#shards?.stop(), this.#remoteShards?.close(), ...closing]);
   }
 
@@ -474,7 +421,7 @@ export class ClusterNode {
 
   /** The other members to which this node can send. */
   get reachable(): readonly MemberId[] {
-    return this.#cluster?.hub.peers() ?? [];
+    return this.#backend?.hub.peers() ?? [];
   }
 
   /** True if this node runs the shard's maintenance tasks: see {@link ShardLog.isLeader}. */
@@ -484,19 +431,19 @@ export class ClusterNode {
     return isOpen && this.#logs.has(shard) && this.#opened.opening.chainOf(shard).isLeader;
   }
 
-  /** Returns this node's copy of the shard's placement. All external-log nodes have a replica. */
+  /** Returns this node's copy of the shard's placement. */
   placementOf(shard: number): Placement {
     return this.topology?.placementOf(shard) ?? everywhere;
   }
 
-  /** The topology of the cluster. Undefined until the log is open, and on external-log nodes. */
+  /** The topology of the cluster. Undefined until the log is open. */
   get topology(): Topology | undefined {
-    return this.#cluster?.opening.topology;
+    return this.#backend?.opening.topology;
   }
 
-  /** The registers of the cluster. Undefined until the log is open, and on external-log nodes. */
+  /** The registers of the cluster. Undefined until the log is open. */
   get metadata(): MetadataStore | undefined {
-    return this.#cluster?.opening.metadata;
+    return this.#backend?.opening.metadata;
   }
 
   /**
@@ -579,8 +526,7 @@ export class ClusterNode {
   }
 
   /**
-   * The metadata group, whose members are the members of the cluster. Undefined until it is open, and on external-log
-   * nodes.
+   * The metadata group, whose members are the members of the cluster. Undefined until it is open, and in a datastore.
    */
   get metadataGroup(): ConsensusGroup | undefined {
     return this.#log?.opening.engines.group(metadataGroup);
@@ -624,18 +570,11 @@ export class ClusterNode {
     await Promise.all((this.#shards?.all() ?? []).map((shard) => shard.checkpoint()));
   }
 
-  get #cluster(): ClusterBackend | undefined {
-    return this.#log ?? this.#datastore;
-  }
-
-  get #opened(): ClusterBackend {
-    invariant(this.#cluster !== undefined, "the node has not opened its log yet");
-    return this.#cluster;
+  get #opened(): LogBackend {
+    invariant(this.#backend !== undefined, "the node has not opened its log yet");
+    return this.#backend;
   }
 }
-
-/** The groups of an external-log node: it has none. */
-const noGroups = { group: (): undefined => undefined };
 
 function rolledBackWhileServing(text: string): QuipuError {
   return new QuipuError(

@@ -12,7 +12,6 @@ import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
-import { notReady } from "../admin/refusal.ts";
 import type { ClusterMember, DatastoreMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
 import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
@@ -24,8 +23,6 @@ import { StartMode, type StartModeOptions } from "./start-mode.ts";
 
 export interface ControlPlaneOptions
   extends NodeContext, Pick<AdminOptions, "waitingFor">, Pick<StartModeOptions, "cluster" | "shards"> {
-  /** True for an external-log node. It has no cluster to enter, so only `start` is called. */
-  readonly isExternalLog: boolean;
   /** The version of Quipu, for reports. */
   readonly version: string;
   /** Refuses changes after this node was removed. */
@@ -156,7 +153,7 @@ export class ControlPlane {
     if (node?.isServing !== true || node.logProblem !== undefined) return false;
     if (this.#options.hasLostFiles()) return false;
     const { view } = node;
-    if (view === undefined) return this.#options.isExternalLog;
+    if (view === undefined) return false;
     const nowMs = this.#options.clock.monotonicMs();
     if (node.knowsLeaders) this.#leaderKnownMs = nowMs;
     return nowMs - this.#leaderKnownMs < leaderlessMsMax && view.isMember;
@@ -222,7 +219,7 @@ export class ControlPlane {
   /** Executes an operator's request: on the leader of the cluster, or here if this node has no cluster. */
   operate(request: ClusterRequest): Promise<ClusterAnswer> {
     if (request.type === "init" && this.#options.cluster !== undefined) return this.#init();
-    return this.#options.isExternalLog ? this.#operateHere(request) : this.#askLeader(request);
+    return this.#askLeader(request);
   }
 
   async #init(): Promise<ClusterAnswer> {
@@ -250,16 +247,15 @@ export class ControlPlane {
   }
 
   async #operateHere(request: LeaderRequest): Promise<ClusterAnswer> {
-    const { clock, log, isExternalLog, cluster, waitingFor } = this.#options;
+    const { clock, log, cluster, waitingFor } = this.#options;
     const node = this.#options.node();
-    if (isExternalLog && node?.openShards === undefined) throw notReady(waitingFor?.());
     // A node may lead the metadata group before its shards are open.
     if (node?.openShards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
     log.info({ request }, "an operator asks");
     const kind = this.#startMode.datastore === undefined ? "cluster" : "datastore";
     this.#admin ??= new AdminContext({
       ...{ node, clock, waitingFor },
-      kind: isExternalLog ? "external-log" : cluster === undefined ? "single" : kind,
+      kind: cluster === undefined ? "single" : kind,
       draft: () => this.peers?.planning?.draft(),
       // Operations pass on only the request that they were given.
       askLeader: (each) => this.#askLeader(each as LeaderRequest),

@@ -209,7 +209,7 @@ export interface NodeStatus {
   readonly engine: string;
   readonly chain: readonly ChainLink[];
   readonly shards: readonly ShardStatus[];
-  /** Null for an external-log node. */
+  /** Null on a standby. */
   readonly cluster: ClusterStatus | null;
   /**
    * The service that the node is waiting for before it can serve; null or absent if there is none. In a cluster, see

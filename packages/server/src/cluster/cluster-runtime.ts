@@ -4,7 +4,7 @@
  */
 import { networkInterfaces } from "node:os";
 import { performance } from "node:perf_hooks";
-import { lineageOf, NodeBackupSource, serviceIdPrefix } from "@quipu/backup";
+import { lineageOf, NodeBackupSource } from "@quipu/backup";
 import {
   awayText,
   chainOf,
@@ -27,7 +27,6 @@ import {
   type NodeReport,
   presentEngine,
   type ProcessUsage,
-  type ServiceMember,
   shardStatus,
   slotsByLeader,
   stoppedReplicas,
@@ -52,8 +51,7 @@ import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch"
 import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
-import { Controller, type RequestHandler, Router, type WatchedShards } from "@quipu/shard";
-import { type ExternalLogBackend, externalLogBackendOf } from "../engines/external-log-backend.ts";
+import { Controller, type RequestHandler, Router } from "@quipu/shard";
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
@@ -85,14 +83,12 @@ class ClusterRuntime implements NodeRuntime {
   readonly #options: RuntimeOptions;
   readonly #start: RuntimeStart;
   readonly #control: ControlPlane;
-  /** Undefined unless this is an external-log node. */
-  readonly #externalLog: ExternalLogBackend | undefined;
   #membership: Pick<ClusterMember, "cluster" | "node"> | undefined;
   #node: ClusterNode | undefined;
   #services: ServiceEngines | undefined;
   #opened: ClusterHandler | undefined;
   #scans: { readonly coverage: ScanCoverage; readonly checks: Controller } | undefined;
-  readonly leads = (shard: number): boolean => isLedBy(this.#node, this.#membership?.cluster, shard);
+  readonly leads = (shard: number): boolean => this.#node?.leads(shard) === true;
   /** The start-up step in progress. It reads the data directory, which must stay open until the step ends. */
   #preparing: Promise<unknown> = Promise.resolve();
   #bootTimeKeeper: Controller | undefined;
@@ -102,8 +98,7 @@ class ClusterRuntime implements NodeRuntime {
     this.#options = options;
     const { configuration, ports, log, onFatal, settings, monitor, gate } = options;
     const { cluster } = configuration;
-    this.#externalLog = externalLogBackendOf(configuration);
-    const location = configuration.datastore?.text ?? this.#externalLog?.location;
+    const location = configuration.datastore?.text;
     this.#start = new RuntimeStart(location ?? (cluster === undefined ? "its log" : "the start"));
     this.#control = new ControlPlane({
       ...{ cluster, log, onFatal, settings, monitor, gate, version },
@@ -112,7 +107,6 @@ class ClusterRuntime implements NodeRuntime {
       machine: nodeMachine(options),
       shards: configuration.shards,
       plannerSettings: { ...defaultPlannerSettings, splitCommandsMin: configuration.splitLoad },
-      isExternalLog: this.#externalLog !== undefined,
       node: () => this.#node,
       hasLostFiles: () => options.watch.lost !== undefined,
       scans: () => this.#scans?.coverage.report,
@@ -162,8 +156,7 @@ class ClusterRuntime implements NodeRuntime {
     this.dataDirectory = taken.path;
     closers.add("the data directory", () => taken.release());
     closers.add("the watch over the data directory", () => watch.stop());
-    const hasOwnLog = this.#externalLog === undefined && configuration.datastore === undefined;
-    if (hasOwnLog) await this.#control.startMode.begin(ports.openDisk(taken.path));
+    if (configuration.datastore === undefined) await this.#control.startMode.begin(ports.openDisk(taken.path));
     // A node leaves its datastore when it closes its links.
     closers.add("the connections to the service", async () => await this.#services?.close());
     closers.add("the links to other nodes", () => this.#control.closeLinks());
@@ -224,9 +217,7 @@ class ClusterRuntime implements NodeRuntime {
         return shardStatus({ shard: number, machine, log, ...parts, failures }, isHashed);
       }),
       ...this.#stoppedReplicas(),
-      ...(this.#externalLog === undefined
-        ? { cluster: this.#clusterStatus() }
-        : { cluster: null, waitingFor: this.#obstacle ?? null }),
+      cluster: this.#clusterStatus(),
       ...this.#services?.noticeOf(engine),
     };
   }
@@ -329,10 +320,14 @@ class ClusterRuntime implements NodeRuntime {
     );
   }
 
+  get #clusterId(): string {
+    return clusterText(this.#membership?.cluster ?? 0);
+  }
+
   get lineage(): Lineage | undefined {
     const node = this.#node;
     if (node?.openShards === undefined) return undefined;
-    return lineageOf(clusterIdOf(node, this.#membership?.cluster), node.openShard?.machine);
+    return lineageOf(this.#clusterId, node.openShard?.machine);
   }
 
   get datastoreRoom(): NodeRuntime["datastoreRoom"] {
@@ -344,11 +339,12 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   get backup(): NodeRuntime["backup"] {
-    return backupSourceOf(this.#node, this.#membership?.cluster, this.#options.ports.clock);
+    return backupSourceOf(this.#node, this.#clusterId, this.#options.ports.clock);
   }
 
   get watched(): NodeRuntime["watched"] {
-    return watchedOf(this.isServing ? this.#node : undefined, this.#membership?.cluster);
+    const shards = this.isServing ? this.#node?.openShards : undefined;
+    return shards && watchedShards(shards, this.#clusterId);
   }
 
   operate(request: ClusterRequest): Promise<ClusterAnswer> {
@@ -392,16 +388,14 @@ class ClusterRuntime implements NodeRuntime {
     tellIgnoredSettings(this.#options.log, node, configuration);
   }
 
-  #enter(data: DataDirectory, disk: Disk): Promise<ClusterMember | DatastoreMember | ServiceMember | undefined> {
+  #enter(data: DataDirectory, disk: Disk): Promise<ClusterMember | DatastoreMember | undefined> {
     const { datastore } = this.#options.configuration;
     if (datastore !== undefined) {
       const entering = this.#enterDatastore(datastore.engine, data, disk);
       this.#preparing = entering;
       return entering;
     }
-    return this.#externalLog === undefined
-      ? this.#joinCluster(data, disk)
-      : this.#openExternalLog(this.#externalLog, data, disk);
+    return this.#joinCluster(data, disk);
   }
 
   async #enterDatastore(engine: ServiceEngineName, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
@@ -416,16 +410,6 @@ class ClusterRuntime implements NodeRuntime {
     const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage } });
     this.#membership = member;
     return member;
-  }
-
-  async #openExternalLog(
-    externalLog: ExternalLogBackend,
-    { store }: DataDirectory,
-    disk: Disk,
-  ): Promise<ServiceMember> {
-    const opening = externalLog.open(disk, store, this.#openServices("nodes without a cluster"), this.#options.onFatal);
-    this.#preparing = opening;
-    return await opening;
   }
 
   #openServices(owner: string | undefined): ServiceEngines {
@@ -448,14 +432,14 @@ class ClusterRuntime implements NodeRuntime {
   #nodeOptions({ store }: DataDirectory): NodeOptions {
     const { configuration, ports, watch, writeTimes, gate } = this.#options;
     const { engine, shards, replicas, checkpointSeconds } = configuration;
-    const isAlone = this.#externalLog === undefined && !this.#control.startMode.bootstrapsWithOthers;
+    const isAlone = !this.#control.startMode.bootstrapsWithOthers;
     const services = this.#services;
     const initialEngine = engine ?? (isAlone ? "local" : undefined);
     return {
       store,
       clock: ports.clock,
       random: new CryptoRandom(),
-      ...(services === undefined ? {} : { engines: services.engines, serviceOf: (name) => services.serviceOf(name) }),
+      ...(services === undefined ? {} : { engines: services.engines }),
       ...(initialEngine === undefined ? {} : { initialEngine }),
       ...(shards === undefined ? {} : { shards }),
       ...(replicas === undefined ? {} : { replicas }),
@@ -467,8 +451,7 @@ class ClusterRuntime implements NodeRuntime {
         replica: this.#isPrivate ? clockLimitsOf(configuration) : sharedLimitsOf(configuration),
       },
       isStoreMissing: () => watch.lost !== undefined,
-      onWaiting: ({ message }) =>
-        this.#wait(this.#externalLog === undefined ? message : `${this.#externalLog.location}: ${message}`),
+      onWaiting: ({ message }) => this.#wait(message),
       onFatal: (error) => this.#fatal(error),
       onDamage: (damage) => this.#tellDamage(damage),
       ...nodeWarnings(this.#options),
@@ -492,7 +475,7 @@ class ClusterRuntime implements NodeRuntime {
 
   /** True if no other node can ever have any of this node's data. */
   get #isPrivate(): boolean {
-    return this.#options.configuration.cluster === undefined && this.#externalLog === undefined;
+    return this.#options.configuration.cluster === undefined;
   }
 
   #withAdvice(error: unknown): unknown {
@@ -538,7 +521,6 @@ class ClusterRuntime implements NodeRuntime {
     this.#opened?.transactions?.close();
     await this.#options.watch.check();
     await this.#node?.stop();
-    await this.#externalLog?.close();
   }
 
   /** Reports a damaged log. This happens before the wait for a quorum, so that an operator who is waiting knows why. */
@@ -549,45 +531,12 @@ class ClusterRuntime implements NodeRuntime {
   }
 }
 
-// Gives backups and event readers access to the shards of a serving node.
-
-/**
- * True if this node leads the shard. An external-log node, for which `cluster` is undefined, counts as the leader of
- * every shard.
- */
-export function isLedBy(node: ClusterNode | undefined, cluster: number | undefined, shard: number): boolean {
-  // During the promotion of a standby, this is called while the new node is still opening its logs.
-  return node?.openShards !== undefined && (cluster === undefined || node.leads(shard));
-}
-
-/**
- * Returns the node as a source of backups, or undefined while it does not serve. `cluster` is undefined on an
- * external-log node.
- */
-function backupSourceOf(
-  node: ClusterNode | undefined,
-  cluster: number | undefined,
-  clock: Clock,
-): NodeBackupSource | undefined {
+/** Returns the node as a source of backups, or undefined while it does not serve. */
+function backupSourceOf(node: ClusterNode | undefined, cluster: string, clock: Clock): NodeBackupSource | undefined {
   const shards = node?.openShards;
   if (node?.isServing !== true || shards === undefined) return undefined;
   const logOf = (shard: number): ReturnType<ClusterNode["logOf"]>["log"] => node.logOf(shard).log;
-  // External-log nodes have no leader, so each of them archives everything.
-  const leads = (shard: number): boolean => isLedBy(node, cluster, shard);
-  return new NodeBackupSource({ cluster: clusterIdOf(node, cluster), shards, logOf, leads, clock });
-}
-
-function clusterIdOf(node: ClusterNode, cluster: number | undefined): string {
-  return cluster === undefined ? `${serviceIdPrefix}${node.logId}` : clusterText(cluster);
-}
-
-/**
- * Returns the shards that event readers can watch. Pass `node` only if it serves. `cluster` is undefined on an
- * external-log node.
- */
-export function watchedOf(node: ClusterNode | undefined, cluster: number | undefined): WatchedShards | undefined {
-  const shards = node?.openShards;
-  return shards && watchedShards(shards, cluster === undefined ? undefined : clusterText(cluster));
+  return new NodeBackupSource({ cluster, shards, logOf, leads: (shard) => node.leads(shard), clock });
 }
 
 // Gives the control plane the real machine: its sockets, its addresses, and the load of this process.

@@ -9,19 +9,12 @@ import { ControllerMonitor, type DivergenceReport } from "@quipu/shard";
 import type { Configuration } from "../config/settings.ts";
 import { type RuntimeOptions, warnOfTornTail } from "../runtime/runtime-start.ts";
 
-type Warnings = Required<
-  Pick<NodeOptions, "onPublishFailure" | "onGivenUp" | "onTornTail" | "onDivergence" | "onApplyFailure">
->;
+type Warnings = Required<Pick<NodeOptions, "onGivenUp" | "onTornTail" | "onDivergence" | "onApplyFailure">>;
 
 export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions): Warnings {
   const checkpoints = monitor?.healthOf("checkpoints");
   const files = monitor?.healthOf("state files");
   return {
-    onPublishFailure: (error) => {
-      // If the external service is unavailable, every request already reports that.
-      if (error.code === "NOQUORUM" || error.code === "LOG_APPEND_UNKNOWN") return;
-      log.warn({ error: error.message }, "no snapshot could be published; until then the log is not trimmed");
-    },
     onGivenUp: (error) => {
       if (error.code === "STORE_CORRUPT") {
         if (files?.status().lastError !== error.message)

@@ -216,10 +216,9 @@ function serviceSettings(values: SettingValues): ServiceSettings {
 }
 
 /** Refuses an archive key or a webhook secret without its setting, unless other nodes can supply that setting. */
-function checkSecretsAlone({ cluster, engine, changeSettings }: Configuration, given: Given): void {
-  const hasOthers = cluster !== undefined || (engine !== undefined && isServiceEngine(engine));
+function checkSecretsAlone({ cluster, changeSettings }: Configuration, given: Given): void {
   const isMissing = (name: "archive" | "webhook"): boolean =>
-    !given.has(name) && (!hasOthers || changeSettings.includes(name));
+    !given.has(name) && (cluster === undefined || changeSettings.includes(name));
   const key = given.get("archive-key-file");
   if (key !== undefined && isMissing("archive")) {
     throw invalidConfiguration(`${key}: there is no --archive that it could encrypt`);
@@ -230,11 +229,12 @@ function checkSecretsAlone({ cluster, engine, changeSettings }: Configuration, g
   }
 }
 
-function checkEngine({ engine, cluster, service, shards }: Configuration): void {
+function checkEngine({ engine, cluster, service }: Configuration): void {
   if (engine === undefined) return;
-  if (isServiceEngine(engine) && cluster === undefined && shards !== undefined) {
+  if (isServiceEngine(engine) && cluster === undefined) {
+    const url = engine === "postgresql" ? "postgres://user@host/database" : `${engine}://host`;
     throw invalidConfiguration(
-      `--shards does not work with --engine ${engine}: nodes that store their log in a service have one shard`,
+      `--engine ${engine} needs a cluster with an own log. To keep everything in ${engine}, use --datastore ${url} instead`,
     );
   }
   if (isServiceEngine(engine) && endpointsOf(engine, service, engine) === undefined) {

@@ -9,15 +9,8 @@
  * those.
  */
 import type { NodeStatus } from "@quipu/cluster";
-import {
-  type Clock,
-  type EngineName,
-  isServiceEngine,
-  QuipuError,
-  type Random,
-  type ServiceEngineName,
-} from "@quipu/core";
-import { externalEngine, type ExternalService, type Loglet, type LogletEngine, type LogletName } from "@quipu/log";
+import { type Clock, type EngineName, QuipuError, type Random, type ServiceEngineName } from "@quipu/core";
+import { externalEngine, type ExternalService, type Loglet, type LogletEngine } from "@quipu/log";
 import type { Replication } from "@quipu/log-postgresql";
 import type { Log } from "@quipu/platform/process/log";
 import type { ControllerMonitor } from "@quipu/shard";
@@ -59,11 +52,6 @@ const prefixDefault = "/quipu";
 /** Removes trailing slashes, which do not change the meaning of a prefix. */
 function trimmed(prefix: string): string {
   return prefix.replace(/\/+$/, "");
-}
-
-/** The prefix of all keys that a node uses in its service. */
-export function servicePrefix({ prefix = prefixDefault }: ServiceSettings): string {
-  return trimmed(prefix);
 }
 
 const locationSchema: z.ZodType<Location> = z.object({
@@ -115,15 +103,6 @@ export class ServiceEngines {
   /** Connects to the service in this node's own settings. */
   async service(name: ServiceEngineName): Promise<ExternalService> {
     return (await this.#at(name, this.#locationOf(name, {}))).service;
-  }
-
-  /**
-   * Connects to the service that stores a segment. Resolves to undefined if the segment's engine is not an external
-   * one.
-   */
-  async serviceOf({ engine, parameters }: LogletName): Promise<ExternalService | undefined> {
-    if (!isServiceEngine(engine)) return undefined;
-    return (await this.#at(engine, decodeLocation(engine, parameters))).service;
   }
 
   async close(): Promise<void> {

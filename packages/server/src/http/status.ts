@@ -182,8 +182,8 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
     engine: z.string(),
     chain: chainSchema,
     shards: z.array(shardSchema),
-    cluster: clusterSchema.nullable().describe("null on an external-log node"),
-    waitingFor: z.string().nullable().exactOptional().describe("The service that it waits for before it can serve"),
+    cluster: clusterSchema.nullable().describe("null on a standby"),
+    waitingFor: z.string().nullable().exactOptional().describe("On a standby: what it waits for before it can serve"),
     lineage: z
       .object({
         id: z.string().describe("On a standby, the id of the cluster that it follows"),

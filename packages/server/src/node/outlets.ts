@@ -17,7 +17,6 @@ import { Controller, type ControllerMonitor, submit } from "@quipu/shard";
 import { isAddress, openLocation } from "../backup/location.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
-import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { HistoryReader } from "../history/history-reader.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
@@ -25,7 +24,7 @@ import type { SettingsController } from "../shared-settings/settings-controller.
 import { archiveKeyFileOf, areEqual, lackOf } from "../shared-settings/shared-values.ts";
 import { hashOf } from "../users/users.ts";
 import type { WarnedMachine } from "../webhook/shard-delivery.ts";
-import { SendingTurn, Webhook, type WebhookOptions } from "../webhook/webhook.ts";
+import { Webhook, type WebhookOptions } from "../webhook/webhook.ts";
 
 export interface OutletsOptions {
   readonly runtime: NodeRuntime;
@@ -122,9 +121,7 @@ export class Outlets {
     this.#webhook?.running.close();
     const common = { secrets: configuration.webhookSecrets, clock, log, monitor };
     this.#webhook =
-      url === undefined
-        ? undefined
-        : { url, running: new Webhook({ url, ...common, ...warningsOf(runtime, configuration, clock) }) };
+      url === undefined ? undefined : { url, running: new Webhook({ url, ...common, ...warningsOf(runtime) }) };
     metrics.figures.webhook = this.#webhook?.running;
   }
 
@@ -167,14 +164,8 @@ export class Outlets {
 
 // Connects the webhook to a node: gives it the shards that the node leads, and a way to record deliveries.
 
-export function warningsOf(
-  runtime: NodeRuntime,
-  configuration: Configuration,
-  clock: Clock,
-): Pick<WebhookOptions, "led" | "submit" | "isOurTurn"> {
-  const turn = externalLogBackendOf(configuration) && new SendingTurn(runtime.handler, clock);
+function warningsOf(runtime: NodeRuntime): Pick<WebhookOptions, "led" | "submit"> {
   return {
-    isOurTurn: turn && (() => turn.isOurs()),
     led() {
       const led = new Map<number, WarnedMachine>();
       for (const shard of runtime.watched?.map.shards ?? []) {

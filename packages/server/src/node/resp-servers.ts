@@ -78,7 +78,7 @@ async function openServer(
   return server;
 }
 
-/** A single server or an external-log node presents itself as a cluster of one node with all slots. */
+/** A single server presents itself as a cluster of one node with all slots. */
 function redisClusterOfOne({ runtime, configuration }: RespServersSetup, port: number): RedisClusterView {
   const { node } = runtime.status();
   const name = "self";

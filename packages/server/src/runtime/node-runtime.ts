@@ -73,6 +73,6 @@ export interface NodeRuntime {
   readonly backup: NodeBackupSource | undefined;
   /** The replicas whose changes clients can watch. Undefined while the node does not serve. */
   readonly watched: WatchedShards | undefined;
-  /** True if this node leads the shard. External-log nodes have no leader, so each of them returns true. */
+  /** True if this node leads the shard. */
   leads(shard: number): boolean;
 }

@@ -15,7 +15,6 @@ import {
   sharedNames,
   type SharedRowName,
 } from "../config/settings.ts";
-import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { RuntimeSettings } from "../runtime/runtime-start.ts";
 import {
@@ -152,10 +151,9 @@ export class SettingsController implements RuntimeSettings {
   async #store(runtime: NodeRuntime, mayRefuse: boolean): Promise<void> {
     const { follows, stoppedReplicas, cluster, incarnation } = runtime.status();
     const { cluster: flags } = this.#configuration;
-    const isAlone = flags === undefined && externalLogBackendOf(this.#configuration) === undefined;
     const node: StartingNode = {
       own: this.own,
-      owner: isAlone || follows !== undefined ? null : (cluster?.id ?? "service"),
+      owner: flags === undefined || follows !== undefined ? null : (cluster?.id ?? null),
       isInitialMember: incarnation === 1 && (flags?.peers.size ?? 0) > 1,
     };
     const refusalFor = ({ values }: StoredSettings): string | undefined =>

@@ -133,10 +133,7 @@ export function textOfValue(values: SharedValues, name: SharedName): string | un
 export interface StoredSettings {
   /** A number that grows with each change. */
   readonly version: number;
-  /**
-   * The owner of the settings: the id of a cluster, or `service` for external-log nodes. Null for a single server that
-   * no node can join.
-   */
+  /** The id of the cluster that owns the settings. Null for a single server that no node can join. */
   readonly owner: string | null;
   /** True if an operator has changed the settings, which means that the bootstrap is over. */
   readonly wasChanged: boolean;

@@ -1,6 +1,6 @@
 /**
  * Sends the warnings of rules to a URL (docs/design/state-machine.md#warnings). The leader of a shard sends that
- * shard's warnings; among external-log nodes, one sends them all.
+ * shard's warnings.
  *
  * The replicated state holds the warnings, and the position up to which they are delivered. So a new leader continues
  * from there. It resends, with the same ids, any warnings that were delivered but not yet recorded as such.
@@ -8,8 +8,8 @@
 import { createHash, createHmac } from "node:crypto";
 import type { Clock } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
-import { Controller, type ControllerMonitor, type RequestHandler, submit } from "@quipu/shard";
-import { type Operation, type OutcomeValue, systemDatabase, warnedName, type Warning } from "@quipu/state";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
+import { type Operation, warnedName, type Warning } from "@quipu/state";
 import { type LedShard, ShardDelivery, type Taken, takeNext, type WarnedMachine } from "./shard-delivery.ts";
 
 export interface WebhookOptions {
@@ -19,11 +19,6 @@ export interface WebhookOptions {
   readonly led: () => ReadonlyMap<number, WarnedMachine>;
   /** Submits an operation. Rejects if it is not applied. */
   readonly submit: (operation: Operation) => Promise<void>;
-  /**
-   * True if this node may send; it is called only while there is something to send. If undefined, this node sends the
-   * warnings of all shards in `led`.
-   */
-  readonly isOurTurn?: (() => boolean) | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
   readonly log: Log;
   /** Gets the failed deliveries. */
@@ -98,18 +93,10 @@ export class Webhook {
     const nowMs = clock.monotonicMs();
     // A receiver that does not answer gets one request at a time.
     const room = this.#failures === 0 ? requestsMax - this.#requests.size : this.#requests.size === 0 ? 1 : 0;
-    if (this.#isOurTurn(shards) && room > 0 && nowMs >= this.#pausedUntilMs) {
+    if (room > 0 && nowMs >= this.#pausedUntilMs) {
       for (const taken of takeNext(shards, nowMs, room)) void this.#deliver(taken);
     }
     for (const each of shards) this.#confirm(each);
-  }
-
-  #isOurTurn(shards: readonly LedShard[]): boolean {
-    const { isOurTurn } = this.#options;
-    if (isOurTurn === undefined) return true;
-    const isWaiting = ({ machine: { warnings } }: LedShard): boolean =>
-      warnings.after(warnings.deliveredUpTo, 1).length > 0;
-    return shards.some(isWaiting) && isOurTurn();
   }
 
   async #deliver({ shard, delivery, warning }: Taken): Promise<void> {
@@ -245,63 +232,4 @@ export function headersOf(
     "webhook-timestamp": String(seconds),
     "webhook-signature": secrets.map(sign).join(" "),
   };
-}
-
-// Chooses the external-log node that sends warnings, since these nodes have no leader
-// (docs/design/state-machine.md#warnings). The sender is the node that holds a lock in the replicated state. A node
-// asks for the lock only while it has something to send, so an idle node writes nothing.
-
-/** The lease of the lock. If the sender fails, another node continues after this time. */
-const leaseMs = 30_000;
-/** The interval at which the sender renews its lease, and the others try to take the lock. */
-const askEveryMs = 10_000;
-/** The name of the lock. It is in the system database, so clients cannot see it. */
-const lock = { database: systemDatabase, key: new TextEncoder().encode("webhook") };
-
-export class SendingTurn {
-  readonly #handler: RequestHandler;
-  readonly #clock: Pick<Clock, "monotonicMs">;
-  #token: number | undefined;
-  #untilMs = 0;
-  #nextAskMs = 0;
-  #isAsking = false;
-
-  constructor(handler: RequestHandler, clock: Pick<Clock, "monotonicMs">) {
-    this.#handler = handler;
-    this.#clock = clock;
-  }
-
-  /** True if this node may send now. Call it repeatedly while there is something to send. */
-  isOurs(): boolean {
-    const nowMs = this.#clock.monotonicMs();
-    const isOurs = nowMs < this.#untilMs;
-    if (!isOurs) this.#token = undefined;
-    if (!this.#isAsking && nowMs >= this.#nextAskMs) void this.#ask(nowMs);
-    return isOurs;
-  }
-
-  async #ask(nowMs: number): Promise<void> {
-    this.#isAsking = true;
-    this.#nextAskMs = nowMs + askEveryMs;
-    const terms = { ...lock, leaseMs };
-    const request: Operation =
-      this.#token === undefined
-        ? { type: "lock", ...terms, waitMs: 0, permits: 1, delayMs: 0, owner: null }
-        : { type: "renewLock", ...terms, token: this.#token };
-    const outcome = await this.#outcomeOf(request);
-    this.#isAsking = false;
-    if (outcome?.type !== "integer") return;
-    if (request.type === "lock") this.#token = Number(outcome.value);
-    // Count the lease from before the request, so that it ends here before it ends in the state.
-    this.#untilMs = nowMs + leaseMs;
-  }
-
-  /** Submits a request, and resolves to undefined if it fails. Any lease then expires by itself. */
-  async #outcomeOf(request: Operation): Promise<OutcomeValue | undefined> {
-    try {
-      return (await submit(this.#handler, request)).outcome;
-    } catch {
-      return undefined;
-    }
-  }
 }

@@ -71,11 +71,6 @@ export function isDamage(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "STORE_CORRUPT" || error.code === "LOG_CORRUPT");
 }
 
-/** True if the error is a bug or damage, which no retry repairs. For tasks that are repeated anyway. */
-export function isBeyondRetry(error: unknown): boolean {
-  return !(error instanceof QuipuError) || isDamage(error);
-}
-
 export function stopping(): QuipuError {
   return new QuipuError("SHUTTING_DOWN", "the server is stopping");
 }

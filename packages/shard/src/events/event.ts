@@ -133,7 +133,7 @@ export interface ReadEvent {
 /** The position up to which a reader has read. */
 export interface EventPosition {
   readonly slots: SlotPositions;
-  /** The cluster that the positions belong to. Undefined for an external-log node, or if the client left it out. */
+  /** The cluster that the positions belong to. Undefined if the client left it out. */
   readonly cluster: string | undefined;
 }
 

@@ -34,7 +34,7 @@ const checkIntervalMs = 50;
 /** The replicas of a node. */
 export interface WatchedShards {
   readonly map: ShardMap;
-  /** The cluster whose logs the replicas apply. Undefined on an external-log node. */
+  /** The cluster whose logs the replicas apply. Undefined in an embedded server. */
   readonly cluster?: string | undefined;
   /** True if the replicas replay the logs of another cluster, which has delivered their messages already. */
   readonly isStandby?: boolean;

@@ -289,10 +289,7 @@ export class Shard {
     if (this.isServing) this.#agreement.served();
   }
 
-  /**
-   * True if no other node could restore this replica's state. False on an external-log node: its log has no members,
-   * but its service has snapshots.
-   */
+  /** True if neither another node nor a datastore could restore this replica's state. */
   get #isOnlyCopy(): boolean {
     if (this.#isDisposable) return false;
     const own = this.#options.link.member;

@@ -10,7 +10,7 @@ import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
 import { type CommandId, withVoided } from "@quipu/state";
 import type { MetadataStore, Subscription } from "@quipu/log";
 
-export const voidedKey = "voided";
+const voidedKey = "voided";
 /**
  * The maximum number of voided commands. The metadata must stay small, and a cluster that needs more needs a fixed
  * version of Quipu.

@@ -67,7 +67,6 @@ export class WholeNode implements NodeUnderTest {
       plannerSettings: plannerSettingsOf(swarm),
       paces: pacesOf(swarm),
       version: "simulated",
-      isExternalLog: false,
       hasLostFiles: () => false,
       onWaiting: (text) => note(`waits for ${text}`),
     });

@@ -149,7 +149,6 @@ export class OperatedCluster extends PlacedCluster {
       shards: undefined,
       paces: { reportMs: 500, planner: { listenMs: this.plans ? 500 : Infinity } },
       version: "test",
-      isExternalLog: false,
       hasLostFiles: () => false,
       onWaiting: (text) => this.waits.push(text),
       onFatal: (error) => host.fatal.push(error),

@@ -1,13 +1,9 @@
-/**
- * Tests the start of an external-log node on etcd, in this process: while etcd is down, and on the directory of another
- * kind of node.
- */
+/** Tests the start of a node in a datastore, in this process: while etcd is down, and on the directory of a single server. */
 import path from "node:path";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePort } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, onTestFinished, test } from "vitest";
-import { askCluster } from "../src/admin/endpoint.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
 
@@ -26,7 +22,7 @@ function start(name: string, settings: Readonly<Record<string, unknown>>, signal
 }
 
 /** No service listens there. */
-const onEtcd = { engine: "etcd", endpoints: "http://127.0.0.1:1" };
+const onEtcd = { datastore: "etcd://127.0.0.1:1", "peer-bind": "127.0.0.1" };
 
 test("it answers, says what it waits for, and can be stopped", async () => {
   const httpPort = await freePort();
@@ -43,18 +39,11 @@ test("it answers, says what it waits for, and can be stopped", async () => {
     );
   let ready = "";
   while (!ready.includes("ECONNREFUSED")) ready = await ask("/readyz");
-  expect(ready).toContain("waiting for etcd at http://127.0.0.1:1");
+  expect(ready).toContain("waiting for the datastore");
   expect(JSON.parse(await ask("/v1/cluster"))).toMatchObject({
     ready: false,
     engine: "none",
-    cluster: null,
-    waitingFor: expect.stringContaining("ECONNREFUSED") as unknown,
-  });
-  await expect(
-    askCluster(`http://127.0.0.1:${httpPort}`, { type: "switchEngine", engine: "zookeeper" }, {}),
-  ).rejects.toMatchObject({
-    code: "NOT_READY",
-    message: expect.stringMatching(/waits for etcd at http:.*ECONNREFUSED/),
+    cluster: { waitingFor: expect.stringContaining("ECONNREFUSED") as unknown },
   });
   abortion.abort();
   await expect(opening).rejects.toMatchObject({ code: "SHUTTING_DOWN" });
@@ -68,6 +57,6 @@ test("the directory of a server with a log of its own is refused", async () => {
   await (await start("alone", {})).close();
   const refused = start("alone", onEtcd);
   await expect(refused).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
-  await expect(refused).rejects.toThrow("has a log of its own");
+  await expect(refused).rejects.toThrow("with a log of its own");
   await (await start("alone", {})).close();
 });

@@ -1,19 +1,20 @@
 /**
- * Two servers that keep their log in a real etcd, and have a webhook: one sends the warnings, and the other goes on
+ * Two servers of a cluster in a real etcd have a webhook: one sends the warnings, and the other goes on
  * when it is gone.
  */
 import path from "node:path";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { etcdMissing, startEtcd } from "@quipu/processes";
+import { etcdMissing, freePort, startEtcd } from "@quipu/processes";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
+import { loadConfiguration } from "../src/config/load.ts";
 
-/** A lease of 30 seconds has to end, on a busy machine. */
+/** Long enough for a busy machine. */
 const timeoutMs = 90_000;
 
 test.skipIf(etcdMissing() !== undefined)("each warning comes from one server", { timeout: 300_000 }, async () => {
@@ -31,14 +32,16 @@ test.skipIf(etcdMissing() !== undefined)("each warning comes from one server", {
   afterTest(() => etcd.stop());
   const directory = temporaryDirectory();
   const url = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}/`;
-  const open = (name: string): ReturnType<typeof openNodeIn> =>
-    openNodeIn(path.join(directory, name), {
-      engine: "etcd",
-      service: { endpoints: etcd.endpoints, prefix: undefined, user: undefined, tls: undefined },
-      webhook: url,
-      webhookSecrets: [Buffer.alloc(32, 7)],
+  const open = async (name: string): ReturnType<typeof openNodeIn> => {
+    const flags = { datastore: `etcd://${new URL(etcd.endpoints[0] ?? "").host}`, advertise: "127.0.0.1" };
+    const { cluster, datastore, service } = loadConfiguration({
+      flags: { ...flags, "peer-port": await freePort() },
+      environment: {},
     });
-  const [one, two] = await Promise.all([open("one"), open("two")]);
+    const webhook = { webhook: url, webhookSecrets: [Buffer.alloc(32, 7)] };
+    return await openNodeIn(path.join(directory, name), { cluster, datastore, service, ...webhook });
+  };
+  const [one, two] = [await open("one"), await open("two")];
   const nodes = new Set([one, two]);
   afterTest(async () => void (await Promise.all([...nodes].map((node) => node.close()))));
   const attemptsOf = async ({ endpoints }: typeof one): Promise<number> => {

@@ -1,4 +1,4 @@
-/** Nodes that share a log in a real etcd: they are killed, added later, and etcd is down for a while. */
+/** The nodes of a cluster in a real etcd are killed, added later, and etcd is down for a while. */
 import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";
@@ -6,9 +6,9 @@ import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ask, eventually, Load, startExternalLog, statusOf } from "./external-log-processes.ts";
+import { ask, datastoreFlags, eventually, Load, startInDatastore, statusOf, urlOf } from "./service-processes.ts";
 
-describe.skipIf(etcdMissing() !== undefined)("external-log nodes of an etcd", () => {
+describe.skipIf(etcdMissing() !== undefined)("a cluster in etcd", () => {
   const root = temporaryDirectory();
   const servers: ChildServer[] = [];
   let etcd: LocalService;
@@ -16,7 +16,7 @@ describe.skipIf(etcdMissing() !== undefined)("external-log nodes of an etcd", ()
   let two: ChildServer;
 
   async function start(name: string): Promise<ChildServer> {
-    const server = await startExternalLog(path.join(root, name), "etcd", etcd.endpoints);
+    const server = await startInDatastore(path.join(root, name), urlOf("etcd", etcd.endpoints));
     servers.push(server);
     return server;
   }
@@ -54,7 +54,6 @@ describe.skipIf(etcdMissing() !== undefined)("external-log nodes of an etcd", ()
   });
 
   test("counts are exact after a node is killed under load and restarted", async () => {
-    const { node } = await statusOf(one);
     const loads = [new Load(one.url, "killed"), new Load(two.url, "killed")];
     await Promise.all(loads.map((load) => load.more(30)));
     await one.stop("SIGKILL");
@@ -65,7 +64,7 @@ describe.skipIf(etcdMissing() !== undefined)("external-log nodes of an etcd", ()
     const sum = added.reduce((total, each) => total + each, 0);
     expect(await ask(one, "GET", "killed")).toBe(String(sum));
     expect(await ask(two, "GET", "killed")).toBe(String(sum));
-    expect((await statusOf(one)).node).toBe(node);
+    expect((await statusOf(one)).node).toBe(3);
   });
 
   test("counts are exact after etcd is killed under load and restarted", { timeout: 120_000 }, async () => {
@@ -89,24 +88,14 @@ describe.skipIf(etcdMissing() !== undefined)("external-log nodes of an etcd", ()
     expect(await ask(two, "INCR", "refused")).toBe(2);
   });
 
-  test("a new node starts from a snapshot in the etcd once the log is trimmed", { timeout: 120_000 }, async () => {
+  test("a new node starts from a checkpoint in the etcd once the log is trimmed", { timeout: 120_000 }, async () => {
     const large = "x".repeat(600_000);
-    // More than enough log for a new snapshot.
+    // More than enough log for two checkpoints, of which the older one lets the log be trimmed.
     await ask(two, "SET", "early", "6");
-    for (let i = 0; i < 16; i++) expect(await ask(one, "SET", `large-${i % 5}`, large)).toBe("OK");
+    for (let i = 0; i < 32; i++) expect(await ask(one, "SET", `large-${i % 5}`, large)).toBe("OK");
     await ask(one, "SET", "small", "1");
     const endpoint = etcd.endpoints[0] ?? "";
-    await eventually("a published snapshot", async () => {
-      const range = {
-        key: base64("/quipu/blob/snapshot/0/"),
-        range_end: base64("/quipu/blob/snapshot/00"),
-        keys_only: true,
-      };
-      const reply = await fetch(`${endpoint}/v3/kv/range`, { method: "POST", body: JSON.stringify(range) });
-      const { kvs = [] } = (await reply.json()) as { readonly kvs?: readonly { readonly key: string }[] };
-      return kvs.some(({ key }) => Buffer.from(key, "base64").toString().endsWith("/manifest")) ? true : undefined;
-    });
-    await eventually("a trimmed log", async () => ((await logBytes(endpoint)) < 5_000_000 ? true : undefined));
+    await eventually("a trimmed log", async () => ((await logBytes(endpoint)) < 20_000_000 ? true : undefined));
     const three = await start("three");
     expect(await ask(three, "GET", "early")).toBe("6");
     expect(await ask(three, "GET", "large-4")).toBe(large);
@@ -134,40 +123,17 @@ describe.skipIf(etcdMissing() !== undefined)("external-log nodes of an etcd", ()
         return detail?.includes("ECONNREFUSED") === true ? { status: response.status, detail } : undefined;
       });
       expect(ready.status).toBe(503);
-      expect(ready.detail).toContain("is waiting for etcd at http://127.0.0.1:");
+      expect(ready.detail).toContain("is waiting for the datastore");
       await etcd.restart(0);
       await restarting;
       expect(await ask(two, "GET", "late")).toBe("6");
     },
   );
 
-  test("a data directory cannot be used for another kind of node", { timeout: 120_000 }, async () => {
-    const external = path.join(root, "mixed-external");
-    const made = await startExternalLog(external, "etcd", etcd.endpoints);
-    await made.stop("SIGTERM");
-    const single = path.join(root, "mixed-single");
-    const alone = await ChildServer.start({ dataDirectory: single });
-    await alone.stop("SIGTERM");
-    const ports = ["--resp-port", "0", "--http-port", "0"];
-    const backend = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(",")];
-    const refusals: readonly (readonly [string, readonly string[], string])[] = [
-      [external, [], "external-log node on etcd"],
-      [external, [...backend, "--engine-prefix", "/other"], "external-log node on etcd, below /quipu"],
-      [external, ["--engine", "zookeeper", "--endpoints", "127.0.0.1:1"], "external-log node on etcd"],
-      [single, backend, "which has a log of its own"],
-    ];
-    for (const [data, words, text] of refusals) {
-      const { code, stderr } = await runCli(["start", "--data", data, ...ports, ...words]);
-      expect(stderr).toContain(text);
-      expect(stderr).toContain("INVALID_CONFIGURATION");
-      expect(code).toBe(2);
-    }
-  });
-
   test("a node exits with one line if its prefix belongs to another user", async () => {
     const body = JSON.stringify({ key: base64("/foreign/key"), value: base64("theirs") });
     await fetch(`${etcd.endpoints[0]}/v3/kv/put`, { method: "POST", body });
-    const backend = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(","), "--engine-prefix", "/foreign"];
+    const backend = await datastoreFlags(`${urlOf("etcd", etcd.endpoints)}/foreign`);
     const ports = ["--resp-port", "0", "--http-port", "0"];
     const { code, stderr } = await runCli(["start", "--data", path.join(root, "foreign"), ...ports, ...backend]);
     expect(stderr).toContain("which is not Quipu's");
@@ -179,7 +145,7 @@ function base64(text: string): string {
   return Buffer.from(text).toString("base64");
 }
 
-/** Number of batches in etcd. */
+/** The size of the batches in etcd, in Base64. */
 async function logBytes(endpoint: string): Promise<number> {
   const range = { key: base64("/quipu/log/"), range_end: base64("/quipu/log0") };
   const reply = await fetch(`${endpoint}/v3/kv/range`, { method: "POST", body: JSON.stringify(range) });

@@ -1,11 +1,11 @@
-/** The log of external-log nodes, or of a single server, moves to another service while clients write. */
+/** Real processes on ZooKeeper and etcd: a cluster that has one as its datastore, and a single server whose log moves there. */
 import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { etcdMissing, type LocalService, startEtcd, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ask, eventually, Load, startExternalLog, statusOf } from "./external-log-processes.ts";
+import { ask, eventually, Load, startInDatastore, statusOf, urlOf } from "./service-processes.ts";
 
 /** The node has not applied all of its records yet. */
 async function beganAboveSnapshot(server: ChildServer): Promise<boolean> {
@@ -16,7 +16,7 @@ async function beganAboveSnapshot(server: ChildServer): Promise<boolean> {
 const missing = zooKeeperMissing();
 if (missing !== undefined) console.warn(`${missing}: switches are not tested`);
 
-describe.skipIf(etcdMissing() !== undefined || missing !== undefined)("engine switch", () => {
+describe.skipIf(etcdMissing() !== undefined || missing !== undefined)("ZooKeeper and etcd", () => {
   const root = temporaryDirectory();
   const servers: ChildServer[] = [];
   let etcd: LocalService;
@@ -39,73 +39,37 @@ describe.skipIf(etcdMissing() !== undefined || missing !== undefined)("engine sw
     expect(stdout).toContain(`to ${engine} at position`);
   }
 
-  test("all nodes on an etcd follow the log to a ZooKeeper and back", { timeout: 180_000 }, async () => {
-    const [one, two] = await Promise.all(
-      ["one", "two"].map((name) =>
-        startExternalLog(path.join(root, name), "etcd", etcd.endpoints, [
-          "--zookeeper-endpoints",
-          zooKeeper.endpoints.join(","),
-        ]),
-      ),
-    );
-    if (one === undefined || two === undefined) throw new Error("no external-log nodes");
-    servers.push(one, two);
-    const loads = [new Load(one.url, "moved"), new Load(two.url, "moved")];
-    const more = (): Promise<unknown> => Promise.all(loads.map((load) => load.more(20)));
-    await more();
-    await switchTo(one, "zookeeper", zooKeeper.endpoints);
-    await more();
-    await eventually("both on ZooKeeper", async () =>
-      (await statusOf(two)).engine === "zookeeper" ? true : undefined,
-    );
-    // The chain is in etcd, the log in ZooKeeper.
-    await two.stop("SIGKILL");
-    await two.restart();
-    await more();
-    await switchTo(two, "etcd", etcd.endpoints);
-    await more();
-    await eventually("both on etcd", async () => ((await statusOf(one)).engine === "etcd" ? true : undefined));
-    const added = await Promise.all(loads.map((load) => load.stop()));
-    const sum = String(added.reduce((total, each) => total + each, 0));
-    expect(await ask(one, "GET", "moved")).toBe(sum);
-    expect(await ask(two, "GET", "moved")).toBe(sum);
-    for (const engine of ["raft", "multi-paxos", "local"]) {
-      const { code, stderr } = await runCli(["engine", "switch", engine, "--endpoint", one.httpUrl]);
-      expect(stderr).toContain("for other engines, start a cluster");
-      expect(code).not.toBe(0);
-    }
-    const foreign = ["--endpoints", "127.0.0.1:1", "--endpoint", one.httpUrl];
-    const { stderr } = await runCli(["engine", "switch", "zookeeper", ...foreign]);
-    expect(stderr).toContain("127.0.0.1:1 is not in the settings of this node");
-  });
-
-  test("nodes on a ZooKeeper: one is killed under load, and one joins after a trim", { timeout: 180_000 }, async () => {
-    const start = async (name: string): Promise<ChildServer> => {
-      const server = await startExternalLog(path.join(root, name), "zookeeper", zooKeeper.endpoints);
-      servers.push(server);
-      return server;
-    };
-    const [one, two] = await Promise.all([start("z1"), start("z2")]);
-    const loads = [new Load(one.url, "zoo"), new Load(two.url, "zoo")];
-    await Promise.all(loads.map((load) => load.more(20)));
-    await one.stop("SIGKILL");
-    await loads[1]?.more(20);
-    await one.restart();
-    await loads[0]?.more(20);
-    const added = await Promise.all(loads.map((load) => load.stop()));
-    const sum = String(added.reduce((total, each) => total + each, 0));
-    expect(await ask(one, "GET", "zoo")).toBe(sum);
-    // Just enough log for a new snapshot, because the heap of the test's ZooKeeper is small.
-    for (let i = 0; i < 15; i++) expect(await ask(two, "SET", `large-${i % 3}`, "x".repeat(600_000))).toBe("OK");
-    const three = await eventually("a node that starts from a snapshot", async () => {
-      const server = await start(`z3-${servers.length}`);
-      if (await beganAboveSnapshot(server)) return server;
-      await server.stop("SIGKILL");
-      return undefined;
-    });
-    expect(await ask(three, "GET", "zoo")).toBe(sum);
-    expect(await ask(three, "GET", "large-2")).toHaveLength(600_000);
-  });
+  test(
+    "a cluster in ZooKeeper: one node is killed under load, and one starts from a checkpoint",
+    { timeout: 180_000 },
+    async () => {
+      const start = async (name: string): Promise<ChildServer> => {
+        const server = await startInDatastore(path.join(root, name), urlOf("zookeeper", zooKeeper.endpoints));
+        servers.push(server);
+        return server;
+      };
+      const [one, two] = await Promise.all([start("z1"), start("z2")]);
+      const loads = [new Load(one.url, "zoo"), new Load(two.url, "zoo")];
+      await Promise.all(loads.map((load) => load.more(20)));
+      await one.stop("SIGKILL");
+      await loads[1]?.more(20);
+      await one.restart();
+      await loads[0]?.more(20);
+      const added = await Promise.all(loads.map((load) => load.stop()));
+      const sum = String(added.reduce((total, each) => total + each, 0));
+      expect(await ask(one, "GET", "zoo")).toBe(sum);
+      // Just enough log for a checkpoint, because the heap of the test's ZooKeeper is small.
+      for (let i = 0; i < 15; i++) expect(await ask(two, "SET", `large-${i % 3}`, "x".repeat(600_000))).toBe("OK");
+      const three = await eventually("a node that starts from a checkpoint", async () => {
+        const server = await start(`z3-${servers.length}`);
+        if (await beganAboveSnapshot(server)) return server;
+        await server.stop("SIGKILL");
+        return undefined;
+      });
+      expect(await ask(three, "GET", "zoo")).toBe(sum);
+      expect(await ask(three, "GET", "large-2")).toHaveLength(600_000);
+    },
+  );
 
   test("a single server moves its log to an etcd, is killed, and moves it back", { timeout: 180_000 }, async () => {
     const extraArguments = [
@@ -136,6 +100,8 @@ describe.skipIf(etcdMissing() !== undefined || missing !== undefined)("engine sw
     expect(await ask(server, "GET", "moved")).toBe(String(added));
     const { stderr } = await runCli(["engine", "switch", "raft", "--endpoint", server.httpUrl]);
     expect(stderr).toContain("raft needs several nodes, and this one is alone");
+    const foreign = ["engine", "switch", "zookeeper", "--endpoints", "127.0.0.1:1", "--endpoint", server.httpUrl];
+    expect((await runCli(foreign)).stderr).toContain("127.0.0.1:1 is not in the settings of this node");
   });
 
   test(

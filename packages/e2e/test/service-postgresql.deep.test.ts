@@ -8,9 +8,9 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import pg from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { ask, eventually, Load, startExternalLog, statusOf } from "./external-log-processes.ts";
+import { ask, eventually, Load, startInDatastore, statusOf } from "./service-processes.ts";
 
-describe.skipIf(postgresMissing() !== undefined)("external-log nodes of a PostgreSQL", { timeout: 120_000 }, () => {
+describe.skipIf(postgresMissing() !== undefined)("the nodes of a cluster in PostgreSQL", { timeout: 120_000 }, () => {
   const root = temporaryDirectory();
   const servers: ChildServer[] = [];
   let postgres: Postgres;
@@ -18,7 +18,7 @@ describe.skipIf(postgresMissing() !== undefined)("external-log nodes of a Postgr
   let two: ChildServer;
 
   async function start(name: string): Promise<ChildServer> {
-    const server = await startExternalLog(path.join(root, name), "postgresql", postgres.endpoints);
+    const server = await startInDatastore(path.join(root, name), postgres.endpoints[0] ?? "");
     servers.push(server);
     return server;
   }
@@ -67,12 +67,7 @@ describe.skipIf(postgresMissing() !== undefined)("external-log nodes of a Postgr
     onTestFinished(() => admin.end());
     await admin.query("CREATE ROLE guarded LOGIN; CREATE SCHEMA guarded AUTHORIZATION guarded");
     const address = (postgres.endpoints[0] ?? "").replace("postgres@", "guarded@");
-    const server = await startExternalLog(
-      path.join(root, "guarded"),
-      "postgresql",
-      [address],
-      ["--engine-prefix", "guarded"],
-    );
+    const server = await startInDatastore(path.join(root, "guarded"), `${address}?schema=guarded`);
     servers.push(server);
     expect(await ask(server, "INCR", "a")).toBe(1);
     const end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'guarded'";

@@ -1,19 +1,24 @@
-/** Runs nodes on etcd or ZooKeeper as real processes, and a load whose count is exact. */
+/** Runs nodes that use etcd, ZooKeeper or PostgreSQL as real processes, and a load whose count is exact. */
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import { freePort } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
 
 /** Three services and three nodes share two cores. */
 const startTimeoutMs = 60_000;
 
-export function startExternalLog(
-  dataDirectory: string,
-  engine: string,
-  endpoints: readonly string[],
-  settings: readonly string[] = [],
-): Promise<ChildServer> {
-  const extraArguments = ["--engine", engine, "--endpoints", endpoints.join(","), ...settings];
-  return ChildServer.start({ dataDirectory, extraArguments, startTimeoutMs });
+/** Returns the URL of a datastore in etcd or ZooKeeper. */
+export function urlOf(scheme: string, endpoints: readonly string[]): string {
+  return `${scheme}://${endpoints.map((each) => each.replace("http://", "")).join(",")}`;
+}
+
+/** Returns the flags of a node in a datastore. */
+export async function datastoreFlags(url: string): Promise<readonly string[]> {
+  return ["--datastore", url, "--advertise", "127.0.0.1", "--peer-port", String(await freePort())];
+}
+
+export async function startInDatastore(dataDirectory: string, url: string): Promise<ChildServer> {
+  return await ChildServer.start({ dataDirectory, extraArguments: await datastoreFlags(url), startTimeoutMs });
 }
 
 /** Adds 1 repeatedly, each time exactly once, until it is stopped. */
@@ -75,7 +80,6 @@ export interface ShownStatus {
   readonly ready: boolean;
   readonly node: number;
   readonly engine: string;
-  readonly waitingFor?: string | null;
   readonly chain: readonly { readonly base: string; readonly engine: string; readonly end: string | null }[];
   readonly shards: readonly {
     readonly appliedPosition: string;

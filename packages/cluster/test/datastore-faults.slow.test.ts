@@ -1,0 +1,148 @@
+/** A cluster in a datastore meets damaged files, new segments, outages and bugs. */
+import type { ClusterNodeSettings } from "@quipu/cluster";
+import { QuipuError } from "@quipu/core";
+import { DatastoreCluster } from "@quipu/simulator/testing";
+import type { Command } from "@quipu/state";
+import { describe, expect, test } from "vitest";
+import { stoppedReplicas } from "../src/peers/node-report.ts";
+import { publishedOf } from "../src/topology/publishing.ts";
+
+async function countTimes(cluster: DatastoreCluster, host: number, times: number): Promise<void> {
+  for (let time = 0; time < times; time++) await cluster.count(host, "k");
+}
+
+function publishedUpTo(cluster: DatastoreCluster, host = 1): number {
+  return publishedOf(cluster.host(host).up.topology!.state, 0).checkpoints.at(-1)?.position ?? 0;
+}
+
+function trimmedUpTo({ datastore }: DatastoreCluster): number {
+  const logs = [...datastore.logs].filter(([name]) => !name.startsWith("metadata-"));
+  return Math.max(...logs.map(([, log]) => log.head().trimmedUpTo));
+}
+
+function publishingAfter(logRecordsMin: number): { settings: ClusterNodeSettings } {
+  return { settings: { checkpoints: { intervalMs: 500 }, publisher: { logRecordsMin, checkIntervalMs: 20 } } };
+}
+
+describe("checkpoints", () => {
+  test("without a published one nothing is trimmed, whatever the disks have", async () => {
+    const cluster = new DatastoreCluster(2, publishingAfter(1_000_000));
+    await cluster.startEach(1);
+    await countTimes(cluster, 1, 30);
+    await cluster.result(cluster.host(1).up.checkpoint());
+    await cluster.run(2_000);
+    expect(trimmedUpTo(cluster)).toBe(0);
+    await cluster.startEach(2);
+    expect(await cluster.count(2, "k")).toMatch(/\b31$/);
+  });
+
+  test("one of the last position of a segment outlives the segment", async () => {
+    const cluster = new DatastoreCluster(2, publishingAfter(1));
+    await cluster.startEach(1);
+    const { log, machine } = cluster.host(1).up;
+    await countTimes(cluster, 1, 10);
+    await cluster.until(() => publishedUpTo(cluster) === machine.appliedLsn);
+    const end = machine.appliedLsn;
+    await cluster.result(log.reconfigure("model"));
+    await cluster.count(1, "k");
+    await cluster.until(() => log.chain().segments.length === 1);
+    expect(log.chain().segments[0]?.base).toBe(end + 1);
+    // Only the older checkpoint is left.
+    const { blobs } = cluster.datastore;
+    const newer = publishedOf(cluster.host(1).up.topology!.state, 0).checkpoints.at(-1)?.upload;
+    cluster.lose(1);
+    blobs.delete(`shard/0/${newer}/manifest`);
+    await cluster.startEach(2);
+    expect(await cluster.count(2, "k")).toMatch(/\b12$/);
+  });
+
+  test("a node that has missed the drop of a segment goes on", async () => {
+    const cluster = new DatastoreCluster(2);
+    for (const host of cluster.hosts) host.isCut = true;
+    await cluster.startEach(1, 2);
+    const { log } = cluster.host(1).up;
+    await countTimes(cluster, 1, 10);
+    await cluster.result(log.reconfigure("model"));
+    while (log.chain().segments.length > 1) await cluster.count(1, "other");
+    await cluster.result(cluster.host(2).up.checkpoint());
+    await cluster.until(() => cluster.host(2).up.log.chain().segments.length === 1);
+    expect(await cluster.count(2, "k")).toMatch(/\b11$/);
+    cluster.allFine();
+  });
+
+  test("a damaged state file is not published, so a new node can start", async () => {
+    const cluster = new DatastoreCluster(2, publishingAfter(20));
+    await cluster.startEach(1);
+    await cluster.count(1, "k");
+    const { disk, up } = cluster.host(1);
+    await cluster.result(up.checkpoint());
+    disk.flipBit(disk.paths().find((path) => /^store\/[0-9a-f]{16,}$/.test(path)) as string, 100);
+    await countTimes(cluster, 1, 20);
+    await cluster.run(2_000);
+    cluster.lose(1);
+    await cluster.startEach(2);
+    expect(cluster.host(2).up.shard.status.fetching.damaged).toBe(0);
+    expect(await cluster.count(2, "k")).toMatch(/\b22$/);
+  });
+});
+
+describe("a datastore that is away", () => {
+  test("is waited for at the start, and the node says so", async () => {
+    const cluster = new DatastoreCluster(1);
+    cluster.datastore.isDown = true;
+    const started = cluster.start(1);
+    await cluster.until(() => cluster.waits.some((text) => text.startsWith("the datastore")));
+    cluster.datastore.isDown = false;
+    await cluster.result(started);
+    expect(await cluster.count(1, "k")).toMatch(/\b1$/);
+  });
+
+  test("lets a start be given up", async () => {
+    const cluster = new DatastoreCluster(1);
+    cluster.datastore.isDown = true;
+    const started = cluster.start(1);
+    await cluster.until(() => cluster.waits.length > 0);
+    cluster.control(1).close();
+    await expect(cluster.result(started)).rejects.toEqual(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
+  });
+
+  test("or full makes writes fail, and ends no node", async () => {
+    const cluster = new DatastoreCluster(1);
+    await cluster.startEach(1);
+    await countTimes(cluster, 1, 12);
+    cluster.datastore.isFull = true;
+    expect(await cluster.count(1, "k")).toContain("LOG_FULL");
+    expect(await cluster.read(1, "k")).toContain("12");
+    cluster.datastore.isFull = false;
+    cluster.datastore.isDown = true;
+    expect(await cluster.count(1, "other")).toMatch(/NOQUORUM|INDOUBT/);
+    await cluster.result(cluster.host(1).up.checkpoint());
+    cluster.datastore.isDown = false;
+    await cluster.until(() => cluster.control(1).isServing);
+    expect(await cluster.count(1, "k")).toMatch(/\b13$/);
+    cluster.allFine();
+  });
+});
+
+test("a command is voided once every member has stopped at it or is evicted, and stays so for new nodes", async () => {
+  const beforeApply = (command: Command): void => {
+    if ("key" in command && Buffer.from(command.key).toString() === "poison") throw new Error("a bug");
+  };
+  const cluster = new DatastoreCluster(4, { settings: { machine: { beforeApply } }, onApplyFailure: () => undefined });
+  await cluster.startEach(1, 2, 3);
+  await cluster.count(1, "k");
+  await cluster.count(1, "poison");
+  await cluster.until(() => stoppedReplicas(cluster.host(2).up).length > 0);
+  const command = stoppedReplicas(cluster.host(2).up)[0]?.command ?? "";
+  const request = { type: "voidCommand", shard: 0, command, acceptLoss: true } as const;
+  cluster.lose(3);
+  expect(await cluster.operate(2, request)).toContain("no answer from n3");
+  await cluster.until(() => cluster.registered(1).length === 2);
+  expect(await cluster.operate(2, request)).toContain("is voided");
+  await cluster.until(() => cluster.serving(0).length === 2);
+  expect(await cluster.count(2, "k")).toMatch(/\b2$/);
+  cluster.lose(1, 2);
+  await cluster.startEach(4);
+  expect(await cluster.count(4, "k")).toMatch(/\b3$/);
+  cluster.allFine();
+});
