@@ -1,9 +1,11 @@
 /** A cluster in a datastore meets damaged files, new segments, outages and bugs. */
 import type { ClusterNodeSettings } from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
+import { QuipuError, sleep } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
 import { DatastoreCluster } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
+import { MustRejoin } from "../src/datastore/membership.ts";
 import { stoppedReplicas } from "../src/peers/node-report.ts";
 import { publishedOf } from "../src/topology/publishing.ts";
 
@@ -106,6 +108,19 @@ describe("a datastore that is away", () => {
     await expect(cluster.result(started)).rejects.toEqual(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
   });
 
+  test("or full is no fatal error for a node that stops while a new replica waits for it", async () => {
+    const cluster = new DatastoreCluster(2, { shards: 2 });
+    await cluster.startEach(1);
+    await cluster.place(1, [1]);
+    await cluster.startEach(2);
+    cluster.host(2).up.topology?.watch(() => (cluster.datastore.isFull ||= cluster.placement(1, 2).nodes.includes(2)));
+    await cluster.place(1, [1, 2]);
+    await cluster.until(() => cluster.waits.some((text) => text.includes("no space")));
+    cluster.control(2).close();
+    await cluster.run(1_000);
+    cluster.allFine();
+  });
+
   test("or full makes writes fail, and ends no node", async () => {
     const cluster = new DatastoreCluster(1);
     await cluster.startEach(1);
@@ -122,6 +137,46 @@ describe("a datastore that is away", () => {
     expect(await cluster.count(1, "k")).toMatch(/\b13$/);
     cluster.allFine();
   });
+});
+
+test("a node that finds a damaged file while it applies a record starts again", async () => {
+  const beforeApply = ({ type }: Command): void => {
+    if (type === "add") throw new QuipuError("STORE_CORRUPT", "a block has a wrong checksum");
+  };
+  const cluster = new DatastoreCluster(1, { settings: { machine: { beforeApply } }, onApplyFailure: () => undefined });
+  await cluster.startEach(1);
+  await cluster.count(1, "k");
+  expect(cluster.host(1).fatal).toEqual([expect.any(MustRejoin)]);
+});
+
+test("a running node rebuilds an unpublished split child, even if its parent's log opens later", async () => {
+  const cluster = new DatastoreCluster(2, { shards: 2 });
+  cluster.wrap = (service) => {
+    service.blobs.put = () => new Promise(() => undefined);
+    return service;
+  };
+  await cluster.startEach(1);
+  await cluster.place(1, [1]);
+  await cluster.until(() => cluster.placement(1).phase === "placed");
+  const topology = cluster.host(1).up.topology!;
+  cluster.wrap = (service) => {
+    const openLog = service.openLog.bind(service);
+    service.openLog = async (name) => {
+      if (topology.state.chainOf(1)?.segments[0]?.parameters.includes(name)) await sleep(cluster.clock, 200);
+      return await openLog(name);
+    };
+    return service;
+  };
+  await cluster.startEach(2);
+  const leaving = SlotSet.of([[9_000, 16_383]]);
+  await cluster.result(topology.change({ type: "requestSplit", shard: 1, leaving, isPlanned: false }));
+  await cluster.until(() => topology.map?.shards.includes(2) === true && cluster.serving(2).length === 1);
+  const key = cluster.keyOf(2);
+  await cluster.count(1, key);
+  cluster.lose(1);
+  await cluster.until(() => cluster.serving(2).join() === "2", 15_000);
+  expect(await cluster.count(2, key)).toMatch(/\b2$/);
+  cluster.allFine();
 });
 
 test("a command is voided once every member has stopped at it or is evicted, and stays so for new nodes", async () => {

@@ -28,10 +28,11 @@ function open(
   });
 }
 
-/** Returns a log whose only known segment is gone. */
+/** Returns a log whose only known segment is gone. Its watch is late, as on a node that was paused. */
 async function leftBehind(): Promise<VirtualLog> {
   const service = new TestService({ faults: { hintsMissed: 1_000 } });
-  const [late, other] = [await open(service), await open(service)];
+  const watched = { ...service.cluster.connect().registers, watch: () => ({ close: () => undefined }) };
+  const [late, other] = [await open(service, watched), await open(service)];
   const { last } = await other.append(records);
   await other.reconfigure("model");
   await other.trim(last);
@@ -50,6 +51,20 @@ test("its append can be repeated", async () => {
     return log.append(records);
   });
   expect(appended.first).toBe(2);
+});
+
+test("it may also go between the read of the chain and its opening, which is a temporary error", async () => {
+  const service = new TestService();
+  const other = await open(service);
+  const { registers } = service.cluster.connect();
+  let switches = 1;
+  const get: MetadataStore["get"] = async (key) => {
+    const stored = await registers.get(key);
+    if (switches-- > 0) await other.reconfigure("model").then(() => other.dropTrimmed());
+    return stored;
+  };
+  await expect(open(service, { ...registers, get })).rejects.toMatchObject({ code: "OVERLOADED" });
+  expect(await (await open(service)).tail()).toEqual({ tail: 1, sealed: false });
 });
 
 test("a missing segment that the chain still names is damage", async () => {

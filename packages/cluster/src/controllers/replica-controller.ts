@@ -13,6 +13,7 @@ import type { ShardLog } from "../logs/shard-log.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 import { awaitsReplicas, hasReplicaOn, type Placement, staysOn } from "../topology/placement.ts";
+import { publishedOf } from "../topology/publishing.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
@@ -88,6 +89,9 @@ export class ReplicaController {
     const replica = shards.find(shard);
     if (replica !== undefined) replica.isDrained = !isWanted || placement.drained.includes(this.#node);
     if (!chain.hasReplica && (isWanted || chain.groups?.takesPart !== true)) {
+      // A tied child gets its state from its parent's replica, and would look for a checkpoint if there were none.
+      const { parent } = publishedOf(topology.state, shard);
+      if (isWanted && parent !== undefined && shards.find(parent) === undefined) return false;
       if (isWanted) await this.#addReplica(shard, chain);
       else await this.#clearAfterCrash(shard, chain);
       return isWanted;

@@ -89,7 +89,10 @@ export class DatastoreMetadata extends MetadataLog {
     };
     untilAnswered(() => load(service))
       .then(resume)
-      .catch((error: unknown) => this.isClosed || onFatal(error));
+      .catch(
+        (error: unknown) =>
+          (error instanceof QuipuError && error.code === "SHUTTING_DOWN") || this.isClosed || onFatal(error),
+      );
   }
 }
 

@@ -248,6 +248,8 @@ export class ClusterNode {
       leaderOf: (shard) => topology.leaderOf(shard),
       featureLevelOf: (member) => registeredAs(topology.registry, member)?.process?.featureLevelMax,
       onFatal: (error) => {
+        // A process that stops ends all waits for the datastore, before it stops its shards.
+        if (error instanceof QuipuError && error.code === "SHUTTING_DOWN") return;
         const isOfCopy = error instanceof QuipuError && ["STORE_CORRUPT", "STATE_DIVERGED"].includes(error.code);
         onFatal(isOfCopy ? new MustRejoin(`this node's copy of a shard is unusable (${error.message})`, error) : error);
       },

@@ -143,7 +143,7 @@ class ChainedLog implements VirtualLog {
         const tail = await last.tail();
         if (!tail.sealed) return tail;
       } catch (error) {
-        if (this.#mayBeDropped(error)) {
+        if (this.#mayBeDropped(last, error)) {
           await this.#unlessDropped(last, error);
           continue;
         }
@@ -203,13 +203,24 @@ class ChainedLog implements VirtualLog {
   }
 
   /**
-   * True if `error` may only mean that another node has switched the log and dropped the segment. Nodes that share a
-   * metadata store without a watch are not told of that.
+   * True if `error` may only mean that another node has switched the log and dropped the segment. All nodes share one in
+   * a service, so it goes before each has heard of that.
    */
-  #mayBeDropped(error: unknown): error is QuipuError {
-    const { members, metadata } = this.#options;
-    const isUntold = members !== undefined && metadata.watch === undefined;
-    return isUntold && !this.#closed && error instanceof QuipuError && error.code === "LOG_CORRUPT";
+  #mayBeDropped({ replication }: OpenSegment, error: unknown): error is QuipuError {
+    const isShared = this.#options.members !== undefined && replication === undefined;
+    return isShared && !this.#closed && error instanceof QuipuError && error.code === "LOG_CORRUPT";
+  }
+
+  /** Runs a step on the segments of `chain`. If they are missing because the chain is outdated, the error is temporary. */
+  async #unlessOutdated<Result>(chain: Chain, step: Promise<Result>): Promise<Result> {
+    try {
+      return await step;
+    } catch (cause) {
+      const isMissing =
+        this.#options.members !== undefined && cause instanceof QuipuError && cause.code === "LOG_CORRUPT";
+      if (!isMissing || (await load(this.#options))?.version === chain.version) throw cause;
+      throw new QuipuError("OVERLOADED", "another node has switched the log meanwhile; retry", { cause });
+    }
   }
 
   replication(): LogReplication | undefined {
@@ -309,7 +320,7 @@ class ChainedLog implements VirtualLog {
         // Pause before the segment counts as idle, so that no later append overtakes this one.
         const again = sealed && request.attempt < attemptsMax ? this.#appendToSuccessor(segment, request) : undefined;
         segment.appendEnded();
-        if (this.#mayBeDropped(error)) return this.#failAppend(segment, error);
+        if (this.#mayBeDropped(segment, error)) return this.#failAppend(segment, error);
         if (again === undefined) throw error;
         return again;
       },
@@ -424,7 +435,7 @@ class ChainedLog implements VirtualLog {
     // Only nodes with a replica of the segment can complete it.
     if (next === undefined || !last.isHere) return;
     await this.#withAppendsPaused(async () => {
-      const end = await this.#finalTail(last);
+      const end = await this.#unlessOutdated(this.#chain, this.#finalTail(last));
       const chain = extended(this.#chain, end);
       if (await this.#store(chain)) await this.#adopt(chain);
       else await this.#refresh();
@@ -462,7 +473,7 @@ class ChainedLog implements VirtualLog {
   /** Opens the new segments of `chain`, then switches to it within one turn. */
   async #adopt(chain: Chain): Promise<void> {
     const before = this.#segments;
-    const segments = await this.#openAll(chain);
+    const segments = await this.#unlessOutdated(chain, this.#openAll(chain));
     const switchOver = (): void => {
       chain.segments.forEach(({ end }, i) => {
         const segment = segments[i];

@@ -531,6 +531,11 @@ export class Shard {
    */
   #applyFailed(failure: ApplyFailure): void {
     if (this.#incarnation === undefined) return;
+    // No newer checkpoint may ever come: this replica may be the one that publishes them.
+    if (this.#isDisposable && failure.damage !== undefined) {
+      this.#incarnation.checkpointer.abandon();
+      return this.#fail(failure.cause);
+    }
     this.#failure = failure;
     this.#counts.applyFailures += 1;
     this.#receiver.distrustFiles();

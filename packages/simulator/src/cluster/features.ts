@@ -128,7 +128,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "healed cluster recovered": ({ recovers }) => recovers,
   "published checkpoint loaded": keepsDatastore,
   "log trimmed in the datastore": keepsDatastore,
-  "evicted node rejoined": (swarm) => keepsDatastore(swarm) && swarm.membershipPercent < 100 && swarm.outages > 0,
+  "evicted node rejoined": (swarm) => keepsDatastore(swarm) && !swarm.minorityStaysDead && swarm.outages > 0,
   "all nodes lost": ({ losesAllNodes }) => losesAllNodes,
   "all nodes lost in a split": ({ losesAllNodes, splits }) => losesAllNodes && splits > 0,
   "all nodes lost in a merge": (swarm) => swarm.losesAllNodes && hasMerges(swarm),

@@ -15,6 +15,7 @@ import type { ConsensusChecker } from "./checker.ts";
 import type { ClusterCoverage } from "./cluster-state.ts";
 import type { ChainCheckers } from "./chain-checkers.ts";
 import type { Chaos } from "./chaos.ts";
+import { isPossible } from "./features.ts";
 import type { Growth } from "./growth.ts";
 import type { ClusterHost } from "./host.ts";
 import type { Load } from "./load.ts";
@@ -72,6 +73,8 @@ export class Healing {
   #step: Step = "resolving";
   #sinceUs = 0;
   #hasDamaged = false;
+  /** The host that is paused until it is evicted. Null once it has woken up. */
+  #sleeper: ClusterHost | null | undefined;
   /** The permanent cut, until it is made. */
   #cut: readonly DirectedLink[] = [];
 
@@ -111,7 +114,7 @@ export class Healing {
     const msMax = healingMsMax + this.#quietMs + (swarm.merges > 0 && swarm.isFollowed ? keptForStandbyMs : 0);
     // Clients that were refused for a time in doubt can only finish once the clock is trusted.
     const doubtMs = this.#options.effects.get("refused for a time in doubt") > 0 ? quietAloneMs : 0;
-    // Dead nodes are evicted late after an outage of the datastore: once in the healing, and once after the restart.
+    // A node is evicted late if it has just refuted a suspicion, or after an outage of the datastore.
     const evictionsMs = swarm.isInDatastore ? (2 * evictionMsMax * swarm.membershipPercent) / 100 : 0;
     if (scheduler.nowUs - this.#sinceUs <= (msMax + doubtMs + evictionsMs) * 1000) return;
     // A single node refuses what needs a damaged file. Once it has that file back, nothing is excused.
@@ -180,7 +183,7 @@ export class Healing {
         // Only nodes that an operator removed are added again; the others must come back by themselves.
         if (swarm.memberChanges > 0) chaos.letIn(living);
         if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
-        if (!this.#mergeOnce() || !load.isResolved || !this.#isConverged()) return;
+        if (!this.#evictOnce() || !this.#mergeOnce() || !load.isResolved || !this.#isConverged()) return;
         this.#damageOnce();
         load.finish?.();
         if (!load.isResolved) return;
@@ -203,6 +206,23 @@ export class Healing {
         return;
       default:
     }
+  }
+
+  /**
+   * Pauses a node in a datastore until its peers have evicted it, which takes longer than the faults of most runs.
+   * Returns true if that is over, or not due.
+   */
+  #evictOnce(): boolean {
+    const { swarm, chains, random } = this.#options;
+    if (this.#sleeper === null || !isPossible["evicted node rejoined"](swarm)) return true;
+    if (this.#sleeper === undefined) {
+      const [host, other] = shuffled(this.#living, random).filter(({ isReachable }) => isReachable);
+      if (other !== undefined) (this.#sleeper = host)?.pause();
+    } else if (!chains.registered.includes(this.#sleeper.number) || !this.#sleeper.isPaused) {
+      this.#sleeper.resume();
+      this.#sleeper = null;
+    }
+    return false;
   }
 
   /** Asks for a merge if the faults have let none through, so that the last requests meet one. Returns true if none is due. */
