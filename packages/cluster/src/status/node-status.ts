@@ -220,8 +220,8 @@ export const nodeStatusSchema = z
     engine: z.string().describe("Of the first shard"),
     chain: chainSchema.describe("Of the first shard"),
     shards: z.array(shardSchema),
-    cluster: clusterSchema.nullable().describe("null on an external-log node"),
-    waitingFor: z.string().nullable().exactOptional().describe("The service that it waits for before it can serve"),
+    cluster: clusterSchema.nullable().describe("null on a standby"),
+    waitingFor: z.string().nullable().exactOptional().describe("On a standby: what it waits for before it can serve"),
     lineage: lineageSchema.optional().describe("The cluster whose data the node serves"),
     replacedAt: z.string().exactOptional().describe("When a standby of this cluster was promoted"),
     stoppedReplicas: z

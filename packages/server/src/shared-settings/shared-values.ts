@@ -131,10 +131,7 @@ export type StoredSettings = Frozen<z.infer<typeof storedSettingsSchema>>;
 export const storedSettingsSchema = z.object({
   /** A number that grows with each change. */
   version: z.number().int(),
-  /**
-   * The owner of the settings: the id of a cluster, or `service` for external-log nodes. Null for a single server that
-   * no node can join.
-   */
+  /** The id of the cluster that owns the settings. Null for a single server that no node can join. */
   owner: z.string().nullable(),
   /** True if an operator has changed the settings, which means that the bootstrap is over. */
   wasChanged: z.boolean(),

@@ -287,10 +287,7 @@ export class Shard {
     if (this.isServing) this.#agreement.levels.raiseInTurn();
   }
 
-  /**
-   * True if no other node could restore this replica's state. False on an external-log node: its log has no members,
-   * but its service has snapshots.
-   */
+  /** True if neither another node nor a datastore could restore this replica's state. */
   get #isOnlyCopy(): boolean {
     if (this.#isDisposable) return false;
     const own = this.#options.link.member;
@@ -542,6 +539,11 @@ export class Shard {
    */
   #applyFailed(failure: ApplyFailure): void {
     if (this.#incarnation === undefined) return;
+    // No newer checkpoint may ever come: this replica may be the one that publishes them.
+    if (this.#isDisposable && failure.damage !== undefined) {
+      this.#incarnation.checkpointer.abandon();
+      return this.#fail(failure.cause);
+    }
     this.#failure = failure;
     this.#counts.applyFailures += 1;
     this.#receiver.distrustFiles();
