@@ -11,6 +11,13 @@ test.each(Object.entries(isPossible))("at least one seed in thirty allows: %s", 
   expect(drawn.filter(allows).length).toBeGreaterThan(drawn.length / 30);
 });
 
+test("a single node whose log is replayed elsewhere has the limits of a real server", () => {
+  const alone = Array.from({ length: 200 }, (_, seed) => settingsOfSeed(seed, { nodes: 1 }));
+  const special = alone.filter(({ refusalRetentionMs }) => refusalRetentionMs !== 60_000);
+  expect(special.length).toBeGreaterThan(20);
+  expect(special.filter(({ archives, backsUp, isFollowed }) => archives || backsUp || isFollowed)).toHaveLength(0);
+});
+
 test("every two features meet in some seed, except that a service loses batches only where logs stay and nobody archives", () => {
   // External-log nodes lack many features of a cluster (external-log-swarm.ts).
   const effects = Object.entries(isPossible).filter(([name]) => name !== "published snapshot installed");

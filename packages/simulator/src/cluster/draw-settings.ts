@@ -88,14 +88,20 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     ...(features.grows ? drawGrowingSwarm(split()) : {}),
     ...(plansShards ? { plans: true, plansShards } : {}),
     ...(features.losesBatches ? losingSwarm : {}),
-    // A restore replays the log with the limits of a real server, so the node must have had the same.
-    ...((fixed.archives ?? archives) ? { refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs } : {}),
+    ...(isReplayed({ ...features, ...fixed })
+      ? { refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs }
+      : {}),
     ...((fixed.workloads ?? features.workloads).includes("sets") ? roomForSets : {}),
     ...features,
     ...fixed,
   };
   // If only the number of nodes is fixed, more initial members than nodes may have been drawn.
   return { ...swarm, initialMembers: Math.min(swarm.initialMembers, swarm.nodes) };
+}
+
+/** Restores and standbys replay the log with the limits of a real server, so the node must have had the same. */
+function isReplayed({ archives, backsUp, isFollowed }: Features): boolean {
+  return archives || backsUp || isFollowed;
 }
 
 /** Returns the settings of the run with this seed, without running it. */
