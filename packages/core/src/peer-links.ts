@@ -52,6 +52,8 @@ export interface PeerLinksOptions {
    * accepted.
    */
   readonly admit?: (hello: PeerSelf) => string | undefined;
+  /** Returns true if this node or the named one is just starting or stopping, so that a missing link is no problem. */
+  readonly isInTransit?: (name: string) => boolean;
   /**
    * True if the names in `peers` only stand for addresses, at which any node may answer. Used by a node that joins a
    * cluster.

@@ -60,6 +60,7 @@ export class ClusterPeers {
         onControl: (from, message) => this.#control.receive(from, message),
         onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
         admit: (hello) => this.#registryController.refusalOf(hello),
+        isInTransit: (name) => this.#registryController.isInTransit(name),
       },
       secret,
     );

@@ -194,6 +194,13 @@ export class NodeRegistryController {
     return nodeNumbered(registry, node) === undefined && isNumberFrom(node, nodeNumberAt(registry.nextNode));
   }
 
+  /** In a datastore, nodes come and go all the time, and the others learn of that a moment later. */
+  isInTransit(name: string): boolean {
+    const { datastore } = this.#own;
+    const isActive = (each: string): boolean => nodeNamed(datastore?.registry, each)?.state === "active";
+    return datastore !== undefined && !(isActive(name) && isActive(this.name));
+  }
+
   /** Returns the reason to refuse a connection from another node, or undefined if it is accepted. */
   refusalOf({ name, cluster, node }: PeerSelf): string | undefined {
     const { datastore } = this.#own;

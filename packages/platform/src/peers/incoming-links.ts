@@ -96,6 +96,7 @@ class IncomingLink {
   readonly #owner: IncomingOwner;
   readonly #own: LinkHello;
   #transcript: Transcript | undefined;
+  #isProven = false;
 
   constructor(socket: Socket, owner: IncomingOwner) {
     this.#owner = owner;
@@ -110,8 +111,8 @@ class IncomingLink {
 
   /** Closes the connection, logs the reason, and sends it to the other side. */
   refuse(reason: string): void {
-    const name = this.hello?.name;
-    this.#owner.refusals.warn("refused a node", { address: this.address, name, reason: printable(reason) });
+    const refusal = { address: this.address, name: this.hello?.name, reason: printable(reason) };
+    this.#owner.refusals[this.#isProven ? "warnIfUnexpected" : "warn"]("refused a node", refusal);
     this.connection.refuse(reason);
   }
 
@@ -157,6 +158,7 @@ class IncomingLink {
     if (!isProof(payload, "dialler", this.#owner.secret, transcript)) {
       return this.refuse(`wrong cluster secret: ${hello.name} and ${this.#own.name} have different ones`);
     }
+    this.#isProven = true;
     this.connection.post(linkKind.proof, proofOf("acceptor", this.#owner.secret, transcript));
     const refusal = this.#owner.refusalOf(this.#own, hello) ?? this.#owner.admitIncoming(this);
     if (refusal !== undefined) return this.refuse(refusal);

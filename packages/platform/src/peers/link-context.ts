@@ -34,11 +34,21 @@ interface Refusal {
 export class RefusalLog {
   readonly #log: Log;
   readonly #clock: Clock;
+  readonly #isInTransit: ((name: string) => boolean) | undefined;
   readonly #remembered = new Map<string, { readonly atMs: number; repeats: number }>();
 
-  constructor(log: Log, clock: Clock) {
+  constructor(log: Log, clock: Clock, isInTransit?: (name: string) => boolean) {
     this.#log = log;
     this.#clock = clock;
+    this.#isInTransit = isInTransit;
+  }
+
+  /** Like {@link warn}, unless one of the two nodes is starting or stopping. A name that is only claimed must not get here. */
+  warnIfUnexpected(what: string, refusal: Refusal): void {
+    const { address, name, reason } = refusal;
+    if (name !== undefined && this.#isInTransit?.(name) === true)
+      this.#log.debug({ address, peer: name, reason }, what);
+    else this.warn(what, refusal);
   }
 
   warn(what: string, { address, name, reason }: Refusal): void {

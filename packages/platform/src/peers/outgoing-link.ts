@@ -197,7 +197,7 @@ export class OutgoingLink {
     }
     if (wasOpen) this.#lostMember = attempt.hello?.member ?? 0;
     const { host, port } = this.address;
-    refusals.warn(wasOpen ? "lost the link to a node" : "cannot reach a node", {
+    refusals.warnIfUnexpected(wasOpen ? "lost the link to a node" : "cannot reach a node", {
       address: `${host}:${port}`,
       name: this.name,
       reason,

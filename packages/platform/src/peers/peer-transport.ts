@@ -268,7 +268,7 @@ export class PeerTransport implements PeerLinks {
       settings: this.#settings,
       acceptsAnyName,
       flusher: new Flusher(clock),
-      refusals: new RefusalLog(log, clock),
+      refusals: new RefusalLog(log, clock, this.#options.isInTransit),
       newHello: () => this.#newHello(),
       refusalOf: (own, other) => this.#refusalOf(own, other),
       trafficOf: (name) => this.#trafficOf(name),
