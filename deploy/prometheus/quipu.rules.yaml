@@ -10,7 +10,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          meaning: The process has ended, or Prometheus cannot reach its HTTP port. A cluster of three continues without one node.
+          meaning: The process has ended, or Prometheus cannot reach its HTTP port. A cluster of three continues without one node, and one in a datastore as long as any node runs.
           action: Look at the end of its log, and start it. It catches up by itself.
 
       - alert: QuipuNoMajority
@@ -38,7 +38,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} accepts no changes"
-          meaning: The node is starting, has no majority, has reached a limit, or its disk is full.
+          meaning: The node is starting, has no majority, has reached a limit, or its disk is full. Or its datastore does not answer, or a shard there has no node.
           action: The first line of quipu status says which, and what to do.
 
       - alert: QuipuNodeUnreachable
@@ -100,7 +100,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "1 % of the changes through {{ $labels.instance }} take over {{ $value | humanizeDuration }} to reach the disks"
-          meaning: A disk or the network is slow, for one node or for a majority.
+          meaning: A disk or the network is slow, for one node or for a majority. Or the datastore is.
           action: Compare quipu_disk_wal_fsync_duration_seconds and quipu_peer_round_trip_seconds of all nodes.
 
       - alert: QuipuRefusals

@@ -8,6 +8,7 @@ import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/h
 import { healthOf } from "quipudb/admin/node-health";
 import { memoryReplica } from "quipudb/embedded/memory-replica";
 import { Metrics } from "quipudb/metrics/metrics";
+import { healthSection } from "quipudb/page/overviews";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { runCommandLine } from "../src/command-line.ts";
 
@@ -101,6 +102,14 @@ function growing(engines: readonly string[], cluster: ClusterStatus): NodeStatus
   const chain = engines.map((engine, location) => ({ engine, base: String(1 + location * 10), end: null }));
   return statusOf({ cluster, engine: engines.at(-1) ?? "", chain, shards: [{ chain } as unknown as ShardStatus] });
 }
+
+function inDatastore(second: Partial<ClusterPeerStatus>, replicas: readonly string[] = ["n1", "n2"]): NodeStatus {
+  const nodes = [node("n1", { membership: "member" }), node("n2", { membership: "member", ...second })];
+  const cluster = clusterOf(nodes, [shard(0, { replicas: ["n1", "n2"] }), shard(1, { replicas })]);
+  return statusOf({ engine: "postgresql", cluster: { ...cluster, datastore: "postgres://quipu@db/shop" } });
+}
+
+const suspected = { ...away, isSuspected: true } as const;
 
 const lost = statusOf({ ready: false, cluster: clusterOf([node("n1"), node("n2", away), node("n3", away)]) });
 
@@ -236,6 +245,12 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     /^The cluster is healthy: all 3 nodes are ready/,
   ],
   ["a cluster of one node", growing(["local"], clusterOf([node("n1")])), true, /^The server is healthy/],
+  ["two nodes in a datastore", inDatastore({}), true, /^The cluster is healthy: all 2 nodes are ready\.$/],
+  ["a suspected node", inDatastore(suspected), true, /^The cluster accepts changes, but n2 is suspected [^.]*\.$/],
+  ["a node without a link", inDatastore(away), true, /but n2 is not reachable from n1: check the network/],
+  ["a node that stops", inDatastore({ ...away, state: "stopping" }), true, /but n2 is stopping\.$/],
+  ["a shard out of reach", inDatastore(suspected, ["n2"]), false, /n1 reaches no node with shard 1: n2 is suspected/],
+  ["a shard without a node", inDatastore({}, []), false, /no node has enough free memory for shard 1/],
   ["a full disk", statusOf({ overloaded: true }), false, /rejects changes/],
 ])("%s", (_, status, acceptsChanges, sentence) => {
   expect(healthOf(status)).toMatchObject({ acceptsChanges, sentence: expect.stringMatching(sentence) });
@@ -389,4 +404,13 @@ test("quipu status and quipu shards name drained nodes, with a command that work
   } finally {
     written.mockRestore();
   }
+});
+
+test("in a datastore, metrics and the page name a suspected node, but no votes and no commands", async () => {
+  const metrics = new Metrics();
+  metrics.watch(() => inDatastore(suspected));
+  const text = await metrics.text();
+  expect(text.split("\n")).toEqual(expect.arrayContaining(['quipu_peer_suspected{node="n2"} 1', "quipu_nodes 2"]));
+  expect(text).not.toMatch(/^quipu_voters/m);
+  expect(healthSection(inDatastore(suspected))).toMatchObject({ level: "warning", remedies: [] });
 });

@@ -333,7 +333,7 @@ function parseEndpoint(endpoint: string, { user, tls }: Pick<PostgresqlOptions, 
   if (url.password !== "") throw invalid(endpoint, "contains a password; use the separate setting for it");
   for (const name of url.searchParams.keys()) {
     if (!known.includes(name))
-      throw invalid(endpoint, `has the parameter ${name}; supported parameters: ${known.join(", ")}`);
+      throw invalid(endpoint, `has the parameter ${name}; supported parameters: schema, ${known.join(", ")}`);
   }
   const mode = url.searchParams.get("sslmode") ?? (tls === undefined ? "disable" : "verify-full");
   if (!isSslMode(mode)) throw invalid(endpoint, `has sslmode=${mode}; expected ${sslModes.join(", ")}`);

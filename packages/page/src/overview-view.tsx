@@ -175,10 +175,12 @@ function Holds({
 }
 
 function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonly isAdmin: boolean }): JSX.Element {
-  const mayDrain = isAdmin && cluster.nodes.length > 1;
-  const { nodes, name: own, engine, version, keys } = cluster;
+  const { nodes, name: own, engine, datastore, version, keys } = cluster;
+  const mayOperate = isAdmin && datastore === undefined;
+  const mayDrain = mayOperate && nodes.length > 1;
+  const where = datastore === undefined ? `engine ${engine}` : `in ${datastore}`;
   return (
-    <Section title="Nodes" isWide note={`${integer(String(keys))} keys, engine ${engine}, version ${version}`}>
+    <Section title="Nodes" isWide note={`${integer(String(keys))} keys, ${where}, version ${version}`}>
       <Table
         class="stacked"
         columns={[
@@ -193,7 +195,7 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
       >
         {nodes.map((node) => nodeRow(node, node.name === own, mayDrain))}
       </Table>
-      {isAdmin && <SwitchEngine present={engine} isCluster={nodes.length > 1} />}
+      {mayOperate && <SwitchEngine present={engine} isCluster={nodes.length > 1} />}
     </Section>
   );
 }
@@ -210,6 +212,7 @@ function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element 
       <td class={isReachable && isReady ? undefined : "empty"} title={problem ?? undefined}>
         {!isReachable ? "not reachable" : isReady ? role : "not ready"}
         {isDrained && ", drained"}
+        {node.isSuspected === true && ", suspected"}
       </td>
       <td class="number" data-name="commands/s">
         {integer(String(Math.round(commandsPerSecond)))}
@@ -274,7 +277,7 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
       {backup.state === "read" && backup.problem !== null && <p class="empty key">{backup.problem}</p>}
       {backup.state === "unknown" && <p class="note">This node has not read the archive.</p>}
       {backup.state === "off" && (
-        <p class="note">There is no archive. If all disks are lost, only backups that you have made can be restored.</p>
+        <p class="note">There is no archive. If the data is lost, only backups that you have made can be restored.</p>
       )}
     </Section>
   );
@@ -282,9 +285,10 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
 
 const shardsShown = 12;
 
-function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): JSX.Element {
+function Shards({ cluster: { shards, datastore } }: { readonly cluster: ClusterSection }): JSX.Element {
   const busiestFirst = shards.toSorted((left, right) => right.commandsPerSecond - left.commandsPerSecond);
   const more = shards.length - shardsShown;
+  const leaderless = datastore === undefined ? "election" : "no node";
   return (
     <Section title="Shards" isWide note={more > 0 ? `the busiest ${shardsShown} of ${shards.length}` : undefined}>
       <Table columns={["Shard", "Leader", "In progress", { number: "Commands/s" }]}>
@@ -293,7 +297,7 @@ function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): 
           .map(({ shard, leader, move, split, merge, disputed, commandsPerSecond }) => (
             <tr key={shard}>
               <th scope="row">{shard}</th>
-              <td class={leader === null ? "empty" : undefined}>{leader ?? "election"}</td>
+              <td class={leader === null ? "empty" : undefined}>{leader ?? leaderless}</td>
               <td>
                 {move !== null && `moves to ${move.to.join(", ")} (${move.phase})`}
                 {split !== null && ` splits (${split.phase})`}

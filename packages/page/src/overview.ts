@@ -23,6 +23,8 @@ export interface ClusterSection {
   readonly name: string;
   readonly version: string;
   readonly engine: string;
+  /** The URL of the cluster's datastore, if it has one. */
+  readonly datastore?: string | undefined;
   readonly keys: number;
   /** Port for Redis clients, for command lines. */
   readonly respPort: number;
@@ -68,7 +70,9 @@ export interface NodeRow {
   readonly isLeader: boolean;
   readonly isReachable: boolean;
   readonly isReady: boolean;
-  readonly membership: "voter" | "learner" | "none";
+  readonly membership: "voter" | "learner" | "member" | "none";
+  /** In a datastore: true if the node is about to be evicted. */
+  readonly isSuspected?: boolean | undefined;
   /** True if the node gets no more leaders and replicas, because an operator wants to switch it off. */
   readonly isDrained: boolean;
   /** The load of the shards that the node leads. */

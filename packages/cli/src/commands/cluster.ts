@@ -8,6 +8,7 @@ import { autoscaleCommand, plannerCommand, replicasCommand } from "./planning.ts
 const clusterHelp = `
 Send the request to any running node; only recover works on a stopped node. quipu status shows all nodes.
 If the servers require a token, set QUIPU_TOKEN.
+A cluster in a datastore needs no commands for its nodes: start or stop their processes.
 
 Examples:
   quipu cluster init                        # once, after starting the nodes of a new cluster

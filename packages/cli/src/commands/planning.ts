@@ -34,8 +34,8 @@ export function plannerCommand(): Command {
 export function replicasCommand(): Command {
   const command = new Command("replicas")
     .description("set how many nodes have each shard, in a cluster with more nodes than that")
-    .addArgument(new Argument("<N>", "an odd number, so that a majority is clear").choices(["1", "3", "5", "7"]));
-  return withRequest(command, ([count]) => ({ type: "replicas", count: Number(count) }));
+    .argument("<N>", "1, 3, 5 or 7, so that a majority is clear; in a datastore, 1 to 7", wholeNumber(1, 7));
+  return withRequest<[number]>(command, ([count]) => ({ type: "replicas", count }));
 }
 
 export function autoscaleCommand(): Command {

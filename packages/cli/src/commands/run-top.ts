@@ -333,7 +333,8 @@ function nodeBlock({ nodes }: ClusterSection): Block {
       const { name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag } = node;
       const state = isReachable ? (isReady ? (isLeader ? "leader" : membership) : "not ready") : "not reachable";
       const load = formatCount(Math.round(commandsPerSecond));
-      return [name, isDrained ? `${state}, drained` : state, load, lag === null ? "-" : formatCount(lag)];
+      const remark = isDrained ? ", drained" : node.isSuspected === true ? ", suspected" : "";
+      return [name, `${state}${remark}`, load, lag === null ? "-" : formatCount(lag)];
     });
     return formatTable(columns, rows);
   };

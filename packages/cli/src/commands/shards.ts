@@ -26,7 +26,7 @@ export function shardsCommand(): Command {
     .addHelpText(
       "after",
       `
-Each shard has a part of the 16384 hash slots of Redis Cluster, a log and a leader. A cluster of more than three nodes splits shards that are
+Each shard has a part of the 16384 hash slots of Redis Cluster, a log and a leader. A cluster with more nodes than replicas splits shards that are
 large or busy, moves them, and merges those that it no longer needs, by itself (quipu cluster planner off: it does not).
 
 Examples:
@@ -41,7 +41,8 @@ Examples:
     .action(async ({ endpoint, output }: NodeOptions) => {
       const status = await fetchStatus(endpoint, process.env);
       const shards = shardsOf(status);
-      printResult(output, shards, () => [describe(endpoint, shards), ...describePlanning(endpoint, status)].join("\n"));
+      const table = (): string => describe(endpoint, shards, status.cluster?.datastore === undefined);
+      printResult(output, shards, () => [table(), ...describePlanning(endpoint, status)].join("\n"));
     });
   return command
     .addCommand(moveCommand())
@@ -171,7 +172,7 @@ function describePlanning(endpoint: string, { cluster }: NodeStatus): readonly s
   return lines.length === 0 ? [] : ["", ...lines];
 }
 
-function describe(endpoint: string, shards: readonly ClusterShardStatus[]): string {
+function describe(endpoint: string, shards: readonly ClusterShardStatus[], hasTerms: boolean): string {
   if (shards.length === 0)
     return "no shards are known yet, because the node is waiting for its cluster; see quipu status";
   const lines = shards.flatMap(({ shard, move, split, merge }) => {
@@ -184,7 +185,7 @@ function describe(endpoint: string, shards: readonly ClusterShardStatus[]): stri
       merge && line(merge, `is being merged into shard ${merge.into} (${merge.phase})`),
     ].filter((each) => each !== null);
   });
-  return [describeShards(shards), ...(lines.length === 0 ? [] : ["", ...lines])].join("\n");
+  return [describeShards(shards, hasTerms), ...(lines.length === 0 ? [] : ["", ...lines])].join("\n");
 }
 
 function describeSplit({ phase, shard, slots }: NonNullable<ClusterShardStatus["split"]>): string {
@@ -202,13 +203,14 @@ function describeMove({ to, from, state, reason }: ShardMoveStatus): string {
   return `moves${origin} to ${to.join(", ")}: ${state} (${reason})`;
 }
 
-function describeShards(shards: readonly ClusterShardStatus[]): string {
+/** In a datastore there are no elections, and so no terms. */
+function describeShards(shards: readonly ClusterShardStatus[], hasTerms: boolean): string {
   return formatTable(
     [
       { title: "shard", align: "right" },
       { title: "slots" },
       { title: "leader" },
-      { title: "term", align: "right" },
+      ...(hasTerms ? [{ title: "term", align: "right" } as const] : []),
       { title: "replicas" },
       { title: "commands/s", align: "right" },
     ],
@@ -216,7 +218,7 @@ function describeShards(shards: readonly ClusterShardStatus[]): string {
       String(shard),
       slots.length === 0 ? "none" : describeSlots(slots),
       leader ?? "-",
-      String(term),
+      ...(hasTerms ? [String(term)] : []),
       replicas.length === 0 ? "-" : replicas.join(", "),
       formatCount(commandsPerSecond),
     ]),

@@ -187,9 +187,11 @@ const clusterColumns: readonly ClusterColumn[] = [
 
 /** Describes the nodes of the cluster and their state, which an operator needs first. */
 export function describeCluster(cluster: ClusterStatus, columnsOfTerminal: number = Number.POSITIVE_INFINITY): string {
+  const { datastore, leader, term } = cluster;
   const head = formatPairs([
     ["cluster", `${cluster.id ?? "not formed yet"}, seen from ${cluster.name}`],
-    ["leader", cluster.leader === null ? "none" : `${cluster.leader}, term ${cluster.term}`],
+    ...(datastore === undefined ? [] : [["datastore", datastore] as const]),
+    ["leader", leader === null ? "none" : datastore === undefined ? `${leader}, term ${term}` : leader],
     ["committed", cluster.committedPosition],
     ...(cluster.nodes.length === 1 ? [] : [["compared", comparedText(cluster)] as const]),
     ...(cluster.waitingFor === null ? [] : [["waiting for", cluster.waitingFor] as const]),
@@ -213,9 +215,9 @@ export function describeCluster(cluster: ClusterStatus, columnsOfTerminal: numbe
   );
 }
 
-function comparedText({ divergences, comparedPosition }: ClusterStatus): string {
+function comparedText({ datastore, divergences, comparedPosition }: ClusterStatus): string {
   return divergences === 0
-    ? `equal on a majority up to ${comparedPosition}`
+    ? `equal on ${datastore === undefined ? "a majority" : "other nodes"} up to ${comparedPosition}`
     : `differed ${divergences} times; equal up to ${comparedPosition}`;
 }
 
@@ -231,6 +233,8 @@ function addressText(address: { readonly host: string; readonly port: number } |
 }
 
 function stateOf(node: Row): string {
+  if (node.isSuspected === true) return "suspected";
+  if (node.state === "stopping") return "stopping";
   if (!node.isReachable) return "unreachable";
   const state = node.isReady ? "ready" : (node.phase ?? "starting");
   return node.through === null ? state : `${state}, through ${node.through}`;

@@ -42,7 +42,7 @@ const refusals: Readonly<Record<NodeKind, string>> = {
   cluster: "a cluster with an own log has no such request",
   single: `this server was started alone, so no other node can join its cluster: ${howToFormCluster}`,
   datastore:
-    "this cluster is in a datastore, which has its log and its members: to add or remove a node, start or stop its process",
+    "this cluster is in a datastore, which has its log and its members. To add or remove a node, start or stop its process. To move the data, use a standby or a restore",
 };
 
 /** The longest wait for a new leader. An election takes less time if there is a majority. */

@@ -25,6 +25,8 @@ type View = NonNullable<ClusterNode["view"]>;
 export interface ClusterStatusParts {
   readonly name: string;
   readonly cluster: number;
+  /** The URL of the cluster's datastore, if it has one. */
+  readonly datastore?: string | undefined;
   /** The peer addresses that this process was started with, by name. A single node has no address. */
   readonly listed: ReadonlyMap<string, PeerAddress | undefined>;
   readonly peers: readonly ReachedPeer[];
@@ -37,12 +39,13 @@ export interface ClusterStatusParts {
 }
 
 export function clusterStatus(parts: ClusterStatusParts): ClusterStatus {
-  const { name, cluster, view, waitingFor, removal } = parts;
+  const { name, cluster, datastore, view, waitingFor, removal } = parts;
   const nodes = nodesOf(parts);
   const agreement = parts.node?.openShard?.status.agreement;
   return {
     id: cluster === 0 ? null : clusterText(cluster),
     name,
+    ...(datastore === undefined ? {} : { datastore }),
     waitingFor: waitingFor ?? null,
     ...(removal === undefined ? {} : { removal }),
     role: view?.role ?? "none",
@@ -76,14 +79,12 @@ function nodesOf(parts: ClusterStatusParts): readonly ClusterPeerStatus[] {
   return nodes.toSorted((left, right) => (left.node ?? 0) - (right.node ?? 0) || left.name.localeCompare(right.name));
 }
 
-function nodeStatus(
-  parts: ClusterStatusParts,
-  known: Pick<RegisteredNode, "name" | "node" | "labels"> & {
-    readonly address: PeerAddress | undefined;
-    readonly state?: NodeState;
-  },
-  link: ReachedPeer | undefined,
-): ClusterPeerStatus {
+interface KnownNode extends Pick<RegisteredNode, "name" | "node" | "labels" | "process"> {
+  readonly address: PeerAddress | undefined;
+  readonly state?: NodeState;
+}
+
+function nodeStatus(parts: ClusterStatusParts, known: KnownNode, link: ReachedPeer | undefined): ClusterPeerStatus {
   const { view, own, reports } = parts;
   const isOwn = known.name === parts.name;
   const isReachable = isOwn || link?.reachable === true;
@@ -100,8 +101,7 @@ function nodeStatus(
     member: member ?? null,
     address: known.address === undefined ? null : formatAddress(known.address),
     ...(known.labels === undefined || known.labels.length === 0 ? {} : { labels: known.labels }),
-    membership: view === undefined ? "none" : membershipOf(view.configuration, member),
-    ...(known.state === undefined || known.state === "active" ? {} : { state: known.state }),
+    ...standingOf(known, view === undefined ? "none" : membershipOf(view.configuration, member)),
     isLeader: member !== undefined && view?.leader === member,
     isReachable,
     through: link?.through ?? null,
@@ -117,6 +117,18 @@ function nodeStatus(
     ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
     ...(report?.failing === undefined ? {} : { failingControllers: report.failing }),
     problem: isOwn ? null : (link?.problem ?? null),
+  };
+}
+
+type Standing = Pick<ClusterPeerStatus, "membership" | "state" | "isSuspected">;
+
+/** A node in a datastore has a `process`. It has no vote, and drains only because it is stopping. */
+function standingOf({ state = "active", process }: KnownNode, membership: Standing["membership"]): Standing {
+  if (process === undefined) return { membership, ...(state === "active" ? {} : { state }) };
+  return {
+    membership: "member",
+    ...(state === "active" ? {} : { state: state === "draining" ? "stopping" : state }),
+    ...(process.isSuspected ? { isSuspected: true } : {}),
   };
 }
 
@@ -156,7 +168,9 @@ function planningStatus(
     isPaused,
     // Only the leader of the cluster has remarks.
     remarks: reports.flatMap(({ work }) => work?.remarks ?? []),
-    draining: nodes.filter((each) => each.node !== null && draining.includes(each.node)).map(({ name }) => name),
+    draining: nodes
+      .filter((each) => each.node !== null && each.state !== "stopping" && draining.includes(each.node))
+      .map(({ name }) => name),
     machines,
     autoscale:
       autoscale === null

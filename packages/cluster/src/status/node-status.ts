@@ -79,6 +79,7 @@ const clusterSchema = z
   .object({
     id: z.string().nullable().describe("Hexadecimal; null while the cluster is being formed"),
     name: z.string(),
+    datastore: z.string().exactOptional().describe("Its URL, without a password; absent: the cluster has an own log"),
     waitingFor: z.string().nullable().describe("What this node waits for before it can serve"),
     removal: z.string().exactOptional().describe("Why the node belongs to the cluster no more; absent: it does"),
     role: z.string(),
@@ -94,8 +95,14 @@ const clusterSchema = z
         node: count.nullable().describe("Its number; null: it has none yet"),
         member: count.nullable().describe("The member id of its current disk; null: it has not joined"),
         address: z.string().nullable().describe("For other nodes; null: the node is alone, and listens for none"),
-        membership: z.enum(["voter", "learner", "none"]).describe("A learner receives the log, but does not vote"),
-        state: z.enum(["joining", "draining", "decommissioning", "leaving"]).exactOptional().describe("Absent: active"),
+        membership: z
+          .enum(["voter", "learner", "member", "none"])
+          .describe("A learner receives the log, but does not vote. In a datastore, each node is a member"),
+        state: z
+          .enum(["joining", "draining", "decommissioning", "leaving", "stopping"])
+          .exactOptional()
+          .describe("Absent: active"),
+        isSuspected: z.literal(true).exactOptional().describe("In a datastore: it is evicted unless it answers"),
         isLeader: z.boolean(),
         isReachable: z.boolean().describe("False: it has not been heard for some seconds"),
         through: z
@@ -138,7 +145,7 @@ const clusterSchema = z
         slots: slotsSchema,
         leader: z.string().nullable().describe("null: its log has none at the moment"),
         term: count,
-        replicas: z.array(z.string()).describe("The nodes that store its log"),
+        replicas: z.array(z.string()).describe("The nodes that have it; in a datastore, none while no node has room"),
         move: z
           .object({
             phase: z.enum(["copying", "releasing"]).describe("While it is copying, it can be cancelled"),

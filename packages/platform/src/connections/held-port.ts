@@ -6,6 +6,9 @@ import type { Server } from "node:http";
 import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
 import { listenOn } from "../process/listen-failure.ts";
 
+/** A node opens this port first, so this is what a second one on the same machine is told. */
+const portFlags = "--http-port, or all ports at once with --resp-port";
+
 /** The number of connections that may wait: enough for probes and early clients. Any more are closed. */
 const waitingMax = 1_024;
 
@@ -32,7 +35,7 @@ export class HeldPort {
       socket.on("error", () => waiting.delete(socket));
     });
     listener.maxConnections = waitingMax;
-    await listenOn(listener, "--http-port", bind, port);
+    await listenOn(listener, portFlags, bind, port);
     // A connection that cannot be accepted must not end the process.
     listener.on("error", () => undefined);
     return new HeldPort(bind, listener, waiting);

@@ -214,7 +214,41 @@ function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undef
   );
 }
 
+/** In a datastore, no number of nodes is too small. A shard only needs one node, and clients a way to it. */
+function healthInDatastore({ name, nodes, shards }: ClusterStatus, isWell: boolean): NodeHealth {
+  const waiting = (why: string): NodeHealth => ({
+    acceptsChanges: false,
+    sentence: `Some changes are waiting, because ${why}`,
+  });
+  const orphans = shards.filter(({ replicas }) => replicas.length === 0).map(({ shard }) => shard);
+  if (orphans.length > 0)
+    return waiting(
+      `no node has enough free memory for ${shardNames(orphans)}. Nothing is lost: start a node that has.`,
+    );
+  const away = nodes.filter(({ isReachable }) => !isReachable);
+  const suspected = nodes.filter(({ isSuspected }) => isSuspected);
+  const inState = (wanted: ClusterPeerStatus["state"]): readonly ClusterPeerStatus[] =>
+    nodes.filter((node) => node.state === wanted && !suspected.includes(node));
+  const unlinked = inState(undefined).filter((node) => away.includes(node));
+  const unready = inState(undefined).filter((node) => !away.includes(node) && !node.isReady);
+  const told: readonly (readonly [readonly ClusterPeerStatus[], string])[] = [
+    [suspected, "suspected of having failed, and about to be evicted"],
+    [unlinked, `not reachable from ${name}: check the network, --peer-port and --advertise`],
+    [unready, "not ready"],
+    [inState("joining"), "starting"],
+    [inState("stopping"), "stopping"],
+  ];
+  const remarks = told.flatMap(([some, text]) => (some.length === 0 ? [] : `${names(some)} ${is(some)} ${text}`));
+  const isAway = (replica: string): boolean => away.some((node) => node.name === replica);
+  const far = shards.filter(({ replicas }) => replicas.every(isAway)).map(({ shard }) => shard);
+  if (far.length > 0) return waiting(`${name} reaches no node with ${shardNames(far)}: ${remarks.join("; ")}.`);
+  if (remarks.length > 0)
+    return { acceptsChanges: true, sentence: `The cluster accepts changes, but ${remarks.join("; ")}.` };
+  return { acceptsChanges: true, sentence: relayOf({ name, nodes }) ?? readyText(nodes.length, isWell) };
+}
+
 function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: boolean): NodeHealth {
+  if (cluster.datastore !== undefined) return healthInDatastore(cluster, isWell);
   const leaderless = isKeptHere ? cluster.shards.filter(({ leader }) => leader === null).map(({ shard }) => shard) : [];
   if (leaderless.length > 0) {
     const which = cluster.shards.length === 1 ? "the cluster has" : `${shardNames(leaderless)} ${have(leaderless)}`;
@@ -261,7 +295,7 @@ function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly Cl
 }
 
 /** Describes the nodes that are reachable only through a relay. Returns undefined if there are none. */
-function relayOf({ name, nodes }: ClusterStatus): string | undefined {
+function relayOf({ name, nodes }: Pick<ClusterStatus, "name" | "nodes">): string | undefined {
   const far = nodes.filter(({ through }) => through !== null);
   const [first] = far;
   if (first === undefined) return undefined;

@@ -236,6 +236,7 @@ class ClusterRuntime implements NodeRuntime {
     return clusterStatus({
       name: this.#name,
       cluster: this.#membership?.cluster ?? 0,
+      datastore: this.#options.configuration.datastore?.text,
       listed: this.#control.startMode.listed,
       peers: this.#clusterPeers?.peers ?? [],
       node: node?.openShard === undefined ? undefined : node,
@@ -401,8 +402,11 @@ class ClusterRuntime implements NodeRuntime {
   async #enterDatastore(engine: ServiceEngineName, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
     const { configuration, log } = this.#options;
     const service = await this.#openServices(undefined).service(engine);
-    const onDamage = ({ message }: QuipuError): void =>
-      log.error({ error: message }, "a log in the datastore is damaged");
+    // A node that has served keeps running. Otherwise a supervisor would start one that has forgotten what is missing.
+    const onDamage = (error: QuipuError): void => {
+      if (this.#start.hasServed) log.error({ error: error.message }, "a log in the datastore is damaged");
+      else this.#start.fail(this.#withAdvice(error));
+    };
     const own = {
       hasSecret: configuration.cluster?.secret !== undefined,
       memoryBytes: Math.floor(memoryBytesOf(configuration)),
@@ -479,7 +483,11 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   #withAdvice(error: unknown): unknown {
-    return this.#isPrivate ? withAdvice(error) : error;
+    if (this.#isPrivate) return withAdvice(error);
+    const isDamaged = error instanceof QuipuError && error.code === "LOG_CORRUPT";
+    if (!isDamaged || this.#options.configuration.datastore === undefined) return error;
+    const advice = "For the ways out, see docs/operate/datastore.md#when-a-node-does-not-start";
+    return new QuipuError("LOG_CORRUPT", `${error.message.replace(/\.$/, "")}. ${advice}`, { cause: error });
   }
 
   /**

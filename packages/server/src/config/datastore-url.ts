@@ -64,8 +64,9 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
   const parameters = new URLSearchParams(query);
   const prefix = parameters.get("schema") ?? undefined;
   parameters.delete("schema");
+  const text = prefix === undefined ? common.text : `${common.text}?schema=${prefix}`;
   const rest = parameters.size === 0 ? "" : `?${parameters.toString()}`;
-  return { ...common, endpoints: servers.map((server) => `postgres://${login}${server}${path}${rest}`), prefix };
+  return { ...common, text, endpoints: servers.map((server) => `postgres://${login}${server}${path}${rest}`), prefix };
 }
 
 /** Returns the settings for connecting to a datastore. `password` and `tls` are those of the other settings. */

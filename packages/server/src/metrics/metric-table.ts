@@ -157,12 +157,15 @@ const cluster: Families = [
       ],
     },
   ),
-  ...of((f) => f.status?.cluster, {
-    quipu_voters: ["Nodes that vote.", (c) => voters(c).length],
+  ...of(({ status }) => (status?.cluster?.datastore === undefined ? status?.cluster : undefined), {
+    quipu_voters: ["Nodes that vote. Absent in a datastore.", (c) => voters(c).length],
     quipu_voters_reachable: [
       "Nodes that vote and that this node reaches, itself included. Changes need more than half of them.",
       (c) => voters(c).filter((n) => n.isReachable).length,
     ],
+  }),
+  ...of((f) => f.status?.cluster, {
+    quipu_nodes: ["Nodes that belong to the cluster.", (c) => c.nodes.length],
     quipu_nodes_wanted: [
       "Nodes that the cluster should have, if quipu cluster autoscale was used. All nodes of the cluster report the same number.",
       (c) => c.planning.autoscale?.wanted,
@@ -178,6 +181,10 @@ const cluster: Families = [
     { node: (n) => n.name },
     {
       quipu_peer_reachable: ["1 while this node can reach the other node.", (n) => n.isReachable],
+      quipu_peer_suspected: [
+        "Only in a datastore: 1 while the other node is suspected, and about to be evicted.",
+        (n) => (n.membership === "member" ? n.isSuspected === true : undefined),
+      ],
       quipu_peer_relayed: [
         "1 while a third node relays between this node and the other one, because their connection is broken.",
         (n) => n.through !== null,

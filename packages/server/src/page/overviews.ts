@@ -268,6 +268,7 @@ function clusterSection({
     name: cluster?.name ?? `node ${node}`,
     version,
     engine,
+    datastore: cluster?.datastore,
     keys: shards.reduce((sum, { keys }) => sum + keys, 0),
     capacity,
     respPort: endpoints.resp.port,
@@ -284,6 +285,7 @@ function clusterSection({
         isReady,
         membership,
         isDrained,
+        isSuspected: peer.isSuspected,
         commandsPerSecond,
         lag,
         problem,
@@ -319,7 +321,8 @@ function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Reme
   // This node was removed, so nothing is wrong with the nodes that it cannot reach.
   if (cluster?.removal !== undefined) return [];
   const away = (cluster?.nodes ?? []).filter(({ isReachable }) => !isReachable);
-  if (away.length > 0) {
+  // In a datastore, a lost node needs no command.
+  if (away.length > 0 && cluster?.datastore === undefined) {
     const starts = away.map(({ name }) => {
       const when = `On the machine of ${name}, with the settings of its last start`;
       return { when, command: "quipu start --data DIR", asksNode: false };
