@@ -8,13 +8,16 @@
  * `-- --budgets` streams the jobs of 3,000 customers over the end of a period, with the same faults. `-- --grow` lets a
  * cluster grow from one process to five and shrink to three, while the load rises and falls. `-- --disaster` kills a
  * cluster that archives its changes, deletes its disks, and restores it from the archive. `-- --paused-owner` shows how
- * a paused owner of a lock writes too late, and how a fence prevents it. Exit codes: 0 all counters are equal; 1 one
+ * a paused owner of a lock writes too late, and how a fence prevents it. `-- --datastore [URL]` lets a cluster in
+ * PostgreSQL grow to four nodes, kills them all, deletes their directories, and starts a new one. Exit codes: 0 all counters are equal; 1 one
  * differs, or an error occurred; 2 wrong arguments.
  */
 import { statSync } from "node:fs";
 import { parseArgs } from "node:util";
+import { QuipuError } from "@quipu/core";
 import { type BankResult, runBank } from "@quipu/examples/bank";
 import { runBudgets } from "@quipu/examples/budgets";
+import { type DatastoreResult, datastoreProblem, runDatastore } from "@quipu/examples/datastore";
 import { DemoResources, type DemoResult, runDemo } from "@quipu/examples/demo";
 import { type DisasterResult, runDisaster } from "@quipu/examples/disaster";
 import { describeGrowEvent, type GrowResult, runGrow } from "@quipu/examples/grow";
@@ -37,7 +40,7 @@ const differencesShownMax = 10;
 
 function usage(problem: string): never {
   console.error(
-    `${problem}\nnpm run demo -- [--tour] [--input FILE] [--hits N] [--seed N]\n             -- --bank [--commit-protocol 2pc|3pc] [--transfers N] [--seed N]\n             -- --sale [--buyers N] [--seed N]\n             -- --budgets [--seed N]\n             -- --grow [--seed N]\n             -- --disaster [--seed N]\n             -- --paused-owner`,
+    `${problem}\nnpm run demo -- [--tour] [--input FILE] [--hits N] [--seed N]\n             -- --bank [--commit-protocol 2pc|3pc] [--transfers N] [--seed N]\n             -- --sale [--buyers N] [--seed N]\n             -- --budgets [--seed N]\n             -- --grow [--seed N]\n             -- --disaster [--seed N]\n             -- --datastore [postgres://USER@HOST/DATABASE] [--seed N]\n             -- --paused-owner`,
   );
   process.exit(2);
 }
@@ -53,6 +56,9 @@ interface Arguments {
   readonly isGrow: boolean;
   readonly isDisaster: boolean;
   readonly isPausedOwner: boolean;
+  readonly isDatastore: boolean;
+  /** The URL after `--datastore`, if there is one. */
+  readonly url: string | undefined;
   readonly buyers: number;
   readonly transfers: number;
   readonly commitProtocol: string;
@@ -60,7 +66,8 @@ interface Arguments {
 
 function readArguments(): Arguments {
   try {
-    const { values } = parseArgs({
+    const { values, positionals } = parseArgs({
+      allowPositionals: true,
       options: {
         input: { type: "string" },
         hits: { type: "string" },
@@ -73,6 +80,7 @@ function readArguments(): Arguments {
         budgets: { type: "boolean", default: false },
         grow: { type: "boolean", default: false },
         disaster: { type: "boolean", default: false },
+        datastore: { type: "boolean", default: false },
         "paused-owner": { type: "boolean", default: false },
         "commit-protocol": { type: "string", default: "2pc" },
       },
@@ -91,13 +99,17 @@ function readArguments(): Arguments {
     const isCounting = values.tour || values.input !== undefined;
     const isPausedOwner = values["paused-owner"];
     const kinds = [values.bank, values.sale, values.budgets, values.grow, values.disaster, isPausedOwner, isCounting];
-    if (kinds.filter(Boolean).length > 1)
+    if ([...kinds, values.datastore].filter(Boolean).length > 1)
       usage(
-        "choose one of --bank, --sale, --budgets, --grow, --disaster, --paused-owner, and counting with --tour or --input",
+        "choose one of --bank, --sale, --budgets, --grow, --disaster, --datastore, --paused-owner, and counting with --tour or --input",
       );
+    const [url] = positionals;
+    if (positionals.length > (values.datastore ? 1 : 0)) usage("only --datastore takes a URL");
+    const problem = values.datastore ? datastoreProblem(url) : undefined;
+    if (problem !== undefined) usage(problem);
     const { input: file, tour: isTour, bank: isBank, sale: isSale, grow: isGrow, disaster: isDisaster } = values;
     const kind = { isTour, isBank, isSale, isBudgets: values.budgets, isGrow, isDisaster, isPausedOwner };
-    return { input: file, hits, seed, ...kind, buyers, transfers, commitProtocol };
+    return { input: file, hits, seed, ...kind, isDatastore: values.datastore, url, buyers, transfers, commitProtocol };
   } catch (error) {
     return usage((error as Error).message);
   }
@@ -179,9 +191,20 @@ function reportSale(result: SaleResult): void {
 }
 
 function reportGrow(result: GrowResult): void {
-  const { additions, counters, seconds, events, failures, differences } = result;
+  const { additions, seconds, events } = result;
   console.log(`\n${formatCount(additions)} additions in ${seconds.toFixed(0)} s, through all of this:`);
   for (const event of events) console.log(`  ${event.what}: ${describeGrowEvent(event)}`);
+  reportLedger(result);
+}
+
+function reportDatastore(result: DatastoreResult): void {
+  const { additions, scriptCalls, seconds } = result;
+  const scripts = `${formatCount(scriptCalls)} calls of a script over two keys`;
+  console.log(`\n${formatCount(additions)} additions and ${scripts} in ${seconds.toFixed(0)} s`);
+  reportLedger(result);
+}
+
+function reportLedger({ counters, failures, differences }: GrowResult | DatastoreResult): void {
   console.log(failures.length === 0 ? "every request was answered" : `${failures.length} requests got an error:`);
   for (const failure of new Set(failures.slice(0, differencesShownMax))) console.log(`  ${failure}`);
   if (differences.length === 0) {
@@ -225,6 +248,8 @@ const {
   isGrow,
   isDisaster,
   isPausedOwner,
+  isDatastore,
+  url,
   buyers,
   transfers,
   commitProtocol,
@@ -233,9 +258,14 @@ const resources = new DemoResources();
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
   process.once(signal, () => {
     resources.dispose();
-    process.exit(signal === "SIGINT" ? 130 : 143);
+    void removeDatabase().then(() => process.exit(signal === "SIGINT" ? 130 : 143));
   });
 }
+
+async function removeDatabase(): Promise<void> {
+  await resources.removeDatabase?.().catch((error: unknown) => console.error((error as Error).message));
+}
+
 async function showBank(): Promise<boolean> {
   console.log(`moving money between ${formatCount(bankAccounts)} accounts (seed ${seed}, ${commitProtocol})`);
   const options = { accounts: bankAccounts, shards: bankShards, transfers, seed, commitProtocol };
@@ -294,6 +324,12 @@ async function showDisaster(): Promise<boolean> {
   return result.differences.length === 0;
 }
 
+async function showDatastore(): Promise<boolean> {
+  const result = await runDatastore({ url, seed, output: process.stdout }, resources);
+  reportDatastore(result);
+  return result.differences.length === 0 && result.failures.length === 0;
+}
+
 async function showPausedOwner(): Promise<boolean> {
   console.log("two workers take payments from one account, one at a time\n");
   const result = await runPausedOwner(process.stdout, resources);
@@ -316,6 +352,7 @@ function show(): Promise<boolean> {
   if (isSale) return showSale();
   if (isBudgets) return showBudgets();
   if (isGrow) return showGrow();
+  if (isDatastore) return showDatastore();
   if (isPausedOwner) return showPausedOwner();
   return isDisaster ? showDisaster() : showCounting();
 }
@@ -323,10 +360,11 @@ function show(): Promise<boolean> {
 try {
   process.exitCode = (await show()) ? 0 : 1;
 } catch (error) {
-  console.error(error);
+  console.error(error instanceof QuipuError ? error.message : error);
   process.exitCode = 1;
 } finally {
   await resources.client?.close().catch(() => undefined);
   await resources.services?.stop().catch(() => undefined);
   resources.dispose();
+  await removeDatabase();
 }

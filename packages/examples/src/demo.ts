@@ -77,6 +77,8 @@ export class DemoResources {
   cluster: LocalCluster | undefined;
   client: Client | undefined;
   services: Services | undefined;
+  /** Removes what the demo has put into a database. Call it after {@link dispose}, when no node writes any more. */
+  removeDatabase: (() => Promise<void>) | undefined;
   /** Other child processes. Some of them may be paused. */
   readonly children: ChildProcess[] = [];
 

@@ -1,9 +1,12 @@
 /** A short version of the demo: kills, restarts, pauses, compares. */
 import path from "node:path";
 import { existsSync, writeFileSync } from "node:fs";
+import { postgresMissing, startPostgres } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { afterAll, expect, test } from "vitest";
+import pg from "pg";
+import { afterAll, expect, onTestFinished, test } from "vitest";
 import { runBudgets } from "../src/budgets.ts";
+import { runDatastore } from "../src/datastore.ts";
 import { DemoResources, type DemoResult, runDemo } from "../src/demo.ts";
 import { runDisaster } from "../src/disaster.ts";
 
@@ -50,6 +53,27 @@ test("a cluster whose disks are deleted is restored from its archive", async () 
   expect(restored).toBeGreaterThan(0);
   expect(restored).toBeLessThanOrEqual(sales + 16);
 });
+
+test.skipIf(postgresMissing() !== undefined)(
+  "a cluster in the user's PostgreSQL loses all its nodes, is exact, and leaves nothing there",
+  { timeout: 300_000 },
+  async () => {
+    const postgres = await startPostgres();
+    onTestFinished(() => postgres.stop());
+    const [url] = postgres.endpoints;
+    const resources = new DemoResources();
+    opened.push(resources);
+    const result = await runDatastore({ url, seed: 1, output: { write: () => true } }, resources);
+    expect(result).toMatchObject({ failures: [], differences: [] });
+    expect(result.counters).toBeGreaterThan(100);
+    await resources.removeDatabase?.();
+    const client = new pg.Client(url);
+    await client.connect();
+    const { rows } = await client.query("SELECT nspname FROM pg_namespace WHERE nspname LIKE 'quipu%'");
+    await client.end();
+    expect(rows).toEqual([]);
+  },
+);
 
 test("jobs over the end of a period and of their grants: the ledger agrees", async () => {
   const resources = new DemoResources();

@@ -3,8 +3,9 @@
  * on its disk. Also starts PgBouncer, which shares a few server connections among many clients.
  */
 import { execFile } from "node:child_process";
+import { existsSync, readdirSync, realpathSync } from "node:fs";
 import { chown, cp, mkdir, readFile, rm, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { freePort, freePorts } from "@quipu/platform/process/free-port";
 import { findProgram, ServerProcess } from "@quipu/platform/process/server-process";
@@ -48,13 +49,24 @@ export interface PgBouncer {
   stop(): Promise<void>;
 }
 
-const programs = "/usr/lib/postgresql/15/bin";
+const programs = findPrograms();
 const run = promisify(execFile);
 const startTimeoutMs = 60_000;
 
+/** Debian has the programs of each version in a directory of its own. Other systems have them in PATH. */
+function findPrograms(): string {
+  const debian = "/usr/lib/postgresql";
+  const versions = existsSync(debian)
+    ? readdirSync(debian).toSorted((left, right) => Number(right) - Number(left))
+    : [];
+  const candidates = [...versions.map((version) => join(debian, version, "bin", "initdb")), "initdb"];
+  const initdb = candidates.map((each) => findProgram(each)).find((each) => each !== undefined);
+  return initdb === undefined ? debian : dirname(realpathSync(initdb));
+}
+
 /** A reason to skip a test; undefined if PostgreSQL is installed. */
 export function postgresMissing(): string | undefined {
-  return findProgram(join(programs, "postgres")) === undefined ? "PostgreSQL 15 is not installed" : undefined;
+  return findProgram(join(programs, "postgres")) === undefined ? "PostgreSQL is not installed" : undefined;
 }
 
 const pgBouncer = "/usr/sbin/pgbouncer";

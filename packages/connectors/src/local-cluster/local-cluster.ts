@@ -15,6 +15,8 @@ export interface LocalClusterOptions {
   /** The directory that holds the cluster secret and a data directory for each node. */
   readonly directory: string;
   readonly nodes: number;
+  /** The URL of the cluster's datastore. Its nodes can be started in any order, and their directories are only caches. */
+  readonly datastore?: string;
   /** The ports of the first node. Each further node adds 10. By default, free ports are used. */
   readonly firstPorts?: {
     readonly resp: number;
@@ -80,8 +82,8 @@ export class LocalCluster {
     }
     // Include nodes that joined in an earlier run, since some shards may be only on them.
     const numbers = readdirSync(options.directory).map((name) => Number(/^n(\d+)$/.exec(name)?.[1] ?? 0));
-    if ((options.initialMembers ?? options.nodes) === 1 && numbers.every((each) => each === 0))
-      await createFirstNode(cluster.node("n1").dataDirectory);
+    const startsAlone = options.datastore === undefined && (options.initialMembers ?? options.nodes) === 1;
+    if (startsAlone && numbers.every((each) => each === 0)) await createFirstNode(cluster.node("n1").dataDirectory);
     for (const number of numbers.filter((each) => each > options.nodes).toSorted((left, right) => left - right)) {
       cluster.#joined = number - options.nodes - 1;
       await cluster.prepareJoiner();
@@ -223,7 +225,9 @@ async function prepareNode(
   secretFile: string,
   { name, index, peerPort, peerArguments }: Site,
 ): Promise<LocalNode> {
-  const { directory, firstPorts, environment, program, startTimeoutMs } = options;
+  const { directory, datastore, firstPorts, program, startTimeoutMs } = options;
+  // The URL may have a password, which must not be on a command line.
+  const environment = { ...options.environment, ...(datastore === undefined ? {} : { QUIPU_DATASTORE: datastore }) };
   const dataDirectory = path.join(directory, name);
   const server: ChildServerOptions = {
     dataDirectory,
@@ -235,12 +239,14 @@ async function prepareNode(
           clusterPort: firstPorts.cluster + index * portStep,
         }),
     extraArguments: [
-      ...["--name", name, "--cluster-secret-file", secretFile, "--peer-port", String(peerPort)],
-      ...peerArguments,
+      ...["--name", name, "--peer-port", String(peerPort)],
+      ...(datastore === undefined
+        ? ["--cluster-secret-file", secretFile, ...peerArguments]
+        : ["--advertise", "127.0.0.1"]),
       ...(options.extraArguments ?? []),
       ...(options.argumentsOf?.(name) ?? []),
     ],
-    ...(environment === undefined ? {} : { environment }),
+    environment,
     ...(program === undefined ? {} : { program }),
     ...(startTimeoutMs === undefined ? {} : { startTimeoutMs }),
   };
@@ -315,6 +321,11 @@ export class ChildServer {
 
   get isRunning(): boolean {
     return this.#process?.isRunning ?? false;
+  }
+
+  /** The most recent lines of the current process' log. */
+  get log(): string {
+    return this.#started().stderr;
   }
 
   /** Resolves when the current process has ended, for whatever reason. */
