@@ -1,0 +1,150 @@
+/** What a new user gets wrong with `quipu start --datastore`. Each error has a way out, and the test takes it. */
+import { mkdirSync, readdirSync } from "node:fs";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import { freePorts, type Postgres, postgresMissing, ServerProcess, startPostgres } from "@quipu/processes";
+import { testCertificates } from "@quipu/testkit/fixtures/certificates";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import pg from "pg";
+import { quipuCommand } from "quipudb/quipu-command";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { timeoutMs } from "./datastore-processes.ts";
+
+const root = temporaryDirectory();
+const temporary = path.join(root, "tmp");
+let postgres: Postgres;
+let ports: readonly number[];
+
+/** Starts `quipu start` on the ports of this file, which `flags` can override. */
+function start(flags: readonly string[], environment: Readonly<Record<string, string>> = {}): ServerProcess {
+  const own = ["resp", "http", "cluster", "peer"].flatMap((name, at) => [`--${name}-port`, String(ports[at])]);
+  const server = new ServerProcess({
+    ...{ name: "quipu start", program: quipuCommand, arguments: ["start", ...own, ...flags] },
+    environment: { TMPDIR: temporary, QUIPU_PEER_BIND: "127.0.0.1", ...environment },
+  });
+  onTestFinished(async () => void (await server.stop("SIGKILL")));
+  return server;
+}
+
+async function expectRefusal(server: ServerProcess, message: RegExp): Promise<void> {
+  await expect(untilSaid(server, /is ready/)).rejects.toThrow("ended with code");
+  const { code, stderr } = await server.exited;
+  expect(stderr.trim().split("\n").at(-1)).toMatch(message);
+  expect(code).toBeOneOf([1, 2]);
+}
+
+function untilSaid(server: ServerProcess, text: RegExp): Promise<void> {
+  return server.untilReady(() => text.test(server.stdout + server.stderr), timeoutMs);
+}
+
+/** Waits until the server is ready, counts once, and ends the server. Resolves to the count. */
+async function count(server: ServerProcess, signal: NodeJS.Signals = "SIGINT"): Promise<unknown> {
+  await untilSaid(server, /is ready/);
+  const reply = await RawConnection.askOnce(ports[0] as number, "INCR", "visits");
+  expect(await server.stop(signal)).toMatchObject(signal === "SIGKILL" ? { signal } : { code: 0 });
+  return reply;
+}
+
+async function sql(text: string): Promise<void> {
+  const client = new pg.Client(postgres.endpoints[0]);
+  await client.connect();
+  await client.query(text).finally(() => client.end());
+}
+
+const inSchema = (schema: string): readonly string[] => ["--datastore", `${postgres.endpoints[0]}?schema=${schema}`];
+
+describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { timeout: 2 * timeoutMs }, () => {
+  let authority = "";
+
+  beforeAll(async () => {
+    const certificates = await testCertificates(path.join(root, "tls"), "db");
+    authority = path.join(certificates.directory("db"), "ca.crt");
+    postgres = await startPostgres({
+      tls: { certificate: certificates.read("db", "tls.crt"), key: certificates.read("db", "tls.key") },
+      access: ["hostssl all quipu 127.0.0.1/32 scram-sha-256", "host all quipu 127.0.0.1/32 reject"],
+    });
+    ports = await freePorts(5);
+    mkdirSync(temporary);
+  }, timeoutMs);
+
+  afterAll(() => postgres?.stop());
+
+  test("leads from a wrong URL to an ordinary role with a password and TLS", async () => {
+    await sql("CREATE ROLE quipu LOGIN PASSWORD 'p@ss/word'; ALTER ROLE quipu SET default_transaction_read_only = on");
+    const server = `postgres://quipu@127.0.0.1:${postgres.ports[0]}`;
+    const tls = `sslmode=verify-full&sslrootcert=${authority}`;
+    const at = (url: string, password = "p@ss/word"): ServerProcess =>
+      start(["--datastore", url], { QUIPU_DATASTORE_PASSWORD: password });
+    await expectRefusal(at("127.0.0.1:5432"), /expected postgres:\/\/user@host\/database/);
+    await expectRefusal(at(`${server}/postgres?search_path=shop`), /supported parameters: schema, sslmode/);
+    await expectRefusal(at(`${server}/postgres`), /check the user and sslmode in the URL/);
+    await expectRefusal(at(`${server}/postgres?${tls}`, "wrong"), /check the user and the password/);
+    await expectRefusal(at(`${server}/shop?${tls}`), /check the database in the URL/);
+    // A database can be read-only for a while, so the node waits.
+    const waiting = at(`${server}/postgres?${tls}`);
+    await untilSaid(waiting, /turn default_transaction_read_only off/);
+    await sql("ALTER ROLE quipu RESET default_transaction_read_only");
+    await expectRefusal(waiting, /CREATE SCHEMA name AUTHORIZATION role/);
+    await sql("CREATE SCHEMA quipu AUTHORIZATION quipu; CREATE TABLE quipu.orders (id int)");
+    await expectRefusal(at(`${server}/postgres?${tls}`), /did not create \(orders\): choose an empty schema/);
+    await sql("CREATE SCHEMA counters AUTHORIZATION quipu");
+    const right = at(`${server}/postgres?${tls}&schema=counters`);
+    expect(await count(right)).toBe(1);
+    expect(right.stderr).not.toContain("p@ss");
+  });
+
+  test("waits at a wrong address, and ends on Ctrl-C while it waits for the database or for dead nodes", async () => {
+    const wrong = start(["--datastore", `postgres://quipu@127.0.0.1:${ports[4]}/shop`]);
+    await untilSaid(wrong, /check the host and port in the URL/);
+    const readiness = async (): Promise<unknown> => (await fetch(`http://127.0.0.1:${ports[1]}/readyz`)).text();
+    await expect.poll(readiness, { timeout: timeoutMs }).toContain("check the host and port in the URL");
+    expect(await wrong.stop("SIGINT")).toMatchObject({ code: 0, stdout: "" });
+    expect(await count(start([...inSchema("stops"), "--name", "a"]), "SIGKILL")).toBe(1);
+    for (const [flags, stage] of [
+      [["--name", "a"], /postgresql/],
+      [[], /in the cluster/],
+    ] as const) {
+      const server = start([...inSchema("stops"), ...flags]);
+      await untilSaid(server, stage);
+      expect(await server.stop("SIGINT")).toMatchObject({ code: 0 });
+    }
+    expect(await count(start(inSchema("stops")))).toBe(2);
+    expect(readdirSync(temporary), "the caches, also that of the killed node").toEqual([]);
+  });
+
+  test("refuses a port that is taken, and a data directory of the other kind", async () => {
+    const [own, cache] = [path.join(root, "own"), path.join(root, "cache")];
+    const other = await ChildServer.start({ dataDirectory: own, httpPort: ports[1] as number });
+    onTestFinished(() => other.killNow());
+    await expectRefusal(start(inSchema("kinds")), /is in use by another process.* --resp-port/);
+    await other.stop("SIGTERM");
+    await expectRefusal(start([...inSchema("kinds"), "--data", own]), /Start it without --datastore/);
+    expect(await count(start([...inSchema("kinds"), "--data", cache]))).toBe(1);
+    await expectRefusal(start(["--data", cache]), /Start it with the --datastore of that cluster/);
+    await expectRefusal(start([...inSchema("mistyped"), "--data", cache]), /has no cluster\. Check --datastore/);
+    expect(await count(start([...inSchema("kinds"), "--data", cache]))).toBe(2);
+  });
+
+  test("is never ready beside deleted or changed rows, and goes on when they are back", async () => {
+    expect(await count(start(inSchema("rows")))).toBe(1);
+    const ofShard = "log NOT LIKE 'metadata%'";
+    const damages = [
+      ["registers", "true", "DELETE FROM rows.registers"],
+      ["logs", ofShard, "DELETE FROM rows.logs"],
+      ["batches", ofShard, "DELETE FROM rows.batches"],
+      ["batches", `${ofShard} AND number = 1`, "DELETE FROM rows.batches"],
+      [
+        "batches",
+        `${ofShard} AND number = 1`,
+        "UPDATE rows.batches SET bytes = set_byte(bytes, 30, get_byte(bytes, 30) # 1)",
+      ],
+    ] as const;
+    for (const [table, where, damage] of damages) {
+      await sql(`CREATE TABLE saved AS SELECT * FROM rows.${table} WHERE ${where}; ${damage} WHERE ${where}`);
+      await expectRefusal(start(inSchema("rows")), /#when-a-node-does-not-start \[LOG_CORRUPT\]$/);
+      await sql(`DELETE FROM rows.${table} WHERE ${where}; INSERT INTO rows.${table} TABLE saved; DROP TABLE saved`);
+    }
+    expect(await count(start(inSchema("rows")))).toBe(2);
+  });
+});
