@@ -255,8 +255,10 @@ const {
   commitProtocol,
 } = readArguments();
 const resources = new DemoResources();
+const interruption = new AbortController();
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
   process.once(signal, () => {
+    interruption.abort();
     resources.dispose();
     void removeDatabase().then(() => process.exit(signal === "SIGINT" ? 130 : 143));
   });
@@ -360,7 +362,8 @@ function show(): Promise<boolean> {
 try {
   process.exitCode = (await show()) ? 0 : 1;
 } catch (error) {
-  console.error(error instanceof QuipuError ? error.message : error);
+  // After Ctrl-C, the demo fails only because its nodes were killed.
+  if (!interruption.signal.aborted) console.error(error instanceof QuipuError ? error.message : error);
   process.exitCode = 1;
 } finally {
   await resources.client?.close().catch(() => undefined);

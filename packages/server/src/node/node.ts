@@ -164,7 +164,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     runtime.announce(endpoints, false);
     await closers.closeAll();
     if (watch.lost !== undefined) throw watch.lost;
-    log.info({}, `stopped; everything acknowledged is ${configuration.datastore ? "in the datastore" : "on disk"}`);
+    log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");
   };
   return { dataDirectory: runtime.dataDirectory, endpoints, status, close };
 }
