@@ -38,7 +38,7 @@ export class Nodes {
       await cluster.stop("SIGKILL");
       directory.remove();
     });
-    await cluster.startInitialMembers(1);
+    await cluster.node("n1").server.restart();
     return new Nodes(cluster);
   }
 

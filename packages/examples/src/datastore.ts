@@ -62,7 +62,7 @@ export async function runDatastore(options: DatastoreOptions, resources: DemoRes
     extraArguments: ["--log-level", "error", "--shards", String(shards)],
   });
   resources.cluster = cluster;
-  await cluster.startInitialMembers(1);
+  await cluster.node("n1").server.restart();
   output.write(`watch it in a browser: ${cluster.node("n1").server.httpUrl}/\n`);
   const client = await connect(cluster.url, { requestTimeoutMs: timeoutMs });
   resources.client = client;
