@@ -10,6 +10,7 @@ export {
   type SharedArchive,
 } from "./archive/archiver.ts";
 export { type BackupKey, type BackupLocation, errorText, type OnRead, parseTime } from "./common/context.ts";
+export { adoptCluster } from "./datastore/adoption.ts";
 export { archivedShards, ArchiveFiles, plainFileNotes } from "./files/archive-files.ts";
 export { BackupFiles, BackupWriter, type ListedBackup, timeOf } from "./files/backup-files.ts";
 export { backupsOfCluster, type ClusterSelector } from "./files/cluster-choice.ts";
@@ -44,7 +45,7 @@ export { RestorePointWatch } from "./node/restore-point.ts";
 export { planRecovery, recoverInto, type RecoveryPlan } from "./recovery/recovery.ts";
 export type { NewClusterPorts } from "./restore/new-cluster.ts";
 export { type Chosen, RestoreChoice, type RestoreSelector } from "./restore/restore-choice.ts";
-export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./restore/restore.ts";
+export { restoreBackup, type RestoreBackupOptions, type RestoreReport, restoreStates } from "./restore/restore.ts";
 export { lastSystemState, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
 export { verifyBackup } from "./restore/verify.ts";
 export { createBackup } from "./source/create.ts";

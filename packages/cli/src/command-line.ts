@@ -19,6 +19,7 @@ export const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new M
   ["engine", async () => (await import("./commands/engine.ts")).engineCommand()],
   ["backup", async () => (await import("./commands/backup.ts")).backupCommand()],
   ["restore", async () => (await import("./commands/restore.ts")).restoreCommand()],
+  ["datastore", async () => (await import("./commands/datastore.ts")).datastoreCommand()],
   ["gateway", async () => (await import("./commands/gateway.ts")).gatewayCommand()],
   ["rules", async () => (await import("./commands/rules.ts")).rulesCommand()],
   ["lock", async () => (await import("./commands/lock.ts")).lockCommand()],

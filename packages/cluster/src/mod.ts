@@ -18,6 +18,15 @@ export type { ClusterMembership } from "./bootstrap/membership.ts";
 export { prepareCluster, type PrepareClusterOptions } from "./bootstrap/prepare.ts";
 export { drawCluster } from "./bootstrap/protocol.ts";
 export { BootstrapResponder, type BootstrapResponderOptions } from "./bootstrap/responder.ts";
+export type { Datastore } from "./datastore/datastore.ts";
+export {
+  checkImport,
+  importCluster,
+  type ImportOptions,
+  replaceCluster,
+  type ShardStates,
+} from "./datastore/import.ts";
+export { storedEnd, storedRecords } from "./datastore/stored-logs.ts";
 export { defaultMembershipSettings, MustRejoin } from "./datastore/membership.ts";
 export type { ReachedPeer } from "./peers/control-channel.ts";
 export type { ClusterOptions, ControlPaces, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
@@ -56,6 +65,7 @@ export type {
   ClusterFailpoints,
   ClusterNodeOptions,
   ClusterNodeSettings,
+  DatastoreArchiving,
   DatastoreMember,
   NodeOptions,
 } from "./node/cluster-node-options.ts";

@@ -10,6 +10,8 @@ export interface PeerSelf {
   readonly cluster: number;
   /** The number of the node, or 0 if it has none yet. */
   readonly node: number;
+  /** Tells this process from others with the same name and number. If absent, the links draw one. */
+  readonly process?: number | undefined;
 }
 
 /** Traffic with one node since this process started, including handshakes and heartbeats. */

@@ -5,7 +5,7 @@
  */
 import { createHash } from "node:crypto";
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
-import { type ExternalLog, KnownBatch, type LogHead, type Mark } from "@quipu/log";
+import { type ExternalLog, KnownBatch, type LogHead, LogRewound, type Mark } from "@quipu/log";
 import type { FromServer, PostgresqlClient } from "./client.ts";
 import type { LogStatements } from "./log-statements.ts";
 import type { PostgresqlOptions } from "./options.ts";
@@ -110,7 +110,9 @@ export class PostgresqlLog implements ExternalLog {
     const known = this.#known.newest;
     const row = await shared.heads.ask({ log: name, known: known.number, isLinearizable });
     if (row.first_batch === null || row.number === null) {
-      throw known.number < 0 ? this.#missing() : this.#lost(known, "does not have the log at all");
+      // It may have been removed on purpose, so this is no `LogRewound`.
+      if (known.number < 0) throw this.#missing();
+      throw new QuipuError("LOG_CORRUPT", this.#lost(known, "does not have the log at all").message);
     }
     const firstBatch = Number(row.first_batch);
     const trimmedUpTo = Number(row.trimmed_up_to);
@@ -144,7 +146,7 @@ export class PostgresqlLog implements ExternalLog {
     const how =
       "It was restored from a backup, or a standby took over that did not have everything. Bring back the server with all batches";
     const text = `the server has lost data: this node knows batch ${number} of log ${name}, and the server ${what}. ${how}`;
-    return new QuipuError("LOG_CORRUPT", `postgresql ${client.where}: ${text} (docs/operate/engines.md#postgresql).`);
+    return new LogRewound(`postgresql ${client.where}: ${text} (docs/operate/engines.md#postgresql).`);
   }
 }
 

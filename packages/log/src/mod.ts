@@ -28,7 +28,14 @@ export { readStoredLog, type StoredLog } from "./write-ahead-log/stored-log.ts";
 export { setAside } from "./write-ahead-log/set-aside.ts";
 export { fileMetadataStore } from "./metadata/file-metadata-store.ts";
 export { memoryMetadataStore } from "./metadata/memory-metadata-store.ts";
-export { decodeChain, encodeChain, bootstrappedChain, isNamed, positionInLog } from "./virtual-log/chain.ts";
+export {
+  decodeChain,
+  encodeChain,
+  bootstrappedChain,
+  isNamed,
+  positionInLog,
+  positionInLoglet,
+} from "./virtual-log/chain.ts";
 export type { ChainMembers } from "./virtual-log/chain-members.ts";
 export { decodeSegmentStart, encodeSegmentStart } from "./virtual-log/chain-replication.ts";
 export type { VirtualLogFailpoint } from "./virtual-log/failpoint.ts";
@@ -56,6 +63,6 @@ export { type GroupPlacement, learnersToPromote } from "./engines/group/next-mem
 export { groupSettings, type GroupSettings } from "./engines/group/settings.ts";
 export type { BlobStore, ExternalLog, ExternalService, LogHead } from "./engines/external/service.ts";
 export { externalEngine, type ExternalEngineOptions } from "./engines/external/engine.ts";
-export { KnownBatch, type Mark, type MarkStore } from "./engines/external/known-batch.ts";
+export { KnownBatch, LogRewound, type Mark, type MarkStore } from "./engines/external/known-batch.ts";
 export type { ExternalFailpoint } from "./engines/external/failpoint.ts";
 export { type ExternalEngineSettings, externalEngineSettings } from "./engines/external/settings.ts";

@@ -71,3 +71,17 @@ test("a new copy stays if what is older cannot be removed", async () => {
   await expect(files.copy(source).finally(() => trim.mockRestore())).rejects.toThrow("EIO");
   expect((await files.stored())?.description.cluster).toBe("7");
 });
+
+test("a switchover also waits for a node that has entered the cluster just before the notice", async () => {
+  const nodes = new Map([["n1", "http://first"]]);
+  const events: string[] = [];
+  const retire = async (address: string): Promise<void> => {
+    nodes.set("n2", "http://second");
+    events.push(address);
+  };
+  const unused = (): Promise<never> => Promise.reject(new Error("not asked"));
+  const link = { endpoints: ["http://first"], cluster: unused, nodes: async () => new Map(nodes), retire };
+  const primary = new PrimaryCluster({ ...link, ping: async () => undefined }, hastyClock());
+  await primary.retire({ shards: [], finish: async () => void events.push("last changes") }, "7", "standby");
+  expect(events.slice(-2)).toEqual(["http://second", "last changes"]);
+});

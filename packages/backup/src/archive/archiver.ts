@@ -51,7 +51,7 @@ export interface RecordTag {
   readonly tag: string;
 }
 
-function tagOf(position: number, record: Uint8Array): RecordTag {
+export function tagOf(position: number, record: Uint8Array): RecordTag {
   const id = readRecordId(record);
   return { position, tag: [id?.node, id?.incarnation, id?.number, id?.stampMs].join() };
 }
@@ -116,7 +116,7 @@ export interface ArchiveTimes {
   readonly handOverMs: number;
 }
 
-const defaultTimes: ArchiveTimes = { intervalMs: 5_000, gapMs: 120_000, handOverMs: 300_000 };
+export const defaultTimes: ArchiveTimes = { intervalMs: 5_000, gapMs: 120_000, handOverMs: 300_000 };
 /** Followers check the archive only once in this many rounds, because a check costs one request for each node. */
 const roundsPerCheck = 6;
 /**

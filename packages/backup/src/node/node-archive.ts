@@ -2,8 +2,10 @@
  * Runs the archive on one node: the archiver, the base backup from which a restore starts, and the watch over the
  * restore point.
  */
-import type { LogArchiver, LogArchiverOptions } from "../archive/archiver.ts";
+import type { DatastoreArchiving } from "@quipu/cluster";
+import { defaultTimes, type LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { type BackupLog, type BackupLocation, errorText } from "../common/context.ts";
+import { ArchiveCheck } from "../datastore/archive-check.ts";
 import { ArchiveFiles } from "../files/archive-files.ts";
 import type { BackupSource } from "../format/backup.ts";
 import type { NodeBackupSource } from "../source/node-source.ts";
@@ -16,6 +18,8 @@ export interface NodeArchiveOptions extends Pick<LogArchiverOptions, "monitor" |
   readonly name: string;
   /** The number of this node. */
   readonly node: number;
+  /** Only on a node in a datastore. */
+  readonly inDatastore?: DatastoreArchiving | undefined;
   /** The shards of this node. */
   readonly source: NodeBackupSource;
   /** The source from which a base backup reads the shards that this node does not have. */
@@ -34,6 +38,8 @@ export interface NodeArchiveOptions extends Pick<LogArchiverOptions, "monitor" |
 /** Starts archiving when it is created, and runs until it is closed. */
 export class NodeArchive {
   readonly point: RestorePointWatch;
+  /** Only on a node in a datastore. */
+  readonly check: ArchiveCheck | undefined;
   readonly #archiver: LogArchiver;
   readonly #base: BaseBackup;
   /** The error of the last round of archiving. Undefined if that round succeeded. */
@@ -42,7 +48,12 @@ export class NodeArchive {
   constructor(options: NodeArchiveOptions) {
     const { location, name, node, source, others, isLeading, endMs, log, monitor, times, retryMs, failpoint } = options;
     const cluster = source.clusterId;
-    const sink = new ArchiveFiles({ ...location, cluster }).sink(node);
+    const { inDatastore } = options;
+    const archive = new ArchiveFiles({ ...location, cluster }).sink(inDatastore?.seat ?? node);
+    const [{ clock }, { intervalMs }] = [location, times ?? defaultTimes];
+    const writeRecord = (): void => source.writeEmptyRecord(0);
+    this.check = inDatastore && new ArchiveCheck({ ...inDatastore, archive, clock, intervalMs, writeRecord });
+    const sink = this.check?.archive ?? archive;
     const whole = ownShardsFirst(source, others);
     const base = new BaseBackup({ location, cluster, log, monitor, retryMs, source: whole, isMaker: isLeading });
     this.#base = base;
@@ -96,6 +107,7 @@ export class NodeArchive {
 
   async close(): Promise<void> {
     this.point.close();
+    this.check?.close();
     await this.#base.close();
     await this.#archiver.close();
   }

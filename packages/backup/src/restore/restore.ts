@@ -1,5 +1,6 @@
-/** Restores a backup into an empty data directory, as a new single-node cluster (docs/design/backup.md#backups). */
-import { fromStoredMap } from "@quipu/cluster";
+/** Restores a backup as a new cluster: into an empty data directory, or as states for a datastore (docs/design/backup.md#backups). */
+import { fromStoredMap, newGeneration, type ShardStates } from "@quipu/cluster";
+import { memberOf } from "@quipu/consensus";
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import { type ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
@@ -50,30 +51,54 @@ export interface RestoreReport {
  * with BACKUP_CORRUPT if the backup is damaged.
  */
 export async function restoreBackup(options: RestoreBackupOptions): Promise<RestoreReport> {
+  // The first node of any cluster is 1, and the restore writes its own records as incarnation 1.
+  const created = await NewCluster.begin(options, { node: 1, incarnation: 1 });
+  const { map, report } = await restoreStates(options, created);
+  return { ...report, cluster: await created.finish(map) };
+}
+
+export interface RestoreStatesOptions extends Omit<RestoreBackupOptions, "disk"> {
+  /** The time from which the old cluster did not run. The default is the cut. */
+  readonly stoppedMs?: number;
+}
+
+export interface RestoredStates extends ShardStates {
+  readonly report: Omit<RestoreReport, "cluster">;
+}
+
+/**
+ * Stores the restored state of each shard. Without `created`, they belong to no node, and can be imported into a
+ * datastore. Rejects with BACKUP_CORRUPT if the backup is damaged.
+ */
+export async function restoreStates(options: RestoreStatesOptions, created?: NewCluster): Promise<RestoredStates> {
   const workspace = new Workspace(options.store, options.clock);
   try {
-    return await restoreIn(workspace, options);
+    return await restoreIn(workspace, options, created);
   } finally {
     await workspace.close();
   }
 }
 
-async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): Promise<RestoreReport> {
-  const { backup, clock, shardCount } = options;
+async function restoreIn(
+  workspace: Workspace,
+  options: RestoreStatesOptions,
+  created: NewCluster | undefined,
+): Promise<RestoredStates> {
+  const { backup, store, clock, random, shardCount } = options;
   const { cutMs, map: storedMap } = backup.description;
-  // The first node of any cluster is 1, and the restore writes its own records as incarnation 1.
-  const created = await NewCluster.begin(options, { node: 1, incarnation: 1 });
   const before = fromStoredMap(storedMap).with({ merges: [] });
   const plan = splitsFor(before, shardCount ?? before.shards.length);
-  const initialMember = created.member;
+  const initialMember = created?.member ?? memberOf(1, newGeneration(random, undefined));
   const nowMs = Math.floor(clock.wallMs());
-  const ageMs = Math.max(0, nowMs - cutMs);
+  const ageMs = Math.max(0, nowMs - (options.stoppedMs ?? cutMs));
+  const states = new Map<number, { epoch: number; memoryBytes: number }>();
   const keysByShard = new Map<number, number>();
   const restored: Omit<RestoredMachine, "machine" | "writer">[] = [];
   // This is needed even if the backup has no ONLYUP rule, because one may have been added later.
   const later = await givenOutBy(options.later ?? [], { clock, workspace });
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
-    await workspace.saveAs(machine, shard, created.logStartAbove(shard, machine));
+    await workspace.saveAs(machine, shard, created?.logStartAbove(shard, machine));
+    states.set(shard, { epoch: machine.epoch, memoryBytes: Math.ceil(machine.memoryBytes + machine.filterBytes) });
     if (shard === 0) options.onSystemState?.(machine);
     const keys = machine.databases.reduce((sum, each) => sum + each.keys, 0);
     keysByShard.set(shard, keys);
@@ -93,8 +118,7 @@ async function restoreIn(workspace: Workspace, options: RestoreBackupOptions): P
   const keys = map.shards.reduce((sum, shard) => sum + (keysByShard.get(shard) ?? 0), 0);
   const skipped = restored.flatMap((each) => (map.shards.includes(each.shard) ? each.skipped : []));
   const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
-  const cluster = await created.finish(map);
-  return { cluster, cutMs, shards: map.shards.length, keys, skipped, lateByClock };
+  return { store, map, states, report: { cutMs, shards: map.shards.length, keys, skipped, lateByClock } };
 }
 
 // Splits restored shards into more shards, in the same way as a running cluster does (docs/design/sharding.md#splits).

@@ -253,13 +253,13 @@ export async function* replayed(
   keepMs: number = Infinity,
 ): AsyncGenerator<Replayed, void> {
   for (const shard of backup.description.shards)
-    yield* withChildren(backup, () => loaded(backup, shard, options), { cutMs, keepMs });
+    yield* withChildren(backup, () => loaded(backup, shard, options), { ...options, cutMs, keepMs });
 }
 
 /** A replay, and how to begin it again: from a state of its shard, or of an ancestor. */
 type Pending = readonly [replay: Replay, begin: BeginReplay];
 
-interface ReplayEnd {
+interface ReplayEnd extends Pick<ReplayOptions, "workspace"> {
   readonly cutMs: number;
   readonly keepMs?: number;
   /** Ends the replay of a shard early. */
@@ -274,8 +274,14 @@ async function* withChildren(backup: StoredBackup, begin: BeginReplay, end: Repl
       throw damaged(
         `the archive lacks the first changes of shard ${shard}, which was split from shard ${origin.shard}`,
       );
-    yield await replayUpTo(backup, next, end, pending);
+    if (origin !== undefined && isReplacedIn(backup, shard)) await end.workspace?.drop(machine);
+    else yield await replayUpTo(backup, next, end, pending);
   }
+}
+
+/** True if the backup has a later state of a split child, or of its keys. In a datastore, a parent's may be older. */
+function isReplacedIn({ description }: StoredBackup, child: number): boolean {
+  return description.shards.some(({ shard }) => shard === child) || fromStoredMap(description.map).hasEnded(child);
 }
 
 function* onlyUpCounters(machine: CounterMachine): Generator<OnlyUpCounter, void> {

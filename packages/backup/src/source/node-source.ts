@@ -47,6 +47,11 @@ export class NodeBackupSource implements FollowedCluster {
     return new LogArchiver({ ...this.#options, ...options, catchUp: (shard) => this.#appliedTail(shard) });
   }
 
+  /** Has no effect while the shard has no replica here. */
+  writeEmptyRecord(shard: number): void {
+    this.#options.shards.find(shard)?.parts.replica?.moveTime();
+  }
+
   /** True if this node has a replica of the shard. */
   has(shard: number): boolean {
     return this.#options.shards.hasReplica(shard);

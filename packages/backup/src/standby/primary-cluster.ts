@@ -110,9 +110,15 @@ export class PrimaryCluster {
         `this server cannot take over from ${name}: ${refusal.message}. Let it follow the new cluster, with an empty --data directory`,
       );
     }
+    // Nodes enter a datastore by themselves. One that is missing from this second list starts after the notice.
+    const retireNewcomers = async (): Promise<string | undefined> => {
+      const newcomers = [...(await this.#link.nodes())].filter(([each]) => !nodes.has(each));
+      return await this.#atEach(new Map(newcomers), stepMsMax, retire);
+    };
     const problem =
       refusal?.message ??
       (await this.#atEach(nodes, stepMsMax, retire)) ??
+      (await retireNewcomers().catch((error: unknown) => (error as Error).message)) ??
       (await this.#within(stepMsMax, follower.finish()))?.message;
     if (problem === undefined) return;
     const back = "quipu cluster promote-standby --force at one of its nodes lets it accept changes again";

@@ -49,9 +49,11 @@ export interface StandbyDirectory {
   exists(name: string): boolean;
   /**
    * Removes everything beside {@link standbyDirectory}, such as the remains of an interrupted restore, and restores the
-   * backup there. `skip` is the amount by which ONLYUP counters jump ahead. `isComplete` is true in a planned switchover.
+   * backup there, or into its datastore. `skip` is the amount by which ONLYUP counters jump ahead. `isComplete` is true in a planned switchover.
    */
   restore(backup: StoredBackup, skip: number, isComplete: boolean): Promise<RestoreReport>;
+  /** Rejects if {@link restore} could not store a cluster now. Absent if that goes into the data directory. */
+  checkTarget?(): Promise<void>;
   /** Removes {@link standbyDirectory}, if it exists. A crash may undo that. */
   removeCopy(): Promise<void>;
 }

@@ -300,6 +300,7 @@ export class Standby {
 
   async #promote(follower: StandbyFollower, force: boolean): Promise<string> {
     const upToDateMs = this.#options.directory.location.clock.wallMs() - follower.lagMs;
+    await this.#options.directory.checkTarget?.();
     await this.#verifyFiles();
     const isAnswering = await this.#primary.serves(follower);
     await this.#requireFollowing(follower);

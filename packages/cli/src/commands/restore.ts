@@ -1,5 +1,5 @@
 /** `quipu restore`: flags and help. */
-import { Command, InvalidArgumentError } from "commander";
+import { Command, InvalidArgumentError, Option } from "commander";
 import { clusterOption, locationOptions } from "./backup.ts";
 import { parseMoment } from "./moment.ts";
 import { outputOption } from "./output.ts";
@@ -10,17 +10,40 @@ import { outputOption } from "./output.ts";
  */
 const skipDefault = 1_000;
 
+export function skipOption(): Option {
+  return new Option("--skip <N>", "how far counters that may only grow jump ahead")
+    .argParser(parseCount)
+    .default(skipDefault);
+}
+
+export function divergenceOption(): Option {
+  return new Option(
+    "--accept-divergence",
+    "go on if this build computes other numbers than the one that wrote the log",
+  );
+}
+
+/** Adds the flags that name a datastore. Their variables are those of `quipu start`. */
+export function datastoreOptions(command: Command, help: string): Command {
+  return command
+    .option("--datastore <URL>", `${help} (QUIPU_DATASTORE; the password may be in QUIPU_DATASTORE_PASSWORD)`)
+    .option("--datastore-tls <DIR>", "directory with the ca.crt of the datastore (QUIPU_DATASTORE_TLS)");
+}
+
 export function restoreCommand(): Command {
-  return locationOptions(new Command("restore").description("make a new data directory of a backup"))
-    .requiredOption("--data <DIR>", "the new data directory; it must be empty")
+  const command = new Command("restore").description("make a new cluster of a backup, in a directory or a datastore");
+  locationOptions(command).addOption(
+    new Option("--data <DIR>", "the new data directory; it must be empty").conflicts(["datastore", "datastoreTls"]),
+  );
+  return datastoreOptions(command, "instead of --data: an empty datastore")
     .addOption(clusterOption())
     .option("--at <TIME>", "go back to this moment, which the archive has to contain: '2026-12-24 18:00'", parseTime)
     .option("--log-time", "take --at as log time, also in the minute after a start, when that is behind the clocks")
     .option("--backup <ID>", "go back to this backup, without the archive; with --at, begin with it")
     .option("--shards <N>", "number of shards; default: as many as the old cluster had, and never less", parseCount)
-    .option("--skip <N>", "how far counters that may only grow jump ahead", parseCount, skipDefault)
+    .addOption(skipOption())
     .option("--ignore-cluster <ID...>", "other clusters in the location whose numbers have nothing to do with this one")
-    .option("--accept-divergence", "go on if this build computes other numbers than the one that wrote the log")
+    .addOption(divergenceOption())
     .addOption(outputOption())
     .addHelpText(
       "after",
@@ -30,7 +53,8 @@ later changes cannot be used because files are missing or damaged, it says so an
 If the location has several clusters, it lists them and restores nothing until you name one with --cluster.
 
 The directory is that of a new server or of the first node of a new cluster, whatever the old cluster was. Other nodes join it with empty data
-directories. First make sure that no node of the old cluster runs any more.
+directories. With --datastore, start any number of nodes on it afterwards; the command needs room for the data in TMPDIR.
+First make sure that no node of the old cluster runs any more.
 
 Counters with the rule ONLYUP, such as invoice numbers, jump ahead, because numbers that were given out after the backup are not in
 it. The command lists them. If more than --skip numbers can have been given out since, restore again with a higher number.
@@ -40,7 +64,8 @@ Users come back as they were. The command lists them, and warns of those that we
 Examples:
   quipu restore --from /backups/shop --data ./restored
   quipu restore --from /backups/shop --data ./restored --at '2026-12-24 18:00'     # local time; or 2026-12-24T17:00:00Z
-  quipu start --data ./restored --cluster-secret-file cluster-secret`,
+  quipu start --data ./restored --cluster-secret-file cluster-secret
+  quipu restore --from s3://backups/shop --datastore 'postgres://quipu@db/shop?schema=restored'`,
     )
     .action(async (options) => {
       const { runRestore } = await import("./run-restore.ts");

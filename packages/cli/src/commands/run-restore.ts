@@ -1,6 +1,7 @@
-/** Implements `quipu restore`. */
+/** Implements `quipu restore` and `quipu datastore adopt`. */
 import { isDeepStrictEqual } from "node:util";
 import {
+  adoptCluster,
   type Chosen,
   lastSystemState,
   RestoreChoice,
@@ -8,20 +9,19 @@ import {
   type RestoreSelector,
   type Skipped,
 } from "@quipu/backup";
-import { QuipuError } from "@quipu/core";
+import { clusterText, QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { withConnection } from "quipudb/backup/datastore-connection";
 import { openLocation } from "quipudb/backup/location";
-import { restoreInto } from "quipudb/backup/restore-into";
 import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
 import { withTemporaryWorkspace } from "./interrupt.ts";
-import { emptiedOnFailure, requireEmpty } from "./new-directory.ts";
 import { printResult } from "./output.ts";
+import { type DatastoreFlags, datastoreOf, openTarget, type Restore, type RestoreTarget } from "./restore-target.ts";
 import type { LocationOptions } from "./run-backup.ts";
-import path from "node:path";
 
-interface RestoreOptions extends LocationOptions, RestoreSelector {
-  readonly data: string;
+interface RestoreOptions extends LocationOptions, RestoreSelector, DatastoreFlags {
+  readonly data?: string;
   readonly skip: number;
   readonly shards?: number;
   /** True if `at` is log time, even where log time was behind the wall clocks. */
@@ -36,13 +36,13 @@ interface RestoreOptions extends LocationOptions, RestoreSelector {
 const skippedShownMax = 20;
 
 export async function runRestore(options: RestoreOptions): Promise<void> {
-  const { from, keyFile, data, output } = options;
-  requireEmpty(data);
+  const { from, keyFile, output } = options;
+  const target = await openTarget(options);
   const progress = new ReadProgress();
   const location = { ...(await openLocation(from, keyFile)), onRead: progress.onRead };
   const choice = new RestoreChoice(location, options);
   const { report, id, cluster, moment, notes } = await choice.use(async (chosen) => {
-    const restored = await emptiedOnFailure(data, () => restoreChosen(options, chosen, progress));
+    const restored = await target.fill((restore) => restoreChosen(options, chosen, progress, restore));
     return { ...restored, id: chosen.id, cluster: chosen.backup.description.cluster, moment: chosen.moment };
   });
   progress.finish();
@@ -51,7 +51,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
     cluster,
     backup: id,
     moment,
-    data: path.resolve(data),
+    ...target.place,
     keys: report.keys,
     shards: report.shards,
     skipped,
@@ -64,7 +64,8 @@ async function restoreChosen(
   options: RestoreOptions,
   { backup, later, successors, notes }: Chosen,
   progress: ReadProgress,
-): Promise<{ readonly report: RestoreReport; readonly notes: readonly string[] }> {
+  restoreInto: Restore,
+): Promise<{ readonly report: Omit<RestoreReport, "cluster">; readonly notes: readonly string[] }> {
   // Backups of other clusters are read even with `--skip 0`, for their fencing tokens.
   const read = later.filter(
     ({ description }) => options.skip > 0 || description.cluster !== backup.description.cluster,
@@ -95,7 +96,7 @@ async function restoreChosen(
  * Throws if the restored state has changes that were made after `atMs` by the wall clock. For a minute after a start,
  * log time continues from where it stopped, so it does not tell when changes were made.
  */
-function requireNothingLater({ lateByClock }: RestoreReport, atMs: number): void {
+function requireNothingLater({ lateByClock }: Pick<RestoreReport, "lateByClock">, atMs: number): void {
   const [first] = lateByClock.toSorted((left, right) => left.logTimeMs - right.logTimeMs);
   if (first === undefined) return;
   const [at, clock, logTime, before] = [atMs, first.clockMs, first.logTimeMs, first.logTimeMs - 1].map((ms) =>
@@ -109,15 +110,15 @@ function requireNothingLater({ lateByClock }: RestoreReport, atMs: number): void
   );
 }
 
-type Result = Pick<RestoreReport, "keys" | "shards"> & {
-  readonly cluster: string;
-  readonly backup: string;
-  /** The moment that the restored state shows. */
-  readonly moment: string;
-  readonly data: string;
-  readonly skipped: readonly SkippedTexts[];
-  readonly notes: readonly string[];
-};
+type Result = Pick<RestoreReport, "keys" | "shards"> &
+  RestoreTarget["place"] & {
+    readonly cluster: string;
+    readonly backup: string;
+    /** The moment that the restored state shows. */
+    readonly moment: string;
+    readonly skipped: readonly SkippedTexts[];
+    readonly notes: readonly string[];
+  };
 
 interface SkippedTexts {
   readonly key: string;
@@ -144,11 +145,20 @@ function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   ];
 }
 
-function textOf({ cluster, backup, moment, data, keys, shards, skipped, notes }: Result): string {
-  const lines = [
-    `${data} has the ${countOf(keys, "key")} of backup ${backup} of cluster ${cluster}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
+function textOf(result: Result): string {
+  const { cluster, backup, moment, keys, shards, skipped, notes } = result;
+  const [place, flag] = "data" in result ? [result.data, "--data"] : [result.datastore, "--datastore"];
+  return [
+    `${place} has the ${countOf(keys, "key")} of backup ${backup} of cluster ${cluster}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
     ...notes,
-  ];
+    ...skippedLines(skipped),
+    "",
+    `Next: make sure that no node of the old cluster runs, and start it: quipu start ${flag} …`,
+  ].join("\n");
+}
+
+function skippedLines(skipped: readonly SkippedTexts[]): readonly string[] {
+  const lines: string[] = [];
   if (skipped.length > 0) {
     const columns = [
       { title: "key" },
@@ -164,11 +174,41 @@ function textOf({ cluster, backup, moment, data, keys, shards, skipped, notes }:
     const more = skipped.length - rows.length;
     if (more > 0) lines.push(`… and ${formatCount(more)} more; --output json shows all.`);
   }
-  return [
-    ...lines,
+  return lines;
+}
+
+export async function runAdopt(
+  options: DatastoreFlags & Pick<RestoreOptions, "skip" | "acceptDivergence" | "output">,
+): Promise<void> {
+  const access = datastoreOf(options);
+  if (access === undefined) throw new QuipuError("INVALID_CONFIGURATION", "--datastore is required");
+  let users: readonly UserAccess[] = [];
+  const warnings = new Set<string>();
+  const replay = { acceptsDivergence: options.acceptDivergence, warn: (text: string) => warnings.add(text) };
+  const report = await withTemporaryWorkspace(({ store }) =>
+    withConnection(access, (connection) =>
+      adoptCluster({
+        ...connection,
+        ...replay,
+        store,
+        skip: options.skip,
+        onSystemState: (state) => (users = usersIn(state)),
+      }),
+    ),
+  );
+  const { keys, shards } = report;
+  const [cluster, adopted] = [report.cluster, report.adopted].map(clusterText);
+  const [datastore, moment] = [access.datastore.text, new Date(report.cutMs).toISOString()];
+  const [skipped, notes] = [report.skipped.map(textsOf), [...warnings, ...userNotes(users, [])]];
+  const lines = [
+    `${datastore} now has the new cluster ${cluster}, with the ${countOf(keys, "key")} of cluster ${adopted}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
+    ...notes,
+    ...skippedLines(skipped),
     "",
-    "Next: make sure that no node of the old cluster runs, and start it: quipu start --data …",
-  ].join("\n");
+    "Next: start nodes, without their old data directories: quipu start --datastore …",
+  ];
+  const result = { cluster, adopted, moment, datastore, keys, shards, skipped, notes };
+  printResult(options.output, result, () => lines.join("\n"));
 }
 
 // Tells the operator which users a restore brings back. Their tokens work again, even those revoked after the restored

@@ -17,6 +17,8 @@ import { SharedRegister } from "../metadata/shared-register.ts";
 
 export interface DatastoreMetadataOptions extends MetadataLogOptions {
   readonly service: ExternalService;
+  /** The prefix of the register and the blobs. */
+  readonly prefix: string;
   /** Retries while the datastore is away. */
   readonly untilAnswered: <Result>(action: () => Promise<Result>) => Promise<Result>;
 }
@@ -40,7 +42,7 @@ export class DatastoreMetadata extends MetadataLog {
 
   /** Resolves when the store has every change so far. Rejects with LOG_CORRUPT if its checkpoint is damaged. */
   static async open(options: DatastoreMetadataOptions): Promise<DatastoreMetadata> {
-    const metadata = new DatastoreMetadata(options, await options.untilAnswered(() => load(options.service)));
+    const metadata = new DatastoreMetadata(options, await options.untilAnswered(() => load(options)));
     metadata.follow();
     return metadata;
   }
@@ -57,19 +59,25 @@ export class DatastoreMetadata extends MetadataLog {
 
   /** Writes a checkpoint, and removes what it replaces. Rejects with the errors of the datastore. */
   async checkpoint(): Promise<void> {
-    const { service, log } = this.#options;
+    const { service, log, prefix } = this.#options;
     const { blobs, valueBytesMax } = service;
     const [{ position, registers }, previous] = [this, this.#checkpointed];
     const bytes = encodeState({ position, registers, logStart: new Uint8Array() });
     const own = { position, chunks: Math.ceil(bytes.length / valueBytesMax), checksum: crc32(bytes) };
     for (let chunk = 0; chunk < own.chunks; chunk++)
-      await blobs.put(chunkName(position, chunk), bytes.subarray(chunk * valueBytesMax, (chunk + 1) * valueBytesMax));
-    const newest = await registerIn(service).change((found) => (found && found.position >= position ? found : own));
+      await blobs.put(
+        chunkName(prefix, position, chunk),
+        bytes.subarray(chunk * valueBytesMax, (chunk + 1) * valueBytesMax),
+      );
+    const newest = await registerIn(this.#options).change((found) =>
+      found && found.position >= position ? found : own,
+    );
     this.#checkpointed = newest.position;
     // Nodes that are only a moment behind should not need the checkpoint.
     await log.trim(lsn(previous));
-    for (const name of await blobs.list(blobPrefix))
-      if (Number.parseInt(name.slice(blobPrefix.length), 10) < newest.position) await blobs.remove(name);
+    for (const name of await blobs.list(prefix + blobPrefix))
+      if (Number.parseInt(name.slice(prefix.length + blobPrefix.length), 10) < newest.position)
+        await blobs.remove(name);
   }
 
   protected override onApplied(): void {
@@ -87,7 +95,7 @@ export class DatastoreMetadata extends MetadataLog {
       this.onApplied();
       this.follow();
     };
-    untilAnswered(() => load(service))
+    untilAnswered(() => load(this.#options))
       .then(resume)
       .catch(
         (error: unknown) =>
@@ -96,23 +104,24 @@ export class DatastoreMetadata extends MetadataLog {
   }
 }
 
-function registerIn({ registers }: ExternalService): CheckpointRegister {
-  return new SharedRegister(registers, "metadata", checkpointSchema);
+function registerIn({ service, prefix }: DatastoreMetadataOptions): CheckpointRegister {
+  return new SharedRegister(service.registers, `${prefix}metadata`, checkpointSchema);
 }
 
-function chunkName(position: number, chunk: number): string {
-  return `${blobPrefix}${position}/${chunk}`;
+function chunkName(prefix: string, position: number, chunk: number): string {
+  return `${prefix}${blobPrefix}${position}/${chunk}`;
 }
 
-async function load(service: ExternalService): Promise<AppliedRegisters> {
+async function load(options: DatastoreMetadataOptions): Promise<AppliedRegisters> {
+  const { service, prefix } = options;
   for (let failedAt: number | undefined; ;) {
-    const checkpoint = await registerIn(service).get();
+    const checkpoint = await registerIn(options).get();
     if (checkpoint === undefined) return emptyState;
     const { position, chunks, checksum } = checkpoint;
     // If another node has replaced the checkpoint meanwhile, its chunks may be gone.
     if (position === failedAt)
-      throw damaged(service, `the blobs ${chunkName(position, 0)} and following are missing or changed`);
-    const names = Array.from({ length: chunks }, (_, chunk) => chunkName(position, chunk));
+      throw damaged(service, `the blobs ${chunkName(prefix, position, 0)} and following are missing or changed`);
+    const names = Array.from({ length: chunks }, (_, chunk) => chunkName(prefix, position, chunk));
     const found = await Promise.all(names.map((name) => service.blobs.get(name)));
     const bytes = Buffer.concat(found.filter((chunk) => chunk !== undefined));
     if (bytes.length > 0 && crc32(bytes) === checksum)

@@ -13,9 +13,10 @@ import {
 import { BlobCheckpoints, type ControllerMonitor, isTemporary } from "@quipu/shard";
 import { OneWriter, type OneWriterOptions } from "../logs/one-writer.ts";
 import { metadataShard } from "../metadata/cluster-metadata.ts";
+import { liveShards } from "../topology/state.ts";
 import { Topology } from "../topology/topology.ts";
 import { DatastoreMetadata } from "./datastore-metadata.ts";
-import { metadataLogOf, type Root } from "./root.ts";
+import { metadataLogOf, prefixOf, type Root } from "./root.ts";
 
 export interface DatastoreOptions {
   /** The owner closes it after the node has stopped. */
@@ -28,7 +29,7 @@ export interface DatastoreOptions {
   /** Called before each retry while the datastore is unreachable or full. */
   readonly onWaiting: (cause: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
-  readonly engine?: Pick<ExternalEngineOptions, "settings" | "onDamage" | "failpoint">;
+  readonly engine?: Pick<ExternalEngineOptions, "settings" | "onDamage" | "onRewind" | "failpoint">;
 }
 
 /** The pause before retrying a datastore that does not answer. */
@@ -71,7 +72,12 @@ export class Datastore {
     const patiently = <Result>(action: () => Promise<Result>): Promise<Result> => untilAnswered(options, action);
     const log = await patiently(() => engine.open(metadataParameters(root)));
     try {
-      const metadata = await DatastoreMetadata.open({ ...options, log, untilAnswered: patiently });
+      const metadata = await DatastoreMetadata.open({
+        ...options,
+        log,
+        prefix: prefixOf(root),
+        untilAnswered: patiently,
+      });
       return new Datastore(options, root, engine, log, metadata);
     } catch (error) {
       await log.close();
@@ -89,7 +95,28 @@ export class Datastore {
   /** Returns a new handle on the blobs of a shard's checkpoints. */
   checkpointsOf(shard: number): BlobCheckpoints {
     const { blobs, valueBytesMax } = this.service;
-    return new BlobCheckpoints({ blobs, valueBytesMax, prefix: `shard/${shard}/`, clock: this.#options.clock });
+    const prefix = `${prefixOf(this.root)}shard/${shard}/`;
+    return new BlobCheckpoints({ blobs, valueBytesMax, prefix, clock: this.#options.clock });
+  }
+
+  /** True if an adoption has begun, so that the metadata can never change again. */
+  async isSealed(): Promise<boolean> {
+    return (await this.#metadataLog.tail()).sealed;
+  }
+
+  /** Seals all logs, so that no node can change anything ever again. */
+  async seal(): Promise<void> {
+    await this.#metadataLog.seal();
+    await this.topology.sync();
+    for (const shard of liveShards(this.topology.state)) {
+      const last = this.topology.state.chainOf(shard)?.segments.at(-1);
+      const log = last && (await this.engine.open(last.parameters));
+      try {
+        await log?.seal();
+      } finally {
+        await log?.close();
+      }
+    }
   }
 
   /** Retries while the datastore is unreachable or full. Rejects with SHUTTING_DOWN if the process is stopped first. */

@@ -1,6 +1,7 @@
 /**
  * The root of a cluster in a datastore: one register, which names the cluster and the log of its metadata. Whoever writes
  * it first has created the cluster. It is written before anything else, so data without a root is damage.
+ * import.ts writes the root of a cluster that begins with data.
  */
 import { clusterText, QuipuError, type Random } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
@@ -9,6 +10,8 @@ import { SharedRegister } from "../metadata/shared-register.ts";
 
 const format = 1;
 
+export const adoptCommand = "quipu datastore adopt --datastore URL";
+
 export interface Root {
   readonly format: number;
   readonly cluster: number;
@@ -16,8 +19,19 @@ export interface Root {
   readonly secret?: string | undefined;
   /** The {@link ExternalService.fingerprint} of the datastore in which the cluster was created. */
   readonly fingerprint: string;
-  /** While "creating", the metadata log may not exist yet. While "importing", nodes must not start. */
+  /** While "importing", nodes must not start. While "creating", anyone may finish it with {@link completeRoot}. */
   readonly phase: "creating" | "importing" | "ready";
+  /** Present if the cluster began with the states of another one. */
+  readonly imported?: Imported | undefined;
+  /** The evidence that the datastore went back in time. No node starts while it is there. */
+  readonly rewound?: string | undefined;
+}
+
+interface Imported {
+  /** The root of the cluster that is being adopted. Its data is in this datastore until the phase is "ready". */
+  readonly adopts?: Pick<Root, "cluster" | "imported"> | undefined;
+  /** The addresses of the primary cluster, if a standby was promoted. */
+  readonly standbyOf?: string | undefined;
 }
 
 const rootSchema: z.ZodType<Root> = z.object({
@@ -26,6 +40,13 @@ const rootSchema: z.ZodType<Root> = z.object({
   secret: z.string().optional(),
   fingerprint: z.string(),
   phase: z.enum(["creating", "importing", "ready"]),
+  imported: z
+    .object({
+      adopts: z.object({ cluster: z.number().int(), imported: z.object({}).optional() }).optional(),
+      standbyOf: z.string().optional(),
+    })
+    .optional(),
+  rewound: z.string().optional(),
 });
 
 export interface RootOptions {
@@ -49,6 +70,14 @@ export function metadataLogOf({ cluster }: Root): string {
 }
 
 /**
+ * Returns the prefix of a cluster's blobs and other registers. All names of an imported cluster have its id, so that it
+ * shares none with the cluster that it replaces, or with another attempt.
+ */
+export function prefixOf({ cluster, imported }: Root): string {
+  return imported === undefined ? "" : `${clusterText(cluster)}/`;
+}
+
+/**
  * Resolves to the root, and creates the cluster if the datastore is empty. Rejects with INVALID_CONFIGURATION if this
  * node must not start there, with LOG_CORRUPT if the root was removed, and with the errors of the datastore.
  */
@@ -61,42 +90,103 @@ export async function openRoot(options: RootOptions): Promise<Root> {
     const what = `the data directory belongs to cluster ${clusterText(cachedCluster)}, but ${description} has ${has}`;
     throw refuse(`${what}. Check --datastore. If it is right, remove the data directory or leave out --data`);
   }
-  const root = found ?? (await createRoot(options, "creating"));
-  if (root.format !== format)
-    throw refuse(`${description} has format ${root.format}, and this version of Quipu reads only format ${format}`);
-  if (root.phase === "importing")
-    throw refuse(`a restore into ${description} has not finished. Wait for it, or run it again if it was interrupted`);
+  const root = found ?? (await createRoot(options));
+  requireFormat(service, root);
+  const refusal = refusalOf(service, root);
+  if (refusal !== undefined) throw refusal;
   if (root.fingerprint !== (await service.fingerprint())) {
     const what = `${description} is a copy of cluster ${clusterText(root.cluster)}, which may still be running`;
-    throw refuse(`${what}. To run the copy as a new cluster: quipu datastore adopt`);
+    throw refuse(`${what}. To run the copy as a new cluster: ${adoptCommand}`);
   }
   if (root.secret === undefined && !hasSecret)
     throw refuse(`the nodes of the cluster in ${description} have their own secret: set --cluster-secret-file`);
   return root.phase === "ready" ? root : await completeRoot(service, root);
 }
 
-/** Writes the root into an empty datastore. Resolves to the root that is there afterwards, whoever has written it. */
-export async function createRoot(options: RootOptions, phase: Root["phase"]): Promise<Root> {
+export function requireFormat({ description }: ExternalService, root: Root): void {
+  if (root.format !== format)
+    throw refuse(`${description} has format ${root.format}, and this version of Quipu reads only format ${format}`);
+}
+
+/** Returns the reason why no node may run on a datastore with this root, if there is one. */
+export function refusalOf(service: ExternalService, root: Root): QuipuError | undefined {
+  if (root.rewound !== undefined) return wentBack(service.description, root.rewound);
+  return root.phase === "importing" ? unfinished(service, root) : undefined;
+}
+
+export function unfinished({ description }: ExternalService, root: Root): QuipuError {
+  const [what, again] =
+    root.imported?.adopts === undefined
+      ? [root.imported?.standbyOf === undefined ? "a restore into" : "the promotion of a standby into", "it"]
+      : ["the adoption of", adoptCommand];
+  return refuse(`${what} ${description} has not finished. Wait for it, or run ${again} again if it was interrupted`);
+}
+
+export function wentBack(description: string, evidence: string): QuipuError {
+  const what = `${description} went back in time, or is a copy of a cluster that has gone on (${evidence})`;
+  const ways = `Bring back the server that has all changes, or restore the archive into an empty datastore`;
+  const adopt = `To go on without the later changes, stop all nodes and run ${adoptCommand}`;
+  return new QuipuError("LOG_CORRUPT", `${what}. ${ways}. ${adopt}`);
+}
+
+/** Returns the root of a cluster that is about to be created. */
+export async function newRoot(options: RootOptions, phase: Root["phase"]): Promise<Root> {
   const { service, random, newCluster: cluster, hasSecret } = options;
-  const isUsed = (await service.listLogs()).length > 0 || (await service.blobs.list("")).length > 0;
   const word = (): string => random.uint32().toString(16).padStart(8, "0");
   const secret = hasSecret ? undefined : Array.from({ length: 8 }, word).join("");
-  const fingerprint = await service.fingerprint();
-  return await rootRegister(service).change((found) => {
-    if (found !== undefined || !isUsed) return found ?? { format, cluster, secret, fingerprint, phase };
-    const what = `${service.description} has logs or checkpoints of Quipu, but no register "cluster": was it deleted?`;
-    throw new QuipuError("LOG_CORRUPT", `${what} Put it back, or choose an empty place for a new cluster`);
-  });
+  return { format, cluster, secret, fingerprint: await service.fingerprint(), phase };
 }
 
-/** Creates the metadata log, unless it exists, and lets nodes start. */
+/** Resolves to the root, or to undefined if the datastore is empty. Rejects with LOG_CORRUPT if it has data and no root. */
+export async function findRoot(service: ExternalService): Promise<Root | undefined> {
+  const isUsed = (await service.listLogs()).length > 0 || (await service.blobs.list("")).length > 0;
+  const found = await rootRegister(service).get();
+  if (found !== undefined || !isUsed) return found;
+  const what = `${service.description} has logs or checkpoints of Quipu, but no register "cluster": was it deleted?`;
+  throw new QuipuError("LOG_CORRUPT", `${what} Put it back, or choose an empty place for a new cluster`);
+}
+
+/** Writes the root into an empty datastore. Resolves to the root that is there afterwards, whoever has written it. */
+async function createRoot(options: RootOptions): Promise<Root> {
+  const { service } = options;
+  const root = (await findRoot(service)) ?? (await newRoot(options, "creating"));
+  return await rootRegister(service).change((found) => found ?? root);
+}
+
+/** Creates the metadata log, unless it exists, removes what an import has replaced, and lets nodes start. */
 export async function completeRoot(service: ExternalService, root: Root): Promise<Root> {
   await service.createLog(metadataLogOf(root));
-  return await rootRegister(service).change((found = root) =>
-    found.phase === root.phase ? { ...found, phase: "ready" } : found,
+  if (root.imported !== undefined) await removeNamed(service, root, (name) => !isOf(root, name));
+  const isPresent = (found: Root): boolean => found.cluster === root.cluster && found.phase === root.phase;
+  const completed = await rootRegister(service).change((found = root) =>
+    isPresent(found) ? { ...found, phase: "ready" as const } : found,
   );
+  const refusal = refusalOf(service, completed);
+  if (refusal !== undefined) throw refusal;
+  return completed;
 }
 
-function refuse(message: string): QuipuError {
+/** True for the names of the logs and blobs that an import of this cluster writes. */
+export function isOf({ cluster }: Pick<Root, "cluster">, name: string): boolean {
+  return name.includes(clusterText(cluster));
+}
+
+/**
+ * Removes the logs and blobs with such names, unless the root has changed when they are listed. So it removes nothing
+ * that nodes or a later import have written, however long it pauses.
+ */
+export async function removeNamed(
+  service: ExternalService,
+  root: Root,
+  isGarbage: (name: string) => boolean,
+): Promise<void> {
+  const [logs, blobs] = [await service.listLogs(), await service.blobs.list("")];
+  const found = await rootRegister(service).get();
+  if (found?.cluster !== root.cluster || found.phase !== root.phase) return;
+  for (const name of logs.filter(isGarbage)) await service.removeLog(name);
+  for (const name of blobs.filter(isGarbage)) await service.blobs.remove(name);
+}
+
+export function refuse(message: string): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", message);
 }

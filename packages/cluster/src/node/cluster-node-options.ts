@@ -79,6 +79,18 @@ export interface DatastoreMember extends Pick<ClusterMember, "cluster" | "node">
   readonly datastore: Datastore;
   readonly membership: Membership;
   readonly network: Network;
+  readonly archiving: DatastoreArchiving;
+}
+
+/** What the archive of a node needs to know about its datastore. */
+export interface DatastoreArchiving {
+  readonly datastore: Datastore;
+  /** The number under which the node reports to the archive. */
+  readonly seat: number;
+  /** True if no other node was registered when this one entered. */
+  readonly wasFirst: boolean;
+  /** Ends the node because the archive has changes that the datastore lacks. Resolves to the error for the operator. */
+  readonly onOtherHistory: (evidence: string) => Promise<Error>;
 }
 
 export type ClusterNodeOptions = NodeOptions & (ClusterMember | DatastoreMember);

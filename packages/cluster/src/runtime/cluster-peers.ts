@@ -3,7 +3,7 @@
  * reports and their identities. A node without cluster settings has no peers, and opens no peer port.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import { type Network, type PeerAddress, type PeerLinks, QuipuError } from "@quipu/core";
+import { type Network, type PeerAddress, type PeerLinks, type PeerSelf, QuipuError } from "@quipu/core";
 import type { Controller } from "@quipu/shard";
 import { type ClusterAnswer, leaderAnswerSchema } from "../admin/answer.ts";
 import { type LeaderRequest, leaderRequestSchema } from "../admin/execute.ts";
@@ -49,7 +49,11 @@ export class ClusterPeers {
   }
 
   /** Listens for peers at `listen`, connects to the known ones, and starts the background work. A node in a datastore already has an `identity`, and may have its `secret` from there. */
-  async open(listen: PeerAddress, identity = { cluster: 0, node: 0 }, secret?: string): Promise<void> {
+  async open(
+    listen: PeerAddress,
+    identity: Omit<PeerSelf, "name"> = { cluster: 0, node: 0 },
+    secret?: string,
+  ): Promise<void> {
     const { machine, operate } = this.#options;
     const { name: own, peers } = this.#own;
     const transport = await machine.openLinks(

@@ -12,9 +12,12 @@ import {
   Membership,
   type MembershipSettings,
 } from "../datastore/membership.ts";
+import { RootWatch } from "../datastore/root-watch.ts";
 import { openRoot } from "../datastore/root.ts";
-import type { DatastoreMember } from "../node/cluster-node-options.ts";
+import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";
 import type { ClusterOptions } from "../peers/node-context.ts";
+import { memberOfNode } from "../topology/datastore-nodes.ts";
+import type { RegisteredNode } from "../topology/node-registry.ts";
 import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
 
 /** What the owner of a node knows about its datastore. */
@@ -56,9 +59,10 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     hasWaited = true;
     options.onWaiting(`the datastore: ${message}`);
   };
-  const datastore = await open({ ...options, ...entry, onWaiting }, entry);
+  const [datastore, watch] = await open({ ...options, ...entry, onWaiting }, entry);
   let [membership, peers]: [Membership?, ClusterPeers?] = [];
   const close = async (): Promise<void> => {
+    watch.close();
     await membership?.leave();
     await datastore.close();
   };
@@ -70,23 +74,20 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const reachable = (): readonly string[] => peers?.peers.flatMap((peer) => (peer.reachable ? peer.name : [])) ?? [];
     const isServing = (): boolean => node()?.isServing === true;
     const { log, monitor, onFatal } = options;
-    membership = new Membership({
-      clock,
-      log,
-      monitor,
-      onFatal,
-      datastore,
-      self,
-      settings,
-      reachable,
-      isServing,
-      hasWaited,
-    });
+    const archiving = archivingOf(datastore, watch, self, reachable);
+    const context = { clock, log, monitor, onFatal };
+    membership = new Membership({ ...context, datastore, self, settings, reachable, isServing, hasWaited });
+    // A node that has noticed a rewind ends, and its shards must not go to this one.
+    watch.start(() => datastore.topology.registry?.nodes.some((each) => each.process?.isSuspected) === true);
     const own = { name: self.name, peers: new Map([[self.name, address]]), initialMembers: [], labels };
     peers = new ClusterPeers(options, { ...own, datastore: datastore.topology });
     const identity = { cluster: datastore.root.cluster, node: self.node };
-    await peers.open(cluster.listen, identity, entry.hasSecret ? undefined : datastore.root.secret);
-    const member = { ...identity, network: peers.network, datastore, membership };
+    await peers.open(
+      cluster.listen,
+      { ...identity, process: memberOfNode(self) },
+      entry.hasSecret ? undefined : datastore.root.secret,
+    );
+    const member = { ...identity, network: peers.network, datastore, membership, archiving };
     return { name: self.name, peers, member, close };
   } catch (error) {
     peers?.close();
@@ -95,14 +96,39 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   }
 }
 
-async function open(options: DatastoreOptions, { disk, store, hasSecret }: DatastoreEntry): Promise<Datastore> {
+function archivingOf(
+  datastore: Datastore,
+  watch: RootWatch,
+  self: RegisteredNode,
+  reachable: () => readonly string[],
+): DatastoreArchiving {
+  const nodes = datastore.topology.registry?.nodes ?? [];
+  const older = nodes.slice(
+    0,
+    nodes.findIndex(({ node }) => node === self.node),
+  );
+  return {
+    datastore,
+    seat: self.process?.seat ?? self.node,
+    wasFirst: older.length === 0,
+    // A file in a bucket must not stop a cluster that is running.
+    onOtherHistory: (evidence) => watch.onOtherHistory(evidence, !older.some(({ name }) => reachable().includes(name))),
+  };
+}
+
+async function open(
+  options: DatastoreOptions,
+  { disk, store, hasSecret }: DatastoreEntry,
+): Promise<readonly [Datastore, RootWatch]> {
   const { service, random, onFatal } = options;
   const cache = await openCacheDirectory(disk, store, onFatal);
   try {
     const wanted = { service, random, hasSecret, newCluster: drawCluster(random), cachedCluster: cache.cluster };
     const root = await untilAnswered(options, () => openRoot(wanted));
     await cache.claim(root.cluster);
-    return await Datastore.open(options, root);
+    const watch = new RootWatch(options, root);
+    const engine = { ...options.engine, onRewind: watch.onRewind };
+    return [await Datastore.open({ ...options, engine }, root), watch];
   } finally {
     await cache.close();
   }

@@ -25,6 +25,7 @@ import type { ClusterNode } from "../node/cluster-node.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import { type NamedAddress, PeerAddresses } from "../peers/peer-addresses.ts";
+import { memberOfNode } from "../topology/datastore-nodes.ts";
 import {
   hasNeverServed,
   isNumberFrom,
@@ -202,10 +203,12 @@ export class NodeRegistryController {
   }
 
   /** Returns the reason to refuse a connection from another node, or undefined if it is accepted. */
-  refusalOf({ name, cluster, node }: PeerSelf): string | undefined {
+  refusalOf({ name, cluster, node, process }: PeerSelf): string | undefined {
     const { datastore } = this.#own;
     if (datastore !== undefined) {
-      if (nodeNamed(datastore.registry, name)?.node === node) return undefined;
+      // A physical copy of the datastore gives out the same names and numbers, but its nodes draw other generations.
+      const registered = nodeNamed(datastore.registry, name);
+      if (registered !== undefined && memberOfNode(registered) === process) return undefined;
       // It may have entered just now, and tries again in a moment.
       datastore.sync().catch(() => undefined);
       return `${name} is not in this cluster, or not yet`;

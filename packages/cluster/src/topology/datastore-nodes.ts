@@ -85,12 +85,14 @@ function enter(registry: NodeRegistry, request: EnterNode): TopologyWrites {
   const { name, address, labels, generation, memoryBytes, featureLevelMax } = request;
   if (enteredBy(registry, request) !== undefined) return noWrites;
   if (name !== null && nodeNamed(registry, name) !== undefined) throw busy(`another node is named ${name}`);
+  let seat = 1;
+  while (registry.nodes.some(({ process }) => process?.seat === seat)) seat++;
   return withNewNode(registry, {
     name: name ?? freeName(registry),
     address,
     labels: labels.length === 0 ? undefined : labels,
     state: "joining",
-    process: { generation, memoryBytes, featureLevelMax, suspicions: 0, isSuspected: false },
+    process: { generation, memoryBytes, featureLevelMax, seat, suspicions: 0, isSuspected: false },
   });
 }
 

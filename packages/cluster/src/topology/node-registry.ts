@@ -37,6 +37,8 @@ export interface NodeProcess {
   /** The memory that it may use. */
   readonly memoryBytes: number;
   readonly featureLevelMax: number;
+  /** The lowest number that no other registered node had. It names the node's file in the archive, so those stay few. */
+  readonly seat: number;
   /** The number of times that a peer has suspected it, and whether it has yet to refute the last suspicion. */
   readonly suspicions: number;
   readonly isSuspected: boolean;
@@ -56,6 +58,7 @@ const processSchema = z.object({
   generation: count.max(generationMax),
   memoryBytes: count,
   featureLevelMax: count,
+  seat: count,
   suspicions: count,
   isSuspected: z.boolean(),
 });

@@ -1,8 +1,7 @@
 /** The reference metadata store. Nothing survives the process. */
-import type { MetadataStore } from "../loglet.ts";
+import type { MetadataStore, Register } from "../loglet.ts";
 
-export function memoryMetadataStore(): MetadataStore {
-  const registers = new Map<string, { readonly version: number; readonly value: Uint8Array }>();
+export function memoryMetadataStore(registers: Map<string, Register> = new Map()): MetadataStore {
   return {
     get: (key) => Promise.resolve(registers.get(key)),
     compareAndSet(key, expectedVersion, value): Promise<boolean> {

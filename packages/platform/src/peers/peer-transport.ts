@@ -289,7 +289,7 @@ export class PeerTransport implements PeerLinks {
       versionMin: protocol?.min ?? linkVersionMin,
       versionMax: protocol?.max ?? linkVersionMax,
       member: this.#member,
-      process: this.#process,
+      process: this.#self.process ?? this.#process,
       // Every version can read the records of the first level.
       featureLevelMin: firstFeatureLevel,
       featureLevelMax,
@@ -302,7 +302,7 @@ export class PeerTransport implements PeerLinks {
     const { name, cluster, node } = other;
     const mismatch = mismatchOf(own, other) ?? this.#numberTaken(other);
     if (mismatch !== undefined) return mismatch;
-    if (admit !== undefined) return admit({ name, cluster, node });
+    if (admit !== undefined) return admit({ name, cluster, node, process: other.process });
     return this.#outgoing.has(name) ? undefined : `${own.name} does not know a node ${name}`;
   }
 

@@ -343,6 +343,10 @@ class ClusterRuntime implements NodeRuntime {
     return backupSourceOf(this.#node, this.#clusterId, this.#options.ports.clock);
   }
 
+  get inDatastore(): NodeRuntime["inDatastore"] {
+    return this.#control.startMode.datastore?.member.archiving;
+  }
+
   get watched(): NodeRuntime["watched"] {
     const shards = this.isServing ? this.#node?.openShards : undefined;
     return shards && watchedShards(shards, this.#clusterId);

@@ -35,7 +35,7 @@ const makeCluster: readonly SettingName[] = [
 /** The settings that are refused without a cluster. Those that only say where to listen for peers are harmless. */
 const needCluster: readonly SettingName[] = ["name", "advertise", "label", "peer-tls"];
 /** The settings that a standby cannot have, because they would change or share its log. */
-const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards", "datastore"];
+const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 /** The settings that only a cluster with an own log can have. */
 const notForDatastores: readonly SettingName[] = [
   ...(["join", "cluster-peers", "engine", "endpoints", "engine-prefix"] as const),

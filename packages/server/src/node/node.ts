@@ -278,7 +278,12 @@ function operationsOf(
     allowedHosts: () => settings.get("allowed-hosts") ?? [],
     isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
     operate: async (request) => {
-      if (request.type === "retire") return { text: await promotion.retire(request.cluster, request.by) };
+      if (request.type === "retire") {
+        const text = await promotion.retire(request.cluster, request.by);
+        // The standby asks next for the nodes that have entered before the notice.
+        await runtime.inDatastore?.datastore.topology.sync();
+        return { text };
+      }
       const isResumed = request.type === "promoteStandby" && promotion.sinceMs !== undefined;
       return isResumed ? { text: await promotion.resume(request.force) } : await runtime.operate(request);
     },

@@ -70,12 +70,14 @@ export class Outlets {
 
   /**
    * Starts the archive and the webhook. Rejects with INVALID_CONFIGURATION if the archive comes from the cluster's
-   * settings and this node has no credentials for it.
+   * settings and this node has no credentials for it, or if it has changes that the node's datastore lacks.
    */
   async start(): Promise<void> {
     const { configuration, clock } = this.#options;
     await this.#update();
     const archive = this.#archive;
+    const contradiction = await withTimeout(clock, credentialsMsMax, Promise.resolve(archive?.running.check?.first));
+    if (contradiction !== undefined) throw contradiction;
     if (archive === undefined || configuration.archive !== undefined || !isAddress(archive.settings.location)) return;
     if ((await withTimeout(clock, credentialsMsMax, archive.running.lacksCredentials())) !== true) return;
     const what = `the cluster archives to ${archive.settings.location}, and this node has no credentials for it`;
@@ -114,14 +116,22 @@ export class Outlets {
     return !this.#isClosed && lackOf(values, own, name) === undefined;
   }
 
+  /** True while the archive has yet to show that this node does not run on a copy of its cluster's datastore. */
+  get #mayBeCopy(): boolean {
+    const { runtime, settings } = this.#options;
+    if (runtime.inDatastore === undefined || settings.values.archive === undefined) return false;
+    return this.#mayRun("archive") && this.#archive?.running.check?.isConfirmed !== true;
+  }
+
   #updateWebhook(): void {
     const { runtime, configuration, settings, metrics, clock, log, monitor } = this.#options;
     const url = this.#mayRun("webhook") ? settings.values.webhook?.url : undefined;
     if (url === this.#webhook?.url) return;
     this.#webhook?.running.close();
     const common = { secrets: configuration.webhookSecrets, clock, log, monitor };
-    this.#webhook =
-      url === undefined ? undefined : { url, running: new Webhook({ url, ...common, ...warningsOf(runtime) }) };
+    const warnings = warningsOf(runtime);
+    const led: WebhookOptions["led"] = () => (this.#mayBeCopy ? new Map() : warnings.led());
+    this.#webhook = url === undefined ? undefined : { url, running: new Webhook({ url, ...common, ...warnings, led }) };
     metrics.figures.webhook = this.#webhook?.running;
   }
 
@@ -195,16 +205,20 @@ export class ServerArchive {
   /** Create it as soon as the runtime serves, because the next checkpoint may trim the log. */
   constructor(runtime: NodeRuntime, options: Omit<NodeArchiveOptions, "source" | "node" | "isLeading">) {
     const reconcile = (): void => {
-      const { backup: source } = runtime;
+      const { backup: source, inDatastore } = runtime;
       if (source === undefined) return;
       const { node } = runtime.status();
-      this.#archive = new NodeArchive({ ...options, source, node, isLeading: () => runtime.leads(0) });
+      this.#archive = new NodeArchive({ ...options, source, node, inDatastore, isLeading: () => runtime.leads(0) });
       void this.#waiting?.close();
     };
     reconcile();
     if (this.#archive !== undefined) return;
     const context = { clock: options.location.clock, monitor: options.monitor };
     this.#waiting = new Controller(context, { name: "archive", intervalMs: checkIntervalMs, reconcile });
+  }
+
+  get check(): NodeArchive["check"] {
+    return this.#archive?.check;
   }
 
   get lagMs(): number {

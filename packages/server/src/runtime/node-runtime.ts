@@ -3,7 +3,7 @@
  * implementation.
  */
 import type { NodeBackupSource } from "@quipu/backup";
-import type { ClusterAnswer, ClusterRequest, NodeEndpoints, NodeStatus } from "@quipu/cluster";
+import type { ClusterAnswer, ClusterRequest, DatastoreArchiving, NodeEndpoints, NodeStatus } from "@quipu/cluster";
 import type { Lineage, PeerStatus, QuipuError } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
 import type { RequestHandler, WatchedShards } from "@quipu/shard";
@@ -71,6 +71,8 @@ export interface NodeRuntime {
   readonly transactions?: OpenTransactions | undefined;
   /** This node as a source of backups. Undefined while it does not serve. */
   readonly backup: NodeBackupSource | undefined;
+  /** Defined once the node has entered a datastore. */
+  readonly inDatastore?: DatastoreArchiving | undefined;
   /** The replicas whose changes clients can watch. Undefined while the node does not serve. */
   readonly watched: WatchedShards | undefined;
   /** True if this node leads the shard. */

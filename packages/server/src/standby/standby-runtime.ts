@@ -29,6 +29,7 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import { type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
+import { datastoreTargetOf } from "./datastore-target.ts";
 import path from "node:path";
 import { hasRunEvenly } from "../runtime/boot-time.ts";
 
@@ -46,7 +47,8 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
     taken = undefined;
   };
   const real = standbyDirectoryAt(configuration.dataDirectory, release);
-  const directory = { ...real, location: { ...real.location, clock: ports.clock } };
+  const target = datastoreTargetOf(options, endpoints, path.join(real.path, standbyDirectory), release);
+  const directory = { ...real, ...target, location: { ...real.location, clock: ports.clock } };
   const files = new StandbyFiles(directory);
   taken = await takeDataDirectory(directory.path, files.isBecomingPrimary);
   closers.add("the data directory", release);
@@ -54,15 +56,17 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
   const token = process.env["QUIPU_TOKEN"] ?? configuration.adminSecrets[0];
   const parts = { directory, link: new RemoteSource(endpoints, { QUIPU_TOKEN: token }), log, monitor };
   const { owner } = files;
-  if (owner === "standby" || owner === "none") return new StandbyRuntime(options, parts);
+  // A node that is started again with the same flags may have another directory.
+  const isPromoted = owner === "promoted" || (!files.isBecomingPrimary && (await target?.hasPromoted()) === true);
+  if (!isPromoted && owner !== "own") return new StandbyRuntime(options, parts);
   await release();
-  if (owner === "own") {
+  if (!isPromoted) {
     const text = `${directory.path} has counters of its own: to follow ${endpoints[0]}, start with an empty --data directory`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   log.warn({}, "this standby was promoted, so --standby-of has no effect: leave it out");
   const runtime = await openClusterRuntime(options);
-  const notifying = await notifyReplaced(parts);
+  const notifying = owner === "promoted" ? await notifyReplaced(parts) : undefined;
   closers.add("the notice to the other cluster", () => void notifying?.close());
   return runtime;
 }
@@ -240,6 +244,10 @@ class StandbyRuntime implements NodeRuntime {
 
   get backup(): NodeRuntime["backup"] {
     return this.#promoted?.backup;
+  }
+
+  get inDatastore(): NodeRuntime["inDatastore"] {
+    return this.#promoted?.inDatastore;
   }
 
   /** A standby leads nothing before its promotion, so that only the primary cluster sends warnings. */

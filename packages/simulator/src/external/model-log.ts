@@ -148,6 +148,19 @@ export class ModelLog {
     else this.#batches.set(number, bytes);
   }
 
+  /** Returns an independent log with the same content. */
+  copy(): ModelLog {
+    const copy = new ModelLog(this.#options);
+    copy.#batches = new Map(this.#batches);
+    for (const [number, chain] of this.#chains) copy.#chains.set(number, chain);
+    // The chains of its appends differ from those of this log's.
+    copy.#appends = this.#appends + 2 ** 30;
+    [copy.#nextBatch, copy.#tail, copy.#sealed] = [this.#nextBatch, this.#tail, this.#sealed];
+    [copy.#firstBatch, copy.#trimmedUpTo] = [this.#firstBatch, this.#trimmedUpTo];
+    [copy.#revision, copy.#bytes] = [this.#revision, this.#bytes];
+    return copy;
+  }
+
   /** Removes the head, as an outside writer would. */
   removeHead(): void {
     this.#isGone = true;

@@ -11,10 +11,12 @@ import {
   type ExternalService,
   KnownBatch,
   type LogHead,
+  LogRewound,
   type Mark,
   type MarkStore,
   memoryMetadataStore,
   type MetadataStore,
+  type Register,
 } from "@quipu/log";
 import { ModelLog } from "./model-log.ts";
 
@@ -82,7 +84,8 @@ export class ModelEnsemble {
   readonly options: ModelServiceOptions;
   readonly logs: Map<string, ModelLog> = new Map();
   readonly blobs: Map<string, Uint8Array> = new Map();
-  readonly registers: MetadataStore = memoryMetadataStore();
+  readonly #registers = new Map<string, Register>();
+  readonly registers: MetadataStore = memoryMetadataStore(this.#registers);
   faults: ModelServiceFaults;
   /** True during an outage: no request reaches the service. */
   isDown = false;
@@ -114,6 +117,23 @@ export class ModelEnsemble {
     const isBehind = this.log(name).failOver(number, this.options.random);
     if (isBehind) this.takeovers += 1;
     return isBehind;
+  }
+
+  /** Returns a copy of this moment. With another fingerprint it is like a loaded dump, and otherwise like a snapshot. */
+  copy(fingerprint: string = this.fingerprint): ModelEnsemble {
+    const copy = new ModelEnsemble(this.options);
+    copy.replaceBy(this);
+    copy.fingerprint = fingerprint;
+    return copy;
+  }
+
+  /** Puts a copy of another service's data in the place of this one's. Clients stay connected. */
+  replaceBy(other: ModelEnsemble): void {
+    for (const part of [this.logs, this.blobs, this.#registers]) part.clear();
+    for (const [name, log] of other.logs) this.logs.set(name, log.copy());
+    for (const [name, bytes] of other.blobs) this.blobs.set(name, bytes);
+    for (const [key, register] of other.#registers) this.#registers.set(key, register);
+    this.takeovers += 1;
   }
 
   log(name: string): ModelLog {
@@ -357,6 +377,6 @@ class ModelHandle implements ExternalLog {
   }
 
   #lost({ number }: Mark): QuipuError {
-    return new QuipuError("LOG_CORRUPT", `model: the service has lost batch ${number} of log ${this.#name}`);
+    return new LogRewound(`model: the service has lost batch ${number} of log ${this.#name}`);
   }
 }

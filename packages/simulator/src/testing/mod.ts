@@ -5,3 +5,4 @@ export { TestCluster, TestHost } from "./test-cluster.ts";
 export { clockOfProcess, EventClock, RunningClock } from "./clocks.ts";
 export { announceSplit, skipShardNumbers } from "./splits.ts";
 export { DatastoreCluster } from "./datastore-cluster.ts";
+export { ModelEnsemble } from "../external/model-service.ts";

@@ -4,10 +4,11 @@ import type { Loglet, LogletEngine } from "../../loglet.ts";
 import { drawId } from "./batch.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { isUnreachable } from "./follower.ts";
+import { LogRewound } from "./known-batch.ts";
 import { ExternalLoglet } from "./loglet.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
 import { PollTicks } from "./poll-ticks.ts";
-import type { ExternalService } from "./service.ts";
+import type { ExternalLog, ExternalService, LogHead } from "./service.ts";
 import { type ExternalEngineSettings, externalEngineSettings } from "./settings.ts";
 
 export interface ExternalEngineOptions {
@@ -26,13 +27,18 @@ export interface ExternalEngineOptions {
    * Called when the service returns data that the driver did not write (LOG_CORRUPT). This node stops using that log.
    */
   readonly onDamage?: (error: QuipuError) => void;
+  /**
+   * Called when a log has gone back in time. `check` asks the service again, and rejects with {@link LogRewound} if that
+   * is still so. It must not reject.
+   */
+  readonly onRewind?: (check: () => Promise<unknown>) => Promise<void>;
   /** Tests only. */
   readonly failpoint?: ExternalFailpoint;
 }
 
 /** Loglets on `service`. Their parameters are JSON: `{"log": name}`. */
 export function externalEngine(options: ExternalEngineOptions): LogletEngine<Loglet> {
-  const { service, clock, random, failpoint } = options;
+  const { service, clock, random, failpoint, onRewind } = options;
   const settings: ExternalEngineSettings = { ...externalEngineSettings, ...options.settings };
   const ticks = new PollTicks(clock, settings.pollMs);
   /** The actions are idempotent, so an attempt without an answer is simply retried. */
@@ -58,10 +64,16 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
     },
     async open(parameters: string): Promise<Loglet> {
       const name = parseParameters(parameters);
-      const log = await untilReached(() => service.openLog(name));
-      const head = await untilReached(() => log.head());
+      const open = async (): Promise<readonly [ExternalLog, LogHead]> => {
+        const opened = await untilReached(() => service.openLog(name));
+        return [opened, await untilReached(() => opened.head())];
+      };
+      const [log, head] = await open().catch(async (error: unknown) => {
+        if (error instanceof LogRewound) await onRewind?.(open);
+        throw error;
+      });
       return new ExternalLoglet({
-        ...{ log, head, name, clock, random, settings, ticks, failpoint },
+        ...{ log, head, name, clock, random, settings, ticks, failpoint, onRewind },
         engine: service.engine,
         describe: `${service.description}, log ${name}`,
         valueBytesMax: service.valueBytesMax,

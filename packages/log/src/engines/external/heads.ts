@@ -4,6 +4,7 @@
  * data was changed.
  */
 import { QuipuError } from "@quipu/core";
+import { LogRewound } from "./known-batch.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import { SharedCall } from "./shared-call.ts";
 
@@ -81,7 +82,7 @@ export class Heads {
   #wentBack(before: LogHead, head: LogHead): QuipuError {
     const show = ({ nextBatch, tail, firstBatch, sealed }: LogHead): string =>
       `batches ${firstBatch} to ${nextBatch - 1}, tail ${tail}${sealed ? ", sealed" : ""}`;
-    return new QuipuError("LOG_CORRUPT", `${this.#describe}: its head went from ${show(before)} to ${show(head)}`);
+    return new LogRewound(`${this.#describe}: its head went from ${show(before)} to ${show(head)}`);
   }
 }
 

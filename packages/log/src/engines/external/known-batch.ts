@@ -3,7 +3,15 @@
  * an older copy is restored. Other nodes may then append again, so the number of batches alone does not show the loss.
  * Each batch therefore has a `chain`: a checksum of all batches up to it.
  */
+import { QuipuError } from "@quipu/core";
 import type { ExternalFailpoint } from "./failpoint.ts";
+
+/** A log exists, but lacks something that its service has acknowledged. A log that was removed is not such a case. */
+export class LogRewound extends QuipuError {
+  constructor(message: string) {
+    super("LOG_CORRUPT", message);
+  }
+}
 
 /** A batch that the service has acknowledged. Equal chains mean equal batches up to it. */
 export interface Mark {

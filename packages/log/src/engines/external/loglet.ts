@@ -5,6 +5,7 @@ import { Appends } from "./appends.ts";
 import { checksumSeed } from "./batch.ts";
 import { Follower, isUnreachable } from "./follower.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
+import { LogRewound } from "./known-batch.ts";
 import { backOffMs } from "./pauses.ts";
 import type { PollTicks } from "./poll-ticks.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
@@ -27,6 +28,7 @@ export interface ExternalLogletOptions {
   readonly ticks: PollTicks;
   readonly failpoint: ExternalFailpoint | undefined;
   readonly onDamage: (error: QuipuError) => void;
+  readonly onRewind: ((check: () => Promise<unknown>) => Promise<void>) | undefined;
 }
 
 export class ExternalLoglet implements Loglet {
@@ -153,11 +155,12 @@ export class ExternalLoglet implements Loglet {
   }
 
   #fail(error: unknown): void {
-    const { describe, onDamage } = this.#options;
+    const { describe, onDamage, onRewind } = this.#options;
     const known = error instanceof QuipuError ? error : undefined;
     const reason = known ?? new QuipuError("LOG_CORRUPT", `${describe}: a reader failed`, { cause: error });
     this.#close(reason);
     onDamage(reason);
+    if (reason instanceof LogRewound) void onRewind?.(() => this.#follower.heads.fresh());
   }
 
   #close(error: QuipuError): void {

@@ -1,0 +1,65 @@
+/** The datastore of a standby with `--datastore`. It stays empty until the promotion imports the standby's copy into it. */
+import { mkdir, rm } from "node:fs/promises";
+import path from "node:path";
+import { restoreStates, type StandbyDirectory } from "@quipu/backup";
+import { checkImport, importCluster } from "@quipu/cluster";
+import { QuipuError } from "@quipu/core";
+import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
+import { type DatastoreAccess, withConnection } from "../backup/datastore-connection.ts";
+import type { RuntimeOptions } from "../runtime/runtime-start.ts";
+
+export interface DatastoreTarget extends Required<Pick<StandbyDirectory, "restore" | "checkTarget">> {
+  /** True if a standby with these flags was promoted. Rejects if the datastore is away, or has another cluster. */
+  hasPromoted(): Promise<boolean>;
+}
+
+/**
+ * Returns undefined if the standby has no datastore. `copy` is the directory of its files, and `release` gives up the
+ * lock on its data directory.
+ */
+export function datastoreTargetOf(
+  { configuration, log, closers }: RuntimeOptions,
+  endpoints: readonly string[],
+  copy: string,
+  release: () => Promise<void>,
+): DatastoreTarget | undefined {
+  const { datastore, service, cluster } = configuration;
+  if (datastore === undefined) return undefined;
+  let isClosed = false;
+  closers.add("the wait for the datastore", () => void (isClosed = true));
+  const onWaiting = (reason: string): void => log.warn({}, `waiting for the datastore: ${reason}`);
+  const access: DatastoreAccess = { datastore, service, onWaiting, isStopped: () => isClosed };
+  const standbyOf = endpoints.join();
+  const hasPromoted = async (): Promise<boolean> =>
+    (await withConnection(access, (connection) => checkImport(connection.service, standbyOf))) !== undefined;
+  return {
+    hasPromoted,
+    async checkTarget() {
+      const problem = await hasPromoted().then(
+        (isTaken) => (isTaken ? "another standby was promoted into it. Restart this one to join that" : undefined),
+        (error: unknown) => (error instanceof QuipuError ? error.message : Promise.reject(error as Error)),
+      );
+      if (problem !== undefined)
+        throw new QuipuError("CONFLICT", `this standby was not promoted, because of its datastore: ${problem}`);
+    },
+    async restore(backup, skip, isComplete) {
+      const scratch = path.join(copy, "import");
+      await rm(scratch, { recursive: true, force: true });
+      await mkdir(scratch);
+      const store = new ThreadedStore(scratch);
+      try {
+        return await withConnection(access, async (connection) => {
+          const restored = await restoreStates({ ...connection, store, backup, skip, isComplete });
+          const id = await importCluster(
+            { ...connection, hasSecret: cluster?.secret !== undefined, standbyOf },
+            restored,
+          );
+          await release();
+          return { ...restored.report, cluster: id };
+        });
+      } finally {
+        await store.close();
+      }
+    },
+  };
+}
