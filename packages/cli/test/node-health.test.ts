@@ -411,6 +411,6 @@ test("in a datastore, metrics and the page name a suspected node, but no votes a
   metrics.watch(() => inDatastore(suspected));
   const text = await metrics.text();
   expect(text.split("\n")).toEqual(expect.arrayContaining(['quipu_peer_suspected{node="n2"} 1', "quipu_nodes 2"]));
-  expect(text).not.toMatch(/^quipu_voters/m);
+  expect(text).not.toMatch(/^quipu_(?:voters|shard_term)/m);
   expect(healthSection(inDatastore(suspected))).toMatchObject({ level: "warning", remedies: [] });
 });

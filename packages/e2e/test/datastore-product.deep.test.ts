@@ -75,6 +75,7 @@ test.skipIf(missing !== undefined)("it is the whole product", { timeout: 4 * tim
   expect(stdout).toMatch(/^The cluster is healthy: all 2 nodes are ready/);
   expect(stdout).toContain(url);
   expect(stdout + nodes.server("n1").log).not.toMatch(/hidden|vote|majority|\bterm\b/);
+  expect((await cli("engine", "list")).stdout).toContain(`in the datastore ${url}`);
   expect(await cli("cluster", "replicas", "2")).toMatchObject({ code: 0 });
   expect(await cli("cluster", "drain", "n2")).toMatchObject({ stderr: expect.stringContaining("stop its process") });
 

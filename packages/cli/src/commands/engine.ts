@@ -29,7 +29,7 @@ function listCommand(): Command {
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .action(async ({ endpoint, output }: NodeOptions) => {
-      const { shards } = await fetchStatus(endpoint, process.env);
+      const { shards, cluster } = await fetchStatus(endpoint, process.env);
       const present = shards.map(({ chain }) => chain.at(-1)?.engine);
       const engines = engineNames.map((name) => ({
         name,
@@ -37,7 +37,8 @@ function listCommand(): Command {
         isPresent: present.includes(name),
       }));
       const document = { engines, shards: shards.map(({ shard, chain }) => ({ shard, chain })) };
-      printResult(output, document, () => describe(document));
+      const fixed = cluster?.datastore && `the log is in the datastore ${cluster.datastore}, and cannot be switched`;
+      printResult(output, document, () => fixed ?? describe(document));
     });
 }
 

@@ -128,7 +128,8 @@ const node: Families = [
 
 const cluster: Families = [
   ...each(
-    ({ status }) => status?.cluster?.shards.map((s) => ({ ...s, self: status.cluster?.name })),
+    ({ status }) =>
+      status?.cluster?.shards.map((s) => ({ ...s, self: status.cluster?.name, datastore: status.cluster?.datastore })),
     { shard: (s) => s.shard },
     {
       quipu_shard_has_leader: [
@@ -136,7 +137,10 @@ const cluster: Families = [
         (s) => s.leader !== null,
       ],
       quipu_shard_is_leader: ["1 while this node leads the log of the shard.", (s) => s.leader === s.self],
-      quipu_shard_term: ["Term of the shard's log. Each election raises it.", (s) => s.term],
+      quipu_shard_term: [
+        "Term of the shard's log. Each election raises it. Absent in a datastore.",
+        (s) => (s.datastore === undefined ? s.term : undefined),
+      ],
       quipu_state_divergences_total: [
         "Times that this node's state of the shard was found to differ from that of a majority, which is a fault.",
         (s) => s.divergences,
