@@ -1,5 +1,8 @@
 /** Data enters and leaves a real PostgreSQL: by switchovers, a dump, a restore, and after the server went back in time. */
 import { execFile } from "node:child_process";
+import { writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { text } from "node:stream/consumers";
 import path from "node:path";
 import { promisify } from "node:util";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
@@ -132,4 +135,41 @@ test.skipIf(postgresMissing() !== undefined)("into PostgreSQL and out of it", { 
   expect(await refusalOf("--datastore", restored)).toContain("went back in time");
   await succeed("datastore", "adopt", "--datastore", restored);
   expect(await booksOf(await start("--datastore", restored))).toEqual({ transfers, invoice: 3_007n });
+});
+
+test.skipIf(postgresMissing() !== undefined)("a physical copy calls no webhook", { timeout: 3 * timeout }, async () => {
+  const postgres = await startPostgres({ hasReplica: true, isAsynchronous: true });
+  onTestFinished(() => postgres.stop());
+  const [url = "", replica = ""] = postgres.endpoints;
+  const warnings: string[] = [];
+  const receiver = createServer((request, response) => {
+    void text(request).then((body) => response.end(() => warnings.push(body)));
+  });
+  const [port, secretFile] = [await freePort(), path.join(root, "webhook.secret")];
+  receiver.listen(port, "127.0.0.1");
+  onTestFinished(() => void receiver.close());
+  writeFileSync(secretFile, `whsec_${Buffer.alloc(32, 5).toString("base64")}`, { mode: 0o600 });
+  const secret = ["--webhook-secret-file", secretFile];
+  const outlets = ["--archive", path.join(root, "archive"), "--webhook", `http://127.0.0.1:${port}`];
+  const original = await start("--datastore", url, ...outlets, ...secret);
+  await RawConnection.askOnce(original.respPort, "Q.RULE", "SET", "stock:", "WARN", "BELOW", "10");
+  const sell = async ({ respPort }: ChildServer, key: string): Promise<void> => {
+    for (const delta of ["20", "-15"]) await RawConnection.askOnce(respPort, "INCRBY", key, delta);
+  };
+  await expect.poll(() => original.log, { timeout }).toContain("made a backup");
+  await postgres.promote();
+
+  // The original archives an empty record every 20 s, which ends the copy at whatever step it is.
+  const drill = async (): Promise<string> => {
+    const copy = await start("--datastore", replica, ...secret);
+    await sell(copy, "stock:copy").catch(() => undefined);
+    await expect.poll(() => !copy.isRunning || copy.log.includes("was evicted"), { timeout }).toBe(true);
+    await sell(original, "stock:original");
+    await copy.exited;
+    return copy.log;
+  };
+  expect(await drill().catch(String)).toContain("is a copy of a cluster that has gone on");
+  await sell(original, "stock:last");
+  await expect.poll(() => warnings.join(), { timeout }).toContain("stock:last");
+  expect(warnings.join()).not.toContain("stock:copy");
 });

@@ -25,6 +25,7 @@ export type Effect =
   | "retry found on disk"
   | "damaged file repaired"
   | "backup restored"
+  | "dump adopted"
   | "archive complete"
   | "whole archive restored"
   | "earlier moment restored"

@@ -112,6 +112,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "retry found on disk": runs("repeats"),
   "damaged file repaired": (swarm) => hasBadBlocks(swarm) && !swarm.isInDatastore,
   "backup restored": ({ backsUp }) => backsUp,
+  "dump adopted": (swarm) => swarm.backsUp && keepsDatastore(swarm),
   "archive complete": ({ archives }) => archives,
   "whole archive restored": ({ archives }) => archives,
   "earlier moment restored": (swarm) => swarm.archives && runs("bank")(swarm),

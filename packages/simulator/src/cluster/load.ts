@@ -9,6 +9,7 @@ import type { Trace } from "../trace.ts";
 import type { SimulatedArchive } from "./archive-location.ts";
 import type { ClusterHost } from "./host.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
+import type { ClusterService } from "./service.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
 export interface Load {
@@ -52,6 +53,7 @@ export interface LoadOptions {
   /** The history of each shard, indexed by shard. */
   readonly histories: readonly RecordHistory[];
   readonly archive: SimulatedArchive | undefined;
+  readonly service: ClusterService | undefined;
   readonly epilogue: Epilogue;
   readonly guard: (action: () => void) => void;
   /** Ends the run with this error. */

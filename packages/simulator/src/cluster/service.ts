@@ -101,6 +101,10 @@ export class ClusterService {
     return { engine, service, close: () => void service.close() };
   }
 
+  dump(): ModelEnsemble {
+    return this.#ensemble.copy();
+  }
+
   set isDown(isDown: boolean) {
     this.#ensemble.isDown = isDown;
   }

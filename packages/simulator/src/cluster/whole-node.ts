@@ -153,7 +153,8 @@ export class WholeNode implements NodeUnderTest {
       },
     };
     if (swarm.workloads.includes("quotas")) this.#stopKeepingRules = keepRules(this.adminPort);
-    const options = { ...this.#options, archive: archive && { ...archive, node: member.node } };
+    const inDatastore = member.datastore && member.archiving;
+    const options = { ...this.#options, archive: archive && { ...archive, node: member.node, inDatastore } };
     this.#copies = new NodeCopies(options, this, gate, () => this.#leads(0));
     control.announce(endpoints, true);
   }

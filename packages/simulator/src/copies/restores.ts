@@ -22,6 +22,8 @@ import { type Files, locationOn } from "../blobs.ts";
 import type { SimulatedArchive } from "../cluster/archive-location.ts";
 import { ClusterLink } from "../cluster/cluster-link.ts";
 import type { LoadOptions } from "../cluster/load.ts";
+import type { ClusterService } from "../cluster/service.ts";
+import type { ModelEnsemble } from "../external/model-service.ts";
 import type { Asker } from "../workloads/asker.ts";
 import type { BankWorkload } from "../workloads/bank.ts";
 import type { MixedWorkload } from "../workloads/workload.ts";
@@ -37,6 +39,8 @@ export interface CopyOptions extends LoadOptions {
 const pauseUs = 100_000;
 /** The most backups that one run restores. Each costs the start of a node. */
 const restoresMax = 8;
+/** The most dumps that one run adopts. */
+const adoptionsMax = 2;
 /** The most histories that one run reads. Each replays the archive. */
 const historiesMax = 4;
 /** An arbitrary constant that derives a separate random stream. */
@@ -110,6 +114,31 @@ export class Restores {
         // A node was unavailable, or a shard was split or merged meanwhile.
         if (!(error instanceof QuipuError)) throw error;
       }
+    });
+  }
+
+  /** Dumps the datastore again and again, and has a few of the dumps adopted. */
+  async dump(service: ClusterService, bank: BankWorkload): Promise<void> {
+    const { effects, epilogue, workloads } = this.#options;
+    const dumps: { readonly dump: ModelEnsemble; readonly least: number; readonly most: number }[] = [];
+    let count = 0;
+    epilogue.add("dumps", async () => {
+      for (const { dump, least, most } of dumps) {
+        const machine = new SpareMachine(this.#options, this.#random, true);
+        await machine.adopt(dump);
+        const node = await machine.startNode();
+        bank.checkBalances(await machine.read(node, bank.accounts), least, most, "an adopted dump");
+        for (const each of workloads) await each.checkCopy?.((read) => machine.ask(node.handler, read), "restore");
+        await machine.checkWrite(node);
+        effects.count("dump adopted");
+        machine.crash();
+      }
+    });
+    await copyRepeatedly(this.#options, bank, () => {
+      // Each moment is equally likely to be kept.
+      const place = count < adoptionsMax ? count : this.#random.below(count + 1);
+      if (place < adoptionsMax) dumps[place] = { dump: service.dump(), least: bank.least, most: bank.most };
+      count += 1;
     });
   }
 
@@ -207,7 +236,7 @@ export class Restores {
     checkNode: (machine: SpareMachine, node: SpareNode, cutMs: number) => Promise<void> | void,
   ): Promise<void> {
     const { trace, effects, swarm } = this.#options;
-    const machine = new SpareMachine(this.#options, this.#random);
+    const machine = new SpareMachine(this.#options, this.#random, swarm.isInDatastore);
     const choice = new RestoreChoice(locationOn(files, machine), { from: "the bucket", ...selector });
     let cutMs: number;
     let restored: StoredBackup | undefined;

@@ -1,6 +1,20 @@
 /** A machine outside the simulated cluster, on which a copy of its data becomes a new cluster of one node. */
-import { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "@quipu/backup";
-import { ClusterHandler, type ClusterMembership, ClusterNode, prepareAlone } from "@quipu/cluster";
+import {
+  adoptCluster,
+  restoreBackup,
+  type RestoreBackupOptions,
+  type RestoreReport,
+  restoreStates,
+} from "@quipu/backup";
+import {
+  ClusterHandler,
+  type ClusterMembership,
+  ClusterNode,
+  drawCluster,
+  importCluster,
+  type ImportOptions,
+  prepareAlone,
+} from "@quipu/cluster";
 import { QuipuError, type Random, sleep } from "@quipu/core";
 import type { WriteAheadLogLimits } from "@quipu/log";
 import { keySlot } from "@quipu/routing";
@@ -9,12 +23,14 @@ import type { Command, CounterMachine, OutcomeValue } from "@quipu/state";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import { HostDisks } from "../cluster/host-disks.ts";
 import type { LoadOptions } from "../cluster/load.ts";
+import { ModelEnsemble } from "../external/model-service.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { WatchedStore } from "../state-store.ts";
 import { outcomeText } from "../text.ts";
 import { type Answer, CallbackCaller, isRetriable } from "../workloads/asker.ts";
 import { itemsOf, named, numberOf } from "../workloads/workload.ts";
+import { enterAlone } from "./lone-node.ts";
 
 /** A node that serves on a spare machine. */
 export interface SpareNode {
@@ -34,10 +50,12 @@ export class SpareMachine {
   /** The clock of the present process. */
   clock: SimulatedClock;
   readonly #options: LoadOptions;
+  /** The place of the new cluster. Undefined if that is the data directory. */
+  readonly #datastore: ModelEnsemble | undefined;
   #incarnation: ProcessIncarnation = { alive: true };
   #powerCut: { operations: number; readonly onCut: () => void } | undefined;
 
-  constructor(options: LoadOptions, random: Random) {
+  constructor(options: LoadOptions, random: Random, hasDatastore: boolean = false) {
     this.#options = options;
     this.random = random;
     this.clock = this.#newClock();
@@ -47,11 +65,12 @@ export class SpareMachine {
       complete: (action) => this.complete(action),
       onSync: () => undefined,
     });
+    this.#datastore = hasDatastore ? new ModelEnsemble({ clock: this.#newClock({ alive: true }), random }) : undefined;
   }
 
-  #newClock(): SimulatedClock {
+  #newClock(incarnation: ProcessIncarnation = this.#incarnation): SimulatedClock {
     const { scheduler } = this.#options;
-    return new SimulatedClock(scheduler, new WallClock(scheduler), this.#incarnation, this.random);
+    return new SimulatedClock(scheduler, new WallClock(scheduler), incarnation, this.random);
   }
 
   get wal(): Partial<WriteAheadLogLimits> {
@@ -87,17 +106,43 @@ export class SpareMachine {
     return Promise.race([action, cut]).finally(() => (this.#powerCut = undefined));
   }
 
-  /** Empties the data directory, and restores a backup into it. */
+  /** Empties the data directory, and restores a backup into it, or into the datastore. That may be repeated. */
   async restore(what: Pick<RestoreBackupOptions, "backup" | "skip" | "later" | "isComplete">): Promise<RestoreReport> {
     this.disks.wipe();
     const { clock, random, disks } = this;
     const ports = { disk: disks.disk, store: new WatchedStore(disks.disk, { random }), clock, random };
     const keepsLocks = !random.chance(1, restoresPerTokenJump);
     try {
-      return await restoreBackup({ ...what, ...ports, keepsLocks });
+      if (this.#datastore === undefined) return await restoreBackup({ ...what, ...ports, keepsLocks });
+      const states = await restoreStates({ ...what, ...ports, keepsLocks });
+      const cluster = await importCluster({ ...this.#connect(this.#datastore), standbyOf: "the cluster" }, states);
+      return { ...states.report, cluster };
     } finally {
       await ports.store.close();
+      if (this.#datastore !== undefined) disks.wipe();
     }
+  }
+
+  /** Loads a dump into this machine's datastore, and adopts it. The first attempt may meet a power cut. */
+  async adopt(dump: ModelEnsemble): Promise<void> {
+    const datastore = this.#datastore as ModelEnsemble;
+    datastore.replaceBy(dump);
+    const attempt = async (): Promise<unknown> => {
+      this.disks.wipe();
+      const store = new WatchedStore(this.disks.disk, { random: this.random });
+      const report = await adoptCluster({ ...this.#connect(datastore), store, skip: 0, keepsLocks: true });
+      await store.close();
+      return report;
+    };
+    if ((await this.untilPowerCut(this.random.below(400), attempt())) === undefined) await attempt();
+    this.disks.wipe();
+  }
+
+  #connect(datastore: ModelEnsemble): ImportOptions {
+    const { clock, random } = this;
+    const service = datastore.connect(undefined, { clock, isCutOff: () => false });
+    const never = { isStopped: () => false, onWaiting: this.#options.fail };
+    return { service, clock, random, newCluster: drawCluster(random), ...never };
   }
 
   /** Starts a node on the data directory. Without `member`, it finds its cluster there, as a single server does. */
@@ -105,7 +150,8 @@ export class SpareMachine {
     const { clock, random, disks, wal } = this;
     const { swarm, fail } = this.#options;
     const ports = { disk: disks.disk, store: disks.store, clock, random, onFatal: fail };
-    const membership = member ?? (await prepareAlone(ports));
+    const service = this.#datastore && this.#connect(this.#datastore).service;
+    const membership = member ?? (await (service ? enterAlone({ ...ports, service }) : prepareAlone(ports)));
     const bytesMax = swarm.frameBytesMax / 4;
     const settings = {
       wal,

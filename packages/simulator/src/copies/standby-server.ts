@@ -28,7 +28,7 @@ export class StandbyServer {
 
   constructor(options: LoadOptions, random: Random) {
     this.#options = options;
-    this.machine = new SpareMachine(options, random);
+    this.machine = new SpareMachine(options, random, options.swarm.isInDatastore && options.seed % 2 === 0);
   }
 
   /** True if the files say that the standby has committed to a promotion. */

@@ -131,9 +131,11 @@ export class MixedLoad implements Load {
   }
 
   #startCopies(bank: BankWorkload): void {
-    const { swarm, archive } = this.#options;
+    const { swarm, archive, service } = this.#options;
     const options = { ...this.#options, asker: this.#asker, workloads: this.#workloads, isOver: () => this.#isOver() };
     if (swarm.backsUp) this.#run("backup", () => this.#restores.backUp(bank));
+    if (swarm.backsUp && swarm.isInDatastore && !swarm.losesBatches && service !== undefined)
+      this.#run("dump", () => this.#restores.dump(service, bank));
     if (archive !== undefined) this.#run("archive", () => this.#restores.watchArchive(archive, bank));
     if (swarm.isFollowed) this.#run("standby", () => new Standbys(options, bank).run());
   }

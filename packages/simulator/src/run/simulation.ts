@@ -491,6 +491,7 @@ export class ClusterSimulation {
       guard: (action) => this.#guard(action),
       histories: this.#histories,
       archive: this.#archive,
+      service: this.#service,
       epilogue: this.#epilogue,
       fail: (error) => this.#fail(error),
       wanted: () => (this.#isFaulty ? "new" : this.#healing.step === "resolving" ? "unresolved" : "none"),
