@@ -11,13 +11,12 @@ import { parseArgs } from "node:util";
 import { formatTable } from "@quipu/platform/terminal/table";
 import { checkHistory, drawTimeline, type HistoryOperation } from "@quipu/simulator";
 import { type ChaosResult, runChaos } from "@quipu/testkit/chaos/chaos";
-import { Services } from "@quipu/testkit/services";
 
 /** Limit of placements for the search, over all keys. A correct history takes seconds. */
 const stepsMax = 20_000_000;
 
 function usage(problem: string): never {
-  console.error(`${problem}\nnpm run chaos -- [--minutes N] [--seed S] [--nodes 3] [--services]`);
+  console.error(`${problem}\nnpm run chaos -- [--minutes N] [--seed S] [--nodes 3]`);
   process.exit(2);
 }
 
@@ -25,8 +24,6 @@ interface Arguments {
   readonly minutes: number;
   readonly seed: number;
   readonly nodes: number;
-  /** The log also moves to etcd and ZooKeeper, and their members are killed as well. */
-  readonly withServices: boolean;
 }
 
 function readArguments(): Arguments {
@@ -36,7 +33,6 @@ function readArguments(): Arguments {
         minutes: { type: "string" },
         seed: { type: "string" },
         nodes: { type: "string" },
-        services: { type: "boolean", default: false },
       },
     });
     const minutes = Number(values.minutes ?? 10);
@@ -45,7 +41,7 @@ function readArguments(): Arguments {
     if (!(minutes > 0)) usage("--minutes: a number above 0");
     if (!Number.isSafeInteger(seed) || seed < 0) usage("--seed: a whole number, 0 or more");
     if (![3, 5, 7].includes(nodes)) usage("--nodes: 3, 5 or 7");
-    return { minutes, seed, nodes, withServices: values.services };
+    return { minutes, seed, nodes };
   } catch (error) {
     return usage((error as Error).message);
   }
@@ -83,7 +79,7 @@ function judge(history: readonly HistoryOperation[], directory: string): string 
   return `histories: ${verdict.type}: ${verdict.why}`;
 }
 
-const { minutes, seed, nodes, withServices } = readArguments();
+const { minutes, seed, nodes } = readArguments();
 const directory = mkdtempSync(path.join(tmpdir(), "quipu-chaos-"));
 console.log(`chaos for ${minutes} minutes, seed ${seed}, ${nodes} nodes, data in ${directory}`);
 const lines: string[] = [];
@@ -91,11 +87,7 @@ const print = (line: string): void => {
   lines.push(line);
   console.log(line);
 };
-const services = withServices ? await Services.start() : undefined;
-for (const text of services?.missing ?? []) console.log(text);
-const options = { directory, seed, seconds: minutes * 60, nodes, print };
-const result = await runChaos(services === undefined ? options : { ...options, services });
-await services?.stop();
+const result = await runChaos({ directory, seed, seconds: minutes * 60, nodes, print });
 report(result);
 const verdict = judge(result.history, directory);
 const problems = [...result.problems, ...(verdict === undefined ? [] : [verdict])];
@@ -107,8 +99,6 @@ if (problems.length === 0) {
   writeFileSync(path.join(directory, "events.txt"), `${lines.join("\n")}\n`);
   for (const problem of problems) console.error(`PROBLEM: ${problem}`);
   console.error(`seed ${seed} FAILED; data, history.json and events.txt are in ${directory}`);
-  console.error(
-    `again: npm run chaos -- --minutes ${minutes} --seed ${seed} --nodes ${nodes}${withServices ? " --services" : ""}`,
-  );
+  console.error(`again: npm run chaos -- --minutes ${minutes} --seed ${seed} --nodes ${nodes}`);
 }
 process.exit(problems.length === 0 ? 0 : 1);

@@ -1,8 +1,8 @@
 /**
  * `npm run demo` counts 200,000 lines of an access log (path, status, client) in a cluster of three processes.
  * Meanwhile it kills the leader and restarts it, and pauses the next leader for some seconds. Then it compares every
- * counter with an independent count. `-- --input FILE` counts your own log. `-- --tour` moves the log between the
- * engines instead: local, raft, multi-paxos, etcd, zookeeper, raft. `-- --bank` moves money between 1,000 accounts on
+ * counter with an independent count. `-- --input FILE` counts your own log. `-- --tour` moves the data instead:
+ * between the engines, and into PostgreSQL, etcd and ZooKeeper. `-- --bank` moves money between 1,000 accounts on
  * twelve shards, with the same faults, while audits read all accounts; `--commit-protocol 3pc` uses three-phase commit.
  * `-- --sale` sells 500 seats to ten thousand buyers who hold them first, with the same faults.
  * `-- --budgets` streams the jobs of 3,000 customers over the end of a period, with the same faults. `-- --grow` lets a
@@ -367,7 +367,7 @@ try {
   process.exitCode = 1;
 } finally {
   await resources.client?.close().catch(() => undefined);
-  await resources.services?.stop().catch(() => undefined);
+  await resources.tour?.stop().catch(() => undefined);
   resources.dispose();
   await removeDatabase();
 }

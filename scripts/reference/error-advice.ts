@@ -55,10 +55,10 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   LOG_APPEND_UNKNOWN:
     "Nothing: Quipu writes the record again, with the same id. Only code that uses the log directly sees this error.",
   LOG_CORRUPT:
-    "Do not change the data directory or the keys of the service. Check the disk, or who else writes there. If PostgreSQL was restored or failed over, see [engines](../operate/engines.md#postgresql). Restore a backup. Quipu does not guess which data was right.",
+    "Do not change the data directory or the data in the datastore. Check the disk, or who else writes there. If PostgreSQL was restored or failed over, see [a database that went back in time](../operate/datastore.md#a-database-that-went-back-in-time). Restore a backup. Quipu does not guess which data was right.",
   LOG_FULL: "Raise etcd's quota, or compact and defragment etcd. Writes work again when there is space.",
   NOQUORUM:
-    "Retry. `quipu status` shows which nodes are down; for a service, the message names the addresses and their answers. Quipu continues by itself when they are back.",
+    "Retry. `quipu status` shows which nodes are down; for a datastore, the message names the addresses and their answers. Quipu continues by itself when they are back.",
   STORE_CORRUPT:
     "Do not change the data directory. Check the disk, and restore a backup. A node of a cluster [repairs itself](../operate/operations.md#trouble-with-disks).",
   BACKUP_CORRUPT: "Check the key. Use another backup, or another copy of this one (`quipu backup verify`).",

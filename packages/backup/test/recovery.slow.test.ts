@@ -5,7 +5,7 @@
 import { type ClusterNode, prepareCluster, readKnownDirectory } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
-import { fileMetadataStore, memoryEngine, WriteAheadLog } from "@quipu/log";
+import { fileMetadataStore, WriteAheadLog } from "@quipu/log";
 import { stride } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
@@ -193,37 +193,6 @@ describe("recovery", () => {
     expect([...types].sort()).toEqual(["list", "open", "read"]);
   });
 
-  test("if the service with the log is lost for good, a node's state is recovered", async () => {
-    const cluster = new TestCluster(3, { engines: { service: memoryEngine() } });
-    await cluster.startAll();
-    await cluster.until(() => cluster.leader > 0);
-    for (let i = 0; i < 8; i++) await cluster.add(1, `key ${i % 3}`);
-    let isThere = false;
-    void cluster
-      .host(1)
-      .up.log.reconfigure("service")
-      .then(() => (isThere = true));
-    await cluster.until(() => isThere);
-    const caller = new RecordingCaller();
-    once(caller, cluster.host(1).up.handler);
-    await cluster.until(() => caller.replies.length > 0);
-    for (const key of ["key 2", "key 0", "key 0", "key 0", "key 0", "key 0", "key 1"]) await cluster.add(1, key);
-    const { appliedLsn } = cluster.host(1).up.machine;
-    // Stop it gracefully, so that it stores its state; the other node has the latest writes.
-    await cluster.stop(1);
-    cluster.crash(2);
-    const world = new TestCluster(3);
-    const [behind] = (await planOf(world, cluster.host(2))).shards;
-    expect(behind?.missingOn).toBe("service");
-    expect(behind?.position).toBeLessThan(appliedLsn);
-    const recovered = await recover(world, cluster.host(1));
-    expect(recovered.plan.shards.map(({ missingOn, position }) => [missingOn, position])).toEqual([
-      ["service", appliedLsn],
-    ]);
-    // Start it again like a single server.
-    await goesOn(recovered, "local");
-  });
-
   test("a log on one node's disk can be recovered only from that node", async () => {
     const cluster = new TestCluster(3, { initialEngine: "local" }, 1);
     void cluster.start(1);
@@ -237,7 +206,7 @@ describe("recovery", () => {
     for (const { number } of cluster.hosts) cluster.crash(number);
     const world = new TestCluster(3);
     const [alone] = (await planOf(world, cluster.host(1))).shards;
-    expect([alone?.missingOn, alone?.position]).toEqual([undefined, appliedLsn]);
+    expect([alone?.lacksRest, alone?.position]).toEqual([false, appliedLsn]);
     expect(alone?.keptRecords).toBeGreaterThanOrEqual(5);
     expect(alone?.machine.read({ type: "get", database: 0, key: bytes("alone") })).toMatchObject({ value: 5 });
     await expect(planOf(world, cluster.host(2))).rejects.toMatchObject({
@@ -327,10 +296,10 @@ describe("recovery of several shards", () => {
   test("each shard continues from the node's data, even if the power fails during the recovery", async () => {
     const base = await lost();
     const { shards } = await planOf(new TestCluster(3), base);
-    expect(shards.map(({ shard, missingOn }) => [shard, missingOn])).toEqual([
-      [0, undefined],
-      [1, undefined],
-      [2, undefined],
+    expect(shards.map(({ shard, lacksRest }) => [shard, lacksRest])).toEqual([
+      [0, false],
+      [1, false],
+      [2, false],
     ]);
     for (const { storedPosition, position } of shards) expect(position).toBeGreaterThan(storedPosition);
     await withPowerCuts(base, stride(), async ({ disk, id }) => {

@@ -109,5 +109,5 @@ export type {
   StandbyStatus,
 } from "./status/node-status.ts";
 export { nodeStatusSchema } from "./status/node-status.ts";
-export { awayText, chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
+export { chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
 export { CapacityWatch } from "./controllers/capacity-watch.ts";

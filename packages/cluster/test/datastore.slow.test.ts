@@ -260,6 +260,23 @@ describe("the datastore", () => {
     await cluster.until(() => published(cluster, 0).checkpoints.length === 1, 1_000);
   });
 
+  test("does not keep the records of a merged shard, and a node that starts later serves its keys", async () => {
+    const cluster = new DatastoreCluster(3, { shards: 2 });
+    await cluster.startEach(1, 2);
+    const key = cluster.keyOf(1);
+    await countTimes(cluster, 2, key, 3);
+    const { parameters = "" } = cluster.host(1).up.logOf(1).segment ?? {};
+    const service = cluster.datastore.connect();
+    const log = await cluster.result(service.openLog((JSON.parse(parameters) as { log: string }).log));
+    expect(await cluster.operate(2, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
+    await cluster.run(3_000);
+    const head = await cluster.result(log!.head());
+    expect(head?.trimmedUpTo).toBe(Number(head?.tail) - 1);
+    await cluster.startEach(3);
+    expect(await cluster.count(3, key)).toMatch(/\b4$/);
+    cluster.allFine();
+  });
+
   test("is not taken for a new one if its root was deleted", async () => {
     const cluster = new DatastoreCluster(2);
     await cluster.startEach(1);

@@ -1,6 +1,5 @@
 /** Rolled-back disks: a machine was reset to a snapshot, or a data directory was replaced by an older copy. */
 import { nodeOf } from "@quipu/consensus";
-import { memoryEngine } from "@quipu/log";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
@@ -149,50 +148,6 @@ describe("a disk that was set back", () => {
     rollback(cluster, 1, image);
     await serves(cluster, 1);
     expect(await cluster.read(1, "a")).toBe("1:12");
-    allFine(cluster);
-  });
-
-  test("from a time when a service stored the log does not wait for that service, and ignores its late answer", async () => {
-    const service = memoryEngine();
-    let isDown = false;
-    const answers: (() => void)[] = [];
-    const open = async (parameters: string): ReturnType<typeof service.open> => {
-      if (!isDown) return await service.open(parameters);
-      await new Promise<void>((answer) => answers.push(answer));
-      return await service.open(await service.prepare());
-    };
-    const cluster = new TestCluster(3, { engines: { service: { ...service, open } } });
-    await cluster.startAll();
-    const switched = async (engine: string): Promise<void> => {
-      void cluster.host(1).up.log.reconfigure(engine);
-      await cluster.until(() => cluster.hosts.every(({ up }) => up.log.chain().segments.at(-1)?.engine === engine));
-    };
-    await switched("service");
-    const image = imageOf(cluster, 3);
-    const before = cluster.host(3).member;
-    // Stop it gracefully: a killed process would continue to read its memory.
-    await cluster.stop(3);
-    await serves(cluster, 3);
-    await switched("raft");
-    await count(cluster, 1, 3);
-    await cluster.run(2_000);
-    for (const number of [1, 2]) void cluster.host(number).up.checkpoint();
-    await cluster.until(() =>
-      cluster
-        .host(1)
-        .up.log.chain()
-        .segments.every(({ engine }) => engine === "raft"),
-    );
-    isDown = true;
-    rollback(cluster, 3, image);
-    await serves(cluster, 3);
-    expect(cluster.host(3).member).not.toBe(before);
-    expect(await cluster.read(3, "a")).toBe("1:3");
-    // Now the log of the old member finishes opening.
-    expect(answers).toHaveLength(1);
-    answers[0]?.();
-    await cluster.run(1_000);
-    expect(await cluster.add(3, "a")).toBe("1:4");
     allFine(cluster);
   });
 

@@ -1,6 +1,5 @@
 /** Shards of a cluster are merged while clients write. */
 import { lsn, SeededRandom } from "@quipu/core";
-import { type LogDelivery, memoryEngine } from "@quipu/log";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { SimulatedDisk } from "@quipu/simulator";
@@ -242,30 +241,6 @@ test.each(["memory", "a file"])("an idempotency key that is imported into %s cou
   for (const request of held) source.handler.submit(...request);
   await untilMerged(cluster, 1, []);
   expect(counts()[0]).toBe(50);
-});
-
-test("an external service does not keep the records of a merged shard, and a node that was down still starts", async () => {
-  const service = memoryEngine();
-  const cluster = new PlacedCluster(3, { shards: 2, engines: { service } });
-  await cluster.startAll();
-  const chain = await cluster.result(cluster.host(1).up.logOf(1).log.reconfigure("service"));
-  await cluster.run(1_000);
-  cluster.crash(3);
-  await cluster.run(3_000);
-  await merge(cluster, 1, 0, [new Counting(cluster, 1, "")]);
-  await cluster.until(() => cluster.remains(1).length === 0);
-  await cluster.run(1_000);
-  const loglet = await cluster.result(service.open(chain?.segments.at(-1)?.parameters ?? ""));
-  if (loglet === undefined) throw new Error("no loglet");
-  const delivered: LogDelivery[] = [];
-  const reading = loglet.read(lsn(1), (delivery) => void delivered.push(delivery));
-  await cluster.until(() => delivered.length > 0);
-  reading.close();
-  const end = await cluster.result(loglet.tail());
-  expect(delivered).toMatchObject([{ trimmedUpTo: Number(end?.tail) - 1 }]);
-  await cluster.result(cluster.start(3));
-  await untilMerged(cluster, 1, [new Counting(cluster, 3, "late")]);
-  cluster.allFine();
 });
 
 /** Starts a cluster of two shards that remembers one merge, and whose next shard gets the number `nextShard`. */

@@ -1,5 +1,5 @@
 /**
- * In a cluster whose log is in an external service, the leader writes for all nodes and reports the results to them.
+ * In a cluster in a datastore, the leader writes for all nodes and reports the results to them.
  */
 import { memberId, type MemberId } from "@quipu/consensus";
 import { lsn, SeededRandom } from "@quipu/core";
@@ -7,7 +7,7 @@ import { type Loglet, memoryEngine, type PeerHub } from "@quipu/log";
 import type { PeerMessage } from "@quipu/protocol";
 import { ManualClock } from "@quipu/shard/testing";
 import { beforeEach, describe, expect, test } from "vitest";
-import { OneWriter } from "../src/logs/one-writer.ts";
+import { OneWriter } from "../src/datastore/one-writer.ts";
 
 type Handler = (from: MemberId, message: PeerMessage) => void;
 

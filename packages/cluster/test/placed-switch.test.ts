@@ -1,17 +1,16 @@
 /** The log of a placed shard switches engines, even if the request goes to a node without a replica. */
-import { memoryEngine } from "@quipu/log";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 
 test("any node begins a switch, and one with a replica completes it", async () => {
-  const cluster = new PlacedCluster(4, { engines: { service: memoryEngine() } });
+  const cluster = new PlacedCluster(4);
   await cluster.startAll();
   const key = cluster.keyOf(1);
   await cluster.count(1, key);
   await cluster.place(1, [1, 2, 3]);
   await cluster.untilMoved(1, [1, 2, 3]);
   let counted = 1;
-  for (const engine of ["multi-paxos", "service", "raft"]) {
+  for (const engine of ["multi-paxos", "raft"]) {
     const { log } = cluster.host(4).up.logOf(1);
     const before = log.chain().version;
     void log.reconfigure(engine);

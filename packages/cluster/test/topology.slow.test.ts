@@ -1,10 +1,9 @@
 /** The topology is in the metadata group, in one order with the changes of the cluster's members. */
 import { membersOf, nodeOf } from "@quipu/consensus";
-import { type ConsensusGroup, memoryEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
+import { type ConsensusGroup, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import { decodePeerFrame } from "@quipu/protocol";
-import { SlotSet } from "@quipu/routing";
 import { ControllerMonitor } from "@quipu/shard";
-import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
+import { PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { IdentityRegister } from "../src/metadata/identity.ts";
 import type { Topology } from "../src/topology/topology.ts";
@@ -143,17 +142,6 @@ test.each(["the cluster", "a shard"])(
     await cluster.until(() => full.up.metadataGroup?.leadership.role !== "leader", 5_000);
   },
 );
-
-test("a log in a service is split although the replica on the cluster's leader does not serve", async () => {
-  const cluster = new PlacedCluster(3, { shards: 2, engines: { service: memoryEngine() } });
-  await cluster.startAll();
-  await cluster.result(cluster.host(1).up.logOf(1).log.reconfigure("service"));
-  await cluster.run(3_000);
-  const { up } = leaderOf(cluster).host;
-  Object.defineProperty(up.openShards?.find(1), "isServing", { value: false });
-  await cluster.result(announceSplit(up, 1, SlotSet.of([[16_000, 16_383]])));
-  await cluster.until(() => up.topology?.map?.shards.length === 3, 10_000);
-});
 
 test("a node refuses a data directory of another format", async () => {
   const file = memoryMetadataStore();

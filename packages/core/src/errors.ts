@@ -135,13 +135,9 @@ export const errorCatalogue = {
   LOG_CORRUPT: definite(
     500,
     "SERVERERROR",
-    "The log is damaged or incomplete; the message names file and offset, or service and key.",
+    "The log is damaged or incomplete; the message names file and offset, or datastore and key.",
   ),
-  LOG_FULL: definite(
-    507,
-    "OVERLOADED",
-    "The service that stores the log has reached its own limit; nothing was written.",
-  ),
+  LOG_FULL: definite(507, "OVERLOADED", "The datastore has reached its own limit; nothing was written."),
   NOQUORUM: definite(
     503,
     "NOQUORUM",

@@ -5,14 +5,7 @@ export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes } from 
 export * as codec from "./codec.ts";
 export type { Codec } from "./codec.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
-export {
-  engineDescriptions,
-  type EngineName,
-  engineNames,
-  isServiceEngine,
-  type ServiceEngineName,
-  serviceEngineNames,
-} from "./engine-names.ts";
+export { engineDescriptions, type EngineName, engineNames, type DatastoreKind, notAnEngine } from "./engine-names.ts";
 export {
   errorCatalogue,
   type ErrorCode,

@@ -40,7 +40,7 @@ describe.skipIf(etcdMissing() !== undefined)("a cluster in etcd", () => {
     const numbers = [(await statusOf(one)).node, (await statusOf(two)).node];
     expect(new Set(numbers)).toEqual(new Set([1, 2]));
     const { stdout } = await runCli(["engine", "list", "--endpoint", two.httpUrl]);
-    expect(stdout).toContain("* etcd");
+    expect(stdout).toContain("in the datastore etcd://");
   });
 
   test("a subscriber gets what is published on the other node from then on", async () => {
@@ -78,15 +78,27 @@ describe.skipIf(etcdMissing() !== undefined)("a cluster in etcd", () => {
     expect(await ask(two, "GET", "away")).toBe(String(sum));
   });
 
-  test("while etcd is down, reads and writes are refused; the outcome is definite if no request was in progress", async () => {
-    await ask(one, "SET", "refused", "1");
-    await etcd.kill(0);
-    const [write, read] = await Promise.all([ask(one, "INCR", "refused"), ask(two, "GET", "refused")]);
-    await etcd.restart(0);
-    expect(write).toMatchObject({ text: expect.stringMatching(/^NOQUORUM .*ECONNREFUSED/) as string });
-    expect(read).toMatchObject({ text: expect.stringMatching(/^NOQUORUM .*ECONNREFUSED/) as string });
-    expect(await ask(two, "INCR", "refused")).toBe(2);
-  });
+  test(
+    "while etcd is down, reads and writes are refused; the outcome is definite if no request was in progress",
+    { timeout: 120_000 },
+    async () => {
+      await ask(one, "SET", "refused", "1");
+      await etcd.kill(0);
+      const [write, read] = await Promise.all([ask(one, "INCR", "refused"), ask(two, "GET", "refused")]);
+      const said = /the datastore: etcd http:\/\/127\.0\.0\.1:\d+: .*ECONNREFUSED/u;
+      const ready = (): Promise<Response> => fetch(`${one.httpUrl}/readyz`);
+      await expect.poll(async () => (await ready()).text(), { timeout: 30_000 }).toMatch(said);
+      expect((await ready()).status).toBe(503);
+      const { stdout } = await runCli(["status", "--endpoint", one.httpUrl]);
+      expect(stdout).toMatch(said);
+      expect(stdout).toMatch(/state +not ready/u);
+      await etcd.restart(0);
+      await expect.poll(async () => (await ready()).status, { timeout: 30_000 }).toBe(200);
+      expect(write).toMatchObject({ text: expect.stringMatching(/^NOQUORUM .*ECONNREFUSED/) as string });
+      expect(read).toMatchObject({ text: expect.stringMatching(/^NOQUORUM .*ECONNREFUSED/) as string });
+      expect(await ask(two, "INCR", "refused")).toBe(2);
+    },
+  );
 
   test("a new node starts from a checkpoint in the etcd once the log is trimmed", { timeout: 120_000 }, async () => {
     const large = "x".repeat(600_000);

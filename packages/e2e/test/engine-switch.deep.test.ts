@@ -1,10 +1,7 @@
 /**
- * Live engine switches of a cluster of real processes: under load, with kills during a switch, to etcd and ZooKeeper,
- * and refused ones.
+ * Live engine switches of a cluster of real processes: under load, with kills during a switch, and refused ones.
  */
-import { existsSync } from "node:fs";
 import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
-import { startEtcd } from "@quipu/processes";
 import { checkHistory } from "@quipu/simulator";
 import { runChaos } from "@quipu/testkit/chaos/chaos";
 import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
@@ -12,13 +9,12 @@ import { type Fault, faults } from "@quipu/testkit/chaos/faults";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { Services } from "@quipu/testkit/services";
 import { describe, expect, test } from "vitest";
 
 const named = (name: string): Fault => faults.find((fault) => fault.name === name) as Fault;
 
 /** Checks that counts are exact, all nodes have the same state, and the clients' history is linearizable. */
-async function survives(series: readonly Fault[], seed: number, services?: Services): Promise<void> {
+async function survives(series: readonly Fault[], seed: number): Promise<void> {
   const lines: string[] = [];
   const result = await runChaos({
     directory: temporaryDirectory(),
@@ -27,7 +23,6 @@ async function survives(series: readonly Fault[], seed: number, services?: Servi
     nodes: 3,
     print: (line) => void lines.push(line),
     series,
-    ...(services === undefined ? {} : { services }),
   });
   expect(result.problems, lines.join("\n")).toEqual([]);
   expect(result.events.map(({ what }) => what)).toEqual(series.map(({ name }) => name));
@@ -40,9 +35,8 @@ function switchTo(engine: string): Fault {
   return {
     name: `to ${engine}`,
     weight: 0,
-    run: async ({ cluster, services, note }) => {
-      const endpoints = services?.endpoints[engine as "etcd"];
-      note(await cluster.ask({ type: "switchEngine", engine, endpoints }));
+    run: async ({ cluster, note }) => {
+      note(await cluster.ask({ type: "switchEngine", engine }));
       const statuses = await Promise.all(cluster.nodes.map((node) => cluster.status(node)));
       expect(statuses.map((status) => status?.engine)).toContain(engine);
     },
@@ -66,76 +60,12 @@ test(
   },
 );
 
-const hasServices = existsSync("/usr/bin/etcd") && existsSync("/usr/share/java/zookeeper.jar");
-const isRequired = (process.env["CI"] ?? "") !== "";
-if (!hasServices && !isRequired) console.warn("etcd or ZooKeeper is missing: switches to them are not tested");
-
-describe.skipIf(!hasServices && !isRequired)("with etcd and ZooKeeper", () => {
-  test(
-    "to the services and back, while a member of the service and a node are killed",
-    { timeout: 300_000 },
-    async () => {
-      const services = await Services.start();
-      try {
-        const series = [
-          switchTo("etcd"),
-          named("kill a member of the service"),
-          named("kill a node"),
-          switchTo("zookeeper"),
-          named("kill a member of the service"),
-          named("kill amid a switch"),
-          switchTo("raft"),
-        ];
-        await survives(series, 12, services);
-      } finally {
-        await services.stop();
-      }
-    },
-  );
-});
-
-test.skipIf(!hasServices && !isRequired)(
-  "a second cluster cannot use the same prefix in etcd; if etcd is down, the cluster reports endpoint and cause",
-  { timeout: 120_000 },
-  async () => {
-    const etcd = await startEtcd({ members: 1 });
-    const extraArguments = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(",")];
-    const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 1, extraArguments });
-    const other = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 1, extraArguments });
-    try {
-      await cluster.startNodes();
-      const endpoint = cluster.nodes[0]?.server.httpUrl ?? "";
-      const ready = async (): Promise<string> => {
-        const response = await fetch(`${endpoint}/readyz`);
-        return `${response.status} ${await response.text()}`;
-      };
-      expect(await ready()).toMatch(/^200/u);
-      const refusal = /\/quipu\/ belongs to cluster [\da-f]{12}, this is cluster [\da-f]{12}: choose another prefix/u;
-      await expect(other.startNodes()).rejects.toThrow(refusal);
-      await etcd.kill(0);
-      const said = /the service that stores the log: etcd http:\/\/127\.0\.0\.1:\d+: .*ECONNREFUSED/u;
-      await expect.poll(ready, { timeout: 30_000 }).toMatch(said);
-      expect(await ready()).toMatch(/^503/u);
-      const { stdout } = await runCli(["status", "--endpoint", endpoint]);
-      expect(stdout).toMatch(said);
-      expect(stdout).toMatch(/state +not ready/u);
-      await etcd.restart(0);
-      await expect.poll(ready, { timeout: 30_000 }).toMatch(/^200/u);
-    } finally {
-      cluster.killNow();
-      other.killNow();
-      await etcd.stop();
-    }
-  },
-);
-
 describe("on request", () => {
   test(
     "engines are listed with the chain; impossible switches are refused and change nothing",
     { timeout: 120_000 },
     async () => {
-      const settings = ["--etcd-endpoints", "http://127.0.0.1:1"];
-      const cluster = await ChaosCluster.start(temporaryDirectory(), 3, settings);
+      const cluster = await ChaosCluster.start(temporaryDirectory(), 3);
       try {
         const [node] = cluster.nodes;
         const endpoint = ["--endpoint", node?.server.httpUrl ?? ""];
@@ -150,12 +80,9 @@ describe("on request", () => {
         const local = await cli("switch", "local");
         expect(local.code).not.toBe(0);
         expect(local.stderr).toContain("this cluster has 3 that vote");
-        const unnamed = await cli("switch", "zookeeper", "--endpoints", "127.0.0.1:1");
-        expect(unnamed.stderr).toContain("--zookeeper-endpoints");
-        const foreign = await cli("switch", "etcd", "--endpoints", "http://127.0.0.1:2");
-        expect(foreign.stderr).toContain("http://127.0.0.1:2 is not in the settings of this node");
-        const absent = await cli("switch", "etcd");
-        expect(absent.stderr).toMatch(/127\.0\.0\.1:1.*ECONNREFUSED.*NOQUORUM/u);
+        const way = /etcd is a datastore, not an engine: .*--datastore etcd:.* standby/u;
+        expect((await cli("switch", "etcd")).stderr).toMatch(way);
+        expect((await runCli(["start", "--engine", "etcd", "--endpoints", "127.0.0.1:1"])).stderr).toMatch(way);
         const unknown = await cli("switch", "chalk");
         expect(unknown.stderr).toContain("raft, multi-paxos");
         expect((await cluster.status(node as NonNullable<typeof node>))?.chain).toHaveLength(1);

@@ -1,8 +1,8 @@
 /**
- * Nodes that store their log in a real PostgreSQL: either side is killed under load, and a log moves there and back.
+ * A cluster in a real PostgreSQL: either side is killed under load, rights are taken away, and data is lost.
  */
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import type { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -107,28 +107,3 @@ describe.skipIf(postgresMissing() !== undefined)("the nodes of a cluster in Post
     await expect(one.restart()).rejects.toThrow(/the server has lost data/);
   });
 });
-
-test.skipIf(postgresMissing() !== undefined)(
-  "a single server moves its log to PostgreSQL and back while clients count",
-  { timeout: 120_000 },
-  async () => {
-    const postgres = await startPostgres();
-    const extraArguments = ["--postgresql-endpoints", postgres.endpoints.join(",")];
-    const server = await ChildServer.start({ dataDirectory: temporaryDirectory(), extraArguments });
-    try {
-      const load = new Load(server.url, "moved");
-      for (const engine of ["postgresql", "local"]) {
-        await load.more(30);
-        const { stdout } = await runCli(["engine", "switch", engine, "--endpoint", server.httpUrl]);
-        expect(stdout).toMatch(new RegExp(`to ${engine} at position`));
-        expect((await statusOf(server)).engine).toBe(engine);
-      }
-      await load.more(30);
-      const added = await load.stop();
-      expect(await ask(server, "GET", "moved")).toBe(String(added));
-    } finally {
-      server.killNow();
-      await postgres.stop();
-    }
-  },
-);

@@ -4,13 +4,12 @@
  * version.
  */
 import type { ChildProcess } from "node:child_process";
-import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
+import { type ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { Progress, type ProgressOutput } from "@quipu/platform/terminal/progress";
 import { TemporaryDirectory } from "@quipu/processes";
 import { delay, within } from "@quipu/testkit/delay";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { Services } from "@quipu/testkit/services";
 import { type Client, connect } from "quipudb-client";
 import { countHits } from "./access-log/count-hits.ts";
 import { FileProgress, readHits } from "./access-log/file.ts";
@@ -19,7 +18,7 @@ import { type Hit, hitFields, parseAccessLogLine } from "./access-log/parser.ts"
 import { type Difference, Tally } from "./access-log/tally.ts";
 import { type ActEvent, Acts } from "./acts.ts";
 import { dramaActs } from "./drama.ts";
-import { tourActs } from "./tour.ts";
+import { Tour } from "./tour.ts";
 import { WriteProbe } from "./write-probe.ts";
 
 export interface DemoOptions {
@@ -28,7 +27,7 @@ export interface DemoOptions {
   readonly hits: number;
   readonly seed: number;
   readonly output: ProgressOutput;
-  /** Show switches between engines instead of killed nodes. */
+  /** Show switches between engines, and switchovers into datastores, instead of killed nodes. */
   readonly isTour?: boolean;
 }
 
@@ -76,7 +75,7 @@ export class DemoResources {
   readonly #directory = new TemporaryDirectory("demo");
   cluster: LocalCluster | undefined;
   client: Client | undefined;
-  services: Services | undefined;
+  tour: Tour | undefined;
   /** Removes what the demo has put into a database. Call it after {@link dispose}, when no node writes any more. */
   removeDatabase: (() => Promise<void>) | undefined;
   /** Other child processes. Some of them may be paused. */
@@ -89,6 +88,7 @@ export class DemoResources {
   /** Cleans up synchronously, so that signal handlers can call it. */
   dispose(): void {
     this.cluster?.killNow();
+    this.tour?.killNow();
     for (const child of this.children) child.kill("SIGKILL");
     this.#directory.remove();
   }
@@ -98,22 +98,25 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   const source = options.input === undefined ? generatedSource(options) : fileSource(options.input);
   const expected = await source.tally();
   const isTour = options.isTour === true;
-  const services = isTour ? await Services.start() : undefined;
-  resources.services = services;
+  const tour = (resources.tour = isTour ? new Tour() : undefined);
   const initialMembers = isTour ? 1 : nodes;
   const cluster = await LocalCluster.prepare({
     directory: resources.directory,
     nodes,
     initialMembers,
     startTimeoutMs,
-    extraArguments: ["--log-level", "error", ...(services?.settings ?? [])],
+    extraArguments: ["--log-level", "error"],
     argumentsOf: (name) => (isTour && name === "n1" ? ["--engine", "local"] : []),
   });
   resources.cluster = cluster;
+  await tour?.prepare(cluster, resources.directory);
+  const servers = [...cluster.nodes.map(({ server }) => server), ...(tour?.standbys ?? [])];
   await cluster.startNodes(initialMembers);
   // The page of the first node. If that node leads, it is killed too; its page then links to the other nodes.
   options.output.write(`watch it in a browser: ${cluster.nodes[0]?.server.httpUrl}/\n`);
-  const client = await connect(cluster.url, { requestTimeoutMs });
+  const client = await connect(`quipu://${servers.map(({ respPort }) => `127.0.0.1:${respPort}`).join()}`, {
+    requestTimeoutMs,
+  });
   resources.client = client;
   const bar = new Progress({
     label: "counting",
@@ -122,7 +125,7 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
     nowMs: () => performance.now(),
   });
   const probe = new WriteProbe(client);
-  const acts = services === undefined ? dramaActs() : tourActs(services);
+  const acts = tour?.acts ?? dramaActs();
   const drama = new Acts(cluster, acts, expected.hits, bar, probe.gaps);
   const startMs = performance.now();
   const hits = await Promise.race([
@@ -145,17 +148,17 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   bar.finish(hits);
   const differences = await compare(client, expected.tally);
   const found = await readTop(client, expected.tally);
-  const keys = await countKeys(cluster);
+  const keys = await countKeys(servers);
   await client.close();
   await within(stopMsMax, "the nodes were told to stop", cluster.stop());
-  await services?.stop();
+  await tour?.stop();
   return {
     hits,
     linesRefused: expected.linesRefused,
     seconds,
     nodes,
     events: drama.events,
-    leftOut: services?.missing ?? [],
+    leftOut: tour?.leftOut ?? [],
     counters: expected.tally.counts.size,
     surplusKeys: keys - expected.tally.counts.size,
     differences,
@@ -164,8 +167,8 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
 }
 
 /** Counts with a linearizable read. The status of a node that is behind may still include the deleted probe. */
-async function countKeys(cluster: LocalCluster): Promise<number> {
-  const keys = cluster.nodes.map(async ({ server }) => {
+async function countKeys(servers: readonly ChildServer[]): Promise<number> {
+  const keys = servers.map(async (server) => {
     const reply = await RawConnection.askOnce(server.respPort, "DBSIZE");
     if (typeof reply === "object") throw new Error(`DBSIZE failed: ${JSON.stringify(reply)}`);
     return Number(reply);

@@ -15,12 +15,15 @@ afterAll(() => {
   for (const resources of opened) resources.dispose();
 });
 
-async function demo(input?: string): Promise<{ readonly result: DemoResult; readonly printed: string }> {
+async function demo(
+  input?: string,
+  isTour = false,
+): Promise<{ readonly result: DemoResult; readonly printed: string }> {
   const resources = new DemoResources();
   opened.push(resources);
   const printed: string[] = [];
   const output = { write: (text: string) => printed.push(text) };
-  const options = { hits: 2000, seed: 1, output };
+  const options = { hits: 2000, seed: 1, output, isTour };
   const result = await runDemo(input === undefined ? options : { ...options, input }, resources);
   resources.dispose();
   expect(existsSync(resources.directory)).toBe(false);
@@ -43,6 +46,19 @@ test("2,000 generated hits through a kill, a restart and a pause: every counter 
   expect(printed).toMatch(/^watch it in a browser: http:\/\/127\.0\.0\.1:\d+\/\n/);
   expect(printed.match(/longest time without a successful write/g)).toHaveLength(3);
 });
+
+test(
+  "the tour switches engines, and moves into each datastore: every counter equal",
+  { timeout: 300_000 },
+  async () => {
+    const { result } = await demo(undefined, true);
+    const skipped = process.env["CI"] === undefined ? result.leftOut.map((text) => text.split(" ")[0]) : [];
+    expect(result.events.map(({ what }) => / (?:in)?to (\S+)( by itself)?$/.exec(what)?.[1])).toEqual(
+      ["raft", "multi-paxos", "raft", "PostgreSQL", "etcd", "ZooKeeper"].filter((name) => !skipped.includes(name)),
+    );
+    for (const { afterHits } of result.events) expect(afterHits).toBeLessThan(2000);
+  },
+);
 
 test("a cluster whose disks are deleted is restored from its archive", async () => {
   const resources = new DemoResources();

@@ -146,7 +146,9 @@ export class PostgresqlLog implements ExternalLog {
     const how =
       "It was restored from a backup, or a standby took over that did not have everything. Bring back the server with all batches";
     const text = `the server has lost data: this node knows batch ${number} of log ${name}, and the server ${what}. ${how}`;
-    return new LogRewound(`postgresql ${client.where}: ${text} (docs/operate/engines.md#postgresql).`);
+    return new LogRewound(
+      `postgresql ${client.where}: ${text} (docs/operate/datastore.md#a-database-that-went-back-in-time).`,
+    );
   }
 }
 

@@ -64,7 +64,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
     await service.removeLog("a");
   });
 
-  test("certificates of --engine-tls are checked by default; sslmode=require without an authority only encrypts", async () => {
+  test("certificates of --datastore-tls are checked by default; sslmode=require without an authority only encrypts", async () => {
     const ca = readFileSync(file("authority.crt"), "utf8");
     expect(await open("", { tls: () => ({ ca }) }).registers.get("none")).toBeUndefined();
     expect(await open("?sslmode=require").registers.get("none")).toBeUndefined();

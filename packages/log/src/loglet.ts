@@ -209,14 +209,14 @@ export interface VirtualLog {
   /** The chain as this node last saw it. */
   chain(): Chain;
   /**
-   * Seals the current segment and continues in a new one on `engine`, without interrupting service. `request` is passed
-   * to the engine's {@link LogletEngine.prepare}. With `instead`, does nothing unless that is the current segment.
+   * Seals the current segment and continues in a new one on `engine`, without interrupting service.
+   * With `instead`, does nothing unless that is the current segment.
    * Returns the resulting chain, which may come from another node that switched first. If this node has no replica of
    * the current segment, it only announces the new one (`next`), and a node with a replica completes the switch.
    *
    * With `jumpsTo`, the records of the new segment have this position or higher ones.
    */
-  reconfigure(engine: string, request?: string, instead?: LogletName, jumpsTo?: Lsn): Promise<Chain>;
+  reconfigure(engine: string, instead?: LogletName, jumpsTo?: Lsn): Promise<Chain>;
   /**
    * Completes a chain whose last segment is sealed without a successor, or whose switch was interrupted (its node
    * failed); otherwise does nothing.
@@ -242,8 +242,8 @@ export interface VirtualLog {
 export interface LogletEngine<Opened extends Loglet | undefined = Loglet | undefined> {
   /**
    * Prepares a new loglet and returns its parameters. This happens before the old segment is sealed, to keep the
-   * interruption short; a prepared loglet that lost the race is removed with `discard`. `request` holds the operator's
-   * options for this engine, if any.
+   * interruption short; a prepared loglet that lost the race is removed with `discard`. `request` tells an engine
+   * that several logs share which of them the loglet is for.
    */
   prepare(request?: string): Promise<string>;
   /**

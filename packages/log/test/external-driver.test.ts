@@ -360,15 +360,3 @@ test("a long outage of the service is reported with its cause; a short one is no
   await log.append([record("a")]);
   expect(log.problem).toBeUndefined();
 });
-
-test("the prefix of a service belongs to the first that makes a log there; another is refused, and leaves nothing", async () => {
-  const cluster = new TestService();
-  const [first, again, second] = ["cluster 1", "cluster 1", "cluster 2"].map((owner) => cluster.engine({ owner }));
-  await first?.prepare();
-  await again?.prepare();
-  await expect(second?.prepare()).rejects.toMatchObject({
-    code: "INVALID_CONFIGURATION",
-    message: expect.stringMatching(/model belongs to cluster 1, this is cluster 2: .*--prefix/u) as unknown,
-  });
-  expect(cluster.cluster.logs.size).toBe(2);
-});

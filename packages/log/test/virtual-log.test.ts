@@ -282,10 +282,10 @@ test("a segment that is followed already is not followed by what was meant for i
   const asked = log.reconfigure("other");
   // Acts like a node that read the chain a moment ago.
   await settle();
-  await log.reconfigure("memory", undefined, first);
+  await log.reconfigure("memory", first);
   await asked;
   expect(log.chain().segments.map(({ engine }) => engine)).toEqual(["memory", "other"]);
-  await log.reconfigure("memory", undefined, log.chain().segments.at(-1));
+  await log.reconfigure("memory", log.chain().segments.at(-1));
   expect(log.chain().segments.at(-1)?.engine).toBe("memory");
 });
 

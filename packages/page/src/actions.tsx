@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Action } from "./action.tsx";
 import { DialogButton } from "./dialogs.tsx";
-import { clusterEngines, enginesOfNodes } from "./engines.ts";
+import { clusterEngines } from "./engines.ts";
 import { quipuCommand, reachable, redisCommand } from "./format.ts";
 import type { OpenHold, Overview, UserSection } from "./overview.ts";
 import { ask, hasToken } from "./server.ts";
@@ -107,16 +107,14 @@ const switchTitle = "Switch engine of the log";
 export interface SwitchEngineProps {
   /** The current engine of the log. */
   readonly present: string;
-  /** True if there are several nodes. A single server has its log on its own disk, or in a service. */
-  readonly isCluster: boolean;
 }
 
 export function SwitchEngine(props: SwitchEngineProps): JSX.Element {
   return <DialogButton name="Switch engine" title={switchTitle} dialog={<EngineDialog {...props} />} />;
 }
 
-function EngineDialog({ present, isCluster }: SwitchEngineProps): JSX.Element {
-  const others = clusterEngines.filter((name) => name !== present && (isCluster || !enginesOfNodes.has(name)));
+function EngineDialog({ present }: SwitchEngineProps): JSX.Element {
+  const others = clusterEngines.filter((name) => name !== present);
   const [engine, setEngine] = useState<string>(others[0] ?? present);
   return (
     <Action

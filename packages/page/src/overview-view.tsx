@@ -195,7 +195,7 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
       >
         {nodes.map((node) => nodeRow(node, node.name === own, mayDrain))}
       </Table>
-      {mayOperate && <SwitchEngine present={engine} isCluster={nodes.length > 1} />}
+      {mayOperate && nodes.length > 1 && <SwitchEngine present={engine} />}
     </Section>
   );
 }

@@ -1,6 +1,7 @@
 /** Configuration: precedence, errors with reasons, tokens, public binds. */
 import { chmodSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { clusterRequestSchema } from "@quipu/cluster";
 import { isLoopback, QuipuError } from "@quipu/core";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -58,13 +59,7 @@ test("by default, the server listens on the fixed ports of this machine only", (
     replicas: undefined,
     commitProtocol: "two",
     engine: undefined,
-    service: {
-      endpoints: undefined,
-      prefix: undefined,
-      user: undefined,
-      tls: undefined,
-      endpointsOf: {},
-    },
+    service: undefined,
   });
 });
 
@@ -126,28 +121,21 @@ test("the peer port may be set before there are peers", () => {
   expect(refusal({ "peer-port": "70000" }).message).toMatch(/^--peer-port: "70000" is not valid/);
 });
 
-test("each service has its own setting for addresses to which the log may move", () => {
-  const flags = { data: "d", "etcd-endpoints": "http://a:2379, b:2379", "zookeeper-endpoints": "c:2181" };
-  expect(loadConfiguration({ flags, environment: {} }).service.endpointsOf).toEqual({
-    etcd: ["http://a:2379", "b:2379"],
-    zookeeper: ["c:2181"],
+test.each(["etcd", "zookeeper", "postgresql"])("whoever asks for the engine %s is shown the way there", (engine) => {
+  const way = /is a datastore, not an engine: .*--datastore (etcd|zookeeper|postgres):.* standby .*quipu restore/;
+  expect(refusal({ engine }).message).toMatch(way);
+  expect(clusterRequestSchema.safeParse({ type: "switchEngine", engine }).error?.message).toMatch(way);
+});
+
+test("the password in the URL of a datastore is split off, because addresses are shown", () => {
+  const flags = { datastore: "postgres://quipu:s%40fe@db:5432,other/shop?sslmode=require" };
+  expect(loadConfiguration({ flags, environment: {} }).service).toMatchObject({
+    endpoints: ["db", "other"].map((host) => `postgres://quipu@${host}:5432/shop?sslmode=require`),
+    login: { name: "quipu", password: "s@fe" },
   });
-  expect(refusal({ "etcd-endpoints": "," }).message).toMatch(/^--etcd-endpoints is empty/);
-});
-
-test("an engine in a service without a cluster points to --datastore", () => {
-  expect(refusal({ engine: "etcd", endpoints: "a:2379" }).message).toMatch(/use --datastore etcd:\/\/host instead$/);
-});
-
-test("the password in an address of PostgreSQL is split off, because addresses are stored and shown", () => {
-  const endpoints = "postgres://quipu:s%40fe@db:5432/shop?sslmode=require,postgres://quipu@other/shop";
-  const { service } = loadConfiguration({ flags: { data: "d", endpoints }, environment: {} });
-  expect(service.endpoints).toEqual(["postgres://quipu@db:5432/shop?sslmode=require", "postgres://quipu@other/shop"]);
-  expect(service).toMatchObject({ password: "s@fe", user: undefined });
-  const environment = { QUIPU_ENGINE_PASSWORD: "other" };
-  const given = loadConfiguration({ flags: { data: "d", endpoints }, environment });
-  expect(given.service.password).toBe("other");
-  expect(refusal({ "etcd-endpoints": "a:2379" }, environment).message).toMatch(/also needs --engine-user/);
+  const environment = { QUIPU_DATASTORE_PASSWORD: "other" };
+  expect(loadConfiguration({ flags, environment }).service?.login?.password).toBe("other");
+  expect(refusal({ datastore: "etcd://a" }, environment).message).toMatch(/needs both a user in the URL and/);
 });
 
 test("errors for invalid values name their source", () => {

@@ -36,10 +36,9 @@ async function recordsOf(limits: Partial<ReplicaLimits>, recordMs: number): Prom
 
 test("callers that send their next request at once share a record with waiting ones", async () => {
   expect(await recordsOf({}, 100)).toBe(8);
-  expect(await recordsOf({ gatherMsMax: { another: 5 } }, 100)).toBe(8);
-  expect(await recordsOf({ gatherMsMax: { scripted: 5 } }, 100)).toBe(5);
+  expect(await recordsOf({ gatherMsMax: 5 }, 100)).toBe(5);
 });
 
 test("with a fast log, no record waits", async () => {
-  expect(await recordsOf({ gatherMsMax: { scripted: 5 } }, 2)).toBe(8);
+  expect(await recordsOf({ gatherMsMax: 5 }, 2)).toBe(8);
 });

@@ -1,7 +1,4 @@
-/**
- * Records that no longer fit into the log, because it has moved to a service with smaller values than the previous
- * engine.
- */
+/** Records that do not fit into the log, because its datastore takes only smaller values. */
 import { expect, test } from "vitest";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { get, world } from "./replica-world.ts";

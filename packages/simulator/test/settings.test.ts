@@ -19,41 +19,20 @@ test("a single node whose log is replayed elsewhere has the limits of a real ser
   expect(special.filter(({ archives, backsUp, isFollowed }) => archives || backsUp || isFollowed)).toHaveLength(0);
 });
 
-test("every two features meet in some seed, except that a service loses batches only where logs stay and nobody archives", () => {
-  // A datastore lacks the features of an own log: see the next test.
+test("every two features meet in some seed", () => {
+  // A datastore lacks the features of an own log: see below.
   const effects = Object.entries(isPossible).filter(([, allows]) => withOwnLog.some(allows));
   const apart = effects.flatMap(([name, allows], at) => {
     const others = effects.slice(at + 1).filter(([, also]) => !drawn.some((swarm) => allows(swarm) && also(swarm)));
     return others.map(([other]) => `${name} / ${other}`);
   });
-  expect(apart).toEqual([
-    "operator switched the engine / lost batches refused",
-    "operator chose the leader / lost batches refused",
-    "merge announced / lost batches refused",
-    "shards merged / lost batches refused",
-    "shard moved / lost batches refused",
-    "work on a shard cancelled / lost batches refused",
-    "drain cancelled / lost batches refused",
-    "planner changed a placement / lost batches refused",
-    "planner split a shard / lost batches refused",
-    "planner merged shards / lost batches refused",
-    "node left the cluster / lost batches refused",
-    "machine replaced / lost batches refused",
-    "log switched / lost batches refused",
-    "archive complete / lost batches refused",
-    "whole archive restored / lost batches refused",
-    "earlier moment restored / lost batches refused",
-    "restored across a merge / lost batches refused",
-    "history read across a merge / lost batches refused",
-    "scanned across a merge / lost batches refused",
-    "standby followed a merge / lost batches refused",
-    "recovered across a merge / lost batches refused",
-    "lost batches refused / event read after a merge",
-    "lost batches refused / event read from another node",
-    "lost batches refused / paged set met a merge",
-    "lost batches refused / set found in a restore",
-    "lost batches refused / request repeated after a merge",
-  ]);
+  expect(apart).toEqual([]);
+});
+
+test("some datastores lose batches, and nothing else does", () => {
+  expect(new Set(drawn.filter(({ losesBatches }) => losesBatches).map((swarm) => swarm.isInDatastore))).toEqual(
+    new Set([true]),
+  );
 });
 
 test("the loss of all nodes in a datastore meets every feature that does not need an own log", () => {
@@ -64,10 +43,12 @@ test("the loss of all nodes in a datastore meets every feature that does not nee
     "operator switched the engine",
     "operator chose the leader",
     "drain cancelled",
+    "machine replaced",
     "damaged file repaired",
     "recovered across a merge",
     "lost majority recovered",
     "healed cluster recovered",
+    "recovery repeated after a power cut",
     "lost batches refused",
   ]);
 });

@@ -5,37 +5,24 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { FailoverLoad } from "../failover-load.ts";
 import { type Engine, type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
-import { startEtcd, startZooKeeper } from "../peers/services.ts";
 import { type BenchOptions, print } from "../report.ts";
 
-/** The number of switches between Raft and Multi-Paxos. There are a fifth as many to and from external services. */
+/** The number of switches between Raft and Multi-Paxos. */
 const repetitions = 100;
 /** Pause before and after each switch, so that the gap belongs to this switch. */
 const quietMs = 500;
 
 export async function benchmarkEngineSwitch({ nodes, scale }: BenchOptions): Promise<void> {
   if (nodes < 3) throw new Error("engine-switch needs a cluster: --nodes 3 or 5");
-  const services = [
-    { name: "etcd", peer: await startEtcd() },
-    { name: "zookeeper", peer: await startZooKeeper() },
-  ] as const;
-  const settings = services.flatMap(({ name, peer }) => [
-    `--${name}-endpoints`,
-    peer.ports.map((port) => `127.0.0.1:${port}`).join(","),
-  ]);
-  const cluster = await startCluster(nodes, undefined, 1, settings);
+  const cluster = await startCluster(nodes);
   try {
     print(`\n### ${cluster.name}: time without a successful write in a switch, ms (one SDK client, 16 callers)\n`);
     print("| switch | times | p50 | p99 | maximum | target p99 |\n|---|--:|--:|--:|--:|--:|");
     const raft: Engine = { name: "raft" };
     const times = Math.max(2, Math.round(repetitions * scale));
     await alternate(cluster, raft, { name: "multi-paxos" }, times, "< 250");
-    for (const { name, peer } of services) {
-      await alternate(cluster, raft, { name, ports: peer.ports }, Math.max(2, Math.round(times / 5)), "< 1,000");
-    }
   } finally {
     await cluster.stop();
-    for (const { peer } of services) await peer.stop();
   }
 }
 

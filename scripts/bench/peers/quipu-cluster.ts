@@ -165,12 +165,11 @@ export class QuipuCluster implements Peer {
   }
 
   /** Switches the log to this engine. */
-  async switchEngine({ name, ports }: Engine): Promise<void> {
-    const endpoints = ports?.map((port) => `127.0.0.1:${port}`);
+  async switchEngine({ name }: Engine): Promise<void> {
     const deadlineMs = performance.now() + wholeTimeoutMs;
     for (;;) {
       try {
-        await this.#request({ type: "switchEngine", engine: name, endpoints }, this.names[0] ?? "");
+        await this.#request({ type: "switchEngine", engine: name }, this.names[0] ?? "");
         return;
       } catch (error) {
         // A cluster that was just bootstrapped, or that changes its leader, refuses the switch for a moment.

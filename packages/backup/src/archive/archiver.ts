@@ -406,8 +406,8 @@ export class LogArchiver {
   }
 
   /**
-   * Checks that the log has the same record at `position` as the archive. If the disks of all nodes or the external log
-   * service were rolled back, the log diverges from the archive, and a restore would mix the two. Rejects in that case,
+   * Checks that the log has the same record at `position` as the archive. If the disks of all nodes or the
+   * datastore were rolled back, the log diverges from the archive, and a restore would mix the two. Rejects in that case,
    * and resolves to false if this replica cannot know yet.
    */
   async #compare(shard: number, { position, tag }: RecordTag, isLeader: boolean): Promise<boolean> {

@@ -1,5 +1,5 @@
 /**
- * Recovers from the permanent loss of a quorum, or of the external service with the log: reads the data directories of
+ * Recovers from the permanent loss of a quorum: reads the data directories of
  * surviving nodes, and writes that of a new cluster with one node (docs/design/backup.md#recovery).
  */
 import { readStoppedNode, type StoppedNode } from "@quipu/cluster";
@@ -56,7 +56,7 @@ export async function planRecovery(
     invariant(first !== undefined, "a recovery has no source");
     const [best, { inherited, voters }] = [bestCopies(copies), latestOf(first, nodes)];
     const present = nodes.filter(({ identity }) => voters.includes(memberOf(identity.node, identity.generation)));
-    const isMajority = 2 * present.length > voters.length && best.shards.every((each) => each.missingOn === undefined);
+    const isMajority = 2 * present.length > voters.length && best.shards.every((each) => !each.lacksRest);
     return { ...best, first, inherited, isMajority, close };
   } catch (error) {
     await close();

@@ -101,8 +101,7 @@ export async function copiesOn(
     }
   }
   if (detached.length > 0) return { map, merges, shards, elsewhere, detached };
-  // If this node is the only voter, the cluster can have lost only a log in an external service.
-  const isWhole = elsewhere.length === 0 && shards.every(({ missingOn }) => missingOn === undefined);
+  const isWhole = elsewhere.length === 0 && shards.every(({ lacksRest }) => !lacksRest);
   if (stopped.isOnlyVoter && isWhole && options.acceptsDivergence !== true)
     throw nothingToRecover("is that of its cluster's only voter, which needs no other node: start it as usual");
   if (shards.every(({ position }) => position === 0))

@@ -122,7 +122,7 @@ interface RecoverOptions {
 function recoverCommand(): Command {
   return new Command("recover")
     .description(
-      "after a majority of the cluster, or the service with its log, is lost for good: make a new cluster from the data of the remaining nodes",
+      "after a majority of the cluster is lost for good: make a new cluster from the data of the remaining nodes",
     )
     .requiredOption(
       "--from <DIR...>",

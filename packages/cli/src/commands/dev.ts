@@ -1,7 +1,7 @@
 /** `quipu dev`: runs a cluster on this machine, for development. */
-import { engineNames } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
 import { Command, Option } from "commander";
+import { parseEngine } from "./engine.ts";
 import { wholeNumber } from "./output.ts";
 import type { DevOptions } from "./run-dev.ts";
 
@@ -20,13 +20,11 @@ export function devCommand(): Command {
         "3pc",
       ]),
     )
-    .addOption(
-      new Option(
-        "--engine <ENGINE>",
-        "what stores the log of a new cluster; default raft. With one node also local",
-      ).choices(engineNames),
+    .option(
+      "--engine <ENGINE>",
+      "what stores the log of a new cluster: raft (the default) or multi-paxos; with one node also local",
+      parseEngine,
     )
-    .option("--endpoints <LIST>", "addresses of etcd, ZooKeeper or PostgreSQL, separated by commas")
     .option(
       "--resp-port <PORT>",
       "port of the first node for the Redis protocol; each further node adds 10",

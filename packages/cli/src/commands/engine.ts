@@ -1,7 +1,7 @@
 /** `quipu engine …`: shows which engine stores the log, and moves the log to another one while clients write. */
 import type { NodeStatus } from "@quipu/cluster";
-import { engineDescriptions, type EngineName, engineNames } from "@quipu/core";
-import { Command, Option } from "commander";
+import { engineDescriptions, type EngineName, engineNames, notAnEngine } from "@quipu/core";
+import { Command, InvalidArgumentError } from "commander";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { endpointOption, type NodeOptions, outputOption, printResult, withRequest } from "./output.ts";
 
@@ -9,13 +9,11 @@ export function engineCommand(): Command {
   const command = new Command("engine").description("show or change what stores the log").addHelpText(
     "after",
     `
-docs/operate/engines.md compares the engines.
+docs/operate/engines.md compares the engines. A cluster in a datastore (quipu start --datastore) has none to choose.
 
 Examples:
   quipu engine list
   quipu engine switch multi-paxos
-  quipu engine switch etcd               # start the nodes with --etcd-endpoints first
-  quipu engine switch postgresql         # start the nodes with --postgresql-endpoints first
   quipu engine switch raft`,
   );
   command.addCommand(listCommand());
@@ -71,35 +69,22 @@ function describeShard({ shard, chain }: EngineList["shards"][number]): string {
   return `shard ${String(shard).padStart(4)}: ${segments.join(", ")}`;
 }
 
+/** Parses the name of an engine on a command line. */
+export function parseEngine(text: string): EngineName {
+  const engine = engineNames.find((name) => name === text);
+  if (engine === undefined) throw new InvalidArgumentError(notAnEngine(text));
+  return engine;
+}
+
 function switchCommand(): Command {
-  const names = engineNames.join("|");
   const command = new Command("switch")
     .description("move the log to another engine, while clients write")
-    .addArgument(new Command().createArgument("<ENGINE>", names).choices(engineNames))
-    .option(
-      "--endpoints <LIST>",
-      "etcd, zookeeper, postgresql: use only these of the addresses in the settings of the nodes, separated by commas",
-    )
-    .addOption(
-      new Option(
-        "--prefix <PREFIX>",
-        "etcd, zookeeper: store the keys below this prefix; default /quipu. postgresql: the schema; default quipu",
-      ),
-    )
+    .argument("<ENGINE>", engineNames.join("|"), parseEngine)
     .addHelpText(
       "after",
       `
 No acknowledged change is lost, and none is applied twice. Writes wait for some milliseconds; the command prints the longest time without a
-successful write. Before you switch to etcd, ZooKeeper or PostgreSQL, start the nodes with its addresses and login: --etcd-endpoints,
---zookeeper-endpoints, --postgresql-endpoints, --engine-user, QUIPU_ENGINE_PASSWORD. The log cannot move to other addresses.`,
+successful write. To move into a datastore, use a standby with --datastore: see docs/operate/standby-clusters.md.`,
     );
-  return withRequest<[EngineName], { endpoints?: string; prefix?: string }>(
-    command,
-    ([engine], { endpoints, prefix }) => ({
-      type: "switchEngine",
-      engine,
-      endpoints: endpoints?.split(",").map((each) => each.trim()),
-      prefix,
-    }),
-  );
+  return withRequest<[EngineName], object>(command, ([engine]) => ({ type: "switchEngine", engine }));
 }

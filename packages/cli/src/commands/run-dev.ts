@@ -17,7 +17,6 @@ export interface DevOptions {
   readonly shards?: number;
   readonly commitProtocol?: "2pc" | "3pc";
   readonly engine?: EngineName;
-  readonly endpoints?: string;
   readonly respPort: number;
   readonly httpPort: number;
   readonly peerPort: number;
@@ -73,12 +72,11 @@ export async function runDev(options: DevOptions): Promise<void> {
   }
 }
 
-function logArguments({ shards, commitProtocol, engine, endpoints }: DevOptions): readonly string[] {
+function logArguments({ shards, commitProtocol, engine }: DevOptions): readonly string[] {
   return [
     ...(shards === undefined ? [] : ["--shards", String(shards)]),
     ...(commitProtocol === undefined ? [] : ["--commit-protocol", commitProtocol]),
     ...(engine === undefined ? [] : ["--engine", engine]),
-    ...(endpoints === undefined ? [] : ["--endpoints", endpoints]),
   ];
 }
 

@@ -15,8 +15,8 @@ export interface ShardAnswer {
   readonly storedPosition: number;
   readonly keptRecords: number;
   readonly position: number;
-  /** The engine that stored the records after `position`, if this node has none of them. Otherwise null. */
-  readonly missingOn: string | null;
+  /** True if the records after `position` were on one other node alone. */
+  readonly lacksRest: boolean;
   /** The name of the node whose copy is used. */
   readonly from: string;
 }
@@ -105,8 +105,8 @@ function answerOf(
     name: registry.find((each) => each.node === node)?.name ?? null,
     fromCluster: cluster.toString(16),
     toCluster: written?.cluster.toString(16) ?? null,
-    shards: shards.map(({ shard, storedPosition, keptRecords, position, missingOn = null, node: from }) => {
-      return { shard, storedPosition, keptRecords, position, missingOn, from: nameOf(from) };
+    shards: shards.map(({ shard, storedPosition, keptRecords, position, lacksRest, node: from }) => {
+      return { shard, storedPosition, keptRecords, position, lacksRest, from: nameOf(from) };
     }),
     lacking: elsewhere.map(({ shard, nodes }) => ({ shard, on: nodes.map(nameOf) })),
     others: registry.filter((each) => each.node !== node).map(({ name }) => name),
@@ -139,7 +139,7 @@ function contents({ shards, lacking }: Facts): readonly string[] {
     ...(lacking.length === 0 ? [] : addOthers),
     "Some of those records may never have been acknowledged: whoever sent them was told that the outcome is unknown, and may find it",
     "done.",
-    ...(shards.some(({ missingOn }) => missingOn === null) ? maybeMissing : []),
+    ...(shards.some(({ lacksRest }) => !lacksRest) ? maybeMissing : []),
     ...(shards.length + lacking.length > 1 ? halfThere : []),
     ...shards.flatMap(missingFrom),
   ];
@@ -160,12 +160,11 @@ const halfThere: readonly string[] = [
   "was finishing when the others were lost, the data may have the part of one shard and not that of another.",
 ];
 
-function missingFrom({ shard, position, missingOn }: ShardAnswer): readonly string[] {
-  if (missingOn === null) return [];
-  const storedOn = missingOn === "local" ? "another node alone" : missingOn;
+function missingFrom({ shard, position, lacksRest }: ShardAnswer): readonly string[] {
+  if (!lacksRest) return [];
   return [
-    `MISSING of shard ${shard}: everything that was acknowledged after position ${position}. The log went on on ${storedOn}, and this command does not`,
-    `read it. If ${storedOn} can come back, bring it back instead: nothing is lost then. Otherwise stop all remaining nodes`,
+    `MISSING of shard ${shard}: everything that was acknowledged after position ${position}. The log went on on another node alone.`,
+    "If that node can come back, bring it back instead: nothing is lost then. Otherwise stop all remaining nodes",
     "with SIGTERM, so that each stores all that it has, and add their data directories to --from.",
   ];
 }

@@ -10,6 +10,7 @@ import {
   sharedNames,
   variableOf,
 } from "quipudb/config/settings";
+import { parseEngine } from "./engine.ts";
 
 export function startCommand(): Command {
   const command = new Command("start").description("start a server, alone or as a node of a cluster");
@@ -60,6 +61,8 @@ function optionOf(name: SettingName): Option {
   const note = defaultText === undefined ? "" : `; default ${defaultText}`;
   const flags = argument === undefined ? `--${name}` : `--${name} <${argument}>`;
   const option = new Option(flags, `${help} (${variableOf(name)}${note})`);
+  // Checked at once, so that whoever names a datastore here is told so before any complaint about other flags.
+  if (name === "engine") return option.argParser(parseEngine);
   if (isRepeatable !== true) return option;
   return option.argParser((text: string, before: string | undefined) =>
     before === undefined ? text : `${before},${text}`,

@@ -2,7 +2,7 @@
  * Implements `quipu engine switch`: moves the log to another engine while clients keep writing. A probe
  * writes continuously, and measures the longest time without a successful write.
  */
-import { type Clock, type EngineName, engineNames, isServiceEngine, QuipuError, sleep, waitUntil } from "@quipu/core";
+import { type Clock, type EngineName, engineNames, notAnEngine, QuipuError, sleep, waitUntil } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type RequestHandler, submit } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
@@ -13,33 +13,15 @@ import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
 import { howToFormCluster } from "./refusal.ts";
 
-/**
- * An endpoint of an external log service. It must not contain credentials, because it is shown to anyone who asks about
- * the log's engine.
- */
-const endpoint = z
-  .string()
-  .max(512)
-  .regex(/^[^@]*$/, "an endpoint is host:port; user and password are settings of the nodes");
-
 /** Continues the log on another engine, or in a new segment of the same engine, while clients keep writing. */
 export interface SwitchRequest {
   readonly type: "switchEngine";
   readonly engine: EngineName;
-  /**
-   * The endpoints of the external service, chosen from those that the node was started with. If absent, all are used.
-   */
-  readonly endpoints?: readonly string[] | undefined;
-  readonly prefix?: string | undefined;
 }
 
 export const switchEngine: AdminOperation<SwitchRequest> = {
   type: "switchEngine",
-  fields: {
-    engine: z.enum(engineNames),
-    endpoints: z.array(endpoint).min(1).max(16).optional(),
-    prefix: z.string().max(128).optional(),
-  },
+  fields: { engine: z.enum(engineNames, { error: ({ input }) => notAnEngine(input) }) },
   runsOn: ["cluster", "single"],
   run(request, admin) {
     const { engine } = request;
@@ -149,10 +131,9 @@ async function switchLog({ log, handler, clock }: SwitchParts, request: SwitchRe
   const from = log.chain().segments.at(-1)?.engine;
   const probe = new WriteProbe(handler, clock);
   try {
-    const { engine, endpoints, prefix } = request;
-    const location = isServiceEngine(engine) ? JSON.stringify({ endpoints, prefix }) : undefined;
+    const { engine } = request;
     await untilComplete(log, clock);
-    await log.reconfigure(engine, location);
+    await log.reconfigure(engine);
     await untilComplete(log, clock);
     const after = log.chain().segments.at(-1);
     if (after?.engine !== engine && after?.engine === from) {

@@ -17,9 +17,8 @@ export const transferLeadership: AdminOperation<TransferRequest> = {
   async run({ to: name }, admin) {
     const { node } = admin.registered(name);
     const { group: cluster } = admin.requireLeader();
-    // If an external service stores the log, only the metadata group has a leader. With one shard, transfer the shard's
-    // log: its leader soon leads the cluster too. With several shards, each node leads some, and hands them over by
-    // itself when it leaves.
+    // With one shard, transfer the shard's log: its leader soon leads the cluster too. With several shards, each node
+    // leads some, and hands them over by itself when it leaves.
     const isOneLog = admin.node.shards.map.shards.length === 1;
     const group = (isOneLog ? admin.node.logGroup : undefined) ?? cluster;
     const { configuration, role, member: self } = group.inspect();

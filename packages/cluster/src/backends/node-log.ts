@@ -176,7 +176,7 @@ async function openMember(
     return { hub, opening, rollbackCheck, suspend: (reason) => wal.wal.suspend(reason) };
   } catch (error) {
     // If the write-ahead log is intact but the data of an engine or chain in it is not, the log also counts as lost.
-    if (isNew || !isLogDamage(error) || opening?.isServiceError(error) === true) throw error;
+    if (isNew || !isLogDamage(error)) throw error;
     while (closers.length > closersBefore) await closers.pop()?.();
     return error.message;
   }

@@ -1,12 +1,11 @@
 /**
  * Maintains the segment chains of a node's logs, once a second. It completes an engine switch whose initiator died, and
- * drops segments that no node needs any more. If a segment approaches a limit of its external service, it
+ * drops segments that no node needs any more. If a segment approaches a limit of its datastore, it
  * starts a new one on the same engine.
  */
 import { Controller, type ControllerContext } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import type { ShardLog } from "../logs/shard-log.ts";
-import { isClusterEngine } from "../metadata/group-numbers.ts";
 
 export interface ChainControllerOptions extends ControllerContext {
   /** The logs, by shard. */
@@ -16,10 +15,7 @@ export interface ChainControllerOptions extends ControllerContext {
 
 /** The interval between two passes. */
 const checkIntervalMs = 1_000;
-/**
- * A log's tail is checked only once in this many passes, because with an external service that takes an extra request.
- * Abandoned groups are searched as rarely.
- */
+/** A log's tail is checked only once in this many passes. Abandoned groups are searched as rarely. */
 const passesPerTail = 5;
 
 /** The background task that completes engine switches, drops trimmed segments and starts new ones. */
@@ -54,22 +50,20 @@ export class ChainController {
   async #maintain(view: LogView, chain: ShardLog): Promise<void> {
     const { log } = view;
     if (this.#passes % passesPerTail === 0) await chain.groups?.dropAbandoned();
-    if (log.chain().next !== undefined || this.#mayAskTail(view, chain)) await log.finishSealedChain();
+    if (log.chain().next !== undefined || this.#mayAskTail(chain)) await log.finishSealedChain();
     await log.dropTrimmed();
     // If another node was faster, passing `segment` makes this a no-op.
     const { segment } = view;
     if (segment === undefined || !log.needsRollover() || !chain.isLeader) return;
-    await log.reconfigure(segment.engine, undefined, segment);
+    await log.reconfigure(segment.engine, segment);
   }
 
   /**
-   * True if this pass should check the tail for an unfinished switch. The check costs a request to the external
-   * service, or wakes a quiesced group. A node is told of new chains, so it checks rarely. With several logs it
-   * never checks those in groups, nor any in a datastore: the next caller notices the switch.
+   * True if this pass should check the tail for an unfinished switch. A node is told of new chains, so it checks rarely,
+   * and only a single own log. The check would wake quiesced groups, or cost requests to a datastore, and the next
+   * caller notices the switch anyway.
    */
-  #mayAskTail({ segment }: LogView, chain: ShardLog): boolean {
-    if (chain.groups === undefined) return false;
-    const isGroup = segment !== undefined && isClusterEngine(segment.engine);
-    return this.#passes % passesPerTail === 0 && (this.#options.logs.size === 1 || !isGroup);
+  #mayAskTail(chain: ShardLog): boolean {
+    return chain.groups !== undefined && this.#options.logs.size === 1 && this.#passes % passesPerTail === 0;
   }
 }

@@ -170,7 +170,7 @@ export class MergeController {
     } else if (machine.epoch >= merge.targetEpoch) await topology.change({ type: "finishMerge", id: merge.id });
     else if (!this.#hasJumped(merge)) {
       const { log, segment } = logs.get(merge.target) ?? {};
-      if (segment !== undefined) await log?.reconfigure(segment.engine, undefined, segment, lsn(merge.base));
+      if (segment !== undefined) await log?.reconfigure(segment.engine, segment, lsn(merge.base));
     }
   }
 
@@ -218,16 +218,16 @@ export class MergeController {
 
   async #delete(shard: number): Promise<void> {
     const { shards, logs, chainOf, dropLog } = this.#options;
-    // All nodes share a service. Only a replica that has waited for them and for the archive may delete anything there.
+    // All nodes share a datastore. Only a replica that has waited for them and for the archive may delete anything there.
     const hasWaited = shards.map.endOf(shard) !== undefined && shards.find(shard)?.machine.isFrozen === true;
     const segments = (hasWaited ? logs.get(shard)?.log.chain().segments : undefined) ?? [];
     await shards.end(shard);
     await dropLog(shard);
     if (await shards.hasState(shard).catch(() => true)) await shards.removeState(shard);
     this.#endedMs.set(shard, Infinity);
-    // Nothing waits for the service, which may be away.
+    // Nothing waits for the datastore, which may be away.
     void this.#loop.attempt(async () => {
-      for (const segment of segments) await chainOf(shard).emptyInService(segment);
+      for (const segment of segments) await chainOf(shard).emptySegment?.(segment);
     }, shard);
   }
 }

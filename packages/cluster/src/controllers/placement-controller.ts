@@ -106,7 +106,7 @@ export class PlacementController {
     const [chain, replica, cluster] = [chainOf(shard), shards.find(shard), membersOf(topology.members)];
     const { phase, leaving } = topology.placementOf(shard);
     const ofGroup =
-      segmentMembers === "service" || (failpoint === "settles-too-early" && phase !== "everywhere")
+      segmentMembers === "datastore" || (failpoint === "settles-too-early" && phase !== "everywhere")
         ? undefined
         : segmentMembers;
     const { voters = topology.members.voters, members = [], isCommitted = true } = ofGroup ?? {};
@@ -138,7 +138,7 @@ export class PlacementController {
     if (segment === undefined || (placement.phase === "everywhere" && !this.#areMembersSteady)) return;
     const { engine } = segment;
     const mustRenew = isClusterEngine(engine) && (groupOf(segment) ?? 0) <= placement.highestUnusableGroup;
-    const segmentMembers = view.segmentMembers === "service" ? undefined : view.segmentMembers;
+    const segmentMembers = view.segmentMembers === "datastore" ? undefined : view.segmentMembers;
     const serves = (member: MemberId): boolean => this.#options.chainOf(shard).serves(member);
     const areFixed = engine === "multi-paxos" || engine === "local";
     const { voters, learners } = nextInitialMembers({ cluster, placement, segmentMembers, serves, areFixed });
@@ -147,7 +147,7 @@ export class PlacementController {
       voters.join() === segmentMembers?.voters.join() && learners.join() === staticLearnersOf(segment).join();
     const needsOtherMembers = areFixed && !hasThem;
     const next = needsOtherMembers && engine === "local" ? this.#options.replicatedEngine : engine;
-    if (mustRenew || needsOtherMembers) await log.reconfigure(next, undefined, segment);
+    if (mustRenew || needsOtherMembers) await log.reconfigure(next, segment);
     else this.#checked.set(placement, segment);
   }
 }

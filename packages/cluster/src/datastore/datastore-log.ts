@@ -3,14 +3,14 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, lsn, type Random } from "@quipu/core";
 import { type LogletEngine, type LogletName, type MetadataStore, openVirtualLog, type VirtualLog } from "@quipu/log";
 import type { ShardLink } from "@quipu/shard";
-import { OneWriter } from "../logs/one-writer.ts";
 import { placedMembers } from "../logs/placed-members.ts";
-import { chainStoreOf, emptyLoglet, onlyWithReplica, type ShardLog } from "../logs/shard-log.ts";
+import { chainStoreOf, type ShardLog } from "../logs/shard-log.ts";
 import { StoredPositions, type StoredReplica } from "../logs/stored-positions.ts";
 import { chainKey } from "../metadata/register-names.ts";
 import { awaitsReplicas, hasReplicaOn } from "../topology/placement.ts";
 import { publishedOf, trimLimitOf } from "../topology/publishing.ts";
 import type { Datastore } from "./datastore.ts";
+import { OneWriter } from "./one-writer.ts";
 
 export interface DatastoreLogOptions {
   readonly shard: number;
@@ -112,8 +112,14 @@ export class DatastoreLog implements ShardLog {
     return await this.open();
   }
 
-  emptyInService({ parameters }: LogletName): Promise<void> {
-    return emptyLoglet(this.#options.datastore.engine, parameters);
+  /** The empty loglet stays, because a node that has not heard of the merge yet would take a missing one for damage. */
+  async emptySegment({ parameters }: LogletName): Promise<void> {
+    const loglet = await this.#options.datastore.engine.open(parameters);
+    try {
+      await loglet?.trim(lsn((await loglet.tail()).tail - 1));
+    } finally {
+      await loglet?.close();
+    }
   }
 
   async close(): Promise<void> {
@@ -121,4 +127,9 @@ export class DatastoreLog implements ShardLog {
     this.#replicas.close();
     await this.#log?.close();
   }
+}
+
+/** Wraps an engine so that a node without a replica does not read the log. */
+function onlyWithReplica(engine: LogletEngine, hasReplica: () => boolean): LogletEngine {
+  return { ...engine, open: (parameters) => (hasReplica() ? engine.open(parameters) : Promise.resolve(undefined)) };
 }

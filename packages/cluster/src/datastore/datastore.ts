@@ -11,11 +11,11 @@ import {
   type LogletEngine,
 } from "@quipu/log";
 import { BlobCheckpoints, type ControllerMonitor, isTemporary } from "@quipu/shard";
-import { OneWriter, type OneWriterOptions } from "../logs/one-writer.ts";
 import { metadataShard } from "../metadata/cluster-metadata.ts";
 import { liveShards } from "../topology/state.ts";
 import { Topology } from "../topology/topology.ts";
 import { DatastoreMetadata } from "./datastore-metadata.ts";
+import { OneWriter, type OneWriterOptions } from "./one-writer.ts";
 import { metadataLogOf, prefixOf, type Root } from "./root.ts";
 
 export interface DatastoreOptions {

@@ -3,8 +3,7 @@
  * them, and a virtual log for each shard, whose chain is in the metadata store.
  *
  *   write-ahead log → groups ─┬→ metadata group → ClusterMetadata: topology, chains, numbers of groups
- *                             └→ log groups ─┐
- *                  etcd, ZooKeeper, … ───────┴→ a virtual log for each shard
+ *                             └→ log groups → a virtual log for each shard
  */
 import {
   type Configuration,
@@ -49,7 +48,6 @@ import { staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
 import type { ClusterLogs, ShardLogs } from "./cluster-logs.ts";
 import type { OpenWal } from "./node-wal.ts";
-import { OneWriter } from "./one-writer.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
 import { nextInitialMembers, replicasLink } from "./placed-members.ts";
 import { ShardChain } from "./shard-chain.ts";
@@ -69,12 +67,8 @@ export interface ClusterChainOptions {
   readonly shards?: number;
   /** The default number of replicas of a shard, if the cluster is bootstrapped now. */
   readonly replicas?: number;
-  /** The engines of external services, by name. */
-  readonly engines?: Readonly<Record<string, LogletEngine>>;
   readonly onFatal: (error: unknown) => void;
   readonly monitor?: ControllerMonitor | undefined;
-  /** Called before each retry while an external service that stores a log is unreachable. */
-  readonly onWaiting?: (cause: QuipuError) => void;
   /** Returns true when the node is stopping, which ends all waiting. */
   readonly isStopped?: () => boolean;
   readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
@@ -103,8 +97,6 @@ export interface OpeningChain extends ClusterLogs {
   readonly opened: Promise<ShardLogs>;
   /** True if this node has a local copy of every chain, and can open the logs without other nodes. */
   readonly isKnown: boolean;
-  /** True if the error came from an external service, and so does not indicate damage on this node. */
-  isServiceError(error: unknown): boolean;
   close(): Promise<void>;
 }
 
@@ -158,7 +150,6 @@ export async function openClusterChain(
       openShard: (shard) => chain.openShard(shard),
       dropLog: (shard) => chain.dropLog(shard),
       forget: (present) => chain.forget(present),
-      isServiceError: (error) => chain.isServiceError(error),
       close: () => chain.close(),
     };
   } catch (error) {
@@ -214,7 +205,6 @@ class ClusterChain {
   #lastMembers: Configuration = emptyConfiguration;
   /** The last configuration of the cluster that was found committed. */
   #settled: { readonly configuration: Configuration; readonly members: ReadonlySet<MemberId> } | undefined;
-  readonly #fromServices: WeakSet<QuipuError> = new WeakSet();
   #isClosed = false;
 
   constructor(options: ClusterChainOptions, hub: PeerHub, files: ChainFiles, numbers: GroupNumbers, links: ShardLinks) {
@@ -266,10 +256,6 @@ class ClusterChain {
   /** The members of the cluster. After a disk error has closed the group, the last ones that were seen. */
   get configuration(): Configuration {
     return (this.#lastMembers = this.engines.group(metadataGroup)?.configuration ?? this.#lastMembers);
-  }
-
-  get #leader(): MemberId | undefined {
-    return this.engines.group(metadataGroup)?.leadership.leader;
   }
 
   /**
@@ -399,10 +385,9 @@ class ClusterChain {
   #chainOf(shard: number): ShardChain {
     const known = this.#shards.get(shard);
     if (known !== undefined) return known;
-    const { clock, random, engines: services = {}, initialEngine = "raft", failpoints, onFatal } = this.#options;
+    const { clock, initialEngine = "raft", failpoints, onFatal } = this.#options;
     const { identity, onlyVoter } = this.#files;
     const link = this.linkOf(shard);
-    const writer = new OneWriter({ shard, link, clock, random, leader: () => this.#leader });
     const chain = new ShardChain({
       shard,
       ...this.#attached,
@@ -410,13 +395,9 @@ class ClusterChain {
       clock,
       groups: this.engines,
       engines: { raft: this.engines.raft, "multi-paxos": this.engines.multiPaxos, local: this.#local },
-      services: Object.fromEntries(
-        Object.entries(services).map(([name, engine]) => [name, writer.over(this.#wrapService(engine))]),
-      ),
       ...this.#numbers,
       identity,
       onlyVoter,
-      clusterLeader: () => this.#leader,
       mayDrop: (upTo) => this.#options.mayDrop?.(shard, upTo) ?? true,
       initialEngine,
       onFatal,
@@ -424,10 +405,6 @@ class ClusterChain {
     });
     this.#shards.set(shard, chain);
     return chain;
-  }
-
-  isServiceError(error: unknown): boolean {
-    return error instanceof QuipuError && this.#fromServices.has(error);
   }
 
   async close(): Promise<void> {
@@ -446,7 +423,6 @@ class ClusterChain {
         return await action();
       } catch (error) {
         if (!isTemporary(error)) throw error;
-        if (this.isServiceError(error)) this.#options.onWaiting?.(error as QuipuError);
       }
       await sleep(this.#options.clock, retryMs);
     }
@@ -475,22 +451,6 @@ class ClusterChain {
     if (group === metadataGroup) return false;
     const shard = shardOfGroup(group);
     return this.#shards.get(shard)?.mayMake(group) ?? group > this.#numbers.floors.of(shard);
-  }
-
-  /**
-   * Wraps an external engine to remember its errors: a service that has lost a log reports the same error code as a
-   * damaged disk.
-   */
-  #wrapService(engine: LogletEngine): LogletEngine {
-    return {
-      prepare: (request) => engine.prepare(request),
-      open: (parameters) =>
-        engine.open(parameters).catch((error: unknown) => {
-          if (error instanceof QuipuError) this.#fromServices.add(error);
-          throw error;
-        }),
-      discard: (parameters) => engine.discard(parameters),
-    };
   }
 }
 

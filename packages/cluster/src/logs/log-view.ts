@@ -72,13 +72,13 @@ export class LogView {
   }
 
   /**
-   * The voters and learners of the current segment on any engine, or "service" if an external service stores it. Undefined if
+   * The voters and learners of the current segment on any engine, or "datastore" if no node stores it. Undefined if
    * this node does not know yet.
    */
-  get segmentMembers(): SegmentMembers | "service" | undefined {
+  get segmentMembers(): SegmentMembers | "datastore" | undefined {
     const { segment, group } = this;
     if (segment === undefined) return undefined;
-    if (!isClusterEngine(segment.engine)) return "service";
+    if (!isClusterEngine(segment.engine)) return "datastore";
     // The engines `local` and Multi-Paxos have fixed members, which the chain names.
     const only = onlyMemberOf(segment);
     const fixed = only === undefined ? staticMembersOf(segment) : [only];

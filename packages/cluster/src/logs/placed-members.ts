@@ -25,10 +25,7 @@ export function replicasLink(link: ShardLink, topology: Topology, shard: number)
 export interface NextInitialMembers {
   readonly cluster: Configuration;
   readonly placement: Placement;
-  /**
-   * The members that store the current segment. Undefined if an external service does, or if this node does not know
-   * them.
-   */
+  /** The members that store the current segment. Undefined in a datastore, or if this node does not know them. */
   readonly segmentMembers: Pick<SegmentMembers, "voters" | "members"> | undefined;
   /** True if the member is serving and has the data from before the current segment. */
   readonly serves: (member: MemberId) => boolean;

@@ -12,7 +12,6 @@ import {
   type GroupEngines,
   type GroupPlacement,
   type LogletEngine,
-  type LogletName,
   type MetadataStore,
   openVirtualLog,
   type VirtualLog,
@@ -24,7 +23,7 @@ import {
   type GroupFloors,
   groupOf,
   groupsOf,
-  isClusterEngine,
+  initialMembersOf,
   lastGroupOf,
   metadataGroup,
   shardOfGroup,
@@ -37,14 +36,7 @@ import type { Topology } from "../topology/topology.ts";
 import { LogView } from "./log-view.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
 import { placedMembers } from "./placed-members.ts";
-import {
-  chainStoreOf,
-  createShardLog,
-  emptyLoglet,
-  onlyWithReplica,
-  type ShardGroups,
-  type ShardLog,
-} from "./shard-log.ts";
+import { chainStoreOf, createShardLog, type ShardGroups, type ShardLog } from "./shard-log.ts";
 import { StoredPositions, type StoredReplica } from "./stored-positions.ts";
 
 export interface ShardChainOptions {
@@ -54,18 +46,14 @@ export interface ShardChainOptions {
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   /** The groups of all shards on this node. */
   readonly groups: GroupEngines;
-  /** The engines that store logs within the cluster, by name, including `local`. */
+  /** The engines, by name. */
   readonly engines: Readonly<Record<string, LogletEngine>>;
-  /** The engines of external services, by name. */
-  readonly services: Readonly<Record<string, LogletEngine>>;
   readonly floors: GroupFloors;
   /** By shard, the highest group that this node has renounced. It never takes part in groups up to that one again. */
   readonly renounced: GroupFloors;
   readonly identity: IdentityRegister;
   readonly onlyVoter: OnlyVoterRegister;
   readonly topology: Topology;
-  /** Returns the leader of the metadata group, if it is known. */
-  readonly clusterLeader: () => MemberId | undefined;
   /** True if the archive no longer needs a sealed segment that ends at this position. */
   readonly mayDrop: (upTo: number) => boolean;
   readonly initialEngine: string;
@@ -133,25 +121,14 @@ export class ShardChain implements ShardLog, ShardGroups {
 
   /**
    * True if this node runs the shard's maintenance tasks, such as moves and splits: it leads the log's group, or is its only
-   * member. A log in an external service has no leader. Its first serving replica stands in. If the shard is on all
-   * nodes, the leader of the cluster comes first, so that a node without a majority does nothing.
+   * member.
    */
   get isLeader(): boolean {
     if (this.#view === undefined || !this.#hasReplica) return false;
-    const { group } = this.#view;
+    const { group, segment } = this.#view;
     if (group !== undefined) return group.leadership.role === "leader";
-    const { link, topology, clusterLeader } = this.#options;
-    const { segmentMembers } = this.#view;
-    if (segmentMembers !== "service")
-      return segmentMembers?.voters.length === 1 && segmentMembers.voters[0] === link.member;
-    const { phase, nodes, leaving } = this.#placement;
-    const leader = clusterLeader();
-    const isFailing = leader !== undefined && this.isAlive(leader) && !this.#stored.serves(leader, 0);
-    if (phase === "everywhere" && !isFailing) return leader === link.member;
-    const serving = membersOf(topology.members)
-      .filter((member) => this.#stored.serves(member, 0))
-      .map(nodeOf);
-    return [...nodes, ...leaving].find((node) => serving.includes(node)) === this.#node;
+    const voters = segment === undefined || segment.engine === "raft" ? [] : initialMembersOf(segment);
+    return voters.length === 1 && voters[0] === this.#options.link.member;
   }
 
   /** The members of the cluster that have a replica, or are about to get one. */
@@ -271,10 +248,6 @@ export class ShardChain implements ShardLog, ShardGroups {
     await this.discardRenounced();
   }
 
-  emptyInService({ engine, parameters }: LogletName): Promise<void> {
-    return emptyLoglet(this.#options.services[engine], parameters);
-  }
-
   /** Deletes the renounced groups from the disk. */
   async discardRenounced(): Promise<void> {
     const { groups, renounced, shard } = this.#options;
@@ -297,8 +270,8 @@ export class ShardChain implements ShardLog, ShardGroups {
 
   /** See {@link createShardLog}. */
   create(engine: string, base: number): Promise<Chain> {
-    const { shard, engines, services } = this.#options;
-    const found = engines[engine] ?? services[engine];
+    const { shard, engines } = this.#options;
+    const found = engines[engine];
     if (found === undefined) throw new QuipuError("INVALID_CONFIGURATION", `this node has no engine ${engine}`);
     return createShardLog(this.#store, shard, base, [engine, found]);
   }
@@ -311,21 +284,16 @@ export class ShardChain implements ShardLog, ShardGroups {
   /** Opens the virtual log. Rejects with the metadata store's error if that has no quorum; the caller retries. */
   async open(initialMembers: readonly MemberId[]): Promise<VirtualLog> {
     this.#initialMembers = initialMembers;
-    const { shard, identity, engines, services, failpoint } = this.#options;
+    const { shard, identity, engines, failpoint } = this.#options;
     const startsAfter = startOf(identity.present, shard);
     const initialEngine = engineAbove(startsAfter, this.#options.initialEngine);
-    const first = isClusterEngine(initialEngine)
-      ? firstSegmentOf(shard, initialMembers, startsAfter, initialEngine)
-      : undefined;
+    const first = firstSegmentOf(shard, initialMembers, startsAfter, initialEngine);
     const bootstrap = initialMembers.length === 0 ? ("waits" as const) : first;
     const ofCluster = Object.entries(engines).map(([name, engine]) => [name, this.#ofShard(engine)] as const);
-    const outside = Object.entries(services).map(
-      ([name, engine]) => [name, onlyWithReplica(engine, () => this.#hasReplica)] as const,
-    );
     const log = await openVirtualLog({
       metadata: this.#store,
       key: chainKey(shard),
-      engines: Object.fromEntries([...ofCluster, ...outside]),
+      engines: Object.fromEntries(ofCluster),
       initialEngine,
       bootstrap,
       members: {
@@ -360,8 +328,7 @@ export class ShardChain implements ShardLog, ShardGroups {
   get #needsStoredPositions(): boolean {
     if (this.#chain === undefined || awaitsReplicas(this.#placement)) return true;
     const { segments, next } = this.#chain;
-    const isGroup = ({ engine }: { readonly engine: string }): boolean => isClusterEngine(engine) && engine !== "local";
-    return next !== undefined || segments.length > 1 || !segments.every(isGroup);
+    return next !== undefined || segments.length > 1 || segments[0]?.engine === "local";
   }
 
   /** Stops reporting this node's stored position. */

@@ -38,8 +38,8 @@ export interface ShardLog {
   report(): void;
   /** Closes the log and opens it again, with or without a replica on this node. */
   reopen(hasReplica: boolean): Promise<VirtualLog>;
-  /** Removes all records of a merged shard's segment from its external service. */
-  emptyInService(segment: LogletName): Promise<void>;
+  /** Removes all records of a merged shard's segment from the datastore. An own log has no such records. */
+  emptySegment?(segment: LogletName): Promise<void>;
 }
 
 /** {@link ShardChain} describes the members. */
@@ -92,26 +92,4 @@ export async function createShardLog(
   if (found === undefined || !isNamed(found, loglet)) await loglets.discard(loglet.parameters);
   if (found === undefined) throw new QuipuError("OVERLOADED", `the log of shard ${shard} was not created; retry`);
   return found;
-}
-
-/**
- * Removes all records of a loglet in an external service. The empty loglet stays, because a node that has not heard of
- * the merge yet would take a missing one for damage.
- */
-export async function emptyLoglet(engine: LogletEngine | undefined, parameters: string): Promise<void> {
-  const loglet = await engine?.open(parameters);
-  try {
-    await loglet?.trim(lsn((await loglet.tail()).tail - 1));
-  } finally {
-    await loglet?.close();
-  }
-}
-
-/** Wraps an external engine so that a node without a replica does not read the log. */
-export function onlyWithReplica(engine: LogletEngine, hasReplica: () => boolean): LogletEngine {
-  return {
-    prepare: (request) => engine.prepare(request),
-    open: (parameters) => (hasReplica() ? engine.open(parameters) : Promise.resolve(undefined)),
-    discard: (parameters) => engine.discard(parameters),
-  };
 }

@@ -41,10 +41,8 @@ export function firstGroupOf(shard: number): number {
   return shard * groupsPerShard + firstLogGroup;
 }
 
-/** The built-in engines, which store the log in groups on the cluster's own nodes. */
-export type ClusterEngine = "raft" | "multi-paxos" | "local";
-
-export function isClusterEngine(engine: string): engine is ClusterEngine {
+/** True for the engines of an own log, and false for a datastore. */
+export function isClusterEngine(engine: string): boolean {
   return engine === "raft" || engine === "multi-paxos" || engine === "local";
 }
 
@@ -56,7 +54,7 @@ export function firstSegmentOf(
   shard: number,
   initialMembers: readonly MemberId[],
   startsAfter: number,
-  engine: ClusterEngine,
+  engine: string,
 ): LogletName {
   const after: { readonly after?: LogIndex } = startsAfter === 0 ? {} : { after: logIndex(startsAfter) };
   return {
@@ -65,7 +63,7 @@ export function firstSegmentOf(
   };
 }
 
-/** Returns the number of the group that stores a loglet. Undefined if an external service stores it. */
+/** Returns the number of the group that stores a loglet. Undefined in a datastore. */
 export function groupOf({ engine, parameters }: LogletName): number | undefined {
   return isClusterEngine(engine) ? decodeGroupParameters(parameters).group : undefined;
 }
@@ -98,7 +96,7 @@ export function initialMembersIn(chain: Chain, group: number): readonly MemberId
   return name === undefined ? [] : initialMembersOf(name);
 }
 
-/** Returns the initial voters of a loglet. Empty if an external service stores it. */
+/** Returns the initial voters of a loglet. Empty in a datastore. */
 export function initialMembersOf({ engine, parameters }: LogletName): readonly MemberId[] {
   return isClusterEngine(engine) ? decodeGroupParameters(parameters).members : [];
 }

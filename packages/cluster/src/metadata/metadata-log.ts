@@ -33,7 +33,7 @@ interface Waiting {
   readonly reject: (error: QuipuError) => void;
 }
 
-/** `get` reads through the log's quorum or service; `known` reads this node's copy. */
+/** `get` reads through the log's quorum or datastore; `known` reads this node's copy. */
 export abstract class MetadataLog implements TransactionalStore {
   readonly #options: MetadataLogOptions;
   /** The registers as of the last applied record. */

@@ -1,4 +1,4 @@
-/** Reads and changes a register that nodes share, in the metadata group or in an external service, as a typed value, which is stored as JSON. */
+/** Reads and changes a register that nodes share, in the metadata group or in a datastore, as a typed value, which is stored as JSON. */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Register } from "@quipu/log";
 import { attemptsMax, isSame, metadataFull } from "./transaction.ts";

@@ -8,7 +8,6 @@ import type {
   GroupFailpoints,
   GroupSettings,
   LogFailpoint,
-  LogletEngine,
   TornTail,
   VirtualLog,
   VirtualLogFailpoint,
@@ -115,12 +114,8 @@ export interface NodeOptions {
    * bootstraps the cluster.
    */
   readonly replicas?: number;
-  /** The engines of external services, by name, in addition to the built-in ones. */
-  readonly engines?: Readonly<Record<string, LogletEngine>>;
   /** True if the owner may start archiving the logs once the node serves. The logs are not trimmed until then. */
   readonly isArchived?: () => boolean;
-  /** Called before each retry while an external service that stores a log is unreachable. */
-  readonly onWaiting?: (cause: QuipuError) => void;
   /** Gets the failures of the node's controllers. */
   readonly monitor?: ControllerMonitor | undefined;
   /** See {@link CheckpointerOptions}. */

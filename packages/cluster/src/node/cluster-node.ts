@@ -396,8 +396,7 @@ export class ClusterNode {
     if (this.#datastore !== undefined) return this.#leadershipFor(this.#datastore.topology.leaderOf(shard));
     const log = this.logOf(shard);
     const ofLog = log.group;
-    const isElsewhere =
-      ofLog === undefined && log.segmentMembers !== "service" && this.placementOf(shard).phase !== "everywhere";
+    const isElsewhere = ofLog === undefined && this.placementOf(shard).phase !== "everywhere";
     if (isElsewhere) return { role: "follower", term: term(0), leader: undefined };
     const group = ofLog ?? this.metadataGroup;
     invariant(group !== undefined, "a node with open logs has a metadata group");
@@ -460,7 +459,7 @@ export class ClusterNode {
     return true;
   }
 
-  /** The reason why an external service with a log has been unreachable for some time. Undefined if none has. */
+  /** The reason why the datastore has been unreachable for some time. Undefined if it answers, or if there is none. */
   get logProblem(): string | undefined {
     for (const { log } of this.#logs.values()) {
       const problem = log.problem?.();

@@ -48,8 +48,8 @@ export interface SurvivingLog {
   readonly records: readonly PlacedRecord[];
   /** The latest leader whose entries the node has: the first position of its segment, and its term or ballot there. */
   readonly leader: { readonly base: number; readonly term: number };
-  /** The engine that stored the rest of the log, if not on this node. `local` means the disk of one other node. */
-  readonly missingOn: string | undefined;
+  /** True if the rest of the log was on the disk of one other node, with the engine `local`. */
+  readonly lacksRest: boolean;
   /**
    * Set if the log continues only after a later position than the state's. The others may have dropped a segment before
    * this node has stored its state, so `records` are of use only to tell how far the node was.
@@ -130,7 +130,7 @@ async function readChain(
     if (end - 1 <= reached) continue;
     const group = engine === "local" && onlyMemberOf(segment) !== self ? undefined : groupOf(segment);
     // Later segments cannot be applied without this one.
-    if (group === undefined) return { records, leader, gap, missingOn: engine };
+    if (group === undefined) return { records, leader, gap, lacksRest: true };
     const read = await (engine === "local" ? readLocalSegment : readGroupSegment)(wal, group, segment);
     if (reached < read.after) {
       const what = `the state store is at position ${reached}, but the log continues only after ${read.after}`;
@@ -141,7 +141,7 @@ async function readChain(
     leader = { base, term: read.term };
     if (!read.isWhole) break;
   }
-  return { records, leader, gap, missingOn: undefined };
+  return { records, leader, gap, lacksRest: false };
 }
 
 /** This node's part of a segment. */

@@ -284,8 +284,7 @@ export function slotsByLeader(
   const map = node.openShards?.map;
   if (map === undefined || node.view === undefined) return led;
   for (const shard of map.shards) {
-    const isWrittenByAll = node.logOf(shard).segmentMembers === "service" && node.topology?.isInDatastore !== true;
-    if (isWrittenByAll || map.rangesOf(shard).length === 0) continue;
+    if (map.rangesOf(shard).length === 0) continue;
     const { leader } = leadershipOf(node, shard, reports);
     if (leader !== undefined) led.set(nodeOf(leader), [...(led.get(nodeOf(leader)) ?? []), ...map.rangesOf(shard)]);
   }

@@ -66,14 +66,6 @@ export function chainOf(log: Pick<VirtualLog, "chain">): readonly ChainLink[] {
   }));
 }
 
-/**
- * Describes what a node is waiting for if the service that stores its log is unreachable. `problem` contains the
- * endpoint and the cause.
- */
-export function awayText(problem: string): string {
-  return `the service that stores the log: ${problem}`;
-}
-
 export function presentEngine(log: VirtualLog): string {
   return log.chain().segments.at(-1)?.engine ?? "none";
 }

@@ -204,7 +204,7 @@ class ChainedLog implements VirtualLog {
 
   /**
    * True if `error` may only mean that another node has switched the log and dropped the segment. All nodes share one in
-   * a service, so it goes before each has heard of that.
+   * a datastore, so it goes before each has heard of that.
    */
   #mayBeDropped({ replication }: OpenSegment, error: unknown): error is QuipuError {
     const isShared = this.#options.members !== undefined && replication === undefined;
@@ -248,13 +248,13 @@ class ChainedLog implements VirtualLog {
     return this.#engineSwitches;
   }
 
-  async reconfigure(engine: string, request?: string, instead?: LogletName, jumpsTo?: Lsn): Promise<Chain> {
+  async reconfigure(engine: string, instead?: LogletName, jumpsTo?: Lsn): Promise<Chain> {
     const target = this.#engine(engine);
     await this.#exclusively(() => this.#completeNewest());
     const last = this.#last();
     if (instead !== undefined && !last.is(instead)) return this.#chain;
     // Prepare before the seal, so that appends do not wait for it.
-    const next = { engine, parameters: await target.prepare(request), ...(jumpsTo !== undefined && { jumpsTo }) };
+    const next = { engine, parameters: await target.prepare(), ...(jumpsTo !== undefined && { jumpsTo }) };
     await this.#exclusively(async () => {
       await this.#refresh();
       // A loglet prepared before another node's switch is never used after it: engines number their loglets in order.

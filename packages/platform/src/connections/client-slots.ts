@@ -11,7 +11,7 @@ import { UnauthenticatedConnections } from "./unauthenticated.ts";
  * Descriptors reserved for the log, the store, the listeners, standard streams, and connections that are being refused.
  */
 const ownDescriptors = 96;
-/** Descriptors reserved for the other nodes of a cluster, and for external services that store the log. */
+/** Descriptors reserved for the other nodes of a cluster, and for its datastore. */
 const peerDescriptors = 64;
 /** Connections reserved for HTTP, so that health checks work when Redis clients have taken all others. */
 const httpOnlyMax = 32;

@@ -293,7 +293,7 @@ export interface DiskWatermarkSeen {
   readonly alone: boolean;
 }
 
-/** An append to a log on an external service. The shard's leader writes it together with those of all replicas. */
+/** An append to a log in a datastore. The shard's leader writes it together with those of all replicas. */
 export interface ServiceAppend {
   readonly type: "serviceAppend";
   readonly shard: number;
@@ -310,7 +310,7 @@ export interface ServiceAppendReply {
   readonly rpc: RpcResponse<ServiceAppendOutcome>;
 }
 
-/** A batch that an external service has acknowledged to the sender. It saves the other replicas from reading it there. */
+/** A batch that the datastore has acknowledged to the sender. It saves the other replicas from reading it there. */
 export interface ServiceBatch {
   readonly type: "serviceBatch";
   readonly shard: number;

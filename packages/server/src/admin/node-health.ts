@@ -188,7 +188,7 @@ function refusing(code: ErrorCode, sentence: string): NodeHealth {
   return { acceptsChanges: false, sentence, code };
 }
 
-/** True if the nodes store the log themselves by consensus, not in a service or on a single disk. */
+/** True if the nodes store the log themselves by consensus, not in a datastore or on a single disk. */
 function isKeptByNodes({ engine }: NodeStatus): boolean {
   return engine === "raft" || engine === "multi-paxos";
 }

@@ -3,9 +3,8 @@ import { drawCluster, type ImportOptions } from "@quipu/cluster";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
-import type { DatastoreUrl } from "../config/datastore-url.ts";
-import type { ServiceSettings } from "../config/service-settings.ts";
-import { ServiceEngines } from "../engines/service-engines.ts";
+import type { DatastoreUrl, ServiceSettings } from "../config/datastore-url.ts";
+import { connectDatastore } from "../engines/connect-datastore.ts";
 
 export interface DatastoreAccess {
   readonly datastore: DatastoreUrl;
@@ -18,20 +17,19 @@ export interface DatastoreAccess {
 
 /** Runs `action` on a new connection, and closes that afterwards. */
 export async function withConnection<Result>(
-  { datastore, service: settings, onWaiting, isStopped = () => false }: DatastoreAccess,
+  { service: settings, onWaiting, isStopped = () => false }: DatastoreAccess,
   action: (connection: ImportOptions) => Promise<Result>,
 ): Promise<Result> {
   const [clock, random] = [new NodeClock(), new CryptoRandom()];
-  const services = new ServiceEngines({ settings, engine: undefined, clock, random, log: silentLog });
   let last: string | undefined;
   const tell = ({ message }: Error): void => {
     if (message !== last) onWaiting(message);
     last = message;
   };
+  const service = await connectDatastore({ settings, clock, log: silentLog });
   try {
-    const service = await services.service(datastore.engine);
     return await action({ service, clock, random, newCluster: drawCluster(random), isStopped, onWaiting: tell });
   } finally {
-    await services.close();
+    await service.close();
   }
 }

@@ -6,7 +6,6 @@ import { networkInterfaces } from "node:os";
 import { performance } from "node:perf_hooks";
 import { lineageOf, NodeBackupSource } from "@quipu/backup";
 import {
-  awayText,
   chainOf,
   type ClusterAnswer,
   ClusterHandler,
@@ -43,27 +42,27 @@ import {
   type Lineage,
   type PeerStatus,
   QuipuError,
-  type ServiceEngineName,
   version,
 } from "@quipu/core";
+import type { ExternalService } from "@quipu/log";
 import { type DataDirectory, takeDataDirectory, withAdvice } from "@quipu/platform/data-directory/data-directory";
 import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
 import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
 import { Controller, type RequestHandler, Router } from "@quipu/shard";
-import { ServiceEngines } from "../engines/service-engines.ts";
+import type { ServiceSettings } from "../config/datastore-url.ts";
+import { connectDatastore } from "../engines/connect-datastore.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import { BootTime } from "../runtime/boot-time.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import {
-  clockLimitsOf,
   loadingText,
   memoryBytesOf,
   type RuntimeOptions,
   RuntimeStart,
-  sharedLimitsOf,
+  replicaLimitsOf,
 } from "../runtime/runtime-start.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { mastersOf, redisClusterOf } from "./redis-cluster.ts";
@@ -85,7 +84,9 @@ class ClusterRuntime implements NodeRuntime {
   readonly #control: ControlPlane;
   #membership: Pick<ClusterMember, "cluster" | "node"> | undefined;
   #node: ClusterNode | undefined;
-  #services: ServiceEngines | undefined;
+  #service: ExternalService | undefined;
+  /** Set while the datastore may have only one copy of each change. */
+  #notice: string | undefined;
   #opened: ClusterHandler | undefined;
   #scans: { readonly coverage: ScanCoverage; readonly checks: Controller } | undefined;
   readonly leads = (shard: number): boolean => this.#node?.leads(shard) === true;
@@ -158,7 +159,7 @@ class ClusterRuntime implements NodeRuntime {
     closers.add("the watch over the data directory", () => watch.stop());
     if (configuration.datastore === undefined) await this.#control.startMode.begin(ports.openDisk(taken.path));
     // A node leaves its datastore when it closes its links.
-    closers.add("the connections to the service", async () => await this.#services?.close());
+    closers.add("the connections to the datastore", async () => await this.#service?.close());
     closers.add("the links to other nodes", () => this.#control.closeLinks());
     closers.add("the node", () => this.#close());
     // This handles only failures of the start. Once the node serves, it reports failures as fatal itself.
@@ -177,12 +178,12 @@ class ClusterRuntime implements NodeRuntime {
     if (lost !== undefined) return `its files: ${lost.message}`;
     const view = this.#node?.view;
     const away = this.#node?.isServing === true ? this.#node.logProblem : undefined;
-    if (view === undefined) return away === undefined ? this.#loadingOrWaiting : awayText(away);
+    if (view === undefined) return away === undefined ? this.#loadingOrWaiting : `the datastore: ${away}`;
     const removal = this.#control.removal;
     if (removal !== undefined)
       return `nothing any more: ${removal}. To join again start it with an empty data directory`;
     const problem = this.#node?.logProblem;
-    if (problem !== undefined) return awayText(problem);
+    if (problem !== undefined) return `the datastore: ${problem}`;
     if (this.#node?.isServing !== true) return this.#loadingOrWaiting;
     return leaderlessText(this.#node);
   }
@@ -218,7 +219,7 @@ class ClusterRuntime implements NodeRuntime {
       }),
       ...this.#stoppedReplicas(),
       cluster: this.#clusterStatus(),
-      ...this.#services?.noticeOf(engine),
+      ...(this.#notice === undefined ? {} : { notice: this.#notice }),
     };
   }
 
@@ -394,18 +395,18 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   #enter(data: DataDirectory, disk: Disk): Promise<ClusterMember | DatastoreMember | undefined> {
-    const { datastore } = this.#options.configuration;
-    if (datastore !== undefined) {
-      const entering = this.#enterDatastore(datastore.engine, data, disk);
+    const { service } = this.#options.configuration;
+    if (service !== undefined) {
+      const entering = this.#enterDatastore(service, data, disk);
       this.#preparing = entering;
       return entering;
     }
     return this.#joinCluster(data, disk);
   }
 
-  async #enterDatastore(engine: ServiceEngineName, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
+  async #enterDatastore(settings: ServiceSettings, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
     const { configuration, log } = this.#options;
-    const service = await this.#openServices(undefined).service(engine);
+    const service = await this.#connect(settings);
     // A node that has served keeps running. Otherwise a supervisor would start one that has forgotten what is missing.
     const onDamage = (error: QuipuError): void => {
       if (this.#start.hasServed) log.error({ error: error.message }, "a log in the datastore is damaged");
@@ -420,11 +421,11 @@ class ClusterRuntime implements NodeRuntime {
     return member;
   }
 
-  #openServices(owner: string | undefined): ServiceEngines {
-    const { configuration, ports, log, monitor, settings: shared } = this.#options;
-    const { service: settings, engine } = configuration;
-    const own = { owner, etcd: () => shared?.etcd, directory: this.dataDirectory, random: new CryptoRandom() };
-    return (this.#services = new ServiceEngines({ settings, engine, clock: ports.clock, log, monitor, ...own }));
+  async #connect(settings: ServiceSettings): Promise<ExternalService> {
+    const { ports, log, monitor, settings: shared } = this.#options;
+    const own = { etcd: () => shared?.etcd, directory: this.dataDirectory };
+    const onNotice = (notice: string | undefined): void => void (this.#notice = notice);
+    return (this.#service = await connectDatastore({ settings, clock: ports.clock, log, monitor, onNotice, ...own }));
   }
 
   async #joinCluster(data: DataDirectory, disk: Disk): Promise<ClusterMember | undefined> {
@@ -433,7 +434,6 @@ class ClusterRuntime implements NodeRuntime {
     const membership = await preparing;
     if (this.#isClosed) return undefined;
     this.#membership = membership;
-    this.#openServices(`cluster ${clusterText(membership.cluster)}`);
     return membership;
   }
 
@@ -441,13 +441,11 @@ class ClusterRuntime implements NodeRuntime {
     const { configuration, ports, watch, writeTimes, gate } = this.#options;
     const { engine, shards, replicas, checkpointSeconds } = configuration;
     const isAlone = !this.#control.startMode.bootstrapsWithOthers;
-    const services = this.#services;
     const initialEngine = engine ?? (isAlone ? "local" : undefined);
     return {
       store,
       clock: ports.clock,
       random: new CryptoRandom(),
-      ...(services === undefined ? {} : { engines: services.engines }),
       ...(initialEngine === undefined ? {} : { initialEngine }),
       ...(shards === undefined ? {} : { shards }),
       ...(replicas === undefined ? {} : { replicas }),
@@ -456,10 +454,9 @@ class ClusterRuntime implements NodeRuntime {
       settings: {
         ...(ports.beforeApply === undefined ? {} : { machine: { beforeApply: ports.beforeApply } }),
         checkpoints: { intervalMs: checkpointSeconds * 1000 },
-        replica: this.#isPrivate ? clockLimitsOf(configuration) : sharedLimitsOf(configuration),
+        replica: replicaLimitsOf(configuration),
       },
       isStoreMissing: () => watch.lost !== undefined,
-      onWaiting: ({ message }) => this.#wait(message),
       onFatal: (error) => this.#fatal(error),
       onDamage: (damage) => this.#tellDamage(damage),
       ...nodeWarnings(this.#options),

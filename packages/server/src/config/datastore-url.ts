@@ -5,13 +5,12 @@
  *     etcd://user:password@host:2379/prefix
  *     zookeeper://user:password@host:2181/prefix
  */
-import type { ServiceEngineName } from "@quipu/core";
+import type { DatastoreKind } from "@quipu/core";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import type { ServiceSettings } from "./service-settings.ts";
 import { invalidConfiguration } from "./value-types.ts";
 
 export interface DatastoreUrl {
-  readonly engine: ServiceEngineName;
+  readonly engine: DatastoreKind;
   /** The URL without its password, for messages. */
   readonly text: string;
   /** The servers, in the form that the engine's client takes. They have no password. */
@@ -22,7 +21,14 @@ export interface DatastoreUrl {
   readonly password: string | undefined;
 }
 
-const schemes: Readonly<Record<string, { readonly engine: ServiceEngineName; readonly port: number }>> = {
+/** What a client needs to connect to a datastore. */
+export interface ServiceSettings extends Pick<DatastoreUrl, "engine" | "endpoints" | "prefix"> {
+  /** Only PostgreSQL can have a password without a name. */
+  readonly login: { readonly name: string | undefined; readonly password: string } | undefined;
+  readonly tls: CertificateFiles | undefined;
+}
+
+const schemes: Readonly<Record<string, { readonly engine: DatastoreKind; readonly port: number }>> = {
   postgres: { engine: "postgresql", port: 5432 },
   postgresql: { engine: "postgresql", port: 5432 },
   etcd: { engine: "etcd", port: 2379 },
@@ -79,9 +85,10 @@ export function datastoreSettings(
   if (engine !== "postgresql" && (name === undefined) !== (password === undefined))
     throw invalidConfiguration(`a login to ${engine} needs both a user in the URL and QUIPU_DATASTORE_PASSWORD`);
   return {
+    engine,
     endpoints,
     prefix,
-    user: name === undefined || password === undefined ? undefined : { name, password },
+    login: password === undefined ? undefined : { name, password },
     tls: tls === undefined ? undefined : new CertificateFiles(tls, "--datastore-tls", { certificate: false, ca: true }),
   };
 }

@@ -1,12 +1,11 @@
 /** Reads the values of settings into a {@link Configuration}, and refuses combinations that make no sense. */
 import { readFile } from "node:fs/promises";
-import { isLoopback, isServiceEngine, type PeerAddress, QuipuError, serviceEngineNames } from "@quipu/core";
+import { isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { type ClusterSettings, readSecret, readSecretFile } from "./cluster-settings.ts";
 import { datastoreSettings } from "./datastore-url.ts";
-import { endpointExamples, endpointsOf, type ServiceSettings } from "./service-settings.ts";
 import {
   type Configuration,
   fieldOf,
@@ -37,10 +36,7 @@ const needCluster: readonly SettingName[] = ["name", "advertise", "label", "peer
 /** The settings that a standby cannot have, because they would change or share its log. */
 const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 /** The settings that only a cluster with an own log can have. */
-const notForDatastores: readonly SettingName[] = [
-  ...(["join", "cluster-peers", "engine", "endpoints", "engine-prefix"] as const),
-  ...(["engine-user", "engine-password", "engine-tls"] as const),
-];
+const notForDatastores: readonly SettingName[] = ["join", "cluster-peers", "engine"];
 
 /** Merges and validates the settings. Throws a QuipuError with INVALID_CONFIGURATION or PUBLIC_BIND_REFUSED. */
 export function loadConfiguration(sources: ConfigurationSources): Configuration {
@@ -69,9 +65,7 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
     adminSecrets: adminSecrets(values, given),
     cluster: clusterSettings(values, given, tls),
     commitProtocol: values.commitProtocol === "3pc" ? "three" : "two",
-    service: datastore
-      ? datastoreSettings(datastore, values.datastorePassword, values.datastoreTls)
-      : serviceSettings(values),
+    service: datastore && datastoreSettings(datastore, values.datastorePassword, values.datastoreTls),
   };
   checkSecretsAlone(configuration, given);
   checkEngine(configuration);
@@ -182,39 +176,6 @@ function peerTls(
   );
 }
 
-function serviceSettings(values: SettingValues): ServiceSettings {
-  const { engineUser: name, engineTls } = values;
-  let password = values.enginePassword;
-  // Many people put the password into a PostgreSQL address. It must not end up in the log's chain or in messages.
-  const withoutPassword = (endpoint: string): string => {
-    const url = /^postgres(?:ql)?:/.test(endpoint) && URL.canParse(endpoint) ? new URL(endpoint) : undefined;
-    if (url === undefined || url.password === "") return endpoint;
-    password ??= decodeURIComponent(url.password);
-    url.password = "";
-    return url.href;
-  };
-  const endpoints = values.endpoints?.map(withoutPassword);
-  const others = Object.fromEntries(
-    serviceEngineNames.map((engine) => [engine, values[`${engine}Endpoints`]?.map(withoutPassword)]),
-  );
-  const hasPostgres = [endpoints, others["postgresql"]].flat().some((each) => each?.startsWith("postgres"));
-  if (name !== undefined && password === undefined) {
-    throw invalidConfiguration("--engine-user also needs QUIPU_ENGINE_PASSWORD");
-  }
-  if (name === undefined && password !== undefined && !hasPostgres) {
-    throw invalidConfiguration("QUIPU_ENGINE_PASSWORD also needs --engine-user");
-  }
-  const required = { certificate: false, ca: true };
-  return {
-    endpoints,
-    endpointsOf: others,
-    prefix: values.enginePrefix,
-    user: name === undefined || password === undefined ? undefined : { name, password },
-    password: hasPostgres ? password : undefined,
-    tls: engineTls === undefined ? undefined : new CertificateFiles(engineTls, "--engine-tls", required),
-  };
-}
-
 /** Refuses an archive key or a webhook secret without its setting, unless other nodes can supply that setting. */
 function checkSecretsAlone({ cluster, changeSettings }: Configuration, given: Given): void {
   const isMissing = (name: "archive" | "webhook"): boolean =>
@@ -229,19 +190,7 @@ function checkSecretsAlone({ cluster, changeSettings }: Configuration, given: Gi
   }
 }
 
-function checkEngine({ engine, cluster, service }: Configuration): void {
-  if (engine === undefined) return;
-  if (isServiceEngine(engine) && cluster === undefined) {
-    const url = engine === "postgresql" ? "postgres://user@host/database" : `${engine}://host`;
-    throw invalidConfiguration(
-      `--engine ${engine} needs a cluster with an own log. To keep everything in ${engine}, use --datastore ${url} instead`,
-    );
-  }
-  if (isServiceEngine(engine) && endpointsOf(engine, service, engine) === undefined) {
-    throw invalidConfiguration(
-      `--engine ${engine} needs --endpoints with the addresses of the service, for example ${endpointExamples[engine]}`,
-    );
-  }
+function checkEngine({ engine, cluster }: Configuration): void {
   if ((engine === "raft" || engine === "multi-paxos") && cluster === undefined) {
     throw invalidConfiguration(`--engine ${engine} needs a cluster; also set --cluster-secret-file`);
   }

@@ -3,7 +3,7 @@
  * a cluster shares and docs/reference/settings.md all derive from it. The row `resp-port` is the flag `--resp-port`, the
  * variable `QUIPU_RESP_PORT`, the YAML key `resp-port` and the field `respPort` of {@link Configuration}.
  */
-import { type EngineName, engineNames, type PeerAddress } from "@quipu/core";
+import { type EngineName, engineNames, notAnEngine, type PeerAddress } from "@quipu/core";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type LogLevel, logLevels } from "@quipu/platform/process/log";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
@@ -19,11 +19,9 @@ import {
   parsePeerAddress,
   parsePeers,
 } from "./cluster-settings.ts";
-import { type DatastoreUrl, parseDatastoreUrl } from "./datastore-url.ts";
-import type { ServiceSettings } from "./service-settings.ts";
+import { type DatastoreUrl, parseDatastoreUrl, type ServiceSettings } from "./datastore-url.ts";
 import {
   checked,
-  endpoints,
   flag,
   hostNames,
   httpAddress,
@@ -341,53 +339,11 @@ class SettingTable {
     details: "Nodes may differ. See [the comparison](../design/commit-protocols.md).",
   };
   readonly "engine": Setting<EngineName | undefined> = {
-    type: checked(z.enum(engineNames)),
+    type: checked(z.enum(engineNames, { error: ({ input }) => notAnEngine(input) })),
     defaultText: "local, in a cluster raft",
     argument: "ENGINE",
-    help: `what stores a new log: ${engineNames.join(", ")}. To move an existing log: quipu engine switch`,
+    help: `what stores a new own log: ${engineNames.join(", ")}. To move an existing log: quipu engine switch`,
     details: "See [engines](../operate/engines.md).",
-  };
-  readonly "endpoints": Setting<readonly string[] | undefined> = {
-    type: endpoints,
-    argument: "LIST",
-    help: "etcd, zookeeper, postgresql: addresses of the service, separated by commas; for example postgres://user@host/database",
-  };
-  readonly "etcd-endpoints": Setting<readonly string[] | undefined> = {
-    type: endpoints,
-    argument: "LIST",
-    help: "addresses of etcd, to which quipu engine switch etcd may move the log",
-    details: "Quipu sends the log and the password to no other address.",
-  };
-  readonly "zookeeper-endpoints": Setting<readonly string[] | undefined> = {
-    type: endpoints,
-    argument: "LIST",
-    help: "addresses of ZooKeeper, to which quipu engine switch zookeeper may move the log",
-  };
-  readonly "postgresql-endpoints": Setting<readonly string[] | undefined> = {
-    type: endpoints,
-    argument: "LIST",
-    help: "addresses of PostgreSQL (postgres://user@host/database), to which quipu engine switch postgresql may move the log",
-  };
-  readonly "engine-prefix": Setting<string | undefined> = {
-    type: text,
-    defaultText: "/quipu, for postgresql quipu",
-    argument: "PREFIX",
-    help: "etcd, zookeeper: store the keys below this prefix. postgresql: store the tables in this schema",
-  };
-  readonly "engine-user": Setting<string | undefined> = {
-    type: text,
-    argument: "NAME",
-    help: "etcd, zookeeper: user name; postgresql: instead of the one in the address",
-  };
-  readonly "engine-password": Setting<string | undefined> = {
-    type: text,
-    isSecret: true,
-    help: "etcd, zookeeper, postgresql: password of the user",
-  };
-  readonly "engine-tls": Setting<string | undefined> = {
-    type: text,
-    argument: "DIR",
-    help: "etcd, postgresql: directory with ca.crt, the authority of its certificates; with tls.crt and tls.key, Quipu shows a certificate too",
   };
   readonly "etcd-quota-mebibytes": SharedSetting<number> = {
     type: integer(16, 1_048_576),
@@ -463,8 +419,8 @@ export interface Configuration extends Omit<SettingValues, "tls" | "archive" | "
   /** Undefined for a node without cluster settings. */
   readonly cluster: ClusterSettings | undefined;
   readonly commitProtocol: CommitProtocol;
-  /** The settings for connecting to etcd, ZooKeeper or PostgreSQL. */
-  readonly service: ServiceSettings;
+  /** The settings for connecting to the datastore. Undefined with an own log. */
+  readonly service: ServiceSettings | undefined;
 }
 
 /** Returns the name of a setting in {@link SettingValues}, which is also its name among the options of commander. */

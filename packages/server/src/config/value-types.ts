@@ -57,8 +57,6 @@ export function listOf<T>(parse: TextParser<T>): ValueType<readonly T[]> {
   };
 }
 
-export const endpoints: ValueType<readonly string[]> = listOf((endpoint) => endpoint);
-
 /** Host names in lower case, sorted and without repetitions, so that equal sets are equal lists. */
 export const hostNames: ValueType<readonly string[]> = (value, where) =>
   [...new Set(listOf(hostName)(value, where))].toSorted();

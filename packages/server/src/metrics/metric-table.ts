@@ -381,7 +381,7 @@ const clients: Families = [
     { use: ([use]) => use },
     {
       quipu_certificate_expiry_timestamp_seconds: [
-        "When the certificate ends, as Unix time, by use: clients, nodes (connections between them), engine.",
+        "When the certificate ends, as Unix time, by use: clients, nodes (connections between them), datastore.",
         ([, files]) => seconds(files.expiresAtMs),
       ],
     },

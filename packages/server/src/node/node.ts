@@ -338,7 +338,7 @@ function clientFigures(
 
 /** Returns the node's certificates, by purpose. */
 function certificatesOf({ tls, cluster, service }: Configuration): ReadonlyMap<string, CertificateFiles> {
-  const all = { clients: tls?.files, nodes: cluster?.tls, engine: service.tls };
+  const all = { clients: tls?.files, nodes: cluster?.tls, datastore: service?.tls };
   return new Map(Object.entries(all).flatMap(([use, files]) => (files === undefined ? [] : [[use, files]])));
 }
 

@@ -4,7 +4,7 @@
  */
 import { machineMemoryBytes } from "@quipu/platform/process/machine";
 import { notReady, type SharedSettingsPort } from "@quipu/cluster";
-import { type EngineName, lsn, QuipuError } from "@quipu/core";
+import { lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
 import type { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
@@ -55,19 +55,9 @@ export interface RuntimeOptions {
  * off.
  */
 export const gatherMsMax = 5;
-const gatherOnServices: Readonly<Partial<Record<EngineName, number>>> = {
-  etcd: gatherMsMax,
-  zookeeper: gatherMsMax,
-  postgresql: gatherMsMax,
-};
 
-/** Returns the replica limits for a node that shares its logs with other nodes. */
-export function sharedLimitsOf(configuration: Pick<Configuration, "trustClock">): Partial<ReplicaLimits> {
-  return { gatherMsMax: gatherOnServices, ...clockLimitsOf(configuration) };
-}
-
-export function clockLimitsOf({ trustClock }: Pick<Configuration, "trustClock">): Partial<ReplicaLimits> {
-  return trustClock ? { clockProbationMs: 0 } : {};
+export function replicaLimitsOf({ datastore, trustClock }: Configuration): Partial<ReplicaLimits> {
+  return { ...(datastore && { gatherMsMax }), ...(trustClock && { clockProbationMs: 0 }) };
 }
 
 /** Describes the wait while the state is loaded from disk, which takes seconds for millions of counters. */

@@ -24,7 +24,7 @@ export function datastoreTargetOf(
   release: () => Promise<void>,
 ): DatastoreTarget | undefined {
   const { datastore, service, cluster } = configuration;
-  if (datastore === undefined) return undefined;
+  if (datastore === undefined || service === undefined) return undefined;
   let isClosed = false;
   closers.add("the wait for the datastore", () => void (isClosed = true));
   const onWaiting = (reason: string): void => log.warn({}, `waiting for the datastore: ${reason}`);

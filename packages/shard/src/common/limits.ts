@@ -37,11 +37,11 @@ export interface ReplicaLimits {
    */
   readonly dirtyEntriesMax: number;
   /**
-   * By engine: the longest time that the next record waits for the clients that were just answered to send again, if
+   * The longest time that the next record waits for the clients that were just answered to send again, if
    * other commands are waiting already. Without this wait, two halves of a closed loop of clients alternate, each in
-   * its own record. Engines that are not listed never wait.
+   * its own record. With 0 it never waits.
    */
-  readonly gatherMsMax: Readonly<Record<string, number>>;
+  readonly gatherMsMax: number;
   /** The first delay before a failed append is retried. It doubles with every failure, up to `retryDelayMsMax`. */
   readonly retryDelayMs: number;
   /** Longest wait before a failed append is tried again: a leader may be back at any time. */
@@ -65,7 +65,7 @@ export const defaultReplicaLimits: ReplicaLimits = {
   queuedBytesMax: 64 * 1024 * 1024,
   queuedItemsMax: 1_000_000,
   recordsInFlightMax: 2,
-  gatherMsMax: {},
+  gatherMsMax: 0,
   dirtyEntriesMax: 8_000_000,
   retryDelayMs: 10,
   retryDelayMsMax: 200,

@@ -60,7 +60,7 @@ export function isTemporary(error: unknown): boolean {
 }
 
 /**
- * True if an external service refuses the login or has no space. The node continues by itself once an operator has
+ * True if a datastore refuses the login or has no space. The node continues by itself once an operator has
  * repaired that.
  */
 export function isForOperator(error: unknown): boolean {

@@ -49,7 +49,7 @@ export class Batch {
   /** True once an append may have put the record into the log. */
   maybeInLog = false;
   /**
-   * Set if the record is too large for this log, for example after a switch to an external service. Callers get this
+   * Set if the record is too large for this log, for example in a datastore. Callers get this
    * error, unless the record was written before.
    */
   tooLarge: QuipuError | undefined;

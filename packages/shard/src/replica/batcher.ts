@@ -28,7 +28,7 @@ import { requestsOf, type ReturnedRequest } from "./returned-requests.ts";
 type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
 
 /**
- * A longer command begins a new record. The log may be in a service that refuses records of about 1 MiB, and the commands
+ * A longer command begins a new record. The log may be in a datastore that refuses records of about 1 MiB, and the commands
  * of other clients must not fail with it.
  */
 const sharingBytesMax = 384 * 1024;

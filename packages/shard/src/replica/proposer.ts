@@ -178,8 +178,7 @@ export class Proposer {
    * once. Called when other commands are waiting already.
    */
   gather(): void {
-    const { engine = "" } = this.#log.chain().segments.at(-1) ?? {};
-    const waitMs = Math.min(this.#limits.gatherMsMax[engine] ?? 0, Math.floor(this.#recordMs * gatherRatio));
+    const waitMs = Math.min(this.#limits.gatherMsMax, Math.floor(this.#recordMs * gatherRatio));
     if (waitMs < 1 || this.#gathering !== undefined || this.#closed) return;
     this.#gathering = this.#clock.setTimer(waitMs, () => {
       this.#gathering = undefined;

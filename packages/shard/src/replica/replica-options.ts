@@ -33,7 +33,7 @@ export interface ReplicaOptions {
   readonly identity: WriterIdentity;
   /**
    * Resolves to a durable identity with an incarnation higher than `above`. Called if the log already has the
-   * incarnation of `identity` or a later one, because the node's disk was rolled back and the log is stored elsewhere.
+   * incarnation of `identity` or a later one, because the node's metadata file is an older copy than its log.
    * If absent, that case is a broken invariant.
    */
   readonly raiseIncarnation?: (above: number) => Promise<WriterIdentity>;

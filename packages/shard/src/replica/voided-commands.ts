@@ -1,7 +1,7 @@
 /**
  * The commands that an operator has voided, because no replica could apply them
- * (docs/design/state-machine.md#failed-commands). They are kept in a register of the cluster's metadata, or of the
- * external service, so that they can be stored while their shard is stopped.
+ * (docs/design/state-machine.md#failed-commands). They are kept in a register of the cluster's metadata,
+ * so that they can be stored while their shard is stopped.
  *
  * A log never changes. Instead, every reader of a shard's log passes its records through {@link VoidedCommands.mark}.
  * Backups, archives and standby clusters get the marked records, and need no register.

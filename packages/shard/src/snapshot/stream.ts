@@ -1,5 +1,5 @@
 /**
- * A snapshot on its way to another node or into a service: `u32 length | manifest | the files, one after another`. The
+ * A snapshot on its way to another node or into a datastore: `u32 length | manifest | the files, one after another`. The
  * files are those of a checkpoint, as they are on the disk. The manifest names them by their hashes, so its checksum
  * identifies the whole snapshot.
  */

@@ -533,11 +533,7 @@ export class Chaos {
   #request(host: ClusterHost): void {
     const { random, swarm, scheduler } = this.#options;
     if (!host.isReachable) return;
-    // A request can name only the real services, not their model.
-    const [engine] = shuffled(
-      swarm.engines.filter((each) => each !== "external"),
-      random,
-    );
+    const [engine] = shuffled(swarm.engines, random);
     const maySwitch = scheduler.nowUs >= this.#nextSwitchRequestUs && this.#hasRoomForSwitch;
     if (engine !== undefined && maySwitch) {
       this.#nextSwitchRequestUs = 1.5 * scheduler.nowUs;
@@ -549,12 +545,11 @@ export class Chaos {
   }
 
   #outage(): void {
-    const { service, scheduler, random, swarm } = this.#options;
+    const { service, scheduler, random, hosts } = this.#options;
     if (service === undefined) return;
-    if (swarm.isInDatastore && random.chance(1, 2)) return this.#cutOff(service, this.#anyHost());
-    const fault = swarm.isInDatastore && random.chance(1, 3) ? "isFull" : "isDown";
-    for (const host of swarm.isInDatastore ? this.#options.hosts : [])
-      host.metOften(fault === "isFull" ? "datastore full" : "datastore down");
+    if (random.chance(1, 2)) return this.#cutOff(service, this.#anyHost());
+    const fault = random.chance(1, 3) ? "isFull" : "isDown";
+    for (const host of hosts) host.metOften(fault === "isFull" ? "datastore full" : "datastore down");
     service[fault] = true;
     scheduler.schedule(random.below(outageUsMax), undefined, () => (service[fault] = false));
   }

@@ -178,8 +178,8 @@ export class ClusterLog implements VirtualLog {
     return this.#options.inner.chain();
   }
 
-  reconfigure(engine: string, request?: string, instead?: LogletName): Promise<Chain> {
-    return this.#options.inner.reconfigure(engine, request, instead);
+  reconfigure(engine: string, instead?: LogletName): Promise<Chain> {
+    return this.#options.inner.reconfigure(engine, instead);
   }
 
   dropTrimmed(): Promise<void> {

@@ -72,12 +72,13 @@ const chain: Readonly<Record<VirtualLogFailpoint, Trap>> = {
   "chain-not-conditional": ["chain", { ...quietSwitching, switches: 10_000, chaosEveryUs: 10_000, latencyUs: 5_000 }],
 };
 
-/** The log is on the external service from the start. */
+/** The cluster is in a datastore that loses and delays many requests. */
 const onService: Favours = {
   ...quietSwitching,
   switches: 0,
-  initialEngine: "external",
-  engines: ["external"],
+  isInDatastore: true,
+  losesAllNodes: false,
+  serviceFaultPercent: 100,
   isServiceHarsh: true,
   thinkUs: 20_000,
   goes: 500,

@@ -62,12 +62,11 @@ export function drawFeatures(
   const drawn = workloadNames.filter((name) => percent(45) || (name === "bank" && (backsUp || isFollowed)));
   // Repetitions need requests of another workload.
   const workloads: readonly WorkloadName[] = drawn.some((name) => name !== "repeats") ? drawn : workloadNames;
-  const mayLose = !isAlone && placements === 0 && (fixed.engines ?? fixed.initialEngine) === undefined;
   return {
     ...{ grows, placements, backsUp, isFollowed },
     workloads: fixed.workloads ?? (isMixed ? workloads : []),
     splits: fixed.splits ?? (isMixed && percent(50 + bonus) ? pick(3_000, 6_000) : 0),
-    losesBatches: fixed.losesBatches ?? (mayLose && percent(8)),
+    losesBatches: fixed.losesBatches ?? false,
     changesRules: fixed.changesRules ?? (!isMixed && percent(40)),
     usesHashes: fixed.usesHashes ?? (!isMixed && percent(40)),
   };

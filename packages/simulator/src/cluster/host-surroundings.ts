@@ -26,7 +26,7 @@ export interface HostSurroundings {
   readonly chains: ChainCheckers;
   readonly groupsSeen: () => readonly number[];
   readonly split: () => Random;
-  /** The external log service, if the run has one. */
+  /** The datastore, if the run has one. */
   readonly service: ClusterService | undefined;
   readonly archive: SimulatedArchive | undefined;
   readonly ports: PeerPorts;

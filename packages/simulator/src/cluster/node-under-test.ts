@@ -91,7 +91,7 @@ export interface IncarnationOptions {
   readonly failpoints: ClusterFailpointSet;
   /** Undefined if the cluster has no archive. */
   readonly archive: ArchiveAccess | undefined;
-  /** Undefined if the run has no external service. */
+  /** Undefined if the run has no datastore. */
   readonly service: ServiceHandle | undefined;
   readonly onFatal: (error: unknown) => void;
   /** Adds a line to the trace. */

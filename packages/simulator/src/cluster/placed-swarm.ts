@@ -18,7 +18,7 @@ export function drawPlacedSwarm(random: Random): Partial<ClusterSwarm> {
     // Members change through placements, not by hand.
     memberChanges: 0,
     minorityStaysDead: false,
-    engines: isOnlyRaft ? ["raft"] : pick(["raft"], ["raft", "multi-paxos"], ["multi-paxos"], ["raft", "external"]),
+    engines: isOnlyRaft ? ["raft"] : pick(["raft"], ["raft", "multi-paxos"], ["multi-paxos"], ["raft"]),
     // A move needs each node that takes part in it to run at some time.
     pauseUsMax: pick(2_000, 200_000, 3_000_000),
     plans: random.chance(1, 2),

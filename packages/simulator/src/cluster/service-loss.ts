@@ -1,5 +1,5 @@
 /**
- * Makes the external log service lose its last acknowledged batches, once in a run. From then on, every node must
+ * Makes the datastore lose its last acknowledged batches, once in a run. From then on, every node must
  * refuse the log, also after a restart. The usual checks of the history ensure that no client gets an answer that
  * contradicts an earlier one.
  */
@@ -25,8 +25,6 @@ export interface ServiceLossOptions {
 
 /** Settings under which no other fault makes nodes lose their knowledge of the log. */
 export const losingSwarm: Partial<ClusterSwarm> = {
-  initialEngine: "external",
-  engines: ["external"],
   switches: 0,
   wipes: 0,
   setBacks: 0,

@@ -1,5 +1,5 @@
 /**
- * An external service as the datastore of a simulated cluster, or as an engine of its logs. All nodes share one model of
+ * The datastore of a simulated cluster. All nodes share one model of
  * it, which delays, loses and repeats their requests, and has outages.
  */
 import type { Clock, QuipuError, Random } from "@quipu/core";
@@ -18,8 +18,7 @@ export interface ClusterServiceOptions {
   readonly onDamage: (error: QuipuError) => void;
   readonly failpoint: ExternalFailpoint | undefined;
   readonly swarm: ClusterSwarm;
-  /** Undefined unless the service is the cluster's datastore. */
-  readonly checker: DatastoreChecker | undefined;
+  readonly checker: DatastoreChecker;
   readonly guard: (action: () => void) => void;
   /** Called when the metadata log has got a batch. */
   readonly onMetadata: () => void;
@@ -57,7 +56,7 @@ export class ClusterService {
       return random.chance(1, 2) ? 0 : random.below(limit);
     };
     const scaled = (limit: number): number => (seldom(limit) * swarm.serviceFaultPercent) / 100;
-    const checkComplete = (): void => guard(() => this.hasLost || checker?.checkComplete(this.#ensemble));
+    const checkComplete = (): void => guard(() => this.hasLost || checker.checkComplete(this.#ensemble));
     this.#ensemble = new ModelEnsemble({
       clock: new SimulatedClock(scheduler, new WallClock(scheduler, 1), { alive: true }, split()),
       random: split(),
@@ -75,12 +74,12 @@ export class ClusterService {
       },
       ...(failpoint === undefined ? {} : { failpoint }),
       onRegister: (key, _, value) => {
-        checker?.stored(key, value);
+        checker.stored(key, value);
         checkComplete();
       },
       onBatch: (log, batch) =>
         guard(() => {
-          if (checker?.appended(log, batch) !== true) return;
+          if (!checker.appended(log, batch)) return;
           checkComplete();
           onMetadata();
         }),
@@ -96,7 +95,7 @@ export class ClusterService {
     this.#marks.set(node, marks);
     const service = this.#ensemble.connect(marks, { clock, isCutOff: () => this.cutOff.has(node) });
     const pollMs = (datastorePollMs * swarm.membershipPercent) / 100;
-    const settings = { deadlineMs, ...(swarm.isInDatastore ? { ...smallLimits, pollMs } : {}) };
+    const settings = { deadlineMs, ...smallLimits, pollMs };
     const engine = { settings, onDamage, ...(failpoint === undefined ? {} : { failpoint }) };
     return { engine, service, close: () => void service.close() };
   }

@@ -55,7 +55,7 @@ export interface ChaosRates {
   readonly merges: number;
   /** The rate of switches of a log to one of the swarm's engines. */
   readonly switches: number;
-  /** The rate of outages of the external log service. */
+  /** The rate of outages of the datastore. */
   readonly outages: number;
   /** The rate of faults per 10,000 bad moments (an election, a joint configuration, a snapshot in progress). */
   readonly opportunism: number;
@@ -207,11 +207,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly forwardingLimits: { readonly rememberedMax?: number; readonly appendingBytesMax?: number };
 }
 
-/**
- * An engine of a simulated log. "external" is the model of a service that all nodes reach. "local" is the disk of a
- * node that is the cluster's only initial member (`initialMembers` is 1).
- */
-export type SwitchEngine = "raft" | "multi-paxos" | "external" | "local";
+/** An engine of a simulated own log. "local" is the disk of a node that is alone. */
+export type SwitchEngine = "raft" | "multi-paxos" | "local";
 
 /** The name of a workload: one for each file of that name in ../workloads. Hashes and sets are in collections.ts. */
 export type WorkloadName =
@@ -344,8 +341,8 @@ function drawSwitches(pick: Pick1, sometimes: Sometimes) {
     ["raft"],
     ["multi-paxos"],
     ["raft", "multi-paxos"],
-    ["raft", "multi-paxos", "external"],
-    ["external", "raft"],
+    ["raft", "multi-paxos"],
+    ["raft"],
   );
   return {
     initialEngine,

@@ -21,7 +21,7 @@ import {
   watchedShards,
 } from "@quipu/cluster";
 import { invariant, QuipuError, sleep } from "@quipu/core";
-import { type ConsensusGroup, externalEngine } from "@quipu/log";
+import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
 import { type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
@@ -95,7 +95,7 @@ export class WholeNode implements NodeUnderTest {
   }
 
   async start(): Promise<void> {
-    const { disk, store, clock, random, swarm, failpoints, service } = this.#options;
+    const { disk, store, clock, random, swarm, failpoints } = this.#options;
     const { onFatal, observeLog, observeGroup, recovered, diverged, archive, entered } = this.#options;
     const control = this.#control;
     if (!swarm.isInDatastore) await control.startMode.begin(disk);
@@ -115,10 +115,6 @@ export class WholeNode implements NodeUnderTest {
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,
       isArchived: () => archive !== undefined,
-      engines:
-        service === undefined
-          ? {}
-          : { external: externalEngine({ ...service.engine, service: service.service, clock, random }) },
       failpoints,
       onFatal,
       observeLog,
@@ -161,7 +157,7 @@ export class WholeNode implements NodeUnderTest {
 
   #enter(): Promise<ClusterMember | DatastoreMember> {
     const { disk, store, swarm, service } = this.#options;
-    if (swarm.isInDatastore && service !== undefined) {
+    if (service !== undefined) {
       const own = { hasSecret: false, memoryBytes: 2 ** 30, settings: membershipOf(swarm) };
       return this.#control.enterDatastore({ ...service, disk, store, ...own });
     }
@@ -308,8 +304,7 @@ export class WholeNode implements NodeUnderTest {
   async reconfigure(engine: string, shard: number): Promise<unknown> {
     invariant(this.#node !== undefined, "a node that does not serve is told to switch its log");
     this.#requireShard(shard);
-    const { swarm, service } = this.#options;
-    return await this.#node.logOf(shard).log.reconfigure((swarm.isInDatastore && service?.service.engine) || engine);
+    return await this.#node.logOf(shard).log.reconfigure(this.#options.service?.service.engine ?? engine);
   }
 
   describe(): string {

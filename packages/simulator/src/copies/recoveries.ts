@@ -75,7 +75,7 @@ export class Recoveries {
   }
 
   async #recover(name: string, survivors: readonly Survivor[], isHealed: boolean): Promise<void> {
-    const { trace, effects, swarm } = this.#options;
+    const { trace, effects } = this.#options;
     const sources = survivors.map(({ machine }, index) => ({ name: `source ${index}`, disk: machine.disks.disk }));
     const planned = await planRecovery(sources).catch((error: unknown) => {
       if (!(error instanceof QuipuError)) throw error;
@@ -83,9 +83,7 @@ export class Recoveries {
     });
     if (planned instanceof QuipuError || planned.elsewhere.length > 0) {
       const text = `${name} is refused: ${planned instanceof QuipuError ? planned.message : "shards are missing"}`;
-      // A recovery does not read an external service, which may have the record of a split or a merge.
-      const lacksSplit = swarm.engines.includes("external") && text.includes("only a part of a split");
-      check(!isHealed || lacksSplit, "recovery", () => text);
+      check(!isHealed, "recovery", () => text);
       return trace.add(text);
     }
     this.#checkKept(name, planned, survivors);
@@ -133,11 +131,11 @@ export class Recoveries {
   /** Checks the positions of the shards, and the states that are known to have only committed records. */
   #checkKept(name: string, { shards }: RecoveryPlan, survivors: readonly Survivor[]): void {
     const losesLog = this.#options.failpoints.copies === "recovery-without-log";
-    for (const { shard, position: reached, storedPosition, missingOn, machine } of shards) {
+    for (const { shard, position: reached, storedPosition, lacksRest, machine } of shards) {
       const position = losesLog ? storedPosition : reached;
       const applied = Math.max(...survivors.map((survivor) => survivor.applied[shard] ?? 0));
       const text = (): string => `${name} ends shard ${shard} at ${position}, but ${applied} was applied and durable`;
-      check(position >= applied || missingOn !== undefined, "recovery", text);
+      check(position >= applied || lacksRest, "recovery", text);
       const isCommitted = position === storedPosition || (survivors.length === 1 && position <= applied);
       if (isCommitted) this.#options.histories[shard]?.checkState(machine);
     }

@@ -352,11 +352,11 @@ export class ClusterSimulation {
   }
 
   /**
-   * Creates the external service, if the run needs one. It has its own random stream, so that it does not change other
+   * Creates the datastore, if the run needs one. It has its own random stream, so that it does not change other
    * runs.
    */
   #makeService(failpoint: ExternalFailpoint | undefined): ClusterService | undefined {
-    if (!this.#swarm.engines.includes("external")) return undefined;
+    if (this.#datastore === undefined) return undefined;
     const random = new SeededRandom((this.#seed ^ serviceSeed) >>> 0);
     return new ClusterService({
       scheduler: this.#scheduler,

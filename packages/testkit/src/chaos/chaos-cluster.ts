@@ -40,8 +40,7 @@ export class ChaosCluster {
   /** Address of the added node's proxy, for the other nodes. */
   addedNodeAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
 
-  /** Starts a cluster. `settings` are additional flags for every node. */
-  static async start(directory: string, nodes: number, settings: readonly string[] = []): Promise<ChaosCluster> {
+  static async start(directory: string, nodes: number): Promise<ChaosCluster> {
     const ports = new Map<string, number>();
     // One more than the initial members, for the added node.
     for (let index = 1; index <= nodes + 1; index++) ports.set(`n${index}`, await freePort());
@@ -51,7 +50,7 @@ export class ChaosCluster {
       nodes,
       program: [process.execPath, faultNode],
       startTimeoutMs: timeoutMs,
-      extraArguments: ["--checkpoint-seconds", "1", ...settings],
+      extraArguments: ["--checkpoint-seconds", "1"],
       addressSeenBy: (_viewer, target, port) => {
         peerPorts.set(target, port);
         return `127.0.0.1:${ports.get(target) as number}`;
@@ -63,7 +62,7 @@ export class ChaosCluster {
       proxies.set(name, await PeerProxy.start(ports.get(name) as number, port));
     }
     const chaos = new ChaosCluster(cluster, directory, proxies);
-    await chaos.#prepareAddedNode(`n${nodes + 1}`, ports, peerPorts, settings);
+    await chaos.#prepareAddedNode(`n${nodes + 1}`, ports, peerPorts);
     try {
       await Promise.all(cluster.nodes.map((node) => chaos.restart(node)));
     } catch (error) {
@@ -216,7 +215,6 @@ export class ChaosCluster {
     name: string,
     ports: ReadonlyMap<string, number>,
     peerPorts: ReadonlyMap<string, number>,
-    settings: readonly string[],
   ): Promise<void> {
     const dataDirectory = path.join(this.#directory, name);
     this.addedNodeAddress = { host: "127.0.0.1", port: ports.get(name) as number };
@@ -234,7 +232,6 @@ export class ChaosCluster {
         this.#cluster.secretFile,
         "--peer-port",
         String(peerPort),
-        ...settings,
       ],
     });
     this.#addedNodes.set(name, { name, peerPort, dataDirectory, server });

@@ -4,7 +4,6 @@
  */
 import { SeededRandom } from "@quipu/core";
 import { delay } from "../delay.ts";
-import type { Services } from "../services.ts";
 import { WriteGaps } from "../write-gaps.ts";
 import { ChaosCluster } from "./chaos-cluster.ts";
 import { drawFault, type Fault } from "./faults.ts";
@@ -19,8 +18,6 @@ export interface ChaosOptions {
   readonly print: (line: string) => void;
   /** The series of faults, instead of a random one. */
   readonly series?: readonly Fault[];
-  /** External services to which the log may move. The caller stops them. */
-  readonly services?: Services;
 }
 
 export interface ChaosEvent {
@@ -47,7 +44,7 @@ const progressMsMax = 60_000;
 
 /** Runs the chaos test. Failures after the cluster has started are returned in `problems`, not thrown. */
 export async function runChaos(options: ChaosOptions): Promise<ChaosResult> {
-  const cluster = await ChaosCluster.start(options.directory, options.nodes, options.services?.settings);
+  const cluster = await ChaosCluster.start(options.directory, options.nodes);
   const run = new ChaosRun(cluster, options);
   try {
     await run.run();
@@ -94,8 +91,7 @@ class ChaosRun {
     this.#gaps.take();
     this.#note(fault.name);
     const note = (text: string): void => this.#note(`  ${text}`);
-    const { services } = this.#options;
-    await fault.run({ cluster: this.#cluster, random: this.#random, note, services });
+    await fault.run({ cluster: this.#cluster, random: this.#random, note });
     const before = this.#workload.acknowledged;
     const waitedSinceMs = performance.now();
     while (this.#workload.acknowledged === before) {

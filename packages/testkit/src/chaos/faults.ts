@@ -5,7 +5,6 @@
 import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import type { EngineName, SeededRandom } from "@quipu/core";
 import { delay } from "../delay.ts";
-import type { Services } from "../services.ts";
 import type { ChaosCluster } from "./chaos-cluster.ts";
 import { type LinkFault, openLink } from "./peer-proxy.ts";
 
@@ -13,8 +12,6 @@ export interface FaultContext {
   readonly cluster: ChaosCluster;
   readonly random: SeededRandom;
   readonly note: (text: string) => void;
-  /** etcd and ZooKeeper, if the run uses them. */
-  readonly services?: Services | undefined;
 }
 
 export interface Fault {
@@ -50,7 +47,6 @@ export const faults: readonly Fault[] = [
   { name: "shifted clock", weight: 2, run: shiftClock },
   { name: "switch engine", weight: 3, run: switchEngine },
   { name: "kill amid a switch", weight: 2, run: killAmidSwitch },
-  { name: "kill a member of the service", weight: 2, run: killServiceMember },
 ];
 
 export function drawFault(random: SeededRandom): Fault {
@@ -197,22 +193,14 @@ async function transfer(context: FaultContext): Promise<void> {
   note(await cluster.ask({ type: "transferLeadership", to: target.name }));
 }
 
-/** Chooses an engine that is available in this run, and its endpoints. */
-function drawEngine({ random, services }: FaultContext): { engine: EngineName; endpoints?: readonly string[] } {
-  const { etcd, zookeeper } = services?.endpoints ?? {};
-  const engines = [
-    { engine: "raft" as const },
-    { engine: "multi-paxos" as const },
-    ...(etcd === undefined ? [] : [{ engine: "etcd" as const, endpoints: etcd }]),
-    ...(zookeeper === undefined ? [] : [{ engine: "zookeeper" as const, endpoints: zookeeper }]),
-  ];
-  return engines[random.below(engines.length)] as (typeof engines)[number];
+function drawEngine({ random }: FaultContext): EngineName {
+  return random.chance(1, 2) ? "raft" : "multi-paxos";
 }
 
 async function switchEngine(context: FaultContext): Promise<void> {
-  const target = drawEngine(context);
-  context.note(`switch to ${target.engine}`);
-  context.note(await context.cluster.ask({ type: "switchEngine", ...target }));
+  const engine = drawEngine(context);
+  context.note(`switch to ${engine}`);
+  context.note(await context.cluster.ask({ type: "switchEngine", engine }));
 }
 
 /**
@@ -221,27 +209,17 @@ async function switchEngine(context: FaultContext): Promise<void> {
  */
 async function killAmidSwitch(context: FaultContext): Promise<void> {
   const { cluster, random, note } = context;
-  const target = drawEngine(context);
+  const engine = drawEngine(context);
   const victim = random.below(3) === 0 ? anyNode(context) : await cluster.leader();
   const afterMs = random.below(400);
-  note(`switch to ${target.engine}, kill -9 ${victim.name} after ${afterMs} ms`);
-  const asked = cluster.ask({ type: "switchEngine", ...target });
+  note(`switch to ${engine}, kill -9 ${victim.name} after ${afterMs} ms`);
+  const asked = cluster.ask({ type: "switchEngine", engine });
   asked.catch(() => undefined);
   await delay(afterMs);
   await cluster.kill(victim);
   await delay(between(random, 0, 2_000));
   await cluster.restart(victim);
   note(await asked);
-}
-
-async function killServiceMember(context: FaultContext): Promise<void> {
-  const { random, services, note } = context;
-  const engines = Object.keys(services?.endpoints ?? {}) as EngineName[];
-  const engine = engines[random.below(Math.max(1, engines.length))];
-  if (services === undefined || engine === undefined) return note("the run uses no service");
-  const member = random.below(3);
-  note(`kill -9 member ${member + 1} of ${engine}`);
-  await services.withoutMember(engine, member, () => delay(between(random, 0, 4_000)));
 }
 
 async function follower({ cluster, random }: FaultContext): Promise<LocalNode> {

@@ -17,11 +17,6 @@ export interface ExternalEngineOptions {
   readonly clock: Clock;
   /** Source of log names and batch ids: two nodes must not use the same seed. */
   readonly random: Random;
-  /**
-   * The owner of the logs, as readable text. The first owner that creates a log claims the service's prefix; other
-   * owners are refused. If absent, ownership is not checked.
-   */
-  readonly owner?: string;
   readonly settings?: Partial<ExternalEngineSettings>;
   /**
    * Called when the service returns data that the driver did not write (LOG_CORRUPT). This node stops using that log.
@@ -56,8 +51,6 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
   };
   return {
     async prepare(): Promise<string> {
-      const { owner } = options;
-      if (owner !== undefined) await untilReached(() => claimPrefix(service, owner));
       const log = drawId(random);
       await untilReached(() => service.createLog(log));
       return JSON.stringify({ log });
@@ -84,25 +77,6 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
       await untilReached(() => service.removeLog(parseParameters(parameters)));
     },
   };
-}
-
-const key = "owner";
-
-/**
- * Records the cluster that owns a prefix of a service. Otherwise, cleaning up after one cluster could delete the log of
- * another that uses the same prefix by mistake. The owner is written once to a register, and never changed.
- *
- * Claims the service's prefix for `owner`. Idempotent. Rejects with INVALID_CONFIGURATION if another owner has claimed
- * it.
- */
-async function claimPrefix({ registers, description }: ExternalService, owner: string): Promise<void> {
-  const found = await registers.get(key);
-  if (found === undefined && (await registers.compareAndSet(key, 0, new TextEncoder().encode(owner)))) return;
-  const stored = found ?? (await registers.get(key));
-  const other = stored === undefined ? "another owner" : new TextDecoder().decode(stored.value);
-  if (other === owner) return;
-  const how = "choose another prefix (quipu engine switch --prefix, quipu start --engine-prefix)";
-  throw new QuipuError("INVALID_CONFIGURATION", `${description} belongs to ${other}, this is ${owner}: ${how}`);
 }
 
 /** Every service accepts these names as part of a key. */

@@ -1,5 +1,5 @@
 /**
- * Sends this node's appends to a log in an external service, either through the shared writer (the shard's leader) or
+ * Sends this node's appends to a log in a datastore, either through the shared writer (the shard's leader) or
  * directly. Appends reach the log in the order of the calls.
  *
  * Appends go to the writer in an ordered stream of calls. The node changes between the two routes only when all appends

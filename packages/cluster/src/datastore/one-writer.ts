@@ -1,5 +1,5 @@
 /**
- * Sends the appends of a shard's replicas to a log in an external service through the shard's leader. Concurrent writers
+ * Sends the appends of a shard's replicas to a log in a datastore through the shard's leader. Concurrent writers
  * would conflict, and a single writer can batch the records of all nodes. Whoever has written a batch passes it on to
  * the other replicas.
  *
@@ -27,7 +27,7 @@ export interface OneWriterOptions {
 /** The maximum number of streams that the writer remembers. Each replica has one for each segment. */
 const streamsMax = 512;
 
-/** Sends appends to external services through the shard's leader, and performs them if this node is the leader. */
+/** Sends appends to the datastore through the shard's leader, and performs them if this node is the leader. */
 export class OneWriter {
   readonly #options: OneWriterOptions;
   readonly #logs: Map<number, SingleWriterLoglet> = new Map();
@@ -106,7 +106,7 @@ function outcomeOf(error: unknown): ServiceAppendOutcome {
 }
 
 /**
- * A loglet in an external service whose appends go through the leader. This node reads, seals and trims it directly.
+ * A loglet in a datastore whose appends go through the leader. This node reads, seals and trims it directly.
  */
 class SingleWriterLoglet implements Loglet {
   readonly inner: Loglet;

@@ -1,0 +1,64 @@
+/** The nodes of a cluster in a real ZooKeeper ensemble are killed and added, and so is a server of the ensemble. */
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import { type LocalService, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { ask, eventually, Load, startInDatastore, statusOf, urlOf } from "./service-processes.ts";
+
+/** The node has not applied all of its records yet. */
+async function beganAboveSnapshot(server: ChildServer): Promise<boolean> {
+  const [shard] = (await statusOf(server)).shards;
+  return shard !== undefined && Number(shard.appliedPosition) > shard.recordsApplied;
+}
+
+const missing = zooKeeperMissing();
+if (missing !== undefined) console.warn(`${missing}: clusters in it are not tested`);
+
+describe.skipIf(missing !== undefined)("a cluster in ZooKeeper", () => {
+  const root = temporaryDirectory();
+  const servers: ChildServer[] = [];
+  let zooKeeper: LocalService;
+
+  beforeAll(async () => {
+    zooKeeper = await startZooKeeper({ members: 3 });
+  }, 120_000);
+
+  afterAll(async () => {
+    for (const server of servers) server.killNow();
+    await zooKeeper.stop();
+  });
+
+  test(
+    "a node and a server of the ensemble are killed under load, and a node starts from a checkpoint",
+    { timeout: 180_000 },
+    async () => {
+      const start = async (name: string): Promise<ChildServer> => {
+        const server = await startInDatastore(path.join(root, name), urlOf("zookeeper", zooKeeper.endpoints));
+        servers.push(server);
+        return server;
+      };
+      const [one, two] = await Promise.all([start("z1"), start("z2")]);
+      const loads = [new Load(one.url, "zoo"), new Load(two.url, "zoo")];
+      await Promise.all(loads.map((load) => load.more(20)));
+      await one.stop("SIGKILL");
+      await loads[1]?.more(20);
+      await zooKeeper.kill(0);
+      await one.restart();
+      await loads[0]?.more(20);
+      const added = await Promise.all(loads.map((load) => load.stop()));
+      const sum = String(added.reduce((total, each) => total + each, 0));
+      expect(await ask(one, "GET", "zoo")).toBe(sum);
+      // Just enough log for a checkpoint, because the heap of the test's ZooKeeper is small.
+      for (let i = 0; i < 15; i++) expect(await ask(two, "SET", `large-${i % 3}`, "x".repeat(600_000))).toBe("OK");
+      const three = await eventually("a node that starts from a checkpoint", async () => {
+        const server = await start(`z3-${servers.length}`);
+        if (await beganAboveSnapshot(server)) return server;
+        await server.stop("SIGKILL");
+        return undefined;
+      });
+      expect(await ask(three, "GET", "zoo")).toBe(sum);
+      expect(await ask(three, "GET", "large-2")).toHaveLength(600_000);
+    },
+  );
+});

@@ -1,0 +1,81 @@
+/** Connects to a datastore: etcd, ZooKeeper or PostgreSQL. The client code of each is loaded only when it is needed. */
+import { type Clock, QuipuError } from "@quipu/core";
+import type { ExternalService } from "@quipu/log";
+import type { Log } from "@quipu/platform/process/log";
+import type { ControllerMonitor } from "@quipu/shard";
+import type { ServiceSettings } from "../config/datastore-url.ts";
+
+export interface ConnectOptions {
+  readonly settings: ServiceSettings;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Gets the failures of the background work. */
+  readonly monitor?: ControllerMonitor | undefined;
+  /** Returns the limits on the use of etcd that are in effect. Without them, those of `@quipu/log-etcd` apply. */
+  readonly etcd?: () => { readonly quotaBytes: number; readonly compactAfterMs: number } | undefined;
+  /** The directory for the marks of logs in PostgreSQL. If undefined, the marks are lost when the process stops. */
+  readonly directory?: string;
+  /** Gets a warning while PostgreSQL may have only one copy of each change, and undefined when that is over. */
+  readonly onNotice?: (notice: string | undefined) => void;
+}
+
+/** Sends no request yet, so it resolves even if the datastore is away. The caller closes the result. */
+export async function connectDatastore(options: ConnectOptions): Promise<ExternalService> {
+  const { engine, prefix = "/quipu" } = options.settings;
+  const service = await { etcd, zookeeper: zooKeeper, postgresql }[engine](options, prefix.replace(/\/+$/, ""));
+  options.log.info({ service: service.description }, `the datastore is ${engine}`);
+  return service;
+}
+
+async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalService> {
+  const { clock, log, etcd: presentLimits } = options;
+  const { endpoints, login, tls } = options.settings;
+  const health = options.monitor?.healthOf("etcd quota");
+  const { etcdService } = await import("@quipu/log-etcd");
+  return etcdService({
+    endpoints: endpoints.map((each) => `${tls === undefined ? "http" : "https"}://${each}`),
+    prefix: `${prefix}/`,
+    clock,
+    presentLimits: () => presentLimits?.(),
+    ...(login?.name === undefined ? {} : { user: { name: login.name, password: login.password } }),
+    ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
+    onRefusal: (error) => health?.failed(error.message, 0),
+    onPressure: (pressure) => {
+      if (pressure.level === "ok") log.info({ ...pressure }, "etcd has room again");
+      else
+        log.warn({ ...pressure }, pressure.level === "full" ? "etcd is full: writes are refused" : "etcd is half full");
+    },
+  });
+}
+
+async function zooKeeper(
+  { settings: { endpoints, login, tls } }: ConnectOptions,
+  prefix: string,
+): Promise<ExternalService> {
+  if (tls !== undefined) throw new QuipuError("INVALID_CONFIGURATION", "TLS to ZooKeeper is not supported");
+  const { zooKeeperService } = await import("@quipu/log-zookeeper");
+  return zooKeeperService({
+    endpoints,
+    prefix,
+    ...(login?.name === undefined ? {} : { credentials: { user: login.name, password: login.password } }),
+  });
+}
+
+async function postgresql(options: ConnectOptions, prefix: string): Promise<ExternalService> {
+  const { clock, log, directory, onNotice } = options;
+  const { endpoints, login, tls } = options.settings;
+  const { LogMarks, postgresqlService } = await import("@quipu/log-postgresql");
+  return postgresqlService({
+    endpoints,
+    // The default prefix starts with a slash, because etcd and ZooKeeper need a path.
+    schema: prefix.replace(/^\//, ""),
+    clock,
+    ...(login === undefined ? {} : { user: login }),
+    ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
+    ...(directory === undefined ? {} : { marks: new LogMarks(directory, log) }),
+    onReplication: (replication) => {
+      onNotice?.(replication.isWarning ? replication.text : undefined);
+      log[replication.isWarning ? "warn" : "info"]({ endpoints }, replication.text);
+    },
+  });
+}
