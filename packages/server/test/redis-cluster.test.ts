@@ -39,6 +39,7 @@ function view(
     name: "n1",
     cluster: 0xabc,
     own,
+    peerHost: "10.0.0.1",
     peers,
     reports: new Map(Object.entries(others)),
     shards: numbers.map((shard, at) => ({
@@ -91,6 +92,11 @@ test("masters have the right shard numbers if shard 0 has no slots", () => {
 test("a loopback address of another machine is not announced", () => {
   const { nodes } = view({ n2: report(2) }, { address: { host: "10.0.0.2", port: 7381 } });
   expect(nodes.map(({ name }) => name)).toEqual(["n1"]);
+});
+
+test("a loopback address of the same machine is announced, whatever address its nodes use among themselves", () => {
+  const { nodes } = view({ n2: report(2) }, { address: { host: "10.0.0.1", port: 7381 } });
+  expect(nodes.map(({ name }) => name)).toEqual(["n1", "n2"]);
 });
 
 test("where no port of the nodes with replicas can be announced, the node that forwards the commands is the master", () => {

@@ -38,7 +38,6 @@ import {
   type Disk,
   DiskError,
   invariant,
-  isLoopback,
   type Lineage,
   type PeerStatus,
   QuipuError,
@@ -65,7 +64,7 @@ import {
   replicaLimitsOf,
 } from "../runtime/runtime-start.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
-import { mastersOf, redisClusterOf } from "./redis-cluster.ts";
+import { isLoopbackElsewhere, mastersOf, redisClusterOf } from "./redis-cluster.ts";
 import { ScanCoverage } from "./scan-coverage.ts";
 
 /** The interval at which a node notes of which slots it is the master. */
@@ -251,7 +250,7 @@ class ClusterRuntime implements NodeRuntime {
 
   nodeAddresses(): readonly NodeAddress[] | undefined {
     if (this.#clusterPeers === undefined) return undefined;
-    const { peers, reports } = this.#clusterPeers;
+    const { peers, reports, address } = this.#clusterPeers;
     const own = this.isServing ? this.#control.reportWithoutWork : undefined;
     const led = this.#node === undefined ? undefined : slotsByLeader(this.#node, [...reports.values()]);
     const addressOf = (name: string, { resp, member }: NodeReport): NodeAddress => {
@@ -260,9 +259,7 @@ class ClusterRuntime implements NodeRuntime {
     const others = peers.flatMap((peer) => {
       const report = reports.get(peer.name);
       if (report?.ready !== true || !peer.reachable) return [];
-      // Omit the loopback address of another machine: a client would connect to its own machine instead.
-      const isElsewhere = isLoopback(report.resp.host) && !isLoopback(peer.address.host);
-      return isElsewhere ? [] : [addressOf(peer.name, report)];
+      return isLoopbackElsewhere(report.resp.host, peer, address.host) ? [] : [addressOf(peer.name, report)];
     });
     return own === undefined ? others : [addressOf(this.#name, own), ...others];
   }
@@ -275,6 +272,7 @@ class ClusterRuntime implements NodeRuntime {
       name: this.#name,
       cluster: this.#membership?.cluster ?? 0,
       own: this.#control.reportWithoutWork,
+      peerHost: this.#clusterPeers.address.host,
       peers: this.#clusterPeers.peers,
       reports: this.#clusterPeers.reports,
       shards:

@@ -28,17 +28,24 @@ export interface RedisClusterParts {
   readonly name: string;
   readonly cluster: number;
   readonly own: NodeReport | undefined;
+  /** The host of this node's peer address. */
+  readonly peerHost: string;
   readonly peers: readonly PeerStatus[];
   readonly reports: ReadonlyMap<string, NodeReport>;
   readonly shards: readonly ShardLeadership[];
 }
 
-export function redisClusterOf({ name, cluster, own, peers, reports, shards }: RedisClusterParts): RedisClusterView {
+/** True if `host` is the loopback address of another machine. A client would connect to its own machine instead. */
+export function isLoopbackElsewhere(host: string, { address }: PeerStatus, ownPeerHost: string): boolean {
+  return isLoopback(host) && !isLoopback(address.host) && address.host !== ownPeerHost;
+}
+
+export function redisClusterOf(parts: RedisClusterParts): RedisClusterView {
+  const { name, cluster, own, peerHost, peers, reports, shards } = parts;
   const known = peers.flatMap((peer) => {
     const report = reports.get(peer.name);
-    // Omit the loopback address of another machine: a client would connect to its own machine instead.
     const host = report?.cluster?.host;
-    const isElsewhere = host !== undefined && isLoopback(host) && !isLoopback(peer.address.host);
+    const isElsewhere = host !== undefined && isLoopbackElsewhere(host, peer, peerHost);
     return report === undefined || isElsewhere ? [] : [{ name: peer.name, report, isReachable: peer.reachable }];
   });
   const all = own === undefined ? known : [{ name, report: own, isReachable: true }, ...known];
