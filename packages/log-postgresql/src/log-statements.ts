@@ -2,9 +2,9 @@
 import type { Clock } from "@quipu/core";
 import type { FromServer, PostgresqlClient } from "./client.ts";
 import { SharedStatement } from "./sharing.ts";
-import { confirmed, isDurable, isReplicated, type Tables, wallMs } from "./tables.ts";
+import { confirmed, isReplicated, type Tables, wallMs } from "./tables.ts";
 
-/** A statement is full at this many logs. An append has six parameters, of the 65,535 that the protocol allows. */
+/** A statement is full at this many logs. */
 const logsMax = 2_000;
 /** A statement is full at this size, which takes a small part of its timeout. */
 const bytesMax = 8 * 1024 * 1024;
@@ -60,34 +60,25 @@ export function logStatements(client: PostgresqlClient, tables: Tables, clock: C
   };
 }
 
-const appendTypes = ["text", "bigint", "bigint", "bytea", "bytea", "bytea"] as const;
-
-/**
- * An append whose condition fails inserts no row, and does not affect the others. The lock lets appends run
- * concurrently with each other, but not with a seal or a trim. All nodes lock and insert in the order of the logs'
- * names, so they cannot deadlock.
- *
- * Each value is a parameter, because arrays would be sent as text, and a lone row of VALUES costs the planner nothing.
- */
+/** All nodes lock and insert in the order of the logs' names, so they cannot deadlock. */
 async function appendAll(
   client: PostgresqlClient,
-  { logs, batches }: Tables,
+  { schema, append }: Tables,
   appends: readonly Append[],
 ): Promise<readonly boolean[]> {
-  const rows = appends.map((_, row) => appendTypes.map((type, i) => `$${row * appendTypes.length + i + 1}::${type}`));
-  const text = `INSERT INTO ${batches} (log, number, tail, chain, bytes)
-    SELECT l.log, a.number, a.tail, a.chain, a.bytes
-    FROM (VALUES (${rows.join("), (")})) a (log, number, tail, chain, bytes, before) JOIN ${logs} l ON l.log = a.log
-    WHERE NOT l.sealed AND l.first_batch <= a.number AND ${isDurable}
-      AND a.before = (SELECT chain FROM ${batches} WHERE log = a.log AND number = a.number - 1)
-    ORDER BY l.log, a.number FOR SHARE OF l
-    ON CONFLICT (log, number) DO NOTHING RETURNING log, tail, encode(chain, 'hex') AS chain, ${wallMs}`;
-  const values = appends.flatMap((a) => [a.log, a.number, a.tail, a.chain, a.bytes, a.before]);
-  type Row = FromServer & Readonly<Record<"log" | "tail" | "chain", string>>;
-  const added = await client.run<Row>("write", text, values, "own");
-  const keys = new Set(added.map(({ log, tail, chain }) => `${log} ${tail} ${chain}`));
-  // Of two equal appends, only one has written the row.
-  return appends.map(({ log, tail, chain }) => keys.delete(`${log} ${tail} ${chain.toString("hex")}`));
+  const sorted = appends.toSorted((a, b) => (a.log === b.log ? a.number - b.number : a.log < b.log ? -1 : 1));
+  const columns = (["log", "number", "tail", "before", "chain"] as const).map((name) => sorted.map((a) => a[name]));
+  const batches = sorted.map(({ bytes }) => bytes);
+  const values = [schema, ...columns, batches.map(({ length }) => length), Buffer.concat(batches)];
+  type Row = FromServer & { readonly written: readonly boolean[] };
+  const [row] = await client.run<Row>(
+    "write",
+    `SELECT * FROM ${append}($1, $2, $3, $4, $5, $6, $7, $8)`,
+    values,
+    "own",
+  );
+  const written = new Set(sorted.filter((_, i) => row?.written[i]));
+  return appends.map((each) => written.has(each));
 }
 
 /**

@@ -21,6 +21,8 @@ export interface Tables {
    * standbys and pg_upgrade copy its file.
    */
   readonly fingerprint: string;
+  /** The function that inserts batches. */
+  readonly append: string;
 }
 
 export const formatVersion = 1;
@@ -38,6 +40,7 @@ export function tablesIn(schema: string): Tables {
     blobs: table("blobs"),
     format: table("format"),
     fingerprint: table("fingerprint"),
+    append: table("append"),
   };
 }
 
@@ -80,12 +83,46 @@ export function creationOf(tables: Tables, hasSchema: boolean): string {
     `CREATE TABLE ${tables.registers} (name text COLLATE "C" PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)`,
     `CREATE TABLE ${tables.blobs} (name text COLLATE "C" PRIMARY KEY, value bytea NOT NULL) WITH (${vacuum(50)})`,
     `ALTER TABLE ${tables.blobs} ALTER value SET STORAGE EXTERNAL`,
+    appendFunction(tables),
   ];
   return `DO $quipu$ BEGIN ${steps.join(";\n")}; END $quipu$`;
 }
 
+/**
+ * Planning an append costs twice as much as running it. A function keeps its plan, and unlike a prepared statement it
+ * works behind every pooler. The plan uses the index even if it was made while the table was small.
+ *
+ * The schema is an argument, so that a renamed copy never writes to the original's tables. The batches come as one
+ * value, because an array would be sent in hex digits. An append whose condition fails inserts no row, and does not
+ * affect the others. The lock lets appends run concurrently with each other, but not with a seal or a trim.
+ */
+function appendFunction({ append }: Tables): string {
+  return `CREATE FUNCTION ${append}(
+      home text, names text[], numbers bigint[], tails bigint[], befores bytea[], chains bytea[], sizes integer[], data bytea,
+      OUT written boolean[], OUT wall_ms float8
+    ) LANGUAGE plpgsql AS $append$
+    DECLARE
+      start integer := 1;
+      is_set boolean := set_config('search_path', quote_ident(home) || ', pg_temp', true) <> '' AND ${isDurable}
+        AND set_config('plan_cache_mode', 'force_generic_plan', true) <> '' AND set_config('enable_seqscan', 'off', true) <> '';
+    BEGIN
+      wall_ms := ${serverTime};
+      FOR i IN 1 .. cardinality(names) LOOP
+        INSERT INTO batches (log, number, tail, chain, bytes)
+          SELECT log, numbers[i], tails[i], chains[i], substr(data, start, sizes[i]) FROM logs
+          WHERE log = names[i] AND NOT sealed AND first_batch <= numbers[i]
+            AND befores[i] = (SELECT chain FROM batches WHERE log = names[i] AND number = numbers[i] - 1)
+          FOR SHARE OF logs ON CONFLICT (log, number) DO NOTHING;
+        written[i] := FOUND;
+        start := start + sizes[i];
+      END LOOP;
+    END $append$`;
+}
+
+const serverTime = "date_part('epoch', statement_timestamp()) * 1000";
+
 /** An SQL column with the server's time. */
-export const wallMs = "date_part('epoch', statement_timestamp()) * 1000 AS wall_ms";
+export const wallMs: string = `${serverTime} AS wall_ms`;
 
 /** An SQL condition that is true if the server is configured with a synchronous standby. */
 export const isReplicated = "current_setting('synchronous_standby_names') <> ''";

@@ -175,7 +175,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql that fails", { time
     const appended = log.append(head, bytes("x"), head.tail);
     appended.catch(() => undefined);
     const waiting =
-      "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'";
+      "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%append(%'";
     while ((await ask(primary, waiting)).length === 0);
     await expect(appended).rejects.toMatchObject({ code: "LOG_APPEND_UNKNOWN" });
     // Other clients can see the row, but the log does not return it before the standby has it.

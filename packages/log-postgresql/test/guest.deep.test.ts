@@ -50,6 +50,15 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     expect(fingerprints.size).toBe(3);
   });
 
+  test("appends to a renamed schema do not reach the one that has taken its name", async () => {
+    await open({ schema: "taken" }).createLog("a");
+    await ask(primary, "ALTER SCHEMA taken RENAME TO renamed");
+    await open({ schema: "taken" }).createLog("a");
+    const log = await open({ schema: "renamed" }).openLog("a");
+    await log.append(await log.head(), bytes("x"), lsn(2));
+    expect(await log.read(1, 100)).toHaveLength(1);
+  });
+
   test.each(["orders", "logs", "format"])(
     "a schema with a foreign table %s is refused until it is empty",
     async (table) => {
