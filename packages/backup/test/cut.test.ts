@@ -214,7 +214,7 @@ test.each(["state", "log"])("a backup fails if the %s has a split that the node'
 
 describe("verifying a backup with a later split", () => {
   /** The archive has these records of the new shard, above position `begin`. */
-  function verify(begin: number | undefined, positions: readonly number[], record = firstRecord()): Promise<number> {
+  function verify(begin: number | undefined, positions: readonly number[], record = firstRecord()): Promise<unknown> {
     const shard = new LoggedShard(105);
     shard.write(100, split);
     shard.write(101);
@@ -233,7 +233,7 @@ describe("verifying a backup with a later split", () => {
   }
 
   test("reads the log of the new shard", async () => {
-    expect(await verify(100, [101, 103])).toBe(1);
+    expect(await verify(100, [101, 103])).toEqual({ keys: 1, shards: 2 });
     await expect(verify(100, [102, 101])).rejects.toThrow("position 101 follows 102");
     await expect(verify(100, [101], new Uint8Array(3))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
   });

@@ -144,7 +144,7 @@ test("a restore takes back a merge before its takeover, and has only the target 
   await add();
   const complete = await freeze(1, 0);
   const ofFrozen = await backUp();
-  expect(await verifyBackup(await files.open(ofFrozen))).toBe(1);
+  expect(await verifyBackup(await files.open(ofFrozen))).toEqual({ keys: 1, shards: 2 });
   await complete();
   await add();
   await settle();

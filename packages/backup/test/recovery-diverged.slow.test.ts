@@ -36,6 +36,24 @@ test("a source whose state differs from its log is left out, if another one has 
   expect([plan.isMajority, (await planOf(cluster, good)).isMajority]).toEqual([true, false]);
 });
 
+test("sources whose stored states differ are decided by a majority, whatever their order", async () => {
+  const cluster: TestCluster = new TestCluster(3, {});
+  for (const number of [1, 2, 3]) void cluster.start(number, false, number === 3 ? { settings: differing } : {});
+  await cluster.until(() => cluster.hosts.every(({ up }) => up.isServing));
+  for (const key of ["first", "second"]) await cluster.add(1, key);
+  await cluster.run(100);
+  for (const { up } of cluster.hosts) await cluster.result(up.checkpoint());
+  const disks = cluster.hosts.map(({ disk }) => disk.clone());
+  const keysFrom = async (nodes: readonly number[], acceptsDivergence = false): Promise<unknown> => {
+    const sources = nodes.map((node) => ({ name: `n${node}`, disk: (disks[node - 1] as SimulatedDisk).clone() }));
+    const plan = await during(cluster, planRecovery(sources, { acceptsDivergence }));
+    return plan.shards[0]?.machine.databases[0]?.keys;
+  };
+  expect([await keysFrom([3, 1, 2]), await keysFrom([1, 2, 3])]).toEqual([2, 2]);
+  await expect(keysFrom([3, 1])).rejects.toThrow(/nodes 3 and 1 have different states .* --accept-divergence/);
+  expect([await keysFrom([1, 3], true), await keysFrom([3, 1], true)]).toEqual([2, 1]);
+});
+
 test("a single server whose build is lost starts again after a recovery that accepts the difference", async () => {
   const cluster = new TestCluster(1, { initialEngine: "local", settings: differing });
   cluster.isAlone = true;

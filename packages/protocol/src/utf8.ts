@@ -112,7 +112,7 @@ export function unitAt(text: string, index: number): number {
   return String.prototype.charCodeAt.call(text, index);
 }
 
-const strictDecoder = new TextDecoder("utf-8", { fatal: true });
+const strictDecoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Decodes text that must not change, such as a key. Returns undefined if the bytes are not UTF-8. */
 export function exactText(bytes: Uint8Array): string | undefined {

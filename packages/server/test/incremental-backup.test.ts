@@ -34,7 +34,7 @@ async function verify(backup: StoredBackup): Promise<number> {
   const clock = new NodeClock();
   const workspace = new Workspace(storeOn(newDisk()), clock);
   try {
-    return await verifyBackup(backup, { clock, workspace });
+    return (await verifyBackup(backup, { clock, workspace })).keys;
   } finally {
     await workspace.close();
   }

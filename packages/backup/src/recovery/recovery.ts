@@ -54,7 +54,7 @@ export async function planRecovery(
     }
     const [first] = nodes;
     invariant(first !== undefined, "a recovery has no source");
-    const [best, { inherited, voters }] = [bestCopies(copies), latestOf(first, nodes)];
+    const [best, { inherited, voters }] = [bestCopies(copies, { acceptsDivergence, warn }), latestOf(first, nodes)];
     const present = nodes.filter(({ identity }) => voters.includes(memberOf(identity.node, identity.generation)));
     const isMajority = 2 * present.length > voters.length && best.shards.every((each) => each.missingOn === undefined);
     return { ...best, first, inherited, isMajority, close };

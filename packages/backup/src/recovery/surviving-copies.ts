@@ -71,6 +71,8 @@ export async function copiesOn(
         children.set(child.shard, child);
         map = map.learn({ past: [], splits: [child.origin] });
       });
+      const { doubt } = replay.machine.check;
+      if (doubt !== undefined) options.warn?.(`Its copy of shard ${shard} may be wrong: ${doubt.difference}.`);
       return { shard, node, store, storedPosition, ...log, ...replayed, claim: claimIn(map, replay) };
     } catch (error) {
       if (!isDivergence(error)) throw error;
@@ -168,10 +170,10 @@ function firstSlotsOf(map: ShardMap, shard: number): SlotSet {
 
 /**
  * Returns the best copy of each shard that no target has taken over. Unless some are `elsewhere`, `map` is that of these
- * copies. Throws LOG_CORRUPT if no copy has some slots.
+ * copies. Throws LOG_CORRUPT if no copy has some slots, and STATE_DIVERGED if copies differ and no majority decides.
  */
-export function bestCopies(ofNodes: readonly SurvivingCopies[]): SurvivingCopies {
-  const all = ofNodes.reduce(joined);
+export function bestCopies(ofNodes: readonly SurvivingCopies[], options: ReplayOptions): SurvivingCopies {
+  const all = withoutDisputed(ofNodes, options).reduce(joined);
   for (const { shard, end, error } of all.detached)
     if (!all.shards.some((copy) => copy.shard === shard && copy.position >= end) && !isTakenOver(all, shard))
       throw error;
@@ -186,6 +188,45 @@ export function bestCopies(ofNodes: readonly SurvivingCopies[]): SurvivingCopies
   const what = `a split${changed === undefined ? "" : ` of shard ${changed.shard}`}, or of a merge`;
   const next = "Add the data directory of another node to --from, or recover another one instead";
   throw new QuipuError("LOG_CORRUPT", `the data has only a part of ${what}, so some keys are missing. ${next}.`);
+}
+
+/**
+ * Detaches each copy whose state differs from another node's, unless more nodes agree with it. Their logs need not show
+ * this: no hash is logged without a quorum, and a checkpoint may be newer than the last hash.
+ */
+function withoutDisputed(ofNodes: readonly SurvivingCopies[], options: ReplayOptions): readonly SurvivingCopies[] {
+  const copies = ofNodes.flatMap(({ shards }) => shards);
+  const rivalsOf = (copy: ShardCopy): readonly ShardCopy[] => copies.filter((other) => contradicts(copy, other));
+  return ofNodes.map((ofNode) => {
+    const detached = [...ofNode.detached];
+    const shards = ofNode.shards.filter((copy) => {
+      const rivals = rivalsOf(copy);
+      const rival = rivals.find((other) => rivalsOf(other).length <= rivals.length);
+      if (rival === undefined) return true;
+      const what = `nodes ${copy.node} and ${rival.node} have different states of shard ${copy.shard} at one position`;
+      const isTie = rivalsOf(rival).length === rivals.length;
+      if (isTie && options.acceptsDivergence === true) return (options.warn?.(`The copies of ${what}.`), true);
+      options.warn?.(`The copy on node ${copy.node} is not used: ${what}.`);
+      const next = "Add a third node to --from, or name the one that you trust first and add --accept-divergence";
+      detached.push({
+        shard: copy.shard,
+        end: copy.position,
+        error: new QuipuError("STATE_DIVERGED", `${what}. ${next}`),
+      });
+      return false;
+    });
+    return { ...ofNode, shards, detached };
+  });
+}
+
+/** True if two copies have applied the same records, and got different states. */
+function contradicts(one: ShardCopy, other: ShardCopy): boolean {
+  const position = one.storedPosition > other.storedPosition ? one.storedPosition : other.storedPosition;
+  // Above its stored state, a copy may have records of a deposed leader.
+  const haveOneLeader = one.leader.base === other.leader.base && one.leader.term === other.leader.term;
+  if (one.shard !== other.shard || (one.storedPosition !== other.storedPosition && !haveOneLeader)) return false;
+  const [ours, theirs] = [one.hashes.get(position), other.hashes.get(position)];
+  return position > 0 && ours !== undefined && theirs !== undefined && ours !== theirs;
 }
 
 /** True if the slots of the shard have gone to a target of which there is a copy, perhaps through further merges. */

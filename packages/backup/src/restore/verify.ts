@@ -5,8 +5,11 @@ import type { SlotClaim } from "../replay/map-of-copies.ts";
 import type { ReplayOptions } from "../replay/replay.ts";
 import { mapOfReplayed, restoreMachines } from "./restored-machine.ts";
 
-/** Restores one shard after another, and drops it. Resolves to the number of keys, and rejects as a restore does. */
-export async function verifyBackup(backup: StoredBackup, options: ReplayOptions = {}): Promise<number> {
+/** Restores one shard after another, and drops it. Resolves to the counts at the end, and rejects as a restore does. */
+export async function verifyBackup(
+  backup: StoredBackup,
+  options: ReplayOptions = {},
+): Promise<{ readonly keys: number; readonly shards: number }> {
   const claims: (SlotClaim & { readonly keys: number })[] = [];
   // The records of a writer that the log has used would be taken for duplicates.
   const initialMember = memberOf(1, generationMax);
@@ -15,5 +18,6 @@ export async function verifyBackup(backup: StoredBackup, options: ReplayOptions 
     await options.workspace?.drop(machine);
   }
   const { shards } = mapOfReplayed(backup, claims);
-  return claims.reduce((sum, { shard, keys }) => sum + (shards.includes(shard) ? keys : 0), 0);
+  const live = claims.filter(({ shard }) => shards.includes(shard));
+  return { keys: live.reduce((sum, { keys }) => sum + keys, 0), shards: shards.length };
 }

@@ -180,8 +180,7 @@ export async function runRemove(
   process.stdout.write(`Removed ${what}.\n`);
 }
 
-/** Checks a backup, and resolves to its number of keys. */
-type Check = (backup: StoredBackup) => Promise<number>;
+type Check = (backup: StoredBackup) => Promise<Verified>;
 
 export async function runVerify(given: string | undefined, options: LocationOptions & ClusterSelector): Promise<void> {
   const { from, keyFile, output } = options;
@@ -248,7 +247,7 @@ async function verifiedWithArchive(
 /** Checks a backup. If it is damaged, the error names all damaged files. */
 async function verified(files: BackupFiles, id: string, backup: StoredBackup, check: Check): Promise<Verified> {
   try {
-    return { shards: backup.description.shards.length, keys: await check(backup) };
+    return await check(backup);
   } catch (cause) {
     if (!(cause instanceof QuipuError) || cause.code !== "BACKUP_CORRUPT") throw cause;
     const damages = await files.damages(id);

@@ -49,7 +49,7 @@ export async function runRecover(
   data: string | undefined,
   acceptsDivergence: boolean = false,
 ): Promise<RecoveryAnswer> {
-  const sources = from.map((each) => path.resolve(each));
+  const sources = [...new Map(from.map((each) => [realPathOf(path.resolve(each)), path.resolve(each)])).values()];
   const target = data === undefined ? undefined : path.resolve(data);
   for (const source of sources) requireSource(source, target);
   if (target !== undefined) requireEmpty(target);

@@ -14,6 +14,7 @@ export const cancelShardWork: AdminOperation<CancelShardWorkRequest> = {
   runsOn: ["cluster", "single"],
   async run({ shard }, { topology, clock }) {
     await topology.sync();
+    if (topology.map?.remembered.has(shard) !== true) throw refuse(`there is no shard ${shard}`);
     const { phase, split } = topology.placementOf(shard);
     const merge = topology.map?.mergeOf(shard);
     const planner = topology.planning.isPaused ? "" : ". The planner may begin it again, unless it is off";

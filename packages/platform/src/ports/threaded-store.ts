@@ -72,6 +72,15 @@ export class ThreadedStore extends StateStore {
   }
 }
 
+function temporaryDirectory(): string {
+  try {
+    return mkdtempSync(path.join(tmpdir(), "quipu-"));
+  } catch (cause) {
+    const text = `cannot write temporary files to ${tmpdir()}: set TMPDIR to a writable directory`;
+    throw new QuipuError("INVALID_CONFIGURATION", text, { cause });
+  }
+}
+
 /** Runs `action` with a workspace in the directory for temporary files. Deletes it afterwards, or at `process.exit`. */
 export async function withWorkspace<Result>(
   action: (options: {
@@ -80,7 +89,7 @@ export async function withWorkspace<Result>(
     readonly workspace: Workspace;
   }) => Promise<Result>,
 ): Promise<Result> {
-  const root = mkdtempSync(path.join(tmpdir(), "quipu-"));
+  const root = temporaryDirectory();
   const removeNow = (): void => {
     // Other threads still run, and could add a file under the old name.
     if (existsSync(root)) renameSync(root, `${root}.removed`);

@@ -191,7 +191,7 @@ function statusOf({ code }: ReplyError): number {
 function parseBody(body: Uint8Array): unknown {
   let parsed: unknown;
   try {
-    parsed = JSON.parse(exactText(body) ?? "");
+    parsed = JSON.parse(exactText(body)?.trimStart() ?? "");
   } catch {
     throw new QuipuError("INVALID_ARGUMENT", 'the body must be JSON in UTF-8, such as ["INCR","visits"]');
   }

@@ -609,7 +609,9 @@ export class Chaos {
   letIn(hosts: readonly ClusterHost[]): void {
     for (const group of this.#options.openGroups()) {
       const leader = this.#leaderOf(group, true);
-      const placed = hosts.filter(({ node }) => this.#options.belongs(group, node));
+      const placed = hosts.filter(
+        ({ node, awaitsReplacement }) => !awaitsReplacement && this.#options.belongs(group, node),
+      );
       if (leader?.group.engine === "raft") this.#letInto(leader, placed);
     }
   }

@@ -7,6 +7,7 @@ import { slotCount } from "@quipu/routing";
 import type { Caller, HandlerRequest } from "@quipu/shard";
 import {
   type Command,
+  defaultLimits,
   eachKey,
   type OnceCommand,
   operationsOf,
@@ -137,10 +138,15 @@ export class Asker {
   async repeat({ name, command, user }: Pick<AnsweredRequest, "name" | "command" | "user">): Promise<OutcomeValue> {
     const id = ownedId(user?.name, bytesOf(name));
     const once: OnceCommand = { type: "once", id, retentionMs, bornAtMs: null, command };
+    const { scheduler, swarm } = this.#options;
     for (;;) {
+      const sinceUs = scheduler.nowUs;
       const answer = await this.ask(once, user);
       const outcome = answer instanceof QuipuError ? refusalOf(answer) : answer;
-      if (outcome !== undefined && !isRetriable(outcome)) {
+      // A shard answers so only if the request has waited in vain for an earlier one. Clocks drift, and may jump.
+      const hasWaited = scheduler.nowUs - sinceUs >= (defaultLimits.waitingMsMax * 1_000) / 2 || swarm.wallJumps > 0;
+      const isInDoubt = hasWaited && outcome?.type === "error" && outcome.code === "INDOUBT";
+      if (outcome !== undefined && !isInDoubt && !isRetriable(outcome)) {
         this.#unknown.delete(name);
         return outcome;
       }

@@ -47,7 +47,15 @@ import { applySplit } from "../split/apply-split.ts";
 import { SplitPreparation, StateSplit } from "../split/state-split.ts";
 import { applyStep, voidStep } from "../transactions/apply-step.ts";
 import { needsNow } from "../transactions/needs.ts";
-import { enqueue, isAddFree, mustStillWait, Stall, stallOf, stallOfRun } from "../transactions/stall.ts";
+import {
+  enqueue,
+  isAddFree,
+  mustStillWait,
+  repeatsPending,
+  Stall,
+  stallOf,
+  stallOfRun,
+} from "../transactions/stall.ts";
 import { CrossingWatch } from "../watch/crossing-watch.ts";
 import { KeyWatch, type KeyWatcher } from "../watch/key-watch.ts";
 import {
@@ -163,6 +171,7 @@ export class CounterMachine extends MachineView {
     this.#crossings = new CrossingWatch(this.state);
     this.#scriptRunner = new StateScriptRunner(this.state);
     this.state.scripts.runner = this.#scriptRunner;
+    this.state.waitQueue.isInDoubt = ({ fields }) => repeatsPending(this.state, fields.bytes);
     this.featureLevelMax = featureLevelMax;
     this.check = new ReplayCheck(this.state, version);
   }
@@ -462,10 +471,9 @@ export class CounterMachine extends MachineView {
 
   /** Adds the command that was just read to the wait queue, if there is room. */
   #wait(stall: Stall, start: number, step: TransactionStep | null): 1 | 2 {
-    const reader = this.#reader;
-    if (enqueue(this.state, stall, this.#commandIndex, reader.source.slice(start, reader.position), step))
-      return commandWaits;
-    return this.#finishWith(failure("OVERLOADED"));
+    const bytes = this.#reader.source.slice(start, this.#reader.position);
+    if (enqueue(this.state, stall, this.#commandIndex, bytes, step)) return commandWaits;
+    return this.#finishWith(failure(repeatsPending(this.state, bytes) ? "INDOUBT" : "OVERLOADED"));
   }
 
   #run(waiting: Waiting): Resumed {

@@ -58,10 +58,15 @@ export function stallOf(state: State, needs: Needs, mustWait: boolean = false): 
   return isStalled || dependsOnOutcomes(state, needs.keys) ? new Stall(needs, oldest) : undefined;
 }
 
+/** True if the encoded command repeats a transaction over shards that is not complete. */
+export function repeatsPending(state: State, bytes: Uint8Array): boolean {
+  const command = bytes[0] === opcodes.once ? commandOf(bytes) : undefined;
+  return command?.type === "once" && awaitsReply(state, command);
+}
+
 /** True if a command must keep waiting although it is first in all its queues and the intents allow it. */
 export function mustStillWait(state: State, { tickets, fields }: Waiting): boolean {
-  const command = fields.bytes[0] === opcodes.once ? commandOf(fields.bytes) : undefined;
-  if (command?.type === "once" && awaitsReply(state, command)) return true;
+  if (repeatsPending(state, fields.bytes)) return true;
   if (!tickets.some(({ intent }) => intent.isOwned)) return false;
   return (
     tickets.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)

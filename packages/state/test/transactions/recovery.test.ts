@@ -117,6 +117,14 @@ describe("a transaction under an idempotency key", () => {
       expect(resumedOf(shard)).toEqual([["5"]]);
     });
 
+    test("a retry that cannot wait any longer is in doubt, because the transaction is committed", () => {
+      const shard = new ShardBench({ waitingCommandsMax: 1 });
+      shard.step(decide(1, [add("a", 5)], { once: first }));
+      expect([shard.run(retry), shard.run(retry)]).toEqual(["waits", "INDOUBT"]);
+      shard.tick(5_001);
+      expect(resumedOf(shard)).toEqual(["INDOUBT"]);
+    });
+
     test("the retry runs if the transaction is aborted", () => {
       const shard = new ShardBench();
       shard.step(prepare(1, [add("a", 5)], { once: first, protocol: "three" }));

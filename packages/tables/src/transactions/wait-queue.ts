@@ -59,6 +59,8 @@ export class WaitQueue implements EndingTable {
   ended: Resumed[] = [];
   /** The waiting command that is being run. All its keys are free for it. */
   running: Waiting | undefined;
+  /** True if the command repeats a transaction that may be committed, so that no definite error may answer it. */
+  isInDoubt: (waiting: Waiting) => boolean = () => false;
 
   constructor(intents: IntentTable, writer: ByteWriter, sum: HashSum) {
     this.#intents = intents;
@@ -82,7 +84,8 @@ export class WaitQueue implements EndingTable {
   end(id: number): void {
     const waiting = this.entries.item(id);
     const isStep = waiting.fields.transaction !== null;
-    this.#refuse(waiting, isStep ? encodeStepAnswer({ type: "die" }) : failure("CONFLICT"));
+    if (isStep) this.#refuse(waiting, encodeStepAnswer({ type: "die" }));
+    else this.#refuse(waiting, failure(this.isInDoubt(waiting) ? "INDOUBT" : "CONFLICT"));
   }
 
   /** Refuses the waiting steps of a transaction that was aborted. */
