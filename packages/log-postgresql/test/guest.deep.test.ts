@@ -36,13 +36,13 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     const original = open({ schema: "dumped" });
     await original.createLog("a");
     const fingerprint = await original.fingerprint();
-    const input = execFileSync("/usr/lib/postgresql/15/bin/pg_dump", ["-n", "dumped", primary]);
+    const input = execFileSync("pg_dump", ["-n", "dumped", primary]);
     await ask(primary, "VACUUM (FULL, FREEZE) dumped.fingerprint");
     expect(await original.fingerprint()).toBe(fingerprint);
     await ask(primary, "DROP SCHEMA dumped CASCADE");
     const fingerprints = new Set([fingerprint]);
     for (const url of [primary, await newDatabase("copy")]) {
-      execFileSync("/usr/lib/postgresql/15/bin/psql", ["-v", "ON_ERROR_STOP=1", url], { input });
+      execFileSync("psql", ["-v", "ON_ERROR_STOP=1", url], { input });
       const copy = open({ endpoints: [url], schema: "dumped" });
       expect(await copy.listLogs()).toEqual(["a"]);
       fingerprints.add(await copy.fingerprint());
