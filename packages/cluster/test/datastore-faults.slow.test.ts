@@ -1,6 +1,6 @@
 /** A cluster in a datastore meets damaged files, new segments, outages and bugs. */
 import type { ClusterNodeSettings } from "@quipu/cluster";
-import { QuipuError, sleep } from "@quipu/core";
+import { clusterNodesMax, QuipuError, sleep } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { DatastoreCluster } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
@@ -177,6 +177,21 @@ test("a running node rebuilds an unpublished split child, even if its parent's l
   await cluster.until(() => cluster.serving(2).join() === "2", 15_000);
   expect(await cluster.count(2, key)).toMatch(/\b2$/);
   cluster.allFine();
+});
+
+test("a node can enter after a crash loop has filled the registry with dead ones", async () => {
+  const cluster = new DatastoreCluster(2);
+  await cluster.startEach(1);
+  await cluster.count(1, "k");
+  const dead = { type: "enterNode", name: null, labels: [], memoryBytes: 1, featureLevelMax: 1 } as const;
+  for (let port = 1; port < clusterNodesMax; port++) {
+    const address = { host: "10.1.0.1", port };
+    await cluster.result(cluster.host(1).up.topology?.change({ ...dead, address, generation: port }));
+  }
+  expect(cluster.registered(1)).toHaveLength(clusterNodesMax);
+  cluster.lose(1);
+  await cluster.startEach(2);
+  expect(await cluster.count(2, "k")).toMatch(/\b2$/);
 });
 
 test("a command is voided once every member has stopped at it or is evicted, and stays so for new nodes", async () => {

@@ -84,7 +84,8 @@ describe.skipIf(etcdMissing() !== undefined)("a cluster in etcd", () => {
     async () => {
       await ask(one, "SET", "refused", "1");
       await etcd.kill(0);
-      const [write, read] = await Promise.all([ask(one, "INCR", "refused"), ask(two, "GET", "refused")]);
+      // The older node leads. The other one could not know what has become of a write that it has sent there.
+      const [write, read] = await Promise.all([ask(two, "INCR", "refused"), ask(one, "GET", "refused")]);
       const said = /the datastore: etcd http:\/\/127\.0\.0\.1:\d+: .*ECONNREFUSED/u;
       const ready = (): Promise<Response> => fetch(`${one.httpUrl}/readyz`);
       await expect.poll(async () => (await ready()).text(), { timeout: 30_000 }).toMatch(said);
@@ -102,12 +103,12 @@ describe.skipIf(etcdMissing() !== undefined)("a cluster in etcd", () => {
 
   test("a new node starts from a checkpoint in the etcd once the log is trimmed", { timeout: 120_000 }, async () => {
     const large = "x".repeat(600_000);
-    // More than enough log for two checkpoints, of which the older one lets the log be trimmed.
     await ask(two, "SET", "early", "6");
-    for (let i = 0; i < 32; i++) expect(await ask(one, "SET", `large-${i % 5}`, large)).toBe("OK");
     await ask(one, "SET", "small", "1");
     const endpoint = etcd.endpoints[0] ?? "";
-    await eventually("a trimmed log", async () => ((await logBytes(endpoint)) < 20_000_000 ? true : undefined));
+    // The log is trimmed up to the older of two checkpoints.
+    for (let [i, before, now] = [0, 0, 0]; now >= before; [before, now] = [now, await batchesIn(endpoint)])
+      expect(await ask(two, "SET", `large-${i++ % 5}`, large)).toBe("OK");
     const three = await start("three");
     expect(await ask(three, "GET", "early")).toBe("6");
     expect(await ask(three, "GET", "large-4")).toBe(large);
@@ -157,9 +158,8 @@ function base64(text: string): string {
   return Buffer.from(text).toString("base64");
 }
 
-/** The size of the batches in etcd, in Base64. */
-async function logBytes(endpoint: string): Promise<number> {
-  const range = { key: base64("/quipu/log/"), range_end: base64("/quipu/log0") };
+async function batchesIn(endpoint: string): Promise<number> {
+  const range = { key: base64("/quipu/log/"), range_end: base64("/quipu/log0"), count_only: true };
   const reply = await fetch(`${endpoint}/v3/kv/range`, { method: "POST", body: JSON.stringify(range) });
-  return (await reply.text()).length;
+  return Number(((await reply.json()) as { readonly count: string }).count);
 }

@@ -2,6 +2,7 @@
 import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { type LocalService, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { ask, eventually, Load, startInDatastore, statusOf, urlOf } from "./service-processes.ts";
@@ -49,12 +50,15 @@ describe.skipIf(missing !== undefined)("a cluster in ZooKeeper", () => {
       const added = await Promise.all(loads.map((load) => load.stop()));
       const sum = String(added.reduce((total, each) => total + each, 0));
       expect(await ask(one, "GET", "zoo")).toBe(sum);
-      // Just enough log for a checkpoint, because the heap of the test's ZooKeeper is small.
-      for (let i = 0; i < 15; i++) expect(await ask(two, "SET", `large-${i % 3}`, "x".repeat(600_000))).toBe("OK");
+      expect(await ask(two, "SET", "large-2", "x".repeat(600_000))).toBe("OK");
+      // Each split gives shard 0 a checkpoint, and the second one trims its log. That much log would not fit into the
+      // heap of the test's ZooKeeper.
+      const split = (): ReturnType<typeof runCli> => runCli(["shards", "split", "0", "--endpoint", two.httpUrl]);
       const three = await eventually("a node that starts from a checkpoint", async () => {
+        await split();
         const server = await start(`z3-${servers.length}`);
         if (await beganAboveSnapshot(server)) return server;
-        await server.stop("SIGKILL");
+        await server.stop("SIGTERM");
         return undefined;
       });
       expect(await ask(three, "GET", "zoo")).toBe(sum);

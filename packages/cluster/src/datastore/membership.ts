@@ -5,7 +5,7 @@
  * The timeouts only affect speed. A node that is evicted by mistake loses nothing, and starts again as a new one.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import { type Clock, type Logger, QuipuError, sleep, withTimeout } from "@quipu/core";
+import { type Clock, clusterNodesMax, type Logger, QuipuError, sleep, withTimeout } from "@quipu/core";
 import { Controller, type ControllerContext } from "@quipu/shard";
 import { clusterLeaderOf, type EnterNode, enteredBy, memberOfNode, registeredAs } from "../topology/datastore-nodes.ts";
 import { nodeNamed, type RegisteredNode } from "../topology/node-registry.ts";
@@ -78,6 +78,7 @@ export class Membership {
   #awayMs: number;
   /** The time at which it last confirmed this node's copy of the topology. */
   #syncedMs = -Infinity;
+  #hasWarned = false;
 
   constructor(options: MembershipOptions) {
     this.#options = options;
@@ -128,10 +129,14 @@ export class Membership {
   }
 
   async #watchOthers(): Promise<void> {
-    const { datastore, clock, settings } = this.#options;
+    const { datastore, clock, settings, log } = this.#options;
     const others = (datastore.topology.registry?.nodes ?? []).filter((each) => memberOfNode(each) !== this.member);
     const [nowMs, reachable] = [clock.monotonicMs(), this.#options.reachable()];
-    if (datastore.metadata.problem !== undefined) this.#awayMs = nowMs;
+    const { problem } = datastore.metadata;
+    if (problem !== undefined) this.#awayMs = nowMs;
+    if (problem !== undefined && !this.#hasWarned) log.warn({ error: problem }, "the datastore is away");
+    if (problem === undefined && this.#hasWarned) log.info({}, "the datastore is back");
+    this.#hasWarned = problem !== undefined;
     this.#watched = new Map(
       others.map((each) => [memberOfNode(each), this.#update(each, reachable.includes(each.name), nowMs)]),
     );
@@ -195,8 +200,8 @@ export class Membership {
 }
 
 /**
- * Registers this process as a new node. If its name is taken, it waits whether that node answers. Rejects with
- * INVALID_CONFIGURATION if it does, and with SHUTTING_DOWN if the process is stopped first.
+ * Registers this process as a new node. If its name is taken or the cluster is full, it waits whether the node in its
+ * way answers. Rejects with INVALID_CONFIGURATION or INVALID_ARGUMENT if it does, and with SHUTTING_DOWN if the process is stopped first.
  */
 export async function enterCluster(
   datastore: Datastore,
@@ -207,13 +212,17 @@ export async function enterCluster(
   return await datastore.untilAnswered(async () => {
     await topology.sync();
     const namesake = request.name === null ? undefined : nodeNamed(topology.registry, request.name);
-    if (namesake?.process !== undefined && enteredBy(topology.registry, request) === undefined) {
-      const [member, { isSuspected, suspicions }] = [memberOfNode(namesake), namesake.process];
+    // Nodes that crash soon after their start evict nobody, so a full cluster may have none that runs.
+    const { nodes = [] } = topology.registry ?? {};
+    const oldest = nodes.length < clusterNodesMax ? undefined : nodes[0];
+    const other = namesake ?? oldest;
+    if (other?.process !== undefined && enteredBy(topology.registry, request) === undefined) {
+      const [member, { isSuspected, suspicions }] = [memberOfNode(other), other.process];
       const suspicion = isSuspected ? suspicions : suspicions + 1;
       await topology.change({ type: "suspectNode", member, suspicion });
       await sleep(clock, settings.refuteMs);
       const { registry } = await topology.change({ type: "evictNode", member, suspicion });
-      if (registeredAs(registry, member) !== undefined) {
+      if (namesake !== undefined && registeredAs(registry, member) !== undefined) {
         const advice = "Start this one with another --name, or without --name";
         throw new QuipuError("INVALID_CONFIGURATION", `a node named ${namesake.name} is running. ${advice}`);
       }
