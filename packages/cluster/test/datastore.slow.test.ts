@@ -213,6 +213,19 @@ describe("nodes", () => {
     expect(cluster.host(2).fatal).toEqual([expect.any(MustRejoin)]);
   });
 
+  test("one that does not know yet that it was evicted writes nothing behind the records of others", async () => {
+    const cluster = new DatastoreCluster(2);
+    for (const host of cluster.hosts) host.isCut = true;
+    await cluster.startEach(1, 2);
+    await cluster.run(5_000);
+    await cluster.result(cluster.host(1).up.topology?.change({ type: "evictNode", member: cluster.host(2).up.member }));
+    await cluster.count(1, "k");
+    expect(cluster.host(2).fatal).toEqual([]);
+    void cluster.count(2, "k").catch(() => undefined);
+    await cluster.run(2_000);
+    expect(await cluster.count(1, "k")).toMatch(/\b2$/);
+  });
+
   test("a name is taken over from a dead node, but not from a running one", async () => {
     const cluster = new DatastoreCluster(3);
     for (const host of [1, 2, 3]) cluster.names.set(host, "a");

@@ -125,6 +125,8 @@ export interface Loglet {
 export interface BatchExchange {
   /** Called with each batch that this node has written, once the service has acknowledged it. */
   onWritten: (batch: Uint8Array, token: string) => void;
+  /** Called before this node appends behind a batch of another one. The append waits for it, and fails if it rejects. */
+  beforeTurn: () => Promise<void> | undefined;
   /** Takes a batch that another node has written. Batches may be missing, repeated or out of order. */
   receive(batch: Uint8Array, token: string): void;
 }

@@ -226,7 +226,8 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     let log = this.#logs.get(shard);
     if (log === undefined) {
       const mayDrop = (upTo: number): boolean => this.#options.mayDrop(shard, upTo);
-      log = new DatastoreLog({ ...this.#options, shard, link: this.linkOf(shard), mayDrop });
+      const confirmMember = (): Promise<void> | undefined => this.#options.membership.confirm();
+      log = new DatastoreLog({ ...this.#options, shard, link: this.linkOf(shard), mayDrop, confirmMember });
       this.#logs.set(shard, log);
     }
     return log;

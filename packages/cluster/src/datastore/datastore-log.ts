@@ -18,6 +18,7 @@ export interface DatastoreLogOptions {
   readonly link: ShardLink;
   readonly clock: Clock;
   readonly random: Random;
+  readonly confirmMember: () => Promise<void> | undefined;
   /** True if the archive no longer needs a sealed segment that ends at this position. */
   readonly mayDrop: (upTo: number) => boolean;
 }
@@ -35,11 +36,11 @@ export class DatastoreLog implements ShardLog {
 
   constructor(options: DatastoreLogOptions) {
     this.#options = options;
-    const { shard, datastore, link, clock, random } = options;
+    const { shard, datastore, link, clock } = options;
     const { metadata, topology, engine } = datastore;
     this.store = chainStoreOf(shard, metadata, topology);
     this.hasReplica = hasReplicaOn(topology.placementOf(shard), nodeOf(link.member));
-    const writer = new OneWriter({ shard, link, clock, random, leader: () => topology.leaderOf(shard) });
+    const writer = new OneWriter({ ...options, leader: () => topology.leaderOf(shard) });
     this.#engine = onlyWithReplica(writer.over(engine), () => this.hasReplica);
     this.#replicas = new StoredPositions({
       ...{ shard, link, clock },

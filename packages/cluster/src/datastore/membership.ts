@@ -78,6 +78,8 @@ export class Membership {
   #awayMs: number;
   /** The time at which it last confirmed this node's copy of the topology. */
   #syncedMs = -Infinity;
+  /** The latest time at which this node is known to have been an unsuspected member. */
+  #confirmedMs = -Infinity;
   #hasWarned = false;
 
   constructor(options: MembershipOptions) {
@@ -91,6 +93,21 @@ export class Membership {
       every("evictions", checkIntervalMs, () => this.#watchOthers()),
       every("metadata checkpoints", 10 * checkIntervalMs, () => this.#checkpoint()),
     ];
+  }
+
+  /**
+   * Rejects with OVERLOADED if this node was evicted. Returns undefined if it was above suspicion so recently that it
+   * cannot be. A switchover asks only members to stop, so an evicted node must not write behind their last records.
+   */
+  confirm(): Promise<void> | undefined {
+    const { datastore, clock, settings } = this.#options;
+    const sinceMs = clock.monotonicMs();
+    if (sinceMs - this.#confirmedMs < settings.refuteMs / 2) return undefined;
+    return datastore.topology.sync().then(() => {
+      const own = registeredAs(datastore.topology.registry, this.member);
+      if (own === undefined) throw new QuipuError("OVERLOADED", "this node was evicted");
+      if (own.process?.isSuspected !== true) this.#confirmedMs = sinceMs;
+    });
   }
 
   /** Gives this node's leaderships to others. Never rejects with an error of the datastore. */

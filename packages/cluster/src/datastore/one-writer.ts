@@ -22,6 +22,8 @@ export interface OneWriterOptions {
   readonly random: Random;
   /** Returns the member that writes for all, or undefined if none is known. */
   readonly leader: () => MemberId | undefined;
+  /** Rejects if this node may no longer write. Undefined if it is known that it may. */
+  readonly confirmMember?: () => Promise<void> | undefined;
 }
 
 /** The maximum number of streams that the writer remembers. Each replica has one for each segment. */
@@ -63,7 +65,9 @@ export class OneWriter {
       if (this.#logs.get(number) === log) this.#logs.delete(number);
     });
     this.#logs.set(number, log);
-    if (inner.batches !== undefined) inner.batches.onWritten = (batch, token) => this.#passOn(number, batch, token);
+    if (inner.batches === undefined) return log;
+    inner.batches.onWritten = (batch, token) => this.#passOn(number, batch, token);
+    inner.batches.beforeTurn = () => this.#options.confirmMember?.();
     return log;
   }
 

@@ -25,7 +25,7 @@ export interface AppendsOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
-  readonly onWritten: BatchExchange["onWritten"];
+  readonly exchange: BatchExchange;
   readonly failpoint: ExternalFailpoint | undefined;
 }
 
@@ -66,6 +66,8 @@ export class Appends {
   #mustReadHead = false;
   /** A batch number that another writer has certainly taken, so a newer head exists. */
   #lostNumber: number | undefined;
+  /** The token of the head after this handle's last batch. */
+  #ownToken: string | undefined;
   #closed: QuipuError | undefined;
   /** Smoothed duration of an append; the length of a turn is derived from it. */
   #appendMs = 5;
@@ -164,6 +166,15 @@ export class Appends {
       this.#refuse(this.#queue.splice(0), this.#error("LOG_SEALED", "the log is sealed"));
       return "refused";
     }
+    const permission = at.token === this.#ownToken ? undefined : this.#options.exchange.beforeTurn();
+    if (permission !== undefined) {
+      try {
+        await permission;
+      } catch (error) {
+        return this.#unreachable(error);
+      }
+      if (this.#queue.length === 0) return "refused";
+    }
     const sent = this.#take(at);
     this.#sent = sent;
     try {
@@ -224,7 +235,8 @@ export class Appends {
       const head = await this.#timed(() => log.append(sent.at, sent.bytes, tail));
       if (this.#closed !== undefined) return "refused";
       if (head !== undefined) {
-        this.#options.onWritten(sent.bytes, head.token);
+        this.#ownToken = head.token;
+        this.#options.exchange.onWritten(sent.bytes, head.token);
         follower.appended(sent.batch, head);
         return "appended";
       }

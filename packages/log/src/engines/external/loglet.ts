@@ -35,6 +35,7 @@ export class ExternalLoglet implements Loglet {
   readonly engine: string;
   readonly batches: BatchExchange = {
     onWritten: () => undefined,
+    beforeTurn: () => undefined,
     receive: (batch, token) => this.#follower.receive(batch, token),
   };
   readonly #options: ExternalLogletOptions;
@@ -54,8 +55,12 @@ export class ExternalLoglet implements Loglet {
       onFailure: (error) => this.#fail(error),
     });
     this.#follower = follower;
-    const onWritten = (batch: Uint8Array, token: string): void => this.batches.onWritten(batch, token);
-    this.#appends = new Appends({ ...options, follower, onWritten, checksumSeed: checksumSeed(options.name) });
+    this.#appends = new Appends({
+      ...options,
+      follower,
+      exchange: this.batches,
+      checksumSeed: checksumSeed(options.name),
+    });
   }
 
   get needsRollover(): boolean {
