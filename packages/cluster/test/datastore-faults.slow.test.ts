@@ -7,14 +7,19 @@ import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { MustRejoin } from "../src/datastore/membership.ts";
 import { stoppedReplicas } from "../src/peers/node-report.ts";
-import { publishedOf } from "../src/topology/publishing.ts";
+import { type PublishedCheckpoint, publishedOf } from "../src/topology/publishing.ts";
+import type { Topology } from "../src/topology/topology.ts";
 
 async function countTimes(cluster: DatastoreCluster, host: number, times: number): Promise<void> {
   for (let time = 0; time < times; time++) await cluster.count(host, "k");
 }
 
-function publishedUpTo(cluster: DatastoreCluster, host = 1): number {
-  return publishedOf(cluster.host(host).up.topology!.state, 0).checkpoints.at(-1)?.position ?? 0;
+function topologyOf(cluster: DatastoreCluster): Topology {
+  return cluster.host(1).up.topology ?? expect.unreachable();
+}
+
+function newestCheckpoint(cluster: DatastoreCluster): PublishedCheckpoint | undefined {
+  return publishedOf(topologyOf(cluster).state, 0).checkpoints.at(-1);
 }
 
 function trimmedUpTo({ datastore }: DatastoreCluster): number {
@@ -43,7 +48,7 @@ describe("checkpoints", () => {
     await cluster.startEach(1);
     const { log, machine } = cluster.host(1).up;
     await countTimes(cluster, 1, 10);
-    await cluster.until(() => publishedUpTo(cluster) === machine.appliedLsn);
+    await cluster.until(() => newestCheckpoint(cluster)?.position === machine.appliedLsn);
     const end = machine.appliedLsn;
     await cluster.result(log.reconfigure("model"));
     await cluster.count(1, "k");
@@ -51,7 +56,7 @@ describe("checkpoints", () => {
     expect(log.chain().segments[0]?.base).toBe(end + 1);
     // Only the older checkpoint is left.
     const { blobs } = cluster.datastore;
-    const newer = publishedOf(cluster.host(1).up.topology!.state, 0).checkpoints.at(-1)?.upload;
+    const newer = newestCheckpoint(cluster)?.upload;
     cluster.lose(1);
     blobs.delete(`shard/0/${newer}/manifest`);
     await cluster.startEach(2);
@@ -158,7 +163,7 @@ test("a running node rebuilds an unpublished split child, even if its parent's l
   await cluster.startEach(1);
   await cluster.place(1, [1]);
   await cluster.until(() => cluster.placement(1).phase === "placed");
-  const topology = cluster.host(1).up.topology!;
+  const topology = topologyOf(cluster);
   cluster.wrap = (service) => {
     const openLog = service.openLog.bind(service);
     service.openLog = async (name) => {
