@@ -4,6 +4,7 @@ import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts, type Postgres, postgresMissing, ServerProcess, startPostgres } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import pg from "pg";
@@ -49,7 +50,11 @@ async function count(server: ServerProcess, signal: NodeJS.Signals = "SIGINT"): 
 async function sql(text: string): Promise<void> {
   const client = new pg.Client(postgres.endpoints[0]);
   await client.connect();
-  await client.query(text).finally(() => client.end());
+  try {
+    await client.query(text);
+  } finally {
+    await client.end();
+  }
 }
 
 const inSchema = (schema: string): readonly string[] => ["--datastore", `${postgres.endpoints[0]}?schema=${schema}`];
@@ -146,5 +151,20 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
       await sql(`DELETE FROM rows.${table} WHERE ${where}; INSERT INTO rows.${table} TABLE saved; DROP TABLE saved`);
     }
     expect(await count(start(inSchema("rows")))).toBe(2);
+  });
+
+  test("ends if the database goes back in time, and no new node starts there until it is adopted", async () => {
+    expect(await count(start(inSchema("past")))).toBe(1);
+    let witness: ServerProcess | undefined;
+    await postgres.goBackAfter(async () => {
+      witness = start(inSchema("past"));
+      await untilSaid(witness, /is ready/);
+      expect(await RawConnection.askOnce(ports[0] as number, "INCRBY", "visits", "100")).toBe(101);
+    });
+    await expect.poll(() => witness?.isRunning, { timeout: timeoutMs }).toBe(false);
+    expect(await witness?.exited).toMatchObject({ code: 1, stderr: expect.stringContaining("went back in time") });
+    await expectRefusal(start(inSchema("past")), /went back in time.*run quipu datastore adopt/);
+    expect(await runCli(["datastore", "adopt", ...inSchema("past")])).toMatchObject({ code: 0 });
+    expect(await count(start(inSchema("past")))).toBe(2);
   });
 });

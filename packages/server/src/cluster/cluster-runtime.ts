@@ -43,7 +43,7 @@ import {
   QuipuError,
   version,
 } from "@quipu/core";
-import type { ExternalService } from "@quipu/log";
+import { type ExternalService, LogRewound } from "@quipu/log";
 import { type DataDirectory, takeDataDirectory, withAdvice } from "@quipu/platform/data-directory/data-directory";
 import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
 import { PeerTransport } from "@quipu/platform/peers/peer-transport";
@@ -405,9 +405,10 @@ class ClusterRuntime implements NodeRuntime {
   async #enterDatastore(settings: ServiceSettings, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
     const { configuration, log } = this.#options;
     const service = await this.#connect(settings);
-    // A node that has served keeps running. Otherwise a supervisor would start one that has forgotten what is missing.
+    // A damaged log is never opened again, so a start would wait for ever. After a rewind, the node ends once it has marked the root.
     const onDamage = (error: QuipuError): void => {
-      if (this.#start.hasServed) log.error({ error: error.message }, "a log in the datastore is damaged");
+      if (this.#start.hasServed || error instanceof LogRewound)
+        log.error({ error: error.message }, "a log in the datastore is damaged");
       else this.#start.fail(this.#withAdvice(error));
     };
     const own = {
