@@ -86,6 +86,7 @@ describe.skipIf(postgresMissing() !== undefined)("the nodes of a cluster in Post
         return stdout.includes(why) ? true : undefined;
       });
       expect(await ask(server, "INCR", "a")).toMatchObject({ text: expect.stringContaining(why) as string });
+      await expect.poll(() => server.log, { timeout: 30_000 }).toContain(why.split('"').at(-1));
       await admin.query(give);
       await eventually("a change", async () =>
         typeof (await ask(server, "INCR", "b")) === "number" ? true : undefined,
@@ -93,8 +94,6 @@ describe.skipIf(postgresMissing() !== undefined)("the nodes of a cluster in Post
     }
     expect(await ask(server, "GET", "a")).toBe("1");
     await server.stop("SIGTERM");
-    const { stdout, stderr } = await server.exited;
-    for (const why of ["not permitted to log in", "permission denied"]) expect(stdout + stderr).toContain(why);
   });
 
   test("a killed node does not serve a PostgreSQL that went back to an older state meanwhile", async () => {

@@ -63,6 +63,8 @@ interface Watched {
   suspicions: number;
 }
 
+/** The most warnings about one outage. Its cause may change with each attempt. */
+const causesMax = 8;
 const checkIntervalMs = 100;
 /** A datastore that takes longer to answer counts as away. */
 const slowMs = 2_000;
@@ -80,7 +82,8 @@ export class Membership {
   #syncedMs = -Infinity;
   /** The latest time at which this node is known to have been an unsuspected member. */
   #confirmedMs = -Infinity;
-  #hasWarned = false;
+  /** The causes of the present outage that are in the log. */
+  readonly #causes = new Set<string>();
 
   constructor(options: MembershipOptions) {
     this.#options = options;
@@ -146,14 +149,12 @@ export class Membership {
   }
 
   async #watchOthers(): Promise<void> {
-    const { datastore, clock, settings, log } = this.#options;
+    const { datastore, clock, settings } = this.#options;
     const others = (datastore.topology.registry?.nodes ?? []).filter((each) => memberOfNode(each) !== this.member);
     const [nowMs, reachable] = [clock.monotonicMs(), this.#options.reachable()];
     const { problem } = datastore.metadata;
     if (problem !== undefined) this.#awayMs = nowMs;
-    if (problem !== undefined && !this.#hasWarned) log.warn({ error: problem }, "the datastore is away");
-    if (problem === undefined && this.#hasWarned) log.info({}, "the datastore is back");
-    this.#hasWarned = problem !== undefined;
+    this.#logOutage(problem);
     this.#watched = new Map(
       others.map((each) => [memberOfNode(each), this.#update(each, reachable.includes(each.name), nowMs)]),
     );
@@ -168,6 +169,17 @@ export class Membership {
       const { open } = this.#watched.get(memberOfNode(other)) ?? {};
       const dueMs = Math.max((open?.sinceMs ?? Infinity) + settings.refuteMs, this.#awayMs + settings.calmMs);
       if (open !== undefined && nowMs >= dueMs) await this.#evict(other, open.suspicion);
+    }
+  }
+
+  #logOutage(problem: string | undefined): void {
+    const [{ log }, causes] = [this.#options, this.#causes];
+    if (problem === undefined) {
+      if (causes.size > 0) log.info({}, "the datastore is back");
+      causes.clear();
+    } else if (!causes.has(problem) && causes.size < causesMax) {
+      causes.add(problem);
+      log.warn({ error: problem }, "the datastore is away");
     }
   }
 
