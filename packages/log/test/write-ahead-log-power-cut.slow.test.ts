@@ -156,6 +156,21 @@ test("syncs fail while a start wipes a torn frame: what the disk keeps of it is 
   expect(failures).toBeGreaterThan(effort(100));
 });
 
+test("the power fails again while a start wipes a torn frame: the mix of both is not taken for damage", async () => {
+  const file = "wal/wal-000000000001";
+  const whole = makeDisk();
+  const { wal } = await openLog(whole, limits);
+  const told = { next: (await append(wal, 1, [record(1, 100)])) + 1 };
+  const written = await beforeLastSync(whole, file, () => append(wal, 1, [record(2, 600)]));
+  for (let cut = 0; cut < 100; cut++) {
+    const disk = written.clone().crash("random");
+    let wiping: SimulatedDisk | undefined;
+    disk.fault = ({ type, path }) => void (type === "sync" && path === file && (wiping ??= disk.clone()));
+    await (await openLog(disk, limits)).wal.close();
+    await check((wiping as SimulatedDisk).crash("random"), told, `power cuts ${cut}`);
+  }
+});
+
 test("a segment was made ready, the process was killed before its name was synced: what is written to it later stays", async () => {
   const second = "wal/wal-000000000002";
   const disk = makeDisk();

@@ -41,6 +41,8 @@ export const frameKind = {
   /** Opens a segment: holds the state of every group. */
   head: 1,
   entries: 2,
+  /** Stands in for a torn frame while a start zeroes it. Its body may be anything. */
+  torn: 3,
 } as const;
 
 export interface FrameHeader {

@@ -203,12 +203,11 @@ class Recovery {
       if (header.number !== this.#lastNumber + 1 || header.previousChecksum !== this.#lastChecksum) {
         throw corrupt(segment.path, position, `frame ${header.number} does not follow frame ${this.#lastNumber}`);
       }
-      const kind = position === 0 ? frameKind.head : frameKind.entries;
-      if (header.salt !== segment.salt || header.kind !== kind) {
+      if (header.salt !== segment.salt || (header.kind === frameKind.head) !== (position === 0)) {
         throw corrupt(segment.path, position, `frame ${header.number} belongs to another place`);
       }
-      if (!openFrameBody(bytes, view, position, header)) {
-        return this.#tornOrCorrupt(segment, bytes, view, position, header.lengthBytes);
+      if (header.kind === frameKind.torn || !openFrameBody(bytes, view, position, header)) {
+        return this.#tornOrCorrupt(segment, bytes, view, position, header);
       }
       const frameAt = position;
       const head = header.kind === frameKind.head ? new LogTables() : undefined;
@@ -265,12 +264,12 @@ class Recovery {
     bytes: Uint8Array,
     view: DataView,
     position: number,
-    lengthBytes: number,
+    { kind, lengthBytes }: FrameHeader,
   ): SegmentEnd {
     const words = new Int32Array(bytes.buffer, 0, bytes.length / 4);
     const end = position + paddedBytes(lengthBytes);
     if (end > bytes.length) throw corrupt(segment.path, position, "the frame is longer than the segment");
-    let torn = false;
+    let torn = kind === frameKind.torn;
     for (let at = position; at < end && !torn; at += sectorBytes) torn = sectorIsZero(words, at);
     if (!torn) throw corrupt(segment.path, position, "the frame's checksum does not match");
     this.#refuseFollower(segment, bytes, view, position);

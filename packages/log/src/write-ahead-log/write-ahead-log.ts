@@ -4,10 +4,9 @@
  * Group commit: writes that are queued while a frame is being synced form the next frame, with one write and one sync.
  * At most one frame is ever unsynced; recovery relies on it.
  */
-import { crc32 } from "node:zlib";
 import { type Disk, type DiskFile, invariant, QuipuError, type Random } from "@quipu/core";
 import type { LogFailpoint } from "./failpoint.ts";
-import { entryKind, frameHeaderBytes, frameKind, type GroupWrite, sectorBytes, writeFrameHeader } from "./format.ts";
+import { entryKind, frameKind, type GroupWrite, sectorBytes, writeFrameHeader } from "./format.ts";
 import { FrameBuilder } from "./frame-builder.ts";
 import type { GroupState, LogTables } from "./log-tables.ts";
 import {
@@ -574,8 +573,8 @@ async function writeAgain(file: DiskFile, segment: Segment, frame: Uint8Array = 
 
 /**
  * Zeroes the sectors of a torn frame: otherwise they could mix with those of the next frame, if that is torn too. The
- * first sector is wiped last: until all others are zero on disk, it holds the header of a frame as long as the torn
- * one. So if a sync fails here, the next start finds a torn frame again, or only has to wipe one sector again.
+ * first sector is wiped last: until all others are zero on disk, it holds a header that marks the torn frame. So if
+ * the power or a sync fails here, the next start finds a torn frame again, or only has to wipe one sector again.
  */
 async function wipeTorn(file: DiskFile, segment: Segment, recovered: Recovered): Promise<void> {
   const { path, endPosition, sizeBytes, salt } = segment;
@@ -583,14 +582,13 @@ async function wipeTorn(file: DiskFile, segment: Segment, recovered: Recovered):
   if (tornBytes > sectorBytes) {
     const bytes = new Uint8Array(tornBytes);
     writeFrameHeader(bytes, new DataView(bytes.buffer), 0, {
-      kind: frameKind.entries,
+      kind: frameKind.torn,
       lengthBytes: tornBytes,
       number: recovered.lastFrameNumber + 1,
       previousChecksum: recovered.lastFrameChecksum,
       salt,
       mask: 0,
-      // The checksum of another body, so that this frame is never valid.
-      bodyChecksum: ~crc32(bytes.subarray(frameHeaderBytes)) >>> 0,
+      bodyChecksum: 0,
       segmentBytes: sizeBytes,
     });
     await writeAllAndSync(file, path, bytes, endPosition);
