@@ -280,10 +280,10 @@ describe("the datastore", () => {
     await countTimes(cluster, 2, key, 3);
     const { parameters = "" } = cluster.host(1).up.logOf(1).segment ?? {};
     const service = cluster.datastore.connect();
-    const log = await cluster.result(service.openLog((JSON.parse(parameters) as { log: string }).log));
+    const { log } = JSON.parse(parameters) as { readonly log: string };
     expect(await cluster.operate(2, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
     await cluster.run(3_000);
-    const head = await cluster.result(log!.head());
+    const head = await cluster.result(service.openLog(log).then((opened) => opened.head()));
     expect(head?.trimmedUpTo).toBe(Number(head?.tail) - 1);
     await cluster.startEach(3);
     expect(await cluster.count(3, key)).toMatch(/\b4$/);

@@ -13,7 +13,8 @@ import { connectDatastore } from "../src/engines/connect-datastore.ts";
 async function readFrom(url: string): Promise<unknown> {
   const settings = datastoreSettings(parseDatastoreUrl(url, "--datastore"));
   const service = await connectDatastore({ settings, clock: new NodeClock(), log: silentLog });
-  return await service.registers.get("cluster").finally(() => service.close());
+  onTestFinished(() => service.close());
+  return await service.registers.get("cluster");
 }
 
 test("the user and the password in the URL are sent to its etcd", async () => {

@@ -37,5 +37,5 @@ export function drawDatastoreSwarm(random: Random, drawn: ClusterSwarm): Partial
     restartUsMax: pick(50_000, 500_000, 2_000_000),
   };
   // With both at their worst, hardly any node would finish its start.
-  return { ...swarm, isServiceHarsh: drawn.isServiceHarsh && swarm.serviceFaultPercent <= 20 };
+  return { ...swarm, isServiceHarsh: drawn.isServiceHarsh && swarm.serviceFaultPercent <= 5 };
 }
