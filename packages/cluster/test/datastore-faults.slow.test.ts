@@ -7,7 +7,8 @@ import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { MustRejoin } from "../src/datastore/membership.ts";
 import { stoppedReplicas } from "../src/peers/node-report.ts";
-import { type PublishedCheckpoint, publishedOf } from "../src/topology/publishing.ts";
+import type { PublishedCheckpoint } from "../src/topology/published.ts";
+import { publishedOf } from "../src/topology/publishing.ts";
 import type { Topology } from "../src/topology/topology.ts";
 
 async function countTimes(cluster: DatastoreCluster, host: number, times: number): Promise<void> {

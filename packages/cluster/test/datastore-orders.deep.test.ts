@@ -11,7 +11,8 @@ import { noGroupsOf } from "../src/topology/chain-changes.ts";
 import { applyRules, type TopologyChange, TopologyViolation, writesOf } from "../src/topology/change.ts";
 import { isOrphan, memberOfNode } from "../src/topology/datastore-nodes.ts";
 import { everywhere, hasReplicaOn, toStoredPlacement } from "../src/topology/placement.ts";
-import { nothingPublished, publishedOf, tiedTo, trimLimitOf, uploadsInUse } from "../src/topology/publishing.ts";
+import { nothingPublished } from "../src/topology/published.ts";
+import { publishedOf, tiedTo, trimLimitOf, uploadsInUse } from "../src/topology/publishing.ts";
 import { type TopologyState, withWrites } from "../src/topology/state.ts";
 
 /** Shard 1 may split off shard 2, with the record at this position. Each log ends at position 3. */

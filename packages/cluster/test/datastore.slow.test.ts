@@ -1,12 +1,15 @@
 /** A cluster in a datastore: its nodes come and go by themselves, and the datastore alone has every acknowledged change. */
 import { SlotSet } from "@quipu/routing";
 import { DatastoreCluster } from "@quipu/simulator/testing";
-import { describe, expect, test } from "vitest";
+import { assert, describe, expect, test } from "vitest";
 import { MustRejoin } from "../src/datastore/membership.ts";
-import { publishedOf, type Published } from "../src/topology/publishing.ts";
+import type { Published } from "../src/topology/published.ts";
+import { publishedOf } from "../src/topology/publishing.ts";
 
 function published(cluster: DatastoreCluster, shard: number, host = 1): Published {
-  return publishedOf(cluster.host(host).up.topology!.state, shard);
+  const { topology } = cluster.host(host).up;
+  assert(topology !== undefined);
+  return publishedOf(topology.state, shard);
 }
 
 async function countTimes(cluster: DatastoreCluster, host: number, key: string, times: number): Promise<string> {
@@ -124,7 +127,7 @@ describe("the loss of all nodes", () => {
       else
         blobs.set(
           name,
-          blobs.get(name)!.map((byte, at, { length }) => (at === length - 20 ? byte ^ 1 : byte)),
+          (blobs.get(name) as Uint8Array).map((byte, at, { length }) => (at === length - 20 ? byte ^ 1 : byte)),
         );
       await cluster.startEach(2);
       expect(await cluster.count(2, "k")).toMatch(new RegExp(`\\b${count + 1}$`));

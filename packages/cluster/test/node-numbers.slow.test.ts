@@ -1,7 +1,7 @@
 /** With an own log too, the numbers of removed nodes are used again. */
 import { nodeNumberMax, nodeOf } from "@quipu/consensus";
 import { OperatedCluster } from "@quipu/simulator/testing";
-import { expect, test } from "vitest";
+import { assert, expect, test } from "vitest";
 import { registryKey } from "../src/metadata/register-names.ts";
 import { SharedRegister } from "../src/metadata/shared-register.ts";
 import { registrySchema } from "../src/topology/node-registry.ts";
@@ -11,7 +11,9 @@ test("after the highest number comes that of a removed node, and a node that has
   await cluster.startAll();
   expect(await cluster.operate(1, { type: "remove", name: "n2" })).toContain("is out of the cluster");
   cluster.crash(2);
-  const registry = new SharedRegister(cluster.host(1).up.metadata!, registryKey, registrySchema);
+  const { metadata } = cluster.host(1).up;
+  assert(metadata !== undefined);
+  const registry = new SharedRegister(metadata, registryKey, registrySchema);
   await cluster.result(registry.change((present) => present && { ...present, nextNode: nodeNumberMax }));
   await cluster.run(1_000);
   const key = cluster.keyOf(1);

@@ -6,7 +6,8 @@ import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { type BlobCheckpoints, Controller, type Shard } from "@quipu/shard";
 import type { Datastore } from "../datastore/datastore.ts";
-import { mayPublish, type Published, publishedOf, uploadsInUse } from "../topology/publishing.ts";
+import type { Published } from "../topology/published.ts";
+import { mayPublish, publishedOf, uploadsInUse } from "../topology/publishing.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface PublishingSettings {

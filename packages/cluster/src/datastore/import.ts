@@ -15,7 +15,7 @@ import { transact } from "../metadata/transaction.ts";
 import { memberOfNode } from "../topology/datastore-nodes.ts";
 import { violationsOf } from "../topology/invariants.ts";
 import { everywhere, type Placement } from "../topology/placement.ts";
-import type { PublishedCheckpoint } from "../topology/publishing.ts";
+import type { PublishedCheckpoint } from "../topology/published.ts";
 import { registersOf } from "../topology/stored-topology.ts";
 import { Datastore, type DatastoreOptions, untilAnswered } from "./datastore.ts";
 import { defaultMembershipSettings } from "./membership.ts";

@@ -17,7 +17,8 @@ import { isSameAddress, type PeerAddress, unreachable } from "@quipu/core";
 import { freeName, withNewNode, withNode } from "./node-life.ts";
 import { type NodeProcess, nodeNamed, nodeNumbered, type NodeRegistry, type RegisteredNode } from "./node-registry.ts";
 import { type Placement, replicaNodes } from "./placement.ts";
-import { type Published, publishedOf } from "./publishing.ts";
+import type { Published } from "./published.ts";
+import { publishedOf } from "./publishing.ts";
 import { copied } from "./shard-life.ts";
 import { busy, liveShards, noWrites, type TopologyState, type TopologyWrites, withWrites } from "./state.ts";
 

@@ -7,7 +7,7 @@ import type { Chain } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { NodeRegistry } from "./node-registry.ts";
 import type { Placement } from "./placement.ts";
-import type { Published } from "./publishing.ts";
+import type { Published } from "./published.ts";
 
 /**
  * The numbers that were issued for new groups of a shard's log, and may still enter its chain: `from` to `to`, both

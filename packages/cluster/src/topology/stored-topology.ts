@@ -7,7 +7,7 @@ import { fromStoredMap, type StoredMap, toStoredMap } from "../metadata/stored-m
 import { noGroupsOf } from "./chain-changes.ts";
 import { registrySchema } from "./node-registry.ts";
 import { everywhere, fromStoredPlacement, toStoredPlacement } from "./placement.ts";
-import { nothingPublished, publishedSchema } from "./publishing.ts";
+import { nothingPublished, publishedSchema } from "./published.ts";
 import type { TopologyState, TopologyWrites } from "./state.ts";
 
 const mapFormat = { parse: (json: unknown) => fromStoredMap(json as StoredMap) };

@@ -35,11 +35,12 @@ export async function runNode(flags: Readonly<Record<string, unknown>>, ports?: 
 /** Resolves when the node serves, or its start was cancelled. A node in a datastore may be replaced by a new one later. */
 async function serve(options: Pick<NodeOptions, "configuration" | "log" | "ports">): Promise<void> {
   const { log } = options;
-  const [abortion, replacement] = [new AbortController(), new AbortController()];
-  const signal = AbortSignal.any([abortion.signal, replacement.signal]);
+  const [abortion, ending] = [new AbortController(), new AbortController()];
+  const { signal } = ending;
+  abortion.signal.addEventListener("abort", () => ending.abort());
   const replace = async ({ message }: MustRejoin): Promise<void> => {
     if (signal.aborted) return;
-    replacement.abort();
+    ending.abort();
     log.warn({}, message);
     await opening.then((node) => node.close()).catch(() => undefined);
     await setTimeout(rejoinPauseMs);

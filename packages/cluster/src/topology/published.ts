@@ -1,0 +1,38 @@
+/** The register that names the checkpoints of a shard in a datastore. `publishing.ts` changes it. */
+import { z } from "zod";
+
+export interface PublishedCheckpoint {
+  /** The number of the upload that has its blobs. */
+  readonly upload: number;
+  /** The position and the epoch of its state. */
+  readonly position: number;
+  readonly epoch: number;
+  /** Its size in the datastore, and in a node's memory. */
+  readonly bytes: number;
+  readonly memoryBytes: number;
+}
+
+/** What the datastore has of a shard, apart from its log. */
+export interface Published {
+  /** The last two checkpoints, oldest first. */
+  readonly checkpoints: readonly PublishedCheckpoint[];
+  /** The number of the latest upload; 0 before the first. No number is used twice. */
+  readonly lastUpload: number;
+  /** The node that is writing that upload. Absent if it has ended. */
+  readonly uploader?: number | undefined;
+  /** On a tied parent: its child, and the epoch that the split gives the parent. */
+  readonly child?: { readonly shard: number; readonly epoch: number } | undefined;
+  /** On a tied child: its parent. */
+  readonly parent?: number | undefined;
+}
+
+export const nothingPublished: Published = { checkpoints: [], lastUpload: 0 };
+
+const count = z.number().int().min(0);
+export const publishedSchema: z.ZodType<Published> = z.object({
+  checkpoints: z.array(z.object({ upload: count, position: count, epoch: count, bytes: count, memoryBytes: count })),
+  lastUpload: count,
+  uploader: count.optional(),
+  child: z.object({ shard: count, epoch: count }).optional(),
+  parent: count.optional(),
+});
