@@ -21,6 +21,7 @@ export { BootstrapResponder, type BootstrapResponderOptions } from "./bootstrap/
 export type { Datastore } from "./datastore/datastore.ts";
 export {
   checkImport,
+  reserveImport,
   importCluster,
   type ImportOptions,
   replaceCluster,

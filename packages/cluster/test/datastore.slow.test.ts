@@ -134,6 +134,39 @@ describe("the loss of all nodes", () => {
     },
   );
 
+  test("ends the next start if all checkpoints of a shard were deleted", async () => {
+    const cluster = new DatastoreCluster(2);
+    await cluster.startEach(1);
+    for (let count = 0; published(cluster, 0).checkpoints.length < 2 || count < 30; count++)
+      await cluster.count(1, "k");
+    await cluster.run(2_000);
+    cluster.lose(1);
+    for (const name of blobsOf(cluster, "shard/")) cluster.datastore.blobs.delete(name);
+    void cluster.startEach(2).catch(() => undefined);
+    await cluster.until(() => cluster.host(2).fatal.length > 0, 30_000);
+    expect(cluster.host(2).fatal[0]).toMatchObject({
+      code: "LOG_CORRUPT",
+      message: expect.stringMatching(/is missing/),
+    });
+  });
+
+  test.each([
+    ["shard", /ends at position 0, before its checkpoint/],
+    ["metadata", /has logs of shards, but the log of its metadata names none/],
+  ])("starts no empty cluster if the batches of the %s log were deleted", async (which, message) => {
+    const cluster = new DatastoreCluster(2);
+    await cluster.startEach(1);
+    while (published(cluster, 0).checkpoints.length === 0) await cluster.count(1, "k");
+    cluster.lose(1);
+    const service = cluster.datastore.connect();
+    const name = (await cluster.result(service.listLogs()))?.find(
+      (each) => each.startsWith("metadata") === (which === "metadata"),
+    );
+    assert(name !== undefined);
+    await cluster.result(service.removeLog(name).then(() => service.createLog(name)));
+    await expect(cluster.startEach(2)).rejects.toThrow(message);
+  });
+
   test("leaves a shard without a node until one has room for it", async () => {
     const cluster = new DatastoreCluster(3, { shards: 2 });
     await cluster.startEach(1);
@@ -225,6 +258,7 @@ describe("nodes", () => {
     await cluster.count(1, "k");
     expect(cluster.host(2).fatal).toEqual([]);
     void cluster.count(2, "k").catch(() => undefined);
+    await expect(cluster.result(cluster.host(2).up.logOf(0).log.tail())).rejects.toThrow("this node was evicted");
     await cluster.run(2_000);
     expect(await cluster.count(1, "k")).toMatch(/\b2$/);
   });

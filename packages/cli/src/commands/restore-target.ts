@@ -1,7 +1,7 @@
 /** The place in which `quipu restore` makes its cluster: a data directory, or a datastore. */
 import path from "node:path";
 import { type LaterBackup, type RestoreReport, restoreStates, type StoredBackup } from "@quipu/backup";
-import { checkImport, importCluster, type ShardStates } from "@quipu/cluster";
+import { checkImport, importCluster, reserveImport, type ShardStates } from "@quipu/cluster";
 import { invariant, QuipuError } from "@quipu/core";
 import { type DatastoreAccess, withConnection } from "quipudb/backup/datastore-connection";
 import { restoreInto, type RestoreIntoOptions } from "quipudb/backup/restore-into";
@@ -56,6 +56,7 @@ export async function openTarget(flags: DatastoreFlags & { readonly data?: strin
 function fillDatastore<Result>(access: DatastoreAccess, work: (restore: Restore) => Promise<Result>): Promise<Result> {
   return withTemporaryWorkspace(({ store }) =>
     withConnection(access, async (connection) => {
+      await reserveImport(connection);
       let states: ShardStates | undefined;
       const result = await work(async ({ shards: shardCount, ...options }, backup, later) => {
         const count = shardCount === undefined ? {} : { shardCount };

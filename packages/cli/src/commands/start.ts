@@ -30,7 +30,6 @@ With --datastore, all data is in PostgreSQL, etcd or ZooKeeper. All nodes with t
 them at any time. Put the password into QUIPU_DATASTORE_PASSWORD.
 With --cluster-secret-file or QUIPU_CLUSTER_SECRET, the server is a node of a cluster with an own log. With an empty data directory, it joins the cluster
 of the nodes in --join, or waits until you create one with quipu cluster init. All nodes can have the same flags.
-With --datastore, the cluster keeps everything in PostgreSQL, etcd or ZooKeeper. Start and stop any number of nodes with the same flags.
 
 SIGTERM and Ctrl-C stop the server without losing changes; a second signal ends it at once. SIGHUP, SIGUSR1 and SIGUSR2 do nothing, but a
 server that was started in a terminal stops when the terminal is closed.
@@ -39,7 +38,6 @@ Examples:
   quipu start --data ./data
   quipu start --datastore postgres://quipu@db/shop   # on any number of machines
   quipu start --data ./data --cluster-secret-file secret --join 10.0.0.1:7381,10.0.0.2:7381,10.0.0.3:7381   # on each machine
-  quipu start --datastore postgres://quipu@db/shop   # on each machine; and QUIPU_DATASTORE_PASSWORD
   QUIPU_ADMIN_SECRET=$(openssl rand -hex 32) quipu start --data /var/lib/quipu --bind 0.0.0.0`,
     )
     .action(async (_options: unknown, self: Command) => {

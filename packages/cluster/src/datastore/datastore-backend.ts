@@ -30,6 +30,7 @@ import { decodeRegister, encodeRegister } from "../metadata/shared-register.ts";
 import { transact } from "../metadata/transaction.ts";
 import { registeredAs } from "../topology/datastore-nodes.ts";
 import { registrySchema } from "../topology/node-registry.ts";
+import type { PublishedCheckpoint } from "../topology/published.ts";
 import { publishedOf } from "../topology/publishing.ts";
 import { DatastoreLog } from "./datastore-log.ts";
 import type { Datastore } from "./datastore.ts";
@@ -59,6 +60,7 @@ export const datastoreReplicaLimits: Partial<ReplicaLimits> = {
   commandBytesMax: 688 * 1024,
 };
 
+const putBack = "Put the deleted data back, or restore a backup into an empty datastore";
 const incarnationKey = "incarnation";
 const incarnationSchema = z.number().int().min(1).max(0xffff_ffff);
 /** The ticks of the routes between nodes. A relay is found after a second of silence. */
@@ -150,11 +152,28 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
   /** Returns the link from which a new replica of the shard fetches its state. */
   checkpointLinkOf(shard: number): SnapshotLink {
     const { datastore, monitor, onFatal } = this.#options;
+    const published = (): readonly PublishedCheckpoint[] => publishedOf(this.topology.state, shard).checkpoints;
+    const lost = new Set<number>();
+    // A node that serves other shards goes on, and waits for the rows to come back.
+    const endStartIfAllLost = (text: string): void => {
+      const isStarting = registeredAs(this.topology.registry, this.member)?.state === "joining";
+      if (isStarting && published().every(({ upload }) => lost.has(upload)))
+        onFatal(new QuipuError("LOG_CORRUPT", `${datastore.service.description}, shard ${shard}: ${text}. ${putBack}`));
+    };
     return new CheckpointLink({
       member: this.member,
       blobs: datastore.checkpointsOf(shard),
-      published: () => publishedOf(this.topology.state, shard).checkpoints,
-      onUnusable: (text) => monitor?.healthOf("published checkpoints").failed(`shard ${shard}: ${text}`, 0),
+      published,
+      onUnusable: (text, upload) => {
+        monitor?.healthOf("published checkpoints").failed(`shard ${shard}: ${text}`, 0);
+        if (upload === undefined) return;
+        lost.add(upload);
+        // Newer checkpoints may have replaced these. If the datastore is away, the replica tries again.
+        this.topology.sync().then(
+          () => endStartIfAllLost(text),
+          () => undefined,
+        );
+      },
       onFatal,
     });
   }
@@ -210,7 +229,9 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
       await datastore.untilAnswered(() => sleep(clock, evictionsPollMs));
     const map = topology.map as ShardMap;
     const opening = map.shards.map(async (shard) => [shard, await this.#logOf(shard).open()] as const);
-    return { map, logs: new Map(await Promise.all(opening)) };
+    const logs = new Map(await Promise.all(opening));
+    await Promise.all(map.shards.map((shard) => this.#logOf(shard).requireWhole()));
+    return { map, logs };
   }
 
   /** True if a shard is only on nodes that this one cannot reach. */

@@ -1,6 +1,6 @@
 /** The virtual log of one shard on a node in a datastore. A node without a replica knows its chain, but reads no records. */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import { type Clock, lsn, type Random } from "@quipu/core";
+import { type Clock, lsn, QuipuError, type Random } from "@quipu/core";
 import { type LogletEngine, type LogletName, type MetadataStore, openVirtualLog, type VirtualLog } from "@quipu/log";
 import type { ShardLink } from "@quipu/shard";
 import { placedMembers } from "../logs/placed-members.ts";
@@ -104,6 +104,17 @@ export class DatastoreLog implements ShardLog {
     this.#log = log;
     if (this.isClosed) await log.close();
     return log;
+  }
+
+  /** Rejects with LOG_CORRUPT if the log ends before its newest checkpoint. A replica would replay it, and serve less. */
+  async requireWhole(): Promise<void> {
+    const { shard, datastore } = this.#options;
+    const [log, position] = [this.#log, publishedOf(datastore.topology.state, shard).checkpoints.at(-1)?.position];
+    if (log === undefined || position === undefined || !this.hasReplica) return;
+    const { tail } = await datastore.untilAnswered(() => log.tail());
+    if (tail > position) return;
+    const what = `the log of shard ${shard} ends at position ${tail - 1}, before its checkpoint at ${position}`;
+    throw new QuipuError("LOG_CORRUPT", `${datastore.service.description}: ${what}: were its newest batches deleted?`);
   }
 
   async reopen(hasReplica: boolean): Promise<VirtualLog> {

@@ -99,6 +99,16 @@ export class Datastore {
     return new BlobCheckpoints({ blobs, valueBytesMax, prefix, clock: this.#options.clock });
   }
 
+  /** Rejects with LOG_CORRUPT if shards have logs, but the metadata has no shards. A node would create empty ones. */
+  async requireMetadata(): Promise<void> {
+    if (this.topology.map !== undefined) return;
+    const logs = await this.service.listLogs();
+    await this.topology.sync();
+    if (this.topology.state.map !== undefined || logs.length <= 1) return;
+    const what = `${this.service.description} has logs of shards, but the log of its metadata names none`;
+    throw new QuipuError("LOG_CORRUPT", `${what}: were its batches deleted?`);
+  }
+
   /** True if an adoption has begun, so that the metadata can never change again. */
   async isSealed(): Promise<boolean> {
     return (await this.#metadataLog.tail()).sealed;

@@ -16,6 +16,8 @@ import { memberOfNode } from "../topology/datastore-nodes.ts";
 import { violationsOf } from "../topology/invariants.ts";
 import { everywhere, type Placement } from "../topology/placement.ts";
 import type { PublishedCheckpoint } from "../topology/published.ts";
+import { publishedOf } from "../topology/publishing.ts";
+import { liveShards } from "../topology/state.ts";
 import { registersOf } from "../topology/stored-topology.ts";
 import { Datastore, type DatastoreOptions, untilAnswered } from "./datastore.ts";
 import { defaultMembershipSettings } from "./membership.ts";
@@ -79,17 +81,26 @@ function requireVacant(service: ExternalService, found: Root | undefined): void 
 }
 
 /**
+ * Keeps nodes from creating an empty cluster while the states for an import are being made. Rejects as
+ * {@link checkImport} does.
+ */
+export async function reserveImport(options: ImportOptions): Promise<Root> {
+  const { service, standbyOf, hasSecret = false } = options;
+  return await claim(options, hasSecret, (found) => {
+    requireVacant(service, found);
+    return { standbyOf };
+  });
+}
+
+/**
  * Makes the states a new cluster in an empty datastore, and resolves to its id. It replaces an import that has not
  * finished. It waits while the datastore is away, and rejects as {@link checkImport} does.
  */
 export async function importCluster(options: ImportOptions, states: ShardStates): Promise<number> {
-  const { service, standbyOf, hasSecret = false } = options;
+  const { service, standbyOf } = options;
   const promoted = await untilAnswered(options, () => checkImport(service, standbyOf));
   if (promoted !== undefined) return promoted;
-  const root = await claim(options, hasSecret, (found) => {
-    requireVacant(service, found);
-    return { standbyOf };
-  });
+  const root = await reserveImport(options);
   await fill(options, root, states);
   return root.cluster;
 }
@@ -113,6 +124,12 @@ export async function replaceCluster<States extends ShardStates>(
   // Damage in the old cluster's logs ends only this part, so their removal comes later.
   const [root, states] = await withDatastore(options, { ...found, imported: undefined, ...adopts }, async (old) => {
     await old.untilAnswered(() => requireStopped(old, options));
+    const { state } = old.topology;
+    const sizes = liveShards(state).map((shard) => publishedOf(state, shard).checkpoints.at(-1)?.bytes ?? 0);
+    requireRoom(
+      service,
+      sizes.reduce((sum, bytes) => sum + bytes, 0),
+    );
     const claimed = await claim(options, found.secret === undefined, (present) => {
       if (present?.cluster === found.cluster) return { adopts };
       throw refuse(`another command is changing ${service.description}. Wait for it to end`);
@@ -200,10 +217,11 @@ async function fill(options: ImportOptions, root: Root, states: ShardStates): Pr
   if (released.phase === "creating") await untilAnswered(options, () => completeRoot(service, released));
 }
 
-function requireRoom({ room, description }: ExternalService, bytes: number): void {
+function requireRoom({ room, description, engine }: ExternalService, bytes: number): void {
   if (room === undefined || room.usedBytes + bytes <= room.bytesMax) return;
   const [needed, free] = [bytes, Math.max(0, room.bytesMax - room.usedBytes)].map((each) => Math.ceil(each / 2 ** 20));
-  throw refuse(`the data needs ${needed} MiB, and ${description} has room for ${free}. Raise its limit, and try again`);
+  const next = engine === "etcd" ? "Raise its quota, and set QUIPU_ETCD_QUOTA_MEBIBYTES to that" : "Use PostgreSQL";
+  throw refuse(`the data needs ${needed} MiB, and ${description} has room for ${free}. ${next}`);
 }
 
 /** Publishes a shard's state as its first checkpoint, and lets its log begin above that. Idempotent. */

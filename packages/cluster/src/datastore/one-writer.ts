@@ -143,8 +143,10 @@ class SingleWriterLoglet implements Loglet {
     return this.appends.append(records);
   }
 
-  tail(): Promise<Tail> {
-    return this.inner.tail();
+  /** The log of a cluster that a standby has replaced still answers, and an evicted node has not been told of that. */
+  async tail(): Promise<Tail> {
+    const [tail] = await Promise.all([this.inner.tail(), this.inner.batches?.beforeTurn()]);
+    return tail;
   }
 
   read(from: Lsn, onDelivery: Parameters<Loglet["read"]>[1]): Subscription {

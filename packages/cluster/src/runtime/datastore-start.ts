@@ -70,6 +70,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const { name = null, labels } = cluster;
     const process = { generation: 1 + random.below(generationMax), memoryBytes: entry.memoryBytes, featureLevelMax };
     const request = { type: "enterNode", name, address, labels, ...process } as const;
+    await datastore.untilAnswered(() => datastore.requireMetadata());
     const self = await enterCluster(datastore, request, { clock, settings });
     const reachable = (): readonly string[] => peers?.peers.flatMap((peer) => (peer.reachable ? peer.name : [])) ?? [];
     const isServing = (): boolean => node()?.isServing === true;

@@ -30,6 +30,7 @@ import {
   slotsByLeader,
   stoppedReplicas,
   watchedShards,
+  MustRejoin,
 } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import {
@@ -405,10 +406,11 @@ class ClusterRuntime implements NodeRuntime {
   async #enterDatastore(settings: ServiceSettings, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
     const { configuration, log } = this.#options;
     const service = await this.#connect(settings);
-    // A damaged log is never opened again, so a start would wait for ever. After a rewind, the node ends once it has marked the root.
+    // A damaged log is never opened again, so only a new start can find it repaired. After a rewind, the node ends once it
+    // has marked the root.
     const onDamage = (error: QuipuError): void => {
-      if (this.#start.hasServed || error instanceof LogRewound)
-        log.error({ error: error.message }, "a log in the datastore is damaged");
+      if (error instanceof LogRewound) log.error({ error: error.message }, "a log in the datastore is damaged");
+      else if (this.#start.hasServed) this.#fatal(new MustRejoin(`a log is damaged: ${error.message}`, error));
       else this.#start.fail(this.#withAdvice(error));
     };
     const own = {

@@ -2,7 +2,7 @@
 import { mkdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { restoreStates, type StandbyDirectory } from "@quipu/backup";
-import { checkImport, importCluster } from "@quipu/cluster";
+import { checkImport, importCluster, reserveImport } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { type DatastoreAccess, withConnection } from "../backup/datastore-connection.ts";
@@ -18,7 +18,7 @@ export interface DatastoreTarget extends Required<Pick<StandbyDirectory, "restor
  * lock on its data directory.
  */
 export function datastoreTargetOf(
-  { configuration, log, closers }: RuntimeOptions,
+  { configuration, log, closers, settings }: RuntimeOptions,
   endpoints: readonly string[],
   copy: string,
   release: () => Promise<void>,
@@ -28,7 +28,8 @@ export function datastoreTargetOf(
   let isClosed = false;
   closers.add("the wait for the datastore", () => void (isClosed = true));
   const onWaiting = (reason: string): void => log.warn({}, `waiting for the datastore: ${reason}`);
-  const access: DatastoreAccess = { datastore, service, onWaiting, isStopped: () => isClosed };
+  const etcdQuotaBytes = settings?.etcd?.quotaBytes;
+  const access: DatastoreAccess = { datastore, service, onWaiting, isStopped: () => isClosed, etcdQuotaBytes };
   const standbyOf = endpoints.join();
   const hasPromoted = async (): Promise<boolean> =>
     (await withConnection(access, (connection) => checkImport(connection.service, standbyOf))) !== undefined;
@@ -41,6 +42,7 @@ export function datastoreTargetOf(
       );
       if (problem !== undefined)
         throw new QuipuError("CONFLICT", `this standby was not promoted, because of its datastore: ${problem}`);
+      await withConnection(access, (connection) => reserveImport({ ...connection, standbyOf }));
     },
     async restore(backup, skip, isComplete) {
       const scratch = path.join(copy, "import");

@@ -12,7 +12,7 @@ export interface CheckpointLinkOptions {
   /** Returns the published checkpoints, oldest first. */
   readonly published: () => readonly { readonly upload: number; readonly position: number }[];
   /** Called if a checkpoint is missing or damaged, or if none reaches the position that the replica needs. */
-  readonly onUnusable: (text: string) => void;
+  readonly onUnusable: (text: string, upload?: number) => void;
   readonly onFatal: (error: unknown) => void;
 }
 
@@ -77,7 +77,7 @@ export class CheckpointLink implements SnapshotLink {
       }
       offered.isUnusable = true;
       if (published().some(({ upload }) => upload === offered.upload))
-        onUnusable(`a part of checkpoint ${offered.upload} is missing or damaged`);
+        onUnusable(`a part of checkpoint ${offered.upload} is missing or damaged`, offered.upload);
     }
     return { type: "snapshotRefused", shard, transfer, reason: "unavailable" };
   }
