@@ -14,13 +14,14 @@ describe.each(["raft", "multi-paxos"])("a move (%s)", (initialEngine) => {
   ])("returns to %s", async (_, before) => {
     const cluster = await started({ nodes: 4, initialEngine });
     if (before !== undefined) await move(cluster, before);
-    const held = cluster.holdFrames({ from: 4, type: "stored" });
+    // Whichever node leads, it lacks the report of a new replica.
+    const held = [1, 4].map((from) => cluster.holdFrames({ from, type: "stored" }));
     await cluster.run(6_000);
     const moved = cluster.request(1, { type: "moveShard", shard: 1, to: ["n1", "n4"] });
     await cluster.run(2_000);
     expect(await cancel(cluster)).toContain("the move of shard 1 was cancelled");
     expect(await cluster.result(moved)).toContain("an operator cancelled its move");
-    held.release();
+    for (const frames of held) frames.release();
     await cluster.untilMoved(1, before ?? [1, 2, 3, 4]);
     expect([await count(cluster, 4), await count(cluster, 2)]).toEqual(["1:2", "1:3"]);
     expect(await cancel(cluster)).toContain("is not being split, merged or moved");

@@ -10,7 +10,7 @@ class ShrinkingCluster extends PlacedCluster {
     return this.hosts.find(({ node }) => node?.metadataGroup?.inspect().role === "leader")?.number ?? 0;
   }
 
-  get members(): readonly number[] {
+  get memberNodes(): readonly number[] {
     const { configuration } = this.host(this.leader).up.metadataGroup ?? {};
     return configuration?.voters.map(nodeOf).toSorted((left, right) => left - right) ?? [];
   }
@@ -65,7 +65,7 @@ describe("a node that leaves", () => {
     expect(await cluster.ask("remove", 4)).toBe("true");
     expect(leaderAdmin(cluster).topology.registry?.nodes.map(({ node }) => node)).toEqual([1, 2, 3]);
     cluster.crash(4);
-    expect(cluster.members).toEqual([1, 2, 3]);
+    expect(cluster.memberNodes).toEqual([1, 2, 3]);
     expect([cluster.placement(1)?.nodes, cluster.placement(2)?.nodes].flat()).not.toContain(4);
     expect(cluster.host(cluster.leader).up.topology?.draining).toEqual([]);
     expect(await cluster.count(1, key)).toBe("1:2");
@@ -121,10 +121,10 @@ describe("a node that leaves", () => {
     await register(cluster);
     void cluster.start(4, true);
     await cluster.until(() => cluster.host(cluster.leader).up.metadataGroup?.configuration.learners.length === 1);
-    const leaving = cluster.members.find((number) => number !== cluster.leader) as number;
+    const leaving = cluster.memberNodes.find((number) => number !== cluster.leader) as number;
     expect(await cluster.ask("drain", leaving)).toBe("true");
     const staying = [1, 2, 3, 4].filter((number) => number !== leaving);
-    expect(cluster.members).toEqual(staying);
+    expect(cluster.memberNodes).toEqual(staying);
     const votersOfLog = cluster.host(cluster.leader).up.logGroup?.configuration.voters.map(nodeOf);
     expect(votersOfLog?.toSorted((left, right) => left - right)).toEqual(staying);
     // The other nodes must now survive another failure.
@@ -144,9 +144,9 @@ describe("a node that leaves", () => {
     void cluster.start(3, true);
     await cluster.until(() => cluster.host(1).up.metadataGroup?.configuration.learners.length === 2);
     await cluster.run(10_000);
-    expect(cluster.members).toEqual([1]);
+    expect(cluster.memberNodes).toEqual([1]);
     await cluster.cancelDrain(2);
-    await cluster.until(() => cluster.members.length === 3);
+    await cluster.until(() => cluster.memberNodes.length === 3);
   });
 
   test("has to be drained first", async () => {
@@ -155,7 +155,7 @@ describe("a node that leaves", () => {
     expect(await cluster.ask("remove", leaving)).toContain(
       `n${leaving} has a replica of 2 shards; first: quipu cluster drain`,
     );
-    expect(cluster.members).toEqual([1, 2, 3, 4]);
+    expect(cluster.memberNodes).toEqual([1, 2, 3, 4]);
   });
 
   test("is not the last one: some node has to lead", async () => {
@@ -178,7 +178,7 @@ describe("a node that leaves", () => {
     const removal = request(cluster, { type: "remove", name: `n${leaving}` });
     expect(await cluster.result(removal)).toContain(`n${leaving} has a replica of shard 1; first: quipu cluster drain`);
     expect(await cluster.result(move)).toContain("has its replicas on");
-    expect(cluster.members).toContain(leaving);
+    expect(cluster.memberNodes).toContain(leaving);
   });
 });
 

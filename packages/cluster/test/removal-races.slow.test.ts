@@ -125,6 +125,8 @@ describe.each(["raft", "multi-paxos"])(
 
 test("a removal waits for a log that is placed for the first time while it still needs the leaving node", async () => {
   const cluster = await started({ nodes: 4 });
+  // Node 1 would begin to change the members of the log before its frames are held.
+  await cluster.elect(1, 2);
   // Three nodes remain, so one of them may fail.
   const removal = remove(cluster, 4, [2]);
   const log = await stallLeaving(cluster, 4);

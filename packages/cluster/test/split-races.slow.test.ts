@@ -88,6 +88,7 @@ describe("a node that learns of splits late", () => {
   test("routes the commands that wait for a new shard again if that is split too", async () => {
     const cluster = await counted(new PlacedCluster(3, { shards: 1 }));
     const client = new Counting(cluster, 3, "");
+    await cluster.elect(0, 1);
     const releaseMetadata = holdMetadata(cluster);
     await split(cluster, 0, lowerHalf);
     await cluster.until(() => shardsAt(cluster, 3).length === 2);

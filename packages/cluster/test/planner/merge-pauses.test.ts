@@ -20,7 +20,7 @@ async function plan(nextShard: number): Promise<number[]> {
   const hours: number[] = [];
   const driver = new PlannerDriver({
     // The driver reads only these parts of the topology as long as it moves nothing.
-    topology: { map, members, replicas: 3, placementOf: () => placement } as unknown as Topology,
+    topology: { map, members, state: {}, replicas: 3, placementOf: () => placement } as unknown as Topology,
     map: () => map,
     isInCharge: () => true,
     observe: () => ({

@@ -9,7 +9,6 @@ import {
   ControlPlane,
   type DatastoreMember,
 } from "@quipu/cluster";
-import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Network, QuipuError, SeededRandom } from "@quipu/core";
 import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
@@ -94,31 +93,6 @@ export class OperatedCluster extends PlacedCluster {
   /** Like {@link request}, and runs the cluster until the answer has come. */
   operate(through: number, request: ClusterRequest): Promise<string | undefined> {
     return this.result(this.request(through, request));
-  }
-
-  /** Returns the nodes that vote in a log, and those that only follow it, as node `number` knows them. */
-  members(log: number | "metadata", number = 1): { voters: readonly number[]; all: readonly number[] } {
-    const configuration = this.#groupOf(log, number)?.configuration;
-    const [voters, all] = configuration === undefined ? [[], []] : [configuration.voters, membersOf(configuration)];
-    return { voters: voters.map(nodeOf).toSorted((a, b) => a - b), all: all.map(nodeOf).toSorted((a, b) => a - b) };
-  }
-
-  leads(log: number | "metadata", number: number): boolean {
-    return this.#groupOf(log, number)?.leadership.role === "leader";
-  }
-
-  /** Makes a voter the leader of a log, as an election might. */
-  async elect(log: number | "metadata", number: number): Promise<void> {
-    for (let attempt = 0; attempt < 20 && !this.leads(log, number); attempt++) {
-      this.#groupOf(log, number)?.transferLeadership(this.host(number).up.member);
-      await this.run(50);
-    }
-    await this.until(() => this.leads(log, number), 1_000);
-  }
-
-  #groupOf(log: number | "metadata", number: number) {
-    const { node } = this.host(number);
-    return log === "metadata" ? node?.metadataGroup : node?.openShards && node.logOf(log).group;
   }
 
   async #start(number: number): Promise<void> {

@@ -1,5 +1,6 @@
 /** A cluster of several shards whose replicas are on some of its nodes, in memory. */
 import type { Placement } from "@quipu/cluster";
+import { membersOf, nodeOf } from "@quipu/consensus";
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { invariant } from "@quipu/core";
@@ -80,5 +81,30 @@ export class PlacedCluster extends TestCluster {
   allFine(): void {
     for (const { fatal } of this.hosts)
       invariant(fatal.length === 0, `a node has failed: ${fatal.map(String).join("; ")}`);
+  }
+
+  /** Returns the nodes that vote in a log, and those that only follow it, as node `number` knows them. */
+  members(log: number | "metadata", number = 1): { voters: readonly number[]; all: readonly number[] } {
+    const configuration = this.#groupOf(log, number)?.configuration;
+    const [voters, all] = configuration === undefined ? [[], []] : [configuration.voters, membersOf(configuration)];
+    return { voters: voters.map(nodeOf).toSorted((a, b) => a - b), all: all.map(nodeOf).toSorted((a, b) => a - b) };
+  }
+
+  leads(log: number | "metadata", number: number): boolean {
+    return this.#groupOf(log, number)?.leadership.role === "leader";
+  }
+
+  /** Makes a voter the leader of a log, as an election might. */
+  async elect(log: number | "metadata", number: number): Promise<void> {
+    for (let attempt = 0; attempt < 20 && !this.leads(log, number); attempt++) {
+      this.#groupOf(log, number)?.transferLeadership(this.host(number).up.member);
+      await this.run(50);
+    }
+    await this.until(() => this.leads(log, number), 1_000);
+  }
+
+  #groupOf(log: number | "metadata", number: number) {
+    const { node } = this.host(number);
+    return log === "metadata" ? node?.metadataGroup : node?.openShards && node.logOf(log).group;
   }
 }
