@@ -4,7 +4,7 @@ import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { SimulatedDisk, storeOn } from "@quipu/simulator";
 import { type Command, CounterMachine, type Operation, RecordBuilder, type TransactionId } from "@quipu/state";
 import { type Checkpoint, type StateFile, writeCheckpoint } from "@quipu/store";
-import { describe, expect, test } from "vitest";
+import { assert, describe, expect, test } from "vitest";
 import { ChunkBuilder } from "../src/format/backup.ts";
 import {
   type BackupDescription,
@@ -136,6 +136,24 @@ describe("the cut", () => {
     const decide = { type: "decide", ...head, work: work(add("b", 1)), preparedAtMs: 110 } as const;
     shard.write(100, add("a", 1), decide, add("a", 1));
     expect(await shard.restored("a", "b")).toEqual([1, "nil"]);
+  });
+
+  test("has no pre-commit whose votes may be after it, and marks the transaction as restored", async () => {
+    const shard = new LoggedShard(105);
+    const step = { transaction, deadlineMs: 5_000 };
+    shard.write(100, { type: "prepare", ...head, work: work(add("a", 1)), protocol: "three", remembers: false });
+    shard.write(
+      101,
+      add("b", 1),
+      { type: "preCommit", ...step, attempt: 0, commit: true, decidedAtMs: 110 },
+      add("b", 1),
+    );
+    const { value: restored } = await restoreFirstShard(shard).next();
+    assert(restored !== undefined);
+    expect(restored.machine.read({ type: "get", database: 0, key: bytes("b") })).toMatchObject({ value: 1 });
+    // The restore has promised a higher attempt, so this one is not accepted, and brings no time.
+    restored.writer.write([{ type: "preCommit", ...step, attempt: 9, commit: true, decidedAtMs: 200 }]);
+    expect(restored.machine.logTimeMs).toBe(101);
   });
 
   test("has a transaction whose decision is within it, although it was finished later", async () => {

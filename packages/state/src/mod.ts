@@ -137,6 +137,7 @@ export type {
   TransactionStep,
   Watch,
 } from "./record/step-commands.ts";
+export { restoredAttempt } from "./record/step-commands.ts";
 export type { CommitProtocol, TransactionId, TransactionOnce } from "@quipu/tables/common/transaction-id";
 export type { TransactionInProgress } from "./transactions/view.ts";
 export { ChangeSearch, type FoundChange } from "./watch/change-search.ts";

@@ -14,6 +14,7 @@ import {
   OnlyUpSearch,
   readBehindCut,
   RecordBuilder,
+  restoredAttempt,
 } from "@quipu/state";
 import { filesFrom, loadIntoMemory, type StateFile } from "@quipu/store";
 import {
@@ -110,6 +111,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     machine.abandonMerge();
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
     writer.write(late);
+    writer.write(restoredAttempts(machine));
     machine.postponeEnds(ageMs);
     // After a planned switchover, the holders still run, and no token has been issued that the copy lacks.
     if (options.keepsLocks !== true && options.isComplete !== true)
@@ -125,6 +127,13 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     yield { shard, machine, writer, skipped, claim, lateByClock };
   }
   await checkBeyondCut(unchecked, options);
+}
+
+/** See {@link restoredAttempt}. */
+function restoredAttempts(machine: CounterMachine): readonly Command[] {
+  return [...machine.transactions]
+    .filter(({ protocol, state }) => protocol === "three" && state === "prepared")
+    .map(({ transaction, deadlineMs }) => ({ type: "attempt", transaction, deadlineMs, attempt: restoredAttempt }));
 }
 
 /** The log time within which a hash follows a change, in the log or at the end of an archived piece. */

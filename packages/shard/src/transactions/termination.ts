@@ -5,7 +5,7 @@
  * as in Paxos.
  */
 import type { Random } from "@quipu/core";
-import type { TransactionId } from "@quipu/state";
+import { restoredAttempt, type TransactionId } from "@quipu/state";
 import type { StepResult, Steps } from "./steps.ts";
 
 export interface Proposal {
@@ -40,11 +40,13 @@ interface Poll {
 function poll(
   steps: Steps,
   participants: readonly number[],
+  attempt: number,
   ask: (slot: number) => Promise<StepResult>,
 ): Promise<Poll> {
   return new Promise((resolve) => {
     const promised: Promised[] = [];
     const groups = steps.byShard(participants);
+    const needed = attempt > restoredAttempt ? participants.length : Math.floor(participants.length / 2) + 1;
     let outstanding = groups.length;
     let slotsPromised = 0;
     let slotsUnknown = 0;
@@ -57,7 +59,7 @@ function poll(
       } else if (result.type === "unknown") slotsUnknown += slots;
       else if (result.type === "outbid") outbidBy = Math.max(outbidBy, result.attempt);
       const verdict = verdictIn(result);
-      const hasMajority = slotsPromised * 2 > participants.length;
+      const hasMajority = slotsPromised >= needed;
       if (verdict === undefined && !hasMajority && outstanding > 0) return;
       resolve({ verdict, promised, hasMajority, slotsUnknown, outbidBy });
     };
@@ -82,7 +84,7 @@ export async function preCommit(
 ): Promise<Verdict | undefined> {
   const { transaction, deadlineMs, participants } = proposal;
   const { commit, decidedAtMs } = value;
-  const { verdict, hasMajority } = await poll(steps, participants, (slot) =>
+  const { verdict, hasMajority } = await poll(steps, participants, attempt, (slot) =>
     steps.send(slot, { type: "preCommit", transaction, attempt, commit, decidedAtMs, deadlineMs }),
   );
   return verdict ?? (hasMajority ? value : undefined);
@@ -111,7 +113,7 @@ export async function terminate(
   const { transaction, deadlineMs, participants } = proposal;
   for (let attempt = 1; ;) {
     const number = attempt;
-    const answers = await poll(steps, participants, (slot) =>
+    const answers = await poll(steps, participants, number, (slot) =>
       steps.send(slot, { type: "attempt", transaction, attempt: number, deadlineMs }),
     );
     if (answers.verdict !== undefined) return answers.verdict;

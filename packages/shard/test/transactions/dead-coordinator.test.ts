@@ -1,8 +1,9 @@
 /** Other nodes finish the transactions of a coordinator that dies after any of its steps. */
 import { SeededRandom } from "@quipu/core";
-import type { CommitProtocol, TransactionCommand } from "@quipu/state";
-import { describe, expect, test } from "vitest";
+import { type CommitProtocol, restoredAttempt, type TransactionCommand } from "@quipu/state";
+import { assert, describe, expect, test } from "vitest";
 import { Coordinator, type ShardHandler, type ShardSet } from "../../src/mod.ts";
+import { RecordingCaller } from "../../src/testing/mod.ts";
 import { bytes } from "./random-commands.ts";
 import { type TestShards, testShards } from "./test-shards.ts";
 
@@ -168,5 +169,20 @@ test("a retry gets its reply at once if the first coordinator completes the tran
     await pass(shards, ms);
   }
   expect(replies).toEqual([replies[0], replies[0]]);
+  expect(values(shards)).toBe("1,1,1");
+});
+
+test("after a restore, a majority without a pre-commit does not abort what a slow participant has committed", async () => {
+  const shards = begin("three", 3);
+  await pass(shards, 100);
+  const [[entry], [slow]] = [prepared(shards), shards.machines];
+  assert(entry !== undefined && slow !== undefined);
+  const step = { transaction: entry.transaction, deadlineMs: entry.deadlineMs };
+  slow.write(new RecordingCaller(), 0, { type: "finish", ...step, commit: true, decidedAtMs: 1 });
+  for (const machine of shards.machines)
+    machine.write(new RecordingCaller(), 0, { type: "attempt", ...step, attempt: restoredAttempt });
+  const write = slow.write.bind(slow);
+  slow.write = (...request): void => void shards.clock.setTimer(200, () => write(...request));
+  await pass(shards, 10_000);
   expect(values(shards)).toBe("1,1,1");
 });

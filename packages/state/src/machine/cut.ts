@@ -11,18 +11,20 @@ import { opcodes } from "../record/opcodes.ts";
 import { commandsOf } from "../record/record.ts";
 import type { FinishCommand } from "../record/step-commands.ts";
 
+const bringingTime: readonly unknown[] = [opcodes.decide, opcodes.preCommit, opcodes.finish, opcodes.merge];
+
 /**
  * Returns the log time that the next command carries, or 0 if it has none or cannot be read. Does not move the reader.
  */
 export function timeBroughtBy(reader: ByteReader): number {
   const { source, position, end } = reader;
   const opcode = source[position];
-  if (opcode !== opcodes.decide && opcode !== opcodes.finish && opcode !== opcodes.merge) return 0;
+  if (!bringingTime.includes(opcode)) return 0;
   try {
     const step = readCommand(reader);
     if (step.type === "merge") return step.step.type === "import" ? step.step.timeMs : 0;
     if (step.type === "decide") return step.preparedAtMs;
-    return step.type === "finish" && step.commit ? step.decidedAtMs : 0;
+    return (step.type === "finish" || step.type === "preCommit") && step.commit ? step.decidedAtMs : 0;
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
     return 0;

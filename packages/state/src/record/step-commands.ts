@@ -128,6 +128,12 @@ export interface ResolveCommand extends OfTransaction {
   readonly deadlineMs: number;
 }
 
+/**
+ * A restore promises this attempt for each prepared three-phase transaction, and higher attempts need the answers of all
+ * participants. The cut may have the `finish` of one of them, and yet lack the pre-commits of a majority.
+ */
+export const restoredAttempt: number = 2 ** 20;
+
 /** Three-phase: a new coordinator asks what was pre-committed, and for a promise to ignore lower attempts. */
 export interface AttemptCommand extends OfTransaction {
   readonly type: "attempt";

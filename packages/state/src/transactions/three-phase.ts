@@ -30,6 +30,8 @@ export function applyPreCommit(state: State, step: PreCommitCommand): StepAnswer
   if (branch === undefined) return answerUnprepared(state, transaction, deadlineMs);
   if (branch.state !== "prepared") return answerAgain(branch);
   if (attempt < branch.promisedAttempt) return { type: "outbid", attempt: branch.promisedAttempt };
+  // A cut that has this proposal must have all votes (X5).
+  if (commit) state.catchUpWith(decidedAtMs);
   state.branches.beforeChange(branch);
   branch.promisedAttempt = attempt;
   branch.accepted = { attempt, commit, decidedAtMs };

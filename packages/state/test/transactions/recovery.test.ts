@@ -35,6 +35,14 @@ describe("three-phase", () => {
     expect(shard.restored().step(attempt(3))).toEqual(accepted);
   });
 
+  test("a pre-commit brings the time of the votes", () => {
+    const shard = new ShardBench();
+    shard.step(prepare(1, [add("a", 1)], { protocol: "three" }));
+    const decidedAtMs = shard.machine.logTimeMs + 500;
+    shard.step({ type: "preCommit", transaction: id(1), deadlineMs, attempt: 0, commit: true, decidedAtMs });
+    expect(shard.machine.logTimeMs).toBe(decidedAtMs);
+  });
+
   test("a commitment is remembered until all have finished, an abort until the deadline", () => {
     for (const commit of [true, false]) {
       const shard = new ShardBench();
