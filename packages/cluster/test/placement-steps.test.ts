@@ -1,9 +1,9 @@
 /** The steps of a shard's move, as pure functions on placements. */
 import fc from "fast-check";
-import type { MemberId } from "@quipu/consensus";
+import { emptyConfiguration, type MemberId } from "@quipu/consensus";
 import { SlotSet } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
-import { nextInitialMembers } from "../src/logs/placed-members.ts";
+import { nextInitialMembers, placedMembers } from "../src/logs/placed-members.ts";
 import { everywhere, fromStoredPlacement, type Placement, toStoredPlacement } from "../src/topology/placement.ts";
 import type { MoveShard } from "../src/topology/shard-life.ts";
 import { drainMoves } from "../src/topology/shard-steps.ts";
@@ -136,4 +136,11 @@ test("a node joins without reading any shard, so that busy shards cannot keep it
     { type: "updateNode", node: 6, from: address, address, labels: [], hasServed: true },
   );
   expect(joined.registry?.nodes.at(-1)).toMatchObject({ name: "n6", state: "active" });
+});
+
+test("a shard in a datastore may leave more nodes than a group can have voters", () => {
+  const nodes = Array.from({ length: 60 }, (_, at) => at + 1);
+  const cluster = { ...emptyConfiguration, voters: nodes as MemberId[] };
+  const placement: Placement = { ...everywhere, phase: "copying", nodes: nodes.slice(0, 2), leaving: nodes.slice(2) };
+  expect(placedMembers(cluster, placement).voters).toEqual(nodes);
 });

@@ -1,5 +1,5 @@
 /** Computes the members on which a shard is placed, and the initial members of the next group of its log. */
-import { bootstrapConfiguration, type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { ShardLink } from "@quipu/shard";
 import { ascending, hasReplicaOn, type Placement, replicaNodes } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
@@ -10,7 +10,7 @@ export function placedMembers(cluster: Configuration, placement: Placement): Con
   if (placement.phase === "everywhere") return cluster;
   const nodes = replicaNodes(placement);
   const members = membersOf(cluster).filter((member) => nodes.includes(nodeOf(member)));
-  return members.length === 0 ? cluster : bootstrapConfiguration(members);
+  return members.length === 0 ? cluster : { ...emptyConfiguration, voters: members };
 }
 
 /** Restricts a shard's link to the nodes that have a replica of it. */

@@ -1,7 +1,7 @@
 /** Other nodes finish the transactions of a coordinator that dies after any of its steps. */
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import { type CommitProtocol, restoredAttempt, type TransactionCommand } from "@quipu/state";
-import { assert, describe, expect, test } from "vitest";
+import { assert, describe, expect, test, vi } from "vitest";
 import { Coordinator, type ShardHandler, type ShardSet } from "../../src/mod.ts";
 import { RecordingCaller } from "../../src/testing/mod.ts";
 import { bytes } from "./random-commands.ts";
@@ -172,17 +172,24 @@ test("a retry gets its reply at once if the first coordinator completes the tran
   expect(values(shards)).toBe("1,1,1");
 });
 
-test("after a restore, a majority without a pre-commit does not abort what a slow participant has committed", async () => {
+test("after a restore, a majority without a pre-commit does not abort what an absent participant has committed", async () => {
   const shards = begin("three", 3);
   await pass(shards, 100);
-  const [[entry], [slow]] = [prepared(shards), shards.machines];
-  assert(entry !== undefined && slow !== undefined);
+  const [[entry], absent] = [prepared(shards), shards.machines[2]];
+  assert(entry !== undefined && absent !== undefined);
   const step = { transaction: entry.transaction, deadlineMs: entry.deadlineMs };
-  slow.write(new RecordingCaller(), 0, { type: "finish", ...step, commit: true, decidedAtMs: 1 });
+  absent.write(new RecordingCaller(), 0, { type: "finish", ...step, commit: true, decidedAtMs: 1 });
   for (const machine of shards.machines)
     machine.write(new RecordingCaller(), 0, { type: "attempt", ...step, attempt: restoredAttempt });
-  const write = slow.write.bind(slow);
-  slow.write = (...request): void => void shards.clock.setTimer(200, () => write(...request));
-  await pass(shards, 10_000);
+  const write = absent.write.bind(absent);
+  absent.write = (caller, tag): void => {
+    caller.fail(tag, new QuipuError("NOQUORUM", "the shard has no leader"));
+    caller.flush();
+  };
+  const hidden = vi.spyOn(absent.machine, "transactions", "get").mockReturnValue([]);
+  await pass(shards, 20_000);
+  absent.write = write;
+  hidden.mockRestore();
+  await pass(shards, 20_000);
   expect(values(shards)).toBe("1,1,1");
 });
