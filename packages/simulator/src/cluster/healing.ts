@@ -105,7 +105,9 @@ export class Healing {
     service?.heal();
     if (swarm.minorityStaysDead) this.#retireMinority();
     const nodes = this.#living.map(({ node }) => node);
-    this.#cut = drawLastingCut(nodes, swarm.linkStaysCut, random);
+    const cut = drawLastingCut(nodes, swarm.linkStaysCut, random);
+    // Nothing refuses to end a node in a datastore, even if it is the last one that could relay.
+    this.#cut = swarm.isInDatastore && swarm.grows && swarm.initialMembers < 3 ? [] : cut;
     for (const host of hosts) host.resume();
     this.#look();
   }
