@@ -263,6 +263,20 @@ describe("nodes", () => {
     expect(await cluster.count(1, "k")).toMatch(/\b2$/);
   });
 
+  test("a move that is cancelled after the eviction of its old nodes does not put the shard on all", async () => {
+    const cluster = new DatastoreCluster(3, { shards: 2 });
+    await cluster.startEach(1, 2, 3);
+    await cluster.place(1, [2]);
+    await cluster.until(() => cluster.placement(1).phase === "placed");
+    const [{ topology }, { member }] = [cluster.host(1).up, cluster.host(2).up];
+    cluster.lose(2);
+    cluster.lose(3);
+    await cluster.place(1, [3]);
+    await cluster.result(topology?.change({ type: "evictNode", member }));
+    await cluster.result(topology?.change({ type: "cancelMove", shard: 1, nowMs: 0 }));
+    expect(cluster.placement(1).nodes).toEqual([3]);
+  });
+
   test("a name is taken over from a dead node, but not from a running one", async () => {
     const cluster = new DatastoreCluster(3);
     for (const host of [1, 2, 3]) cluster.names.set(host, "a");

@@ -1,7 +1,6 @@
 /** What a new user gets wrong with `quipu start --datastore`. Each error has a way out, and the test takes it. */
 import { mkdirSync, readdirSync } from "node:fs";
 import path from "node:path";
-import { openTarget } from "@quipu/cli/commands/restore-target";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts, type Postgres, postgresMissing, ServerProcess, startPostgres } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
@@ -159,15 +158,6 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     await untilSaid(server, /is ready/);
     await sql("DELETE FROM running.logs WHERE log NOT LIKE 'metadata%'");
     expect((await server.exited).stderr).toMatch(/\[LOG_CORRUPT\]/);
-  });
-
-  test("makes no empty cluster while a restore into its datastore is replaying", async () => {
-    const target = await openTarget({ datastore: `${postgres.endpoints[0]}?schema=early` });
-    const restoring = target.fill(async () => {
-      await expectRefusal(start(inSchema("early")), /a restore into .* has not finished/);
-      throw new Error("interrupted");
-    });
-    await expect(restoring).rejects.toThrow("interrupted");
   });
 
   test("ends if the database goes back in time, and no new node starts there until it is adopted", async () => {

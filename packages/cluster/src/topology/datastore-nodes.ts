@@ -111,6 +111,8 @@ function withoutNode(placement: Placement, { node, name }: RegisteredNode): Plac
   const others = (nodes: readonly number[]): readonly number[] => nodes.filter((each) => each !== node);
   const { nodes, leaving, drained, origin, revision } = placement;
   const lists = { nodes: others(nodes), leaving: others(leaving), drained: others(drained), origin: others(origin) };
+  // A move without an origin came from all nodes, and would return there if it were cancelled.
+  if (origin.length > 0 && lists.origin.length === 0) lists.origin = lists.nodes;
   const rest = { ...placement, ...lists, revision: revision + 1 };
   if (rest.nodes.length > 0) return rest.phase === "copying" ? rest : copied(rest);
   // A move has lost all its targets. One of the old replicas, which are still warm, keeps the shard.
