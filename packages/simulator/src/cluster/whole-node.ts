@@ -350,8 +350,8 @@ function settingsOf(swarm: ClusterSwarm): ClusterNodeSettings {
   // on Multi-Paxos each node that comes or goes adds a group to each. A frame has room for the hard states of 58.
   const groupsMax = swarm.grows && swarm.isFollowed ? 58 : 32;
   return {
-    // Small steps, so that entries are cut, and faults come between the steps.
-    merges: { stepBytes: swarm.keysPerTurn > 2 ? 1_024 : 32, keepMs: 1_000 },
+    // Small steps, so that entries are cut, and faults come between the steps. One of eight times this size must fit a frame.
+    merges: { stepBytes: swarm.keysPerTurn > 2 ? Math.min(1_024, swarm.frameBytesMax / 16) : 32, keepMs: 1_000 },
     wal: { segmentBytes, frameBytesMax, groupsMax, hardStateBytesMax: swarm.hardStateBytesMax },
     raft: {
       tickMs,
