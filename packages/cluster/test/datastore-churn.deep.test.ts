@@ -1,5 +1,5 @@
 /** An autoscaler replaces the nodes of a cluster in a datastore 2,000 times. Nothing is lost, and nothing piles up. */
-import { nodeNumberMax } from "@quipu/consensus";
+import { nodeNumberMax } from "@quipu/core";
 import { DatastoreCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 

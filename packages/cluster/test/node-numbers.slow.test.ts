@@ -1,5 +1,6 @@
 /** With an own log too, the numbers of removed nodes are used again. */
-import { nodeNumberMax, nodeOf } from "@quipu/consensus";
+import { nodeOf } from "@quipu/consensus";
+import { nodeNumberMax } from "@quipu/core";
 import { OperatedCluster } from "@quipu/simulator/testing";
 import { assert, expect, test } from "vitest";
 import { registryKey } from "../src/metadata/register-names.ts";

@@ -25,7 +25,6 @@ export {
   type MemberId,
   memberId,
   memberOf,
-  nodeNumberMax,
   nodeOf,
   type Term,
   term,

@@ -1,5 +1,5 @@
 /** Branded quantities of consensus, and the members of a group. */
-import { type Brand, invariant } from "@quipu/core";
+import { type Brand, invariant, nodeNumberMax } from "@quipu/core";
 
 /**
  * Identifies a participant, unique in its cluster forever: after a disk is lost, its node returns under another id. 1
@@ -28,10 +28,8 @@ export function logIndex(value: number): LogIndex {
   return value as LogIndex;
 }
 
-/** A node keeps its number (1 .. 1023) when it loses its disk; each new disk gets a new generation, starting at 0. */
-const nodeBits = 10;
-export const nodeNumberMax: number = (1 << nodeBits) - 1;
-export const generationMax: number = 2 ** (32 - nodeBits) - 1;
+/** A node keeps its number when it loses its disk; each new disk gets a new generation, starting at 0. */
+export const generationMax: number = 2 ** 32 / (nodeNumberMax + 1) - 1;
 
 export function memberOf(node: number, generation: number): MemberId {
   invariant(Number.isInteger(node) && node >= 1 && node <= nodeNumberMax, `not a node number: ${node}`);

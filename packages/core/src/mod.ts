@@ -41,6 +41,7 @@ export {
   labelsMax,
   namePattern,
   newJoiningName,
+  nodeNumberMax,
   type PeerAddress,
 } from "./nodes.ts";
 export { NumberMap } from "./number-map.ts";

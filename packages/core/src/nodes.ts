@@ -9,6 +9,9 @@ export interface PeerAddress {
 /** The maximum number of nodes in a cluster, which is as many as a group's configuration can hold. */
 export const clusterNodesMax = 128;
 
+/** The highest node number. The numbers are given out in a circle, and take the low ten bits of a member id. */
+export const nodeNumberMax = 1023;
+
 export const labelsMax = 16;
 
 /**

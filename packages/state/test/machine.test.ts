@@ -1,7 +1,8 @@
 /** The machine end to end: records built, applied, read back; positions, folding, hostile bytes. */
-import type { Lsn } from "@quipu/core";
+import { type Lsn, nodeNumberMax } from "@quipu/core";
 import { recordHeaderBytes } from "@quipu/tables/common/record-header";
 import { describe, expect, test } from "vitest";
+import { CounterMachine } from "../src/mod.ts";
 import { Bench, bytes } from "./bench.ts";
 
 describe("runs", () => {
@@ -82,6 +83,26 @@ describe("records", () => {
     expect(machine.lastNumber(7, 1)).toBe(0);
     expect(machine.appliedLsn).toBe(7);
     expect(machine.valueOf(machine.find(0, bytes("k"), 0, 1))).toBe(3);
+  });
+
+  test("the writers of replaced nodes are forgotten, but not one that still writes", () => {
+    const { builder, machine } = new Bench();
+    const write = (node: number, generation: number, number: number): string => {
+      builder.add(0, bytes("k"), 0, 1, 1);
+      const id = { node: node + generation * (nodeNumberMax + 1), incarnation: 1, number };
+      return machine.apply((machine.appliedLsn + 1) as Lsn, builder.finish(id, 1_000));
+    };
+    write(8, 0, 1);
+    for (let generation = 1; generation <= 100; generation++) {
+      expect(write(7, 0, generation)).toBe("apply");
+      expect(write(7, generation, 1)).toBe("apply");
+    }
+    expect(machine.statistics.writers).toBe(18);
+    expect([write(7, 85, 1), write(7, 84, 2), write(8, 0, 2)]).toEqual(["duplicate", "void", "apply"]);
+    const copy = new CounterMachine();
+    for (const { key, value } of machine.snapshot()) copy.loadEntry(key, value);
+    copy.finishLoad();
+    expect(copy.stateHash()).toBe(machine.stateHash());
   });
 
   test("from the first command that does not decode, every command answers INVALID_ARGUMENT", () => {

@@ -154,7 +154,7 @@ export class State implements EndContext, Meta {
     this.locks = store(new LockStore({ limits, failpoint, answer }, writer, this.sum));
     this.fencingTokens = store(new FencingTokens(writer, this.sum));
     this.warnings = store(new WarningStore(writer, this.sum));
-    this.writers = store(new Writers(limits.writersMax, failpoint, writer, this.sum));
+    this.writers = store(new Writers(failpoint, writer, this.sum));
     this.scripts = store(new ScriptStore(writer, this.sum));
     this.branches = store(new BranchStore(this.intents, this.counters, this.pendingReplies, writer, this.sum));
     this.decisions = store(new DecisionStore(this.pendingReplies, writer, this.sum));

@@ -1,6 +1,5 @@
 /** The operations on the planner and the autoscaler: `quipu cluster planner`, `replicas` and `autoscale`. */
-import { nodeNumberMax } from "@quipu/consensus";
-import { clusterNodesMax, QuipuError } from "@quipu/core";
+import { clusterNodesMax, nodeNumberMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
 import { isNumberFrom, nodeNumberAt } from "../topology/node-registry.ts";
 import { replicasMax } from "../topology/placement.ts";

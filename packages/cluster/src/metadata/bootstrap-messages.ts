@@ -2,8 +2,7 @@
  * The messages of nodes that do not belong to a cluster yet, and the port that carries them. Messages are JSON values
  * and are validated here; no input from a peer makes the parser throw.
  */
-import { nodeNumberMax } from "@quipu/consensus";
-import { labelsMax, QuipuError } from "@quipu/core";
+import { labelsMax, nodeNumberMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
 
 /**

@@ -4,8 +4,8 @@
  * The registry does not say which nodes vote; the log's configuration does. It says which nodes may connect, under
  * which number and at which address.
  */
-import { generationMax, nodeNumberMax } from "@quipu/consensus";
-import { type PeerAddress, QuipuError } from "@quipu/core";
+import { generationMax } from "@quipu/consensus";
+import { nodeNumberMax, type PeerAddress, QuipuError } from "@quipu/core";
 import { z } from "zod";
 
 const nodeStates = ["joining", "active", "draining", "decommissioning", "leaving"] as const;

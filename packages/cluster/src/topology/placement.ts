@@ -2,7 +2,8 @@
  * The placement of a shard: the nodes that have a replica, and the work that is in progress on it. shard-life.ts has
  * the phases and their transitions.
  */
-import { type Configuration, membersOf, nodeNumberMax, nodeOf } from "@quipu/consensus";
+import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
+import { nodeNumberMax } from "@quipu/core";
 import { slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
 

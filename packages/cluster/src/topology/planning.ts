@@ -1,6 +1,5 @@
 /** The operators' settings for the planner and the autoscaler, and the autoscaler's own state. */
-import { nodeNumberMax } from "@quipu/consensus";
-import { clusterNodesMax, namePattern } from "@quipu/core";
+import { clusterNodesMax, namePattern, nodeNumberMax } from "@quipu/core";
 import { z } from "zod";
 import type { Recommendation } from "../autoscaler/autoscaler.ts";
 import { slotsPerDay } from "../autoscaler/day-shape.ts";

@@ -84,8 +84,6 @@ export interface MachineLimits {
   readonly sessionReplyBytesMax: number;
   /** Total size of the unacknowledged replies of all sessions. One reply may exceed it. */
   readonly sessionsReplyBytesMax: number;
-  /** Nodes that have ever written a record. */
-  readonly writersMax: number;
   /** Cross-shard transactions with reservations, outcomes or decisions on this shard. */
   readonly transactionsMax: number;
   /** Total size of the outcomes of cross-shard transactions. One transaction may exceed it. */
@@ -149,7 +147,6 @@ export const defaultLimits: MachineLimits = {
   sessionRepliesMax: 1_024, // Batches that a client has in progress. More would be a bug in the client.
   sessionReplyBytesMax: 16 * 1024 * 1024, // A window of 1,024 batches at 16 KiB each.
   sessionsReplyBytesMax: 512 * 1024 * 1024, // Every session at 5 KiB, or 32 of them at their own limit.
-  writersMax: 65_536, // Nodes are numbered by the cluster, not by clients.
   transactionsMax: 200_000, // 10,000 a second, each remembered until a deadline of some seconds has passed.
   transactionBytesMax: 256 * 1024 * 1024, // Sixteen of the longest possible replies.
   branchBytesMax: 16 * 1024 * 1024, // As outcomeBytesMax: they are stored with the outcomes, perhaps in one entry.

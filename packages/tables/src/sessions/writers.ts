@@ -7,8 +7,11 @@
  *
  * The records of a forwarding node, which has no replica, are numbered separately: when the node gets a replica, both
  * may write for a moment.
+ *
+ * A writer is forgotten after {@link successorsMax} others have appeared under its node number without a record of its
+ * own in between. So the table levels off, however often nodes are replaced.
  */
-import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
+import { type ByteReader, type ByteWriter, DecodeError, nodeNumberMax } from "@quipu/core";
 import type { CounterFailpoint } from "../common/failpoint.ts";
 import type { HashSum } from "../common/hash.ts";
 import type { RecordId } from "../common/record-header.ts";
@@ -26,7 +29,15 @@ interface Writer {
   readonly isRemote: boolean;
   incarnation: number;
   lastNumber: number;
+  /** The writers that have appeared under its node number since its last record. */
+  successors: number;
 }
+
+/**
+ * A forgotten writer's first record would be applied again. But that record would have to be in flight while the cluster
+ * removes and replaces its node this many times.
+ */
+const successorsMax = 16;
 
 /** The byte after the node in the store key of a forwarding node. */
 const forwarderMark = 1;
@@ -46,9 +57,10 @@ const kind: EntryKind<Writer> = {
     return key;
   },
   storeKeyTie: (writer) => bytesTie(kind.storeKey(writer)),
-  encode(writer, { incarnation, lastNumber }) {
+  encode(writer, { incarnation, lastNumber, successors }) {
     writer.u32(incarnation);
     writer.varint(lastNumber);
+    if (successors > 0) writer.u8(successors);
   },
 };
 
@@ -57,11 +69,9 @@ export class Writers implements StateTable {
   readonly entries: KeptEntries<Writer>;
   /** Ids among the entries, by {@link numberOf}. */
   readonly #ids = new Map<number, number>();
-  readonly #writersMax: number;
   readonly #failpoint: CounterFailpoint | undefined;
 
-  constructor(writersMax: number, failpoint: CounterFailpoint | undefined, writer: ByteWriter, sum: HashSum) {
-    this.#writersMax = writersMax;
+  constructor(failpoint: CounterFailpoint | undefined, writer: ByteWriter, sum: HashSum) {
     this.#failpoint = failpoint;
     this.entries = new KeptEntries(kind, writer, sum);
   }
@@ -92,7 +102,7 @@ export class Writers implements StateTable {
   /** True if {@link Writers.admit} would apply the record. */
   expects({ node, incarnation, number, isRemote = false }: RecordId): boolean {
     const writer = this.#get(node, isRemote);
-    if (writer === undefined) return number === 1 && this.size < this.#writersMax;
+    if (writer === undefined) return number === 1;
     if (incarnation !== writer.incarnation) return incarnation > writer.incarnation && number === 1;
     return number === writer.lastNumber + 1;
   }
@@ -104,19 +114,34 @@ export class Writers implements StateTable {
     const allowsGap = this.#failpoint === "writer-gap-accepted";
     if (id === undefined || writer === undefined || incarnation > writer.incarnation) {
       if (number !== 1 && !allowsGap) return "void";
-      if (writer === undefined && this.size >= this.#writersMax) return "void";
     } else {
       if (incarnation < writer.incarnation) return "void";
       if (number <= writer.lastNumber) return "duplicate";
       if (number !== writer.lastNumber + 1 && !allowsGap) return "void";
     }
-    if (id === undefined || writer === undefined) this.#add({ node, isRemote, incarnation, lastNumber: number });
-    else {
+    if (id === undefined || writer === undefined) {
+      this.#succeed(node, isRemote);
+      this.#add({ node, isRemote, incarnation, lastNumber: number, successors: 0 });
+    } else {
       this.entries.beforeChange(id);
       writer.incarnation = incarnation;
       writer.lastNumber = number;
+      writer.successors = 0;
     }
     return "apply";
+  }
+
+  /** Counts a new writer against the earlier ones with its node number, which is in the low bits of `node`. */
+  #succeed(node: number, isRemote: boolean): void {
+    for (const [key, id] of this.#ids) {
+      if ((key & nodeNumberMax) !== (node & nodeNumberMax)) continue;
+      const earlier = this.entries.item(id);
+      if (earlier.isRemote !== isRemote) continue;
+      this.entries.beforeChange(id);
+      if (++earlier.successors < successorsMax) continue;
+      this.entries.remove(id);
+      this.#ids.delete(key);
+    }
   }
 
   #add(writer: Writer): void {
@@ -138,6 +163,7 @@ export class Writers implements StateTable {
     if (!isRemote && storeKey.length !== storeKeyHeadBytes + 4) throw new DecodeError("not the key of a writer");
     const node = new DataView(storeKey.buffer, storeKey.byteOffset).getUint32(storeKeyHeadBytes);
     if (this.#ids.has(numberOf(node, isRemote))) throw new DecodeError("key twice");
-    this.#add({ node, isRemote, incarnation: reader.u32(), lastNumber: reader.varint() });
+    const [incarnation, lastNumber] = [reader.u32(), reader.varint()];
+    this.#add({ node, isRemote, incarnation, lastNumber, successors: reader.remaining > 0 ? reader.u8() : 0 });
   }
 }
