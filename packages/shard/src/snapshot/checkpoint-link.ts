@@ -21,12 +21,18 @@ const datastoreMember: MemberId = memberId(0xffff_fc00);
 
 type Handler = (from: MemberId, message: PeerMessage) => void;
 
+interface Offer {
+  readonly transfer: number;
+  readonly upload: number;
+  isUnusable: boolean;
+}
+
 export class CheckpointLink implements SnapshotLink {
   readonly member: MemberId;
   readonly #options: CheckpointLinkOptions;
   readonly #handlers: Map<ShardMessageType, Handler> = new Map();
   /** The transfer in progress, and the upload that it reads. */
-  #offered: { readonly transfer: number; readonly upload: number; isUnusable: boolean } | undefined;
+  #offered: Offer | undefined;
   /** The offsets that are being read. The fetcher repeats its requests if the datastore is slow. */
   readonly #reading = new Set<string>();
 
@@ -60,8 +66,19 @@ export class CheckpointLink implements SnapshotLink {
     this.#handlers.set(type, handler as Handler);
   }
 
+  onDamaged(transfer: number): void {
+    if (this.#offered?.transfer === transfer) this.#giveUp(this.#offered);
+  }
+
+  #giveUp(offer: Offer): void {
+    const { published, onUnusable } = this.#options;
+    offer.isUnusable = true;
+    if (published().some(({ upload }) => upload === offer.upload))
+      onUnusable(`a part of checkpoint ${offer.upload} is missing or damaged`, offer.upload);
+  }
+
   async #answer(request: SnapshotRequest): Promise<SnapshotChunk | SnapshotRefused> {
-    const { blobs, published, onUnusable } = this.#options;
+    const { blobs, onUnusable } = this.#options;
     const { shard, transfer, offset, atLeast } = request;
     if (request.totalBytes === 0) this.#choose(request);
     const offered = this.#offered;
@@ -75,9 +92,7 @@ export class CheckpointLink implements SnapshotLink {
         const { position, totalBytes, checksum, logStart } = manifest;
         return { type: "snapshotChunk", shard, transfer, position, totalBytes, checksum, logStart, offset, data };
       }
-      offered.isUnusable = true;
-      if (published().some(({ upload }) => upload === offered.upload))
-        onUnusable(`a part of checkpoint ${offered.upload} is missing or damaged`, offered.upload);
+      this.#giveUp(offered);
     }
     return { type: "snapshotRefused", shard, transfer, reason: "unavailable" };
   }

@@ -9,7 +9,7 @@ import type { MemberId } from "@quipu/consensus";
 import { type Clock, invariant, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { randomIdEnd, type SnapshotChunk, type SnapshotRefused } from "@quipu/protocol";
 import { isDamage } from "../common/log-errors.ts";
-import type { ShardLink, SnapshotSettings } from "./settings.ts";
+import type { SnapshotLink, SnapshotSettings } from "./settings.ts";
 import { isSameSnapshot, type SnapshotIdentity, type SnapshotSink } from "./stream.ts";
 
 export interface FetchedSnapshot {
@@ -20,7 +20,7 @@ export interface FetchedSnapshot {
 
 export interface SnapshotFetcherOptions {
   readonly shard: number;
-  readonly link: Pick<ShardLink, "member" | "peers" | "send">;
+  readonly link: Omit<SnapshotLink, "handle">;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly random: Random;
   readonly settings: SnapshotSettings;
@@ -236,6 +236,7 @@ export class SnapshotFetcher {
   /** The snapshot is damaged. Ignore all further chunks of this transfer, and ask another member at the next tick. */
   #startOver(fetch: Fetch): void {
     this.#counts.damaged += 1;
+    this.#options.link.onDamaged?.(fetch.transfer);
     const fresh: Fetch = { ...fetch, transfer: this.#newTransfer(), assembly: undefined };
     this.#fetch = fresh;
     this.#nextPeer(fresh);

@@ -74,4 +74,7 @@ export interface ShardLink {
 }
 
 /** The part of a link over which a replica fetches snapshots. */
-export type SnapshotLink = Pick<ShardLink, "member" | "peers" | "send" | "handle">;
+export interface SnapshotLink extends Pick<ShardLink, "member" | "peers" | "send" | "handle"> {
+  /** Called when the bytes of a transfer do not match their checksums. */
+  onDamaged?(transfer: number): void;
+}
