@@ -44,6 +44,23 @@ describe("checkpoints", () => {
     expect(await cluster.count(2, "k")).toMatch(/\b31$/);
   });
 
+  test("the leader does not trim the log that a backup reads from another node", async () => {
+    const cluster = new DatastoreCluster(2, publishingAfter(5));
+    await cluster.startEach(1, 2);
+    const { openShards, machine } = cluster.host(2).up;
+    const position = machine.appliedLsn;
+    const release = openShards?.keepLog(0, position, "backup");
+    await cluster.count(1, "k");
+    await cluster.run(1_500);
+    await countTimes(cluster, 1, 40);
+    await cluster.run(8_000);
+    expect(trimmedUpTo(cluster)).toBeLessThanOrEqual(position);
+    release?.();
+    await cluster.run(8_000);
+    await countTimes(cluster, 1, 10);
+    await cluster.until(() => trimmedUpTo(cluster) > position + 20);
+  });
+
   test("one of the last position of a segment outlives the segment", async () => {
     const cluster = new DatastoreCluster(2, publishingAfter(1));
     await cluster.startEach(1);

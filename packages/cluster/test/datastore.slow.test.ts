@@ -1,5 +1,6 @@
 /** A cluster in a datastore: its nodes come and go by themselves, and the datastore alone has every acknowledged change. */
 import { SlotSet } from "@quipu/routing";
+import { RecordingCaller } from "@quipu/shard/testing";
 import { DatastoreCluster } from "@quipu/simulator/testing";
 import { assert, describe, expect, test } from "vitest";
 import { MustRejoin } from "../src/datastore/membership.ts";
@@ -134,14 +135,18 @@ describe("the loss of all nodes", () => {
     },
   );
 
-  test("ends the next start if all checkpoints of a shard were deleted", async () => {
+  test.each(["deleted", "changed"])("ends the next start if all checkpoints of a shard were %s", async (fate) => {
     const cluster = new DatastoreCluster(2);
     await cluster.startEach(1);
     for (let count = 0; published(cluster, 0).checkpoints.length < 2 || count < 30; count++)
       await cluster.count(1, "k");
     await cluster.run(2_000);
     cluster.lose(1);
-    for (const name of blobsOf(cluster, "shard/")) cluster.datastore.blobs.delete(name);
+    const { blobs } = cluster.datastore;
+    for (const [name, bytes] of [...blobs].filter(([each]) => each.startsWith("shard/"))) {
+      if (fate === "deleted") blobs.delete(name);
+      else if (!name.endsWith("manifest")) blobs.set(name, bytes.with(10, ~(bytes[10] ?? 0)));
+    }
     void cluster.startEach(2).catch(() => undefined);
     await cluster.until(() => cluster.host(2).fatal.length > 0, 30_000);
     expect(cluster.host(2).fatal[0]).toMatchObject({
@@ -183,6 +188,30 @@ describe("the loss of all nodes", () => {
     await cluster.run(1_000);
     expect(await cluster.count(2, key)).toMatch(/\b13$/);
   });
+});
+
+test("a shard without a node gets one as soon as that node's other shards have shrunk", async () => {
+  const cluster = new DatastoreCluster(2, { shards: 2 });
+  await cluster.startEach(1);
+  await cluster.place(1, [1]);
+  const [key, large] = [cluster.keyOf(1), `{${cluster.keyOf(0)}}${"x".repeat(60_000)}`];
+  const bytesOf = (shard: number, host: number): number =>
+    published(cluster, shard, host).checkpoints.at(-1)?.memoryBytes ?? 0;
+  await countTimes(cluster, 1, key, 12);
+  for (let index = 0; index < 12; index++) await cluster.count(1, large + index);
+  await cluster.run(1_000);
+  cluster.memoryBytes = Math.floor((bytesOf(0, 1) + bytesOf(1, 1)) / 0.8) - 100;
+  cluster.lose(1);
+  await cluster.startEach(2);
+  expect(cluster.placement(1, 2).nodes).toEqual([]);
+  for (let index = 0; index < 12; index++) {
+    const operation = { type: "delete", database: 0, keys: [Buffer.from(large + index)] } as const;
+    const caller = new RecordingCaller();
+    cluster.host(2).up.shards.handler(0).submit(caller, 1, { type: "write", command: operation });
+    await cluster.until(() => caller.replies.length > 0);
+  }
+  await cluster.until(() => cluster.serving(1).join() === "2");
+  expect(await cluster.count(2, key)).toMatch(/\b13$/);
 });
 
 describe("nodes", () => {

@@ -48,6 +48,8 @@ export interface DatastoreBackendOptions {
   readonly replicas?: number;
   /** True if the archive no longer needs a sealed segment that ends at `upTo`. */
   readonly mayDrop: (shard: number, upTo: number) => boolean;
+  /** See {@link DatastoreLogOptions.keptAbove}. */
+  readonly keptAbove: (shard: number) => number;
   readonly onFatal: (error: unknown) => void;
 }
 
@@ -247,8 +249,9 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     let log = this.#logs.get(shard);
     if (log === undefined) {
       const mayDrop = (upTo: number): boolean => this.#options.mayDrop(shard, upTo);
+      const keptAbove = (): number => this.#options.keptAbove(shard);
       const confirmMember = (): Promise<void> | undefined => this.#options.membership.confirm();
-      log = new DatastoreLog({ ...this.#options, shard, link: this.linkOf(shard), mayDrop, confirmMember });
+      log = new DatastoreLog({ ...this.#options, shard, link: this.linkOf(shard), mayDrop, keptAbove, confirmMember });
       this.#logs.set(shard, log);
     }
     return log;

@@ -21,6 +21,8 @@ export interface DatastoreLogOptions {
   readonly confirmMember: () => Promise<void> | undefined;
   /** True if the archive no longer needs a sealed segment that ends at this position. */
   readonly mayDrop: (upTo: number) => boolean;
+  /** Returns the position above which a backup, a standby or the archive still reads from this node, or Infinity. */
+  readonly keptAbove: () => number;
 }
 
 export class DatastoreLog implements ShardLog {
@@ -30,13 +32,13 @@ export class DatastoreLog implements ShardLog {
   isClosed = false;
   readonly #options: DatastoreLogOptions;
   readonly #engine: LogletEngine;
-  /** Only a move needs these reports: its old replicas serve until the new ones do. */
+  /** A move needs these reports, because its old replicas serve until the new ones do. So does a reader of the log. */
   readonly #replicas: StoredPositions;
   #log: VirtualLog | undefined;
 
   constructor(options: DatastoreLogOptions) {
     this.#options = options;
-    const { shard, datastore, link, clock } = options;
+    const { shard, datastore, link, clock, keptAbove } = options;
     const { metadata, topology, engine } = datastore;
     this.store = chainStoreOf(shard, metadata, topology);
     this.hasReplica = hasReplicaOn(topology.placementOf(shard), nodeOf(link.member));
@@ -45,7 +47,8 @@ export class DatastoreLog implements ShardLog {
     this.#replicas = new StoredPositions({
       ...{ shard, link, clock },
       configuration: () => placedMembers(topology.members, topology.placementOf(shard)),
-      isNeeded: () => this.hasReplica && awaitsReplicas(topology.placementOf(shard)),
+      isNeeded: () => this.hasReplica && (keptAbove() < Infinity || awaitsReplicas(topology.placementOf(shard))),
+      reported: keptAbove,
     });
   }
 
@@ -58,9 +61,10 @@ export class DatastoreLog implements ShardLog {
     return this.#log?.chain().segments.at(-1)?.base ?? 1;
   }
 
-  /** The position up to which the log may be trimmed, whatever the nodes have on their disks. */
+  /** The position up to which the log may be trimmed, whatever the nodes have on their disks. All replicas share the log. */
   get trimLimit(): number {
-    return trimLimitOf(publishedOf(this.#options.datastore.topology.state, this.#options.shard));
+    const { datastore, shard } = this.#options;
+    return Math.min(trimLimitOf(publishedOf(datastore.topology.state, shard)), ...this.#replicas.ofOthers());
   }
 
   serves(member: MemberId): boolean {

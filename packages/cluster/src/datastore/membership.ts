@@ -7,8 +7,15 @@
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, clusterNodesMax, type Logger, QuipuError, sleep, withTimeout } from "@quipu/core";
 import { Controller, type ControllerContext } from "@quipu/shard";
-import { clusterLeaderOf, type EnterNode, enteredBy, memberOfNode, registeredAs } from "../topology/datastore-nodes.ts";
+import {
+  changeDatastoreNode,
+  type EnterNode,
+  enteredBy,
+  memberOfNode,
+  registeredAs,
+} from "../topology/datastore-nodes.ts";
 import { nodeNamed, type RegisteredNode } from "../topology/node-registry.ts";
+import { noWrites } from "../topology/state.ts";
 import type { Datastore } from "./datastore.ts";
 
 export interface MembershipSettings {
@@ -94,6 +101,7 @@ export class Membership {
     this.#loops = [
       every("membership", checkIntervalMs, () => this.#stayIn()),
       every("evictions", checkIntervalMs, () => this.#watchOthers()),
+      every("orphans", 10 * checkIntervalMs, () => this.#placeOrphans()),
       every("metadata checkpoints", 10 * checkIntervalMs, () => this.#checkpoint()),
     ];
   }
@@ -220,10 +228,16 @@ export class Membership {
     }
   }
 
+  async #placeOrphans(): Promise<void> {
+    const { topology } = this.#options.datastore;
+    const change = { type: "placeOrphans" } as const;
+    if (topology.clusterLeader !== this.member || changeDatastoreNode(topology.state, change) === noWrites) return;
+    await topology.change(change);
+  }
+
   async #checkpoint(): Promise<void> {
     const { metadata, topology } = this.#options.datastore;
-    const leader = clusterLeaderOf(topology.registry);
-    if (leader === undefined || memberOfNode(leader) !== this.member) return;
+    if (topology.clusterLeader !== this.member) return;
     if (metadata.recordsSinceCheckpoint >= this.#options.settings.checkpointRecords) await metadata.checkpoint();
   }
 }

@@ -5,6 +5,8 @@
  * - A log without members of its own (etcd, ZooKeeper, `local`) is trimmed up to what a majority and every live replica
  *   have stored.
  * - A leaving replica is removed once the remaining ones have the data.
+ *
+ * In a datastore the disks count for nothing. There a replica reports the position above which its node needs the log.
  */
 import { type Configuration, type MemberId, membersMax, membersOf, quorumIndex } from "@quipu/consensus";
 import { type Clock, lsn, type Lsn } from "@quipu/core";
@@ -17,6 +19,8 @@ export interface StoredPositionsOptions {
   readonly configuration: () => Configuration;
   /** True if trimming or a move currently depends on these reports. */
   readonly isNeeded: () => boolean;
+  /** Returns the position to report in place of the stored one. */
+  readonly reported?: () => number;
 }
 
 /** The parts of this node's replica that the reports need. */
@@ -103,9 +107,12 @@ export class StoredPositions {
 
   /** Returns the highest position that any other live member has durably stored. */
   elsewhere(): Lsn {
-    const nowMs = this.#options.clock.monotonicMs();
-    const alive = [...this.#others.values()].filter(({ heardMs }) => nowMs - heardMs <= aliveMs);
-    return lsn(Math.max(0, ...alive.map(({ upTo }) => upTo)));
+    return lsn(Math.max(0, ...this.ofOthers()));
+  }
+
+  /** Returns the positions that the other live members have reported. */
+  ofOthers(): readonly number[] {
+    return [...this.#others].flatMap(([member, { upTo }]) => (this.isAlive(member) ? upTo : []));
   }
 
   #heard(from: MemberId, upTo: number, isServing: boolean): void {
@@ -124,10 +131,9 @@ export class StoredPositions {
 
   /** Reports this replica's position immediately, without waiting for the next periodic report. */
   report(): void {
-    const { link, shard } = this.#options;
-    for (const peer of link.near()) {
-      link.send(peer, { type: "stored", shard, upTo: this.#storedUpTo, isServing: this.#isServing });
-    }
+    const { link, shard, reported } = this.#options;
+    const upTo = Math.min(reported?.() ?? this.#storedUpTo, Number.MAX_SAFE_INTEGER);
+    for (const peer of link.near()) link.send(peer, { type: "stored", shard, upTo, isServing: this.#isServing });
   }
 
   #later(): void {

@@ -126,7 +126,8 @@ export class ClusterNode {
     this.#shards?.mayDrop(shard, upTo) ?? this.#options.isArchived?.() !== true;
 
   async #startInDatastore(options: ClusterNodeOptions & DatastoreMember): Promise<void> {
-    const backend = new DatastoreBackend({ ...options, mayDrop: this.#mayDrop });
+    const keptAbove = (shard: number): number => this.#shards?.keptAbove(shard) ?? Infinity;
+    const backend = new DatastoreBackend({ ...options, mayDrop: this.#mayDrop, keptAbove });
     this.#backend = this.#datastore = backend;
     this.#opening = Promise.resolve(backend);
     await this.#serve(backend, await backend.opened);

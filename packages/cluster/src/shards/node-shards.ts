@@ -494,6 +494,12 @@ export class NodeShards implements ShardSet {
     this.#keptLogs.expectAgain(shard, position, this.#recordBytesOf(shard), this.#options.common.clock);
   }
 
+  /** Returns the position above which this node's readers need the log. Infinity if they have all that it has applied. */
+  keptAbove(shard: number): number {
+    const limit = this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard));
+    return limit < (this.#shards.get(shard)?.applied?.position ?? 0) ? limit : Infinity;
+  }
+
   #recordBytesOf(shard: number): number {
     return this.#shards.get(shard)?.applied?.recordBytes ?? 0;
   }

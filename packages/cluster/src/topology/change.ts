@@ -77,6 +77,7 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
     case "storeChain":
       return changeChain(state, change);
     case "enterNode":
+    case "placeOrphans":
     case "suspectNode":
     case "refuteSuspicion":
     case "evictNode":

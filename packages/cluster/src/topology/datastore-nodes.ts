@@ -33,6 +33,8 @@ export interface EnterNode extends Pick<NodeProcess, "generation" | "memoryBytes
 /** The changes of a member have no effect on a later process with its node number. */
 export type DatastoreNodeChange =
   | EnterNode
+  /** A node also gets room when its shards shrink or move. */
+  | { readonly type: "placeOrphans" }
   | { readonly type: "refuteSuspicion"; readonly member: MemberId }
   /** `suspicion` counts the suspicions of the member, from 1. */
   | { readonly type: "suspectNode"; readonly member: MemberId; readonly suspicion: number }
@@ -61,6 +63,7 @@ export function enteredBy(registry: NodeRegistry | undefined, request: EnterNode
 export function changeDatastoreNode(state: TopologyState, change: DatastoreNodeChange): TopologyWrites {
   const registry = state.registry ?? { nodes: [], nextNode: 1 };
   if (change.type === "enterNode") return withOrphansPlaced(state, enter(registry, change));
+  if (change.type === "placeOrphans") return withOrphansPlaced(state, noWrites);
   const node = registeredAs(registry, change.member);
   if (node?.process === undefined) return noWrites;
   const { process } = node;
@@ -70,7 +73,7 @@ export function changeDatastoreNode(state: TopologyState, change: DatastoreNodeC
       return withNode(registry, { ...node, process: { ...process, isSuspected: true, suspicions: change.suspicion } });
     case "refuteSuspicion":
       if (!process.isSuspected) return noWrites;
-      return withOrphansPlaced(state, withNode(registry, { ...node, process: { ...process, isSuspected: false } }));
+      return withNode(registry, { ...node, process: { ...process, isSuspected: false } });
     case "evictNode": {
       const isRefuted = !process.isSuspected || change.suspicion !== process.suspicions;
       if (change.suspicion !== undefined && isRefuted) return noWrites;
@@ -133,7 +136,6 @@ export function isOrphan({ phase, nodes }: Placement): boolean {
 
 /** Adds to `writes` a node for each orphan that fits on one. The node with the fewest shards comes first. */
 function withOrphansPlaced(before: TopologyState, writes: TopologyWrites): TopologyWrites {
-  if (writes === noWrites) return writes;
   const state = withWrites(before, writes);
   const shards = liveShards(state);
   const orphans = shards.filter((shard) => isOrphan(state.placementOf(shard)));
@@ -160,7 +162,7 @@ function withOrphansPlaced(before: TopologyState, writes: TopologyWrites): Topol
       target.shards += 1;
     }
   }
-  return { ...writes, placements };
+  return placements.size === 0 ? writes : { ...writes, placements };
 }
 
 function hasOrGets(placement: Placement, node: number): boolean {
