@@ -341,6 +341,19 @@ describe("the datastore", () => {
     expect(blobsOf(cluster, "metadata/")).toHaveLength(1);
   });
 
+  test("gets another checkpoint if enough was written during the last upload", async () => {
+    const publisher = { logBytesMin: 500, checkIntervalMs: 100 };
+    const cluster = new DatastoreCluster(1, { settings: { publisher } });
+    const release = holdUploads(cluster, 0);
+    await cluster.startEach(1);
+    while (published(cluster, 0).uploader === undefined) await cluster.count(1, "k");
+    await countTimes(cluster, 1, "k", 30);
+    const { appliedLsn } = cluster.host(1).up.machine;
+    release();
+    await cluster.run(1_000);
+    expect(published(cluster, 0).checkpoints.at(-1)?.position).toBeGreaterThanOrEqual(appliedLsn);
+  });
+
   test("gets checkpoints before they are due while it is nearly full, because only they free room", async () => {
     const cluster = new DatastoreCluster(1, { settings: {} });
     const room = { usedBytes: 0, bytesMax: 100 };

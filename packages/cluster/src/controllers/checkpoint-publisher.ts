@@ -49,8 +49,10 @@ interface Tracked {
   /** The shard's register at the last check, and the time since which it has had this value. */
   seen: Published | undefined;
   seenMs: number;
-  /** The bytes of records that the replica had applied when the newest checkpoint appeared. */
+  /** The bytes of records that the replica had applied when the upload of the newest checkpoint began. */
   recordBytesBefore: number;
+  /** The same for the latest upload, which may not be published yet. */
+  begun: { readonly upload: number; readonly recordBytes: number } | undefined;
   /** The last upload of this node. */
   ownUpload: number | undefined;
   /** The register for which the blobs were last collected. */
@@ -115,13 +117,16 @@ export class CheckpointPublisher {
     const { datastore, clock } = this.#options;
     const tracked = this.#tracked.get(replica) ?? {
       ...{ blobs: datastore.checkpointsOf(shard), seen: published, seenMs: clock.monotonicMs() },
-      ...{ recordBytesBefore: 0, ownUpload: undefined, collected: undefined },
+      ...{ recordBytesBefore: 0, begun: undefined, ownUpload: undefined, collected: undefined },
     };
     this.#tracked.set(replica, tracked);
     const recordBytes = replica.applied?.recordBytes ?? 0;
-    const isNew = published.checkpoints.at(-1)?.upload !== tracked.seen?.checkpoints.at(-1)?.upload;
+    const [newest, { begun }] = [published.checkpoints.at(-1)?.upload, tracked];
+    if (newest !== tracked.seen?.checkpoints.at(-1)?.upload)
+      tracked.recordBytesBefore = begun !== undefined && begun.upload === newest ? begun.recordBytes : recordBytes;
+    if (begun?.upload !== published.lastUpload) tracked.begun = { upload: published.lastUpload, recordBytes };
     // A replica that has started again counts from 0.
-    if (isNew || recordBytes < tracked.recordBytesBefore) tracked.recordBytesBefore = recordBytes;
+    tracked.recordBytesBefore = Math.min(tracked.recordBytesBefore, recordBytes);
     if (published !== tracked.seen) [tracked.seen, tracked.seenMs] = [published, clock.monotonicMs()];
     return tracked;
   }
@@ -156,6 +161,7 @@ export class CheckpointPublisher {
       if (replica.machine !== machine || machine.epoch !== epoch) return;
       const begun = publishedOf(await topology.change({ type: "beginUpload", ...own }), shard);
       if (begun.lastUpload !== upload || begun.uploader !== own.node) return;
+      tracked.begun = { upload, recordBytes: snapshot.recordBytesBefore };
       await tracked.blobs.write(upload, snapshot, begun.checkpoints.at(-1)?.upload, this.#closed.signal);
       // Its peers may have found meanwhile that this state is wrong.
       if (replica.machine !== machine || !replica.isServing) return;
