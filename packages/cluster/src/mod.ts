@@ -25,6 +25,7 @@ export {
   importCluster,
   type ImportOptions,
   replaceCluster,
+  requireRoom,
   type ShardStates,
 } from "./datastore/import.ts";
 export { storedEnd, storedRecords } from "./datastore/stored-logs.ts";

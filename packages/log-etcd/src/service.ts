@@ -77,6 +77,11 @@ class Service implements EtcdService {
     return this.#quota.room;
   }
 
+  async measureRoom(): Promise<void> {
+    await this.#isOurs();
+    await this.#quota.poll();
+  }
+
   /** A restored snapshot has another cluster id, and copied keys have other revisions. */
   async fingerprint(): Promise<string> {
     await this.#isOurs();

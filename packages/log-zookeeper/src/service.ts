@@ -109,6 +109,10 @@ class ZooKeeperService implements ExternalService {
     return usedBytes === undefined ? undefined : { usedBytes, bytesMax: this.#bytesMax };
   }
 
+  measureRoom(): Promise<void> {
+    return this.#usage.measure();
+  }
+
   /** A copy of a node is created by another transaction, at another time. */
   async fingerprint(): Promise<string> {
     const client = await this.#ready();

@@ -28,24 +28,28 @@ export class Usage {
 
   /** The result of the last measurement. Starts the next one if it is due. */
   get usedBytes(): number | undefined {
-    if (performance.now() >= this.#dueAtMs) void this.#measure();
+    if (performance.now() >= this.#dueAtMs) void this.#measureInBackground();
     return this.#usedBytes;
   }
 
-  async #measure(): Promise<void> {
+  async measure(): Promise<void> {
+    const client = await this.#client();
+    const { format, logs } = this.#layout;
+    const buckets = blobBuckets(this.#layout);
+    const [names = [], ...blobs] = await client.listLatest(format, [logs, ...buckets]);
+    const paths = blobs.flatMap((children = [], i) => children.map((child) => `${buckets[i]}/${child}`));
+    const sizes = await Promise.all([
+      ...paths.map(async (path) => [path, this.#sizes.get(path) ?? (await sizeOf(client, [path]))] as const),
+      ...names.map((name) => this.#measureLog(client, pathsOf(this.#layout, name))),
+    ]);
+    this.#sizes = new Map(sizes);
+    this.#usedBytes = Math.round(sizes.reduce((sum, [, bytes]) => sum + bytes, 0));
+  }
+
+  async #measureInBackground(): Promise<void> {
     this.#dueAtMs = Infinity;
     try {
-      const client = await this.#client();
-      const { format, logs } = this.#layout;
-      const buckets = blobBuckets(this.#layout);
-      const [names = [], ...blobs] = await client.listLatest(format, [logs, ...buckets]);
-      const paths = blobs.flatMap((children = [], i) => children.map((child) => `${buckets[i]}/${child}`));
-      const sizes = await Promise.all([
-        ...paths.map(async (path) => [path, this.#sizes.get(path) ?? (await sizeOf(client, [path]))] as const),
-        ...names.map((name) => this.#measureLog(client, pathsOf(this.#layout, name))),
-      ]);
-      this.#sizes = new Map(sizes);
-      this.#usedBytes = Math.round(sizes.reduce((sum, [, bytes]) => sum + bytes, 0));
+      await this.measure();
     } catch (error) {
       // The last result stays. The logs report an ensemble that is unreachable or damaged.
       if (!(error instanceof QuipuError)) throw error;

@@ -1,6 +1,5 @@
 /** What the service knows about its data as a whole: the size, and whether it is a copy. */
 import { lsn } from "@quipu/core";
-import type { ExternalService } from "@quipu/log";
 import { type LocalService, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { closeServices, newPrefix, openService } from "./harness.ts";
@@ -17,16 +16,12 @@ describe.skipIf(zooKeeperMissing() !== undefined)("zookeeper, the data as a whol
     const place = { endpoints: ensemble.endpoints, prefix: newPrefix() };
     const writer = openService(place);
     const reader = openService({ ...place, bytesMax: 5_000_000, measureIntervalMs: 0 });
-    const measured = async (): Promise<ExternalService["room"]> => {
-      const before = reader.room?.usedBytes;
-      while (reader.room?.usedBytes === before) await reader.listLogs();
-      return reader.room;
-    };
     await writer.createLog("a");
     const log = await writer.openLog("a");
     for (let i = 1; i <= 50; i++) await log.append(await log.head(), new Uint8Array(9_600), lsn(i + 1));
     await writer.blobs.put("chunk/1", new Uint8Array(99_600));
-    expect(await measured()).toEqual({ usedBytes: 600_000, bytesMax: 5_000_000 });
+    await reader.measureRoom?.();
+    expect(reader.room).toEqual({ usedBytes: 600_000, bytesMax: 5_000_000 });
     await log.trim(41, lsn(40));
     await writer.blobs.remove("chunk/1");
     while ((reader.room?.usedBytes ?? 0) > 100_000) await reader.listLogs();

@@ -304,9 +304,11 @@ async function* readParts(
   }
 }
 
-/** Reads chunks to their end, for the checks on the way. */
-export async function drain(chunks: Chunks): Promise<void> {
-  for (const each = chunks[Symbol.asyncIterator](); (await each.next()).done !== true;);
+/** Reads chunks to their end, for the checks on the way. Resolves to their size in bytes. */
+export async function drain(chunks: Chunks): Promise<number> {
+  let bytes = 0;
+  for await (const chunk of chunks) bytes += chunk.length;
+  return bytes;
 }
 
 /** Writes the parts of a new backup, and then its manifest. */
@@ -364,7 +366,7 @@ export class BackupWriter implements BackupSink {
 
   async write(name: string, chunks: Chunks): Promise<void> {
     // The halves of a split share files for a while.
-    if (this.#earlier.has(name) || partsNamed(this.#parts, name).length > 0) return await drain(chunks);
+    if (this.#earlier.has(name) || partsNamed(this.#parts, name).length > 0) return void (await drain(chunks));
     const prefix = `parts/${this.id}/${name}`;
     let part: PartWriter | undefined;
     let parts = 0;

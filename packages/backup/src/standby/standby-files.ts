@@ -52,8 +52,8 @@ export interface StandbyDirectory {
    * backup there, or into its datastore. `skip` is the amount by which ONLYUP counters jump ahead. `isComplete` is true in a planned switchover.
    */
   restore(backup: StoredBackup, skip: number, isComplete: boolean): Promise<RestoreReport>;
-  /** Rejects if {@link restore} could not store a cluster now. Absent if that goes into the data directory. */
-  checkTarget?(): Promise<void>;
+  /** Rejects if {@link restore} could not store a cluster of this size now. Absent if that goes into the data directory. */
+  checkTarget?(bytes: number): Promise<void>;
   /** Removes {@link standbyDirectory}, if it exists. A crash may undo that. */
   removeCopy(): Promise<void>;
 }
@@ -127,17 +127,22 @@ export class StandbyFiles {
     return (await this.#files.manifest(writer.id)).parts.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
-  /** Reads all files that a promotion would read. Rejects with BACKUP_CORRUPT if one is damaged. */
-  async verify(): Promise<void> {
+  /**
+   * Reads all files that a promotion would read, and resolves to their uncompressed size. Rejects with BACKUP_CORRUPT if
+   * one is damaged.
+   */
+  async verify(): Promise<number> {
     const stored = await this.stored();
-    if (stored === undefined) return;
+    if (stored === undefined) return 0;
     const known = stored.description.shards.map(({ shard }) => shard);
     const archived = [...(await archivedShards(this.#location.blobs)).values()].flatMap((shards) => [...shards]);
     const logs = [...new Set([...known, ...archived])].flatMap((shard) =>
       Array.from({ length: logPieces }, (_, piece) => logName(shard, piece)),
     );
     const states = stored.description.shards.flatMap((shard) => filesOf(shard).map(stateName));
-    for (const name of [...states, ...logs]) await drain(stored.read(name));
+    let bytes = 0;
+    for (const name of [...states, ...logs]) bytes += await drain(stored.read(name));
+    return bytes;
   }
 
   /** Advice for the operator in case a file is damaged. */

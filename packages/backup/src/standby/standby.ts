@@ -300,8 +300,8 @@ export class Standby {
 
   async #promote(follower: StandbyFollower, force: boolean): Promise<string> {
     const upToDateMs = this.#options.directory.location.clock.wallMs() - follower.lagMs;
-    await this.#options.directory.checkTarget?.();
-    await this.#verifyFiles();
+    const bytes = await this.#verifyFiles();
+    await this.#options.directory.checkTarget?.(bytes);
     const isAnswering = await this.#primary.serves(follower);
     await this.#requireFollowing(follower);
     if (isAnswering) await this.#moveHere(follower, force);
@@ -316,11 +316,11 @@ export class Standby {
 
   /**
    * Verifies the stored files, since a promotion reads them and not the memory. If it failed later, neither cluster
-   * would accept changes.
+   * would accept changes. Resolves to their size.
    */
-  async #verifyFiles(): Promise<void> {
+  async #verifyFiles(): Promise<number> {
     try {
-      await this.#files.verify();
+      return await this.#files.verify();
     } catch (error) {
       if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
       // Force a new copy. The cause may also be that a renewal removed a file while it was being read.

@@ -7,7 +7,7 @@ import type { ExternalService } from "@quipu/log";
 import { Controller, type ControllerMonitor, type WriteGate } from "@quipu/shard";
 import { type CounterMachine, shortageBits, shortageMs } from "@quipu/state";
 import { diskReserveBytes } from "@quipu/store";
-import { datastoreShareMax } from "./checkpoint-publisher.ts";
+import { datastoreShareMax } from "../datastore/datastore.ts";
 
 /** What the operating system reports, in bytes. */
 export interface MachineReadings {

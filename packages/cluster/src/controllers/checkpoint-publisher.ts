@@ -5,7 +5,7 @@
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { type BlobCheckpoints, Controller, type Shard } from "@quipu/shard";
-import type { Datastore } from "../datastore/datastore.ts";
+import { type Datastore, datastoreShareMax } from "../datastore/datastore.ts";
 import type { Published } from "../topology/published.ts";
 import { mayPublish, publishedOf, uploadsInUse } from "../topology/publishing.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
@@ -36,8 +36,6 @@ const defaultSettings: PublishingSettings = {
  */
 const ownLogShare = 1 / 8;
 const otherLogShare = 1 / 2;
-/** The share of a datastore's limit at which the data stops growing. The rest is for the log and for the next upload. */
-export const datastoreShareMax = 0.65;
 /** The pause between two checkpoints while the datastore is that full. Only they free the room of logs and deleted keys. */
 const fullPauseMs = 30_000;
 /** The time after which the leader takes over from a former one that is still uploading. */

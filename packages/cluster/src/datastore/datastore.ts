@@ -32,6 +32,8 @@ export interface DatastoreOptions {
   readonly engine?: Pick<ExternalEngineOptions, "settings" | "onDamage" | "onRewind" | "failpoint">;
 }
 
+/** The share of a datastore's limit at which the data stops growing. The rest is for the log and for the next upload. */
+export const datastoreShareMax = 0.65;
 /** The pause before retrying a datastore that does not answer. */
 const retryMs = 500;
 /** Nodes pass their batches on to each other, so polls are only the fallback. */

@@ -19,7 +19,7 @@ import type { PublishedCheckpoint } from "../topology/published.ts";
 import { publishedOf } from "../topology/publishing.ts";
 import { liveShards } from "../topology/state.ts";
 import { registersOf } from "../topology/stored-topology.ts";
-import { Datastore, type DatastoreOptions, untilAnswered } from "./datastore.ts";
+import { Datastore, type DatastoreOptions, datastoreShareMax, untilAnswered } from "./datastore.ts";
 import { defaultMembershipSettings } from "./membership.ts";
 import {
   adoptCommand,
@@ -126,10 +126,8 @@ export async function replaceCluster<States extends ShardStates>(
     await old.untilAnswered(() => requireStopped(old, options));
     const { state } = old.topology;
     const sizes = liveShards(state).map((shard) => publishedOf(state, shard).checkpoints.at(-1)?.bytes ?? 0);
-    requireRoom(
-      service,
-      sizes.reduce((sum, bytes) => sum + bytes, 0),
-    );
+    const bytes = sizes.reduce((sum, each) => sum + each, 0);
+    await old.untilAnswered(() => requireRoom(service, bytes, true));
     const claimed = await claim(options, found.secret === undefined, (present) => {
       if (present?.cluster === found.cluster) return { adopts };
       throw refuse(`another command is changing ${service.description}. Wait for it to end`);
@@ -196,7 +194,8 @@ async function fill(options: ImportOptions, root: Root, states: ShardStates): Pr
     invariant(manifest !== undefined, `I1: a cluster is imported without the state of shard ${shard}`);
     manifests.set(shard, manifest);
   }
-  requireRoom(service, bytesOf([...manifests.values()].flatMap((manifest) => filesOf(manifest))));
+  const bytes = bytesOf([...manifests.values()].flatMap((manifest) => filesOf(manifest)));
+  await untilAnswered(options, () => requireRoom(service, bytes, root.imported?.adopts !== undefined));
   await untilAnswered(options, () => service.createLog(metadataLogOf(root)));
   await withDatastore(options, root, async (datastore) => {
     for (const [shard, manifest] of manifests)
@@ -217,11 +216,21 @@ async function fill(options: ImportOptions, root: Root, states: ShardStates): Pr
   if (released.phase === "creating") await untilAnswered(options, () => completeRoot(service, released));
 }
 
-function requireRoom({ room, description, engine }: ExternalService, bytes: number): void {
-  if (room === undefined || room.usedBytes + bytes <= room.bytesMax) return;
-  const [needed, free] = [bytes, Math.max(0, room.bytesMax - room.usedBytes)].map((each) => Math.ceil(each / 2 ** 20));
-  const next = engine === "etcd" ? "Raise its quota, and set QUIPU_ETCD_QUOTA_MEBIBYTES to that" : "Use PostgreSQL";
-  throw refuse(`the data needs ${needed} MiB, and ${description} has room for ${free}. ${next}`);
+/**
+ * Rejects with INVALID_CONFIGURATION if a cluster with this much data could not grow in the datastore. A cluster that is
+ * being adopted is removed afterwards, so its successor may use the datastore's reserve meanwhile.
+ */
+export async function requireRoom(service: ExternalService, bytes: number, isAdoption = false): Promise<void> {
+  await service.measureRoom?.();
+  const { usedBytes = 0, bytesMax = Infinity } = service.room ?? {};
+  const freeBytes = Math.max(0, (isAdoption ? 1 : datastoreShareMax) * bytesMax - usedBytes);
+  if (bytes <= freeBytes) return;
+  const [needed, free] = [Math.ceil(bytes / 2 ** 20), Math.floor(freeBytes / 2 ** 20)];
+  const next =
+    service.engine === "etcd"
+      ? "Compact it, or raise its quota and set QUIPU_ETCD_QUOTA_MEBIBYTES to that"
+      : "Use PostgreSQL, or an own log";
+  throw refuse(`the data needs ${needed} MiB, and ${service.description} has room for ${free} MiB. ${next}`);
 }
 
 /** Publishes a shard's state as its first checkpoint, and lets its log begin above that. Idempotent. */

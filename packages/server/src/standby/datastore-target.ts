@@ -2,7 +2,7 @@
 import { mkdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { restoreStates, type StandbyDirectory } from "@quipu/backup";
-import { checkImport, importCluster, reserveImport } from "@quipu/cluster";
+import { checkImport, importCluster, requireRoom, reserveImport } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { type DatastoreAccess, withConnection } from "../backup/datastore-connection.ts";
@@ -35,13 +35,15 @@ export function datastoreTargetOf(
     (await withConnection(access, (connection) => checkImport(connection.service, standbyOf))) !== undefined;
   return {
     hasPromoted,
-    async checkTarget() {
-      const problem = await hasPromoted().then(
-        (isTaken) => (isTaken ? "another standby was promoted into it. Restart this one to join that" : undefined),
-        (error: unknown) => (error instanceof QuipuError ? error.message : Promise.reject(error as Error)),
-      );
-      if (problem !== undefined)
-        throw new QuipuError("CONFLICT", `this standby was not promoted, because of its datastore: ${problem}`);
+    async checkTarget(bytes) {
+      try {
+        if (await hasPromoted())
+          throw new QuipuError("CONFLICT", "another standby was promoted into it. Restart this one to join that");
+        await withConnection(access, (connection) => requireRoom(connection.service, bytes));
+      } catch (error) {
+        if (!(error instanceof QuipuError)) throw error;
+        throw new QuipuError("CONFLICT", `this standby was not promoted, because of its datastore: ${error.message}`);
+      }
       await withConnection(access, (connection) => reserveImport({ ...connection, standbyOf }));
     },
     async restore(backup, skip, isComplete) {

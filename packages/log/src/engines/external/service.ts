@@ -40,6 +40,8 @@ export interface ExternalService {
    * appends may fail. Undefined before the first measurement, and for a service without a known limit.
    */
   readonly room?: { readonly usedBytes: number; readonly bytesMax: number } | undefined;
+  /** Brings {@link ExternalService.room} up to date. Absent if the service has no known limit. */
+  measureRoom?(): Promise<void>;
   /**
    * Identifies this instance of the data. It stays the same across restarts, failovers and upgrades, and differs in a
    * logical copy, such as a restored dump. A copy of the servers' files has the fingerprint of the original.
