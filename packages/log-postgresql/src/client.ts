@@ -125,6 +125,7 @@ export class PostgresqlClient {
       const answer = await this.#attempt<Row>(server, send, Math.max(untilMs - clock.monotonicMs(), 1));
       if (answer.ok) return answer.rows;
       const { failure } = answer;
+      if (failure.code === "LOG_FULL") this.#options.onFull?.(failure.message);
       const isConflict = conflicts.includes(failure.state ?? "");
       // Each server has a pg_hba.conf and a certificate of its own.
       const isOfServer = failure.code === undefined || (refusesUser(failure) && this.#servers.length > 1);
