@@ -1,10 +1,8 @@
-/** Data enters and leaves a real PostgreSQL: by switchovers, a dump, a restore, and after the server went back in time. */
-import { execFile } from "node:child_process";
+/** Data enters and leaves each real datastore: by switchovers, a copy, a restore, and after the server went back in time. */
 import { writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
 import path from "node:path";
-import { promisify } from "node:util";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort } from "@quipu/platform/process/free-port";
 import { postgresMissing, startPostgres } from "@quipu/processes";
@@ -12,20 +10,25 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { fetchStatus } from "quipudb/admin/endpoint";
-import { type Client, connect } from "quipudb-client";
 import { expect, onTestFinished, test } from "vitest";
+import { admin, Books, Nodes, type Site, timeoutMs as timeout } from "./datastore-processes.ts";
+import { testInEach } from "./datastore-services.ts";
 
 const root = temporaryDirectory();
-const timeout = 60_000;
-const order = { idempotencyKey: "order 1" };
 let starts = 0;
 
-/** Starts a server in a new directory. */
-async function start(...flags: readonly string[]): Promise<ChildServer> {
+/** Prepares a server in a new directory. */
+async function prepare(flags: readonly string[], environment: Record<string, string> = {}): Promise<ChildServer> {
   const extraArguments = [...flags, "--peer-bind", "127.0.0.1", "--peer-port", String(await freePort())];
   const dataDirectory = path.join(root, `node-${++starts}`);
-  const server = await ChildServer.start({ dataDirectory, startTimeoutMs: timeout, extraArguments });
-  onTestFinished(async () => void (await server.stop("SIGKILL")));
+  const server = await ChildServer.prepare({ dataDirectory, startTimeoutMs: timeout, extraArguments, environment });
+  onTestFinished(async () => void (server.isRunning && (await server.stop("SIGKILL"))));
+  return server;
+}
+
+async function start(...flags: readonly string[]): Promise<ChildServer> {
+  const server = await prepare(flags);
+  await server.restart();
   return server;
 }
 
@@ -34,107 +37,112 @@ async function refusalOf(...flags: readonly string[]): Promise<string> {
 }
 
 async function succeed(...words: readonly string[]): Promise<string> {
-  const { code, stdout, stderr } = await runCli(words);
+  const { code, stdout, stderr } = await runCli(words, admin);
   expect(code, stderr).toBe(0);
   return stdout;
 }
 
 async function switchOver({ httpUrl }: ChildServer): Promise<void> {
   await succeed("cluster", "promote-standby", "--force", "--endpoint", httpUrl);
-  await expect.poll(async () => (await fetchStatus(httpUrl, {})).follows, { timeout }).toBeUndefined();
+  await expect.poll(async () => (await fetchStatus(httpUrl, admin)).follows, { timeout }).toBeUndefined();
 }
 
-async function clientOf(...servers: readonly ChildServer[]): Promise<Client> {
-  const addresses = servers.map(({ respPort }) => `127.0.0.1:${respPort}`).join();
-  const client = await connect(`quipu://${addresses}`, { requestTimeoutMs: timeout });
-  onTestFinished(() => client.close().catch(() => undefined));
-  return client;
+/** Prepares a server with an own log, and with the login and the settings of {@link Nodes}. */
+function withOwnLog(...flags: readonly string[]): Promise<ChildServer> {
+  return prepare([...flags, "--max-clients", "777"], { QUIPU_ADMIN_SECRET: admin.QUIPU_TOKEN });
 }
 
-/** Transfers between two shards until `work` has ended. Resolves to the number of transfers. */
-async function transferDuring(client: Client, work: () => Promise<unknown>): Promise<bigint> {
-  const load = { count: 0n, isOver: false };
-  const transfer = async (): Promise<void> => {
-    for (; !load.isOver; load.count++) {
-      await client.transaction((t) => [t.add("a", -1n), t.add("b", 1n)]);
-      await new Promise((resolve) => setTimeout(resolve, 10));
-    }
-  };
-  await Promise.all([transfer(), work().finally(() => (load.isOver = true))]);
-  return load.count;
+function siteOf({ url, httpUrl }: ChildServer): Site {
+  return { url, endpoint: httpUrl };
 }
 
-/** Checks the idempotency key and the sum, and resolves to the number of transfers and the last invoice number. */
-async function booksOf(server: ChildServer): Promise<{ transfers: bigint | null; invoice: bigint | null }> {
-  const client = await clientOf(server);
-  expect(await client.counter("stock").add(-3n, order)).toBe(-3n);
-  const [a, transfers, invoice] = await Promise.all(["a", "b", "invoice"].map((key) => client.counter(key).get()));
-  expect(a).toBe(-(transfers ?? 0n));
-  await client.close();
-  return { transfers: transfers ?? null, invoice: invoice ?? null };
-}
+testInEach("a cluster moves in by a switchover, and out by another, while clients write", async (service) => {
+  const url = service.urlOf("shop");
+  const own = await withOwnLog("--shards", "3");
+  await own.restart();
+  const nodes = await Nodes.create(url, 2, ["--standby-of", own.httpUrl]);
+  const back = await withOwnLog("--standby-of", nodes.server("n2").httpUrl);
+  const everywhere = `${nodes.url},127.0.0.1:${own.respPort},127.0.0.1:${back.respPort}`;
+  const books = await Books.open({ url: everywhere, endpoint: own.httpUrl });
+  await books.goOn();
 
-test.skipIf(postgresMissing() !== undefined)("into PostgreSQL and out of it", { timeout: 5 * timeout }, async () => {
-  const postgres = await startPostgres();
-  onTestFinished(() => postgres.stop());
-  const url = postgres.endpoints[0] as string;
-  const [drill, restored] = [url.replace(/postgres$/, "drill"), `${url}?schema=restored`];
-
-  // A switchover from an own log.
-  const own = await start("--shards", "2");
-  await RawConnection.askOnce(own.respPort, "Q.RULE", "SET", "invoice", "ONLYUP");
-  const flags = ["--standby-of", own.httpUrl, "--datastore", url];
-  const first = await start(...flags);
-  const client = await clientOf(own, first);
-  await client.counter("invoice").add(7n);
-  await client.counter("stock").add(-3n, order);
-  let transfers = await transferDuring(client, async () => {
-    await switchOver(first);
-  });
+  await switchOver(nodes.server("n1"));
+  await books.pause();
   await own.stop("SIGTERM");
-  expect(await booksOf(first)).toEqual({ transfers, invoice: 1_007n });
   expect(await refusalOf("--standby-of", "http://127.0.0.1:1", "--datastore", url)).toContain("already has cluster");
+  await nodes.lose("n1");
+  await nodes.start("n2");
+  expect((await nodes.untilReady("n2")).shards).toHaveLength(3);
 
-  // A dump under load, and a backup.
-  const least = transfers;
-  const copy = `psql -qc 'CREATE DATABASE drill' ${url} && pg_dump --schema quipu ${url} | psql -q ${drill}`;
-  transfers += await transferDuring(client, () => promisify(execFile)("sh", ["-c", copy]));
-  await succeed("backup", "create", "--endpoint", first.httpUrl, "--to", path.join(root, "backups"));
-  expect(await refusalOf("--datastore", drill)).toContain("quipu datastore adopt");
+  books.resume();
+  await back.restart();
+  await switchOver(back);
+  await books.check(siteOf(back));
+
+  // A node that starts later, with the flags of the first one, accepts no change.
+  await Promise.all([nodes.server("n2"), back].map((server) => server.stop("SIGTERM")));
+  await nodes.start("n1");
+  const late = await RawConnection.open(nodes.server("n1").respPort);
+  onTestFinished(() => late.close());
+  await late.ask("AUTH", admin.QUIPU_TOKEN);
+  expect(await late.ask("INCR", "orders")).toMatchObject({ text: expect.stringContaining("READONLY") });
+});
+
+testInEach("a copy that was taken under load is adopted, and a backup is restored", async (service) => {
+  const [url, backups] = [service.urlOf("shop"), path.join(root, `backups-${++starts}`)];
+  const nodes = await Nodes.create(url, 2, ["--shards", "3"]);
+  const client = await nodes.connect();
+  await client.setRule("kept:invoice", { onlyUp: true });
+  await client.counter("kept:invoice").add(7n);
+  await nodes.start("n2");
+  const books = await Books.open(nodes);
+  // The copy then has shards with a checkpoint, and shards that have only their logs.
+  await nodes.ask({ type: "splitShard", shard: 1, slots: null });
+  await books.goOn();
+  const since = books.acknowledged;
+  const copy = await service.copy();
+  await succeed("backup", "create", "--endpoint", nodes.endpoint, "--to", backups);
+  await books.pause();
+  const { lineage } = await nodes.status();
+  const check = async (datastore: string): Promise<void> => {
+    const successor = await Nodes.create(datastore, 1, []);
+    expect((await successor.untilReady("n1")).shards).toHaveLength(4);
+    expect((await successor.status()).lineage?.id).not.toBe(lineage?.id);
+    expect(await (await successor.connect()).counter("kept:invoice").get()).toBe(1_007n);
+    await books.checkCopy(successor, since);
+  };
+
+  const drill = copy.urlOf("shop");
+  if (copy.hasSameFingerprint !== true) expect(await refusalOf("--datastore", drill)).toContain("datastore adopt");
   const [refused, adopted] = await Promise.all(
     [url, drill].map((each) => runCli(["datastore", "adopt", "--datastore", each])),
   );
   expect(refused?.stderr).toContain("stop these nodes");
   expect(adopted?.stdout, adopted?.stderr).toContain("now has the new cluster");
-  const onDump = await start("--datastore", drill);
-  const dumped = await booksOf(onDump);
-  expect(dumped).toEqual({
-    transfers: expect.toSatisfy((count) => count >= least && count <= transfers),
-    invoice: 2_007n,
-  });
-  await onDump.stop("SIGKILL");
-  const restore = ["restore", "--from", path.join(root, "backups"), "--datastore"];
-  expect((await runCli([...restore, url])).stderr).toContain("Choose an empty schema");
-  await succeed(...restore, restored);
-  const onRestored = await start("--datastore", restored);
-  expect(await booksOf(onRestored)).toEqual({ transfers, invoice: 2_007n });
+  await check(drill);
 
-  // A switchover back to an own log. A node that starts later, with the flags of the first one, accepts no change.
-  const back = await start("--standby-of", first.httpUrl);
-  await switchOver(back);
-  expect((await booksOf(back)).transfers).toBe(transfers);
-  await Promise.all([first, back].map((server) => server.stop("SIGTERM")));
-  const late = await start(...flags);
-  expect(JSON.stringify(await RawConnection.askOnce(late.respPort, "INCR", "b").catch(String))).toContain("READONLY");
-  await late.stop("SIGKILL");
+  const restore = ["restore", "--from", backups, "--datastore"];
+  expect((await runCli([...restore, url])).stderr).toContain("Choose an empty");
+  await succeed(...restore, service.urlOf("restored"));
+  await check(service.urlOf("restored"));
 
-  // The server goes back in time under a running node.
-  const last = await clientOf(onRestored);
-  await postgres.goBackAfter(async () => void (await last.counter("invoice").add(1n)));
-  await expect.poll(() => onRestored.isRunning, { timeout }).toBe(false);
-  expect(await refusalOf("--datastore", restored)).toContain("went back in time");
-  await succeed("datastore", "adopt", "--datastore", restored);
-  expect(await booksOf(await start("--datastore", restored))).toEqual({ transfers, invoice: 3_007n });
+  // Nothing of this has touched the original.
+  books.resume();
+  await books.check();
+});
+
+testInEach("a node ends if the server goes back in time, and none starts until it is adopted", async (service) => {
+  const flags = ["--datastore", service.urlOf("shop")];
+  const witness = await start(...flags, "--shards", "2");
+  const ask = (...words: readonly string[]): Promise<unknown> => RawConnection.askOnce(witness.respPort, ...words);
+  await ask("Q.RULE", "SET", "invoice", "ONLYUP");
+  expect(await ask("INCRBY", "invoice", "7")).toBe(7);
+  await service.servers.goBackAfter(() => expect.poll(() => ask("INCR", "invoice"), { timeout }).toBeTypeOf("number"));
+  await expect.poll(() => witness.isRunning && witness.log, { timeout }).toBe(false);
+  expect(await witness.exited).toMatchObject({ code: 1, stderr: expect.stringContaining("went back in time") });
+  expect(await refusalOf(...flags)).toMatch(/went back in time.*run quipu datastore adopt/);
+  await succeed("datastore", "adopt", ...flags);
+  expect(await RawConnection.askOnce((await start(...flags)).respPort, "INCR", "invoice")).toBe(1_008);
 });
 
 test.skipIf(postgresMissing() !== undefined)("a physical copy calls no webhook", { timeout: 3 * timeout }, async () => {

@@ -1,14 +1,10 @@
-/** The nodes of a cluster in a real PostgreSQL come and go under load, and so does the database. Callers see no error. */
-import { type Postgres, postgresMissing, type PostgresOptions, startPostgres } from "@quipu/processes";
+/** The nodes of a cluster in a real datastore come and go under load, and so does the database. Callers see no error. */
+import { postgresMissing, startPostgres } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { admin, Books, Nodes, timeoutMs, warningsOf } from "./datastore-processes.ts";
-
-async function started(options?: PostgresOptions): Promise<Postgres> {
-  const postgres = await startPostgres(options);
-  onTestFinished(() => postgres.stop());
-  return postgres;
-}
+import { testInEach, untilTestEnds } from "./datastore-services.ts";
 
 /** Starts n1 and n2 with three shards, and the load. */
 async function twoNodes(url: string, places: number): Promise<{ readonly nodes: Nodes; readonly books: Books }> {
@@ -20,9 +16,43 @@ async function twoNodes(url: string, places: number): Promise<{ readonly nodes: 
   return { nodes, books };
 }
 
+testInEach("either of two nodes may die, and a node that wakes after it was replaced rejoins", async (service) => {
+  const { nodes, books } = await twoNodes(service.urlOf("shop"), 5);
+  // First the younger node, and then the older one, which leads the cluster.
+  await nodes.lose("n2");
+  await books.goOn();
+  await nodes.start("n3");
+  await nodes.until((cluster) => cluster.nodes.some(({ name, isReady }) => name === "n3" && isReady));
+  await nodes.lose("n1");
+  await books.goOn();
+  await nodes.start("n4");
+  await nodes.untilReady("n3", "n4");
+
+  const paused = nodes.server("n3");
+  const [{ pid }, { node }] = [paused, await nodes.status("n3")];
+  const connection = await RawConnection.open(paused.respPort);
+  onTestFinished(() => connection.close());
+  await connection.ask("AUTH", admin.QUIPU_TOKEN);
+  expect(await connection.ask("SET", "kept:price", "1")).toBe("OK");
+  paused.signal("SIGSTOP");
+  await nodes.start("n5");
+  await nodes.untilReady("n4", "n5");
+  await (await nodes.connect()).counter("kept:price").set(2n);
+  await books.goOn();
+  // This request is the first thing that the node sees. It may refuse it, but must not answer from its old state.
+  const price = connection.ask("GET", "kept:price").catch(() => undefined);
+  paused.signal("SIGCONT");
+  expect(await price).not.toBe("1");
+  await nodes.untilReady("n4", "n5", "n3");
+  expect(paused).toMatchObject({ pid, isRunning: true, log: expect.stringContaining("rejoins its cluster") });
+  expect((await nodes.status("n3")).node).not.toBe(node);
+  for (const name of ["n4", "n5"]) expect(await nodes.server(name).stop("SIGTERM")).toMatchObject({ code: 0 });
+  await books.check();
+});
+
 describe.skipIf(postgresMissing() !== undefined)("a cluster in PostgreSQL", { timeout: 4 * timeoutMs }, () => {
   test("goes on while all its nodes are replaced, and none of them warns", async () => {
-    const { nodes, books } = await twoNodes((await started()).endpoints[0] ?? "", 4);
+    const { nodes, books } = await twoNodes((await untilTestEnds(startPostgres())).endpoints[0] ?? "", 4);
     for (const [old, next] of [
       ["n1", "n3"],
       ["n2", "n4"],
@@ -38,33 +68,8 @@ describe.skipIf(postgresMissing() !== undefined)("a cluster in PostgreSQL", { ti
     expect(["n1", "n2", "n3", "n4"].flatMap((name) => warningsOf(nodes.server(name)))).toEqual([]);
   });
 
-  test("survives the death of either of two nodes, and a node that wakes after its eviction rejoins", async () => {
-    const { nodes, books } = await twoNodes((await started()).endpoints[0] ?? "", 4);
-    // First the younger node, and then the older one, which leads the cluster.
-    await nodes.lose("n2");
-    await books.goOn();
-    await nodes.start("n3");
-    await nodes.until((cluster) => cluster.nodes.some(({ name, isReady }) => name === "n3" && isReady));
-    await nodes.lose("n1");
-    await books.goOn();
-    await nodes.start("n4");
-    await nodes.untilReady("n3", "n4");
-
-    const paused = nodes.server("n3");
-    const [{ pid }, { node }] = [paused, await nodes.status("n3")];
-    paused.signal("SIGSTOP");
-    await nodes.untilReady("n4");
-    await books.goOn();
-    paused.signal("SIGCONT");
-    await nodes.untilReady("n4", "n3");
-    expect(paused).toMatchObject({ pid, isRunning: true, log: expect.stringContaining("rejoins its cluster") });
-    expect((await nodes.status("n3")).node).not.toBe(node);
-    expect(await nodes.server("n4").stop("SIGTERM")).toMatchObject({ code: 0 });
-    await books.check();
-  });
-
   test("waits while the database is away, evicts nobody, and goes on with its promoted standby", async () => {
-    const postgres = await started({ hasReplica: true });
+    const postgres = await untilTestEnds(startPostgres({ hasReplica: true }));
     const hosts = postgres.endpoints.map((each) => new URL(each).host);
     const { nodes, books } = await twoNodes(`postgres://postgres@${hosts.join(",")}/postgres`, 2);
     const members = async (): Promise<unknown> =>

@@ -13,8 +13,20 @@ export const timeoutMs = 60_000;
 export const admin = { QUIPU_TOKEN: "the-token-of-the-admin-of-this-test" };
 const hourMs = 3_600_000;
 
+/** The addresses of a cluster: for the SDK, and for HTTP. */
+export interface Site {
+  readonly url: string;
+  readonly endpoint: string;
+}
+
+async function connectTo({ url }: Site, login = `:${admin.QUIPU_TOKEN}`): Promise<Client> {
+  const client = await connect(url.replace("//", `//${login}@`), { requestTimeoutMs: timeoutMs });
+  onTestFinished(() => client.close());
+  return client;
+}
+
 /** The places of the nodes n1, n2 and so on. Clients know all of them, whether a node runs there or not. */
-export class Nodes {
+export class Nodes implements Site {
   readonly #cluster: LocalCluster;
 
   private constructor(cluster: LocalCluster) {
@@ -56,10 +68,12 @@ export class Nodes {
     for (const name of names) rmSync(this.#cluster.node(name).dataDirectory, { recursive: true });
   }
 
-  async connect(login = `:${admin.QUIPU_TOKEN}`): Promise<Client> {
-    const client = await connect(this.#cluster.url.replace("//", `//${login}@`), { requestTimeoutMs: timeoutMs });
-    onTestFinished(() => client.close());
-    return client;
+  connect(): Promise<Client> {
+    return connectTo(this);
+  }
+
+  get url(): string {
+    return this.#cluster.url;
   }
 
   /** The HTTP address of the first node that runs. */
@@ -102,16 +116,27 @@ export function warningsOf({ log }: ChildServer): readonly string[] {
 
 const accounts = 40;
 
+/** What clients had been told at one moment. */
+interface Acknowledged {
+  readonly ledger: ReadonlyMap<string, bigint>;
+  /** The reply to each order, by its idempotency key. */
+  readonly orders: ReadonlyMap<string, bigint>;
+}
+
+async function repeatOrders(client: Client, { orders }: Acknowledged): Promise<void> {
+  const order = (idempotencyKey: string): Promise<bigint> => client.counter("orders").add(1n, { idempotencyKey });
+  expect(await Promise.all([...orders.keys()].map(order))).toEqual([...orders.values()]);
+}
+
 /**
  * Changes counters all the time, in each way that a shop does, and notes each acknowledged change in a ledger. The SDK
  * retries by itself, so any error is a fault.
  */
 export class Books {
-  readonly #nodes: Nodes;
+  readonly #site: Site;
   readonly #client: Client;
   readonly #random = new SeededRandom(1);
   readonly #ledger = new Map<string, bigint>();
-  /** The reply to each order, by its idempotency key. */
   readonly #orders = new Map<string, bigint>();
   readonly #failures: string[] = [];
   /** The number of calls that each caller has completed. */
@@ -120,17 +145,21 @@ export class Books {
   #kept: { readonly token: string; readonly lock: Lock | null } | undefined;
   #isStopped = false;
 
-  private constructor(nodes: Nodes, client: Client) {
-    this.#nodes = nodes;
+  private constructor(site: Site, client: Client) {
+    this.#site = site;
     this.#client = client;
   }
 
-  static async open(nodes: Nodes): Promise<Books> {
-    const books = new Books(nodes, await nodes.connect());
+  static async open(site: Site): Promise<Books> {
+    const books = new Books(site, await connectTo(site));
     onTestFinished(() => void (books.#isStopped = true));
     await books.#storeOneOfEach();
-    books.#run();
+    books.resume();
     return books;
+  }
+
+  get acknowledged(): Acknowledged {
+    return { ledger: new Map(this.#ledger), orders: new Map(this.#orders) };
   }
 
   /** Resolves when each caller has completed a call that began after now. */
@@ -141,19 +170,42 @@ export class Books {
     expect(this.#failures).toEqual([]);
   }
 
-  /** Stops the load, and compares the cluster with the books. */
-  async check(): Promise<void> {
+  /** Stops the load, until {@link resume}. */
+  async pause(): Promise<void> {
     await this.goOn();
     this.#isStopped = true;
     await Promise.all(this.#callers);
     expect(this.#failures).toEqual([]);
+  }
+
+  /** Stops the load, and compares the cluster with the books. `site` is where it has moved. */
+  async check(site = this.#site): Promise<void> {
+    await this.pause();
     const client = this.#client;
-    const order = (idempotencyKey: string): Promise<bigint> => client.counter("orders").add(1n, { idempotencyKey });
-    expect(await Promise.all([...this.#orders.keys()].map(order))).toEqual([...this.#orders.values()]);
+    await repeatOrders(client, this.acknowledged);
     const found = new Map<string, bigint | null>();
     for await (const { key, value } of client.list({ prefix: "" })) if (!key.startsWith("kept:")) found.set(key, value);
     expect(found).toEqual(this.#ledger);
-    await this.#checkOneOfEach();
+    expect(await client.lock("job")).toBeNull();
+    await this.#kept?.lock?.release();
+    await this.#checkOneOfEach(site, client);
+  }
+
+  /** Checks that a copy shows one moment between `since` and now. The load must be paused. */
+  async checkCopy(site: Site, since: Acknowledged): Promise<void> {
+    const client = await connectTo(site);
+    await repeatOrders(client, since);
+    // Unlike a listing, a read waits for the open transactions that create its key.
+    const read = async (key: string) => ({ key, value: (await client.counter(key).get()) ?? 0n });
+    const values = await Promise.all([...this.#ledger.keys()].map(read));
+    // Each counter moves in one direction only.
+    const isBetween = (key: string, value: bigint): boolean =>
+      (value - (since.ledger.get(key) ?? 0n)) * ((this.#ledger.get(key) ?? 0n) - value) >= 0n;
+    expect(values.filter(({ key, value }) => !isBetween(key, value))).toEqual([]);
+    for (const pair of [/^(buyer|seller):/, /^(credit|usage):/])
+      expect(values.reduce((sum, { key, value }) => (pair.test(key) ? sum + value : sum), 0n)).toBe(0n);
+    await this.#checkOneOfEach(site, client);
+    await client.close();
   }
 
   async #storeOneOfEach(): Promise<void> {
@@ -163,26 +215,26 @@ export class Books {
     await client.hold({ "kept:seats": -3n }, { id: "kept:basket", forMs: hourMs });
     await client.counter("kept:credit").grant("welcome", 500n, { expiresAtMs: Date.now() + hourMs });
     const rights = { read: [], write: ["kept:"], rules: [], isAdmin: false };
-    const user = await requestDocument(this.#nodes.endpoint, "PUT", "/v1/users/shop", admin, rights);
+    const user = await requestDocument(this.#site.endpoint, "PUT", "/v1/users/shop", admin, rights);
     this.#kept = { ...(user as { token: string }), lock: await client.lock("job", { forMs: hourMs }) };
   }
 
-  async #checkOneOfEach(): Promise<void> {
-    const [client, { token, lock } = {}] = [this.#client, this.#kept];
-    const shop = await this.#nodes.connect(`shop:${token}`);
+  async #checkOneOfEach(site: Site, client: Client): Promise<void> {
+    const { token, lock } = this.#kept ?? {};
+    const shop = await connectTo(site, `shop:${token}`);
     await expect(shop.counter("orders").get()).rejects.toMatchObject({ code: "NOT_PERMITTED" });
     await expect(shop.counter("kept:seats").add(-8n)).rejects.toMatchObject({ code: "OUT_OF_BOUNDS" });
     expect(await shop.heldAs("kept:basket").settle()).toMatchObject({ isLate: false, values: [7n] });
     await client.counter("kept:credit").grant("welcome", 500n, { expiresAtMs: Date.now() + hourMs });
     expect(await client.counter("kept:credit").get()).toBe(500n);
-    expect(await client.lock("job")).toBeNull();
-    await lock?.release();
+    await shop.close();
     await using next = await client.lock("job");
     expect(next?.token).toBeGreaterThan(lock?.token as bigint);
-    expect((await this.#nodes.status()).settings?.values).toMatchObject({ "max-clients": "777" });
+    expect((await fetchStatus(site.endpoint, admin)).settings?.values).toMatchObject({ "max-clients": "777" });
   }
 
-  #run(): void {
+  resume(): void {
+    this.#isStopped = false;
     const client = this.#client;
     const any = (kind: string): string => `${kind}:${this.#random.below(accounts)}`;
     const add = async (): Promise<void> => {

@@ -4,7 +4,6 @@ import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts, type Postgres, postgresMissing, ServerProcess, startPostgres } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
-import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import pg from "pg";
@@ -158,20 +157,5 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     await untilSaid(server, /is ready/);
     await sql("DELETE FROM running.logs WHERE log NOT LIKE 'metadata%'");
     expect((await server.exited).stderr).toMatch(/\[LOG_CORRUPT\]/);
-  });
-
-  test("ends if the database goes back in time, and no new node starts there until it is adopted", async () => {
-    expect(await count(start(inSchema("past")))).toBe(1);
-    let witness: ServerProcess | undefined;
-    await postgres.goBackAfter(async () => {
-      witness = start(inSchema("past"));
-      await untilSaid(witness, /is ready/);
-      expect(await RawConnection.askOnce(ports[0] as number, "INCRBY", "visits", "100")).toBe(101);
-    });
-    await expect.poll(() => witness?.isRunning, { timeout: timeoutMs }).toBe(false);
-    expect(await witness?.exited).toMatchObject({ code: 1, stderr: expect.stringContaining("went back in time") });
-    await expectRefusal(start(inSchema("past")), /went back in time.*run quipu datastore adopt/);
-    expect(await runCli(["datastore", "adopt", ...inSchema("past")])).toMatchObject({ code: 0 });
-    expect(await count(start(inSchema("past")))).toBe(2);
   });
 });

@@ -1,6 +1,8 @@
 /** Starts Debian's etcd on this machine. Every write is synced by a majority of its members. */
+import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
 import path from "node:path";
+import { promisify } from "node:util";
 import { freePorts } from "@quipu/platform/process/free-port";
 import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 import { accepts } from "./ask.ts";
@@ -13,13 +15,17 @@ export interface EtcdOptions {
   readonly arguments?: readonly string[];
   /** Certificate files, for client connections only; the certificates must be for `127.0.0.1` and `localhost`. */
   readonly tls?: { readonly caFile: string; readonly certFile: string; readonly keyFile: string };
+  /** The endpoint of a running etcd. The members begin with a snapshot of its data. */
+  readonly copyOf?: string | undefined;
 }
 
 const program = "/usr/bin/etcd";
+const etcdctl = "/usr/bin/etcdctl";
+const run = promisify(execFile);
 
 /** Undefined if etcd is installed, otherwise a message. Throws under CI, where it is required. */
 export function etcdMissing(): string | undefined {
-  return missing("etcd", [program]);
+  return missing("etcd", [program, etcdctl]);
 }
 
 /**
@@ -41,6 +47,16 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<LocalService
   const clientPorts = ports.slice(0, members);
   const endpoints = clientPorts.map((port) => `${tls === undefined ? "http" : "https"}://127.0.0.1:${port}`);
   const peers = ports.slice(members).map((port) => `http://127.0.0.1:${port}`);
+  const identityOf = (member: number): readonly string[] => [
+    ...["--name", `e${member}`, "--data-dir", path.join(directory.path, `e${member}`)],
+    ...["--initial-advertise-peer-urls", peers[member] ?? "", "--initial-cluster-token", directory.path],
+    ...["--initial-cluster", peers.map((url, at) => `e${at}=${url}`).join(",")],
+  ];
+  if (options.copyOf !== undefined) {
+    const snapshot = path.join(directory.path, "snapshot");
+    await run(etcdctl, ["--endpoints", options.copyOf, "snapshot", "save", snapshot]);
+    for (const member of peers.keys()) await run(etcdctl, ["snapshot", "restore", snapshot, ...identityOf(member)]);
+  }
   return LocalService.start({
     name: members === 1 ? "etcd" : `etcd, ${members} nodes`,
     ports: clientPorts,
@@ -50,11 +66,9 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<LocalService
       name: `etcd ${member + 1}`,
       program,
       arguments: [
-        ...["--name", `e${member}`, "--data-dir", path.join(directory.path, `e${member}`)],
+        ...identityOf(member),
         ...["--listen-client-urls", endpoints[member] ?? "", "--advertise-client-urls", endpoints[member] ?? ""],
-        ...["--listen-peer-urls", peers[member] ?? "", "--initial-advertise-peer-urls", peers[member] ?? ""],
-        ...["--initial-cluster", peers.map((url, at) => `e${at}=${url}`).join(",")],
-        ...["--initial-cluster-state", "new", "--initial-cluster-token", directory.path],
+        ...["--listen-peer-urls", peers[member] ?? "", "--initial-cluster-state", "new"],
         ...["--logger", "zap", "--log-level", "error"],
         ...(tls === undefined ? [] : ["--trusted-ca-file", tls.caFile, "--client-cert-auth"]),
         ...(tls === undefined ? [] : ["--cert-file", tls.certFile, "--key-file", tls.keyFile]),

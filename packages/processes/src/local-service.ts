@@ -1,4 +1,5 @@
 /** Several servers of one service on this machine, which can be killed, paused and restarted one by one. */
+import { cp, rename, rm } from "node:fs/promises";
 import { type ProcessOptions, ServerProcess } from "@quipu/platform/process/server-process";
 import type { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
 
@@ -104,6 +105,23 @@ export class LocalService {
 
   resume(member: number): void {
     this.#running.get(member)?.signal("SIGCONT");
+  }
+
+  /** Runs `meanwhile`, and then puts the files of all members back to the state that they had before. */
+  async goBackAfter(meanwhile: () => Promise<void>): Promise<void> {
+    const copy = `${this.directory}-copy`;
+    const whileDown = async (work: () => Promise<void>): Promise<void> => {
+      await Promise.all(this.#options.members.map((_, member) => this.kill(member)));
+      await work();
+      await this.restore();
+    };
+    try {
+      await whileDown(() => cp(this.directory, copy, { recursive: true }));
+      await meanwhile();
+      await whileDown(() => rm(this.directory, { recursive: true }).then(() => rename(copy, this.directory)));
+    } finally {
+      await rm(copy, { recursive: true, force: true });
+    }
   }
 
   /** Ends all members and removes their data. */

@@ -14,6 +14,7 @@ export {
   type Postgres,
   postgresMissing,
   type PostgresOptions,
+  smallDiskMissing,
   startPgBouncer,
   startPostgres,
 } from "./postgres.ts";

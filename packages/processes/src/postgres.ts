@@ -4,7 +4,7 @@
  */
 import { execFile } from "node:child_process";
 import { existsSync, readdirSync, realpathSync } from "node:fs";
-import { chown, cp, mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { chown, cp, readFile, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { freePort, freePorts } from "@quipu/platform/process/free-port";
@@ -22,6 +22,8 @@ export interface PostgresOptions {
   readonly access?: readonly string[];
   /** Additional settings, for example `max_prepared_transactions=2`. */
   readonly settings?: readonly string[];
+  /** Gives the servers a file system of this size, in memory. See {@link smallDiskMissing}. */
+  readonly diskMebibytes?: number;
 }
 
 export interface Postgres {
@@ -40,6 +42,8 @@ export interface Postgres {
   promote(): Promise<void>;
   /** Runs `meanwhile`, and then puts the primary back to the state that it had before, as a restored backup does. */
   goBackAfter(meanwhile: () => Promise<void>): Promise<void>;
+  /** Takes all free space of the file system of `diskMebibytes`. Resolves to a function that gives it back. */
+  fillDisk(): Promise<() => Promise<void>>;
   /** Ends every process and removes the data. */
   stop(): Promise<void>;
 }
@@ -74,6 +78,17 @@ const pgBouncer = "/usr/sbin/pgbouncer";
 /** A reason to skip a test; undefined if PgBouncer is installed. */
 export function pgBouncerMissing(): string | undefined {
   return findProgram(pgBouncer) === undefined ? "PgBouncer is not installed" : undefined;
+}
+
+const ownMounts = ["/usr/bin/unshare", "--map-root-user", "--mount"];
+
+/** A reason to skip a test; undefined if the user of PostgreSQL may mount a file system. */
+export async function smallDiskMissing(): Promise<string | undefined> {
+  const [program, ...rest] = [...(await findOwner()).prefix, ...ownMounts, "true"];
+  return await run(program, rest).then(
+    () => undefined,
+    () => "user namespaces are not allowed",
+  );
 }
 
 /** The system user that runs the servers and owns their files. */
@@ -116,6 +131,8 @@ class Servers implements Postgres {
   readonly #ports: readonly number[];
   readonly #directory = new TemporaryDirectory("postgres");
   readonly #running: Map<number, ServerProcess> = new Map();
+  /** The process that alone has the small file system mounted, so that it is gone with that process. */
+  #mounter: ServerProcess | undefined;
 
   constructor(options: PostgresOptions, owner: Owner, ports: readonly number[]) {
     const { hasReplica = false } = options;
@@ -129,11 +146,8 @@ class Servers implements Postgres {
 
   async create(): Promise<void> {
     await chown(this.#directory.path, this.#owner.user, this.#owner.group);
+    if (this.#options.diskMebibytes !== undefined) await this.#mount(this.#options.diskMebibytes);
     const [primary, replica] = [this.#dataOf(0), this.#dataOf(1)];
-    for (const data of [primary, replica]) {
-      await mkdir(data, { mode: 0o700 });
-      await this.#give(data);
-    }
     await this.#run("initdb", ["-D", primary, "-U", "postgres", "-A", "trust", "--no-sync"]);
     await this.#configure(primary);
     await this.restart(0);
@@ -192,10 +206,31 @@ class Servers implements Postgres {
     await this.restart(0);
   }
 
+  async fillDisk(): Promise<() => Promise<void>> {
+    const filler = join(this.#disk, "filler");
+    const command = `head -c ${this.#options.diskMebibytes}M /dev/zero >"$0" || true`;
+    const [program, ...rest] = [...this.#owner.prefix, "/bin/sh", "-c", command, filler];
+    await run(program, rest);
+    return () => rm(filler);
+  }
+
   async stop(): Promise<void> {
     // Not SIGKILL, which would leave its shared memory.
     await Promise.all([...this.#running.values()].map((server) => server.stop("SIGQUIT")));
+    await this.#mounter?.stop("SIGKILL");
     this.#directory.remove();
+  }
+
+  async #mount(mebibytes: number): Promise<void> {
+    const script = `mount -t tmpfs -o size=${mebibytes}m tmpfs "$0" && echo mounted && exec sleep infinity`;
+    const [program, ...rest] = [...this.#owner.prefix, ...ownMounts, "/bin/sh", "-c", script];
+    const mounter = new ServerProcess({ name: "mount", program, arguments: [...rest, this.#directory.path] });
+    this.#mounter = mounter;
+    await mounter.untilReady(() => mounter.stdout !== "", startTimeoutMs);
+  }
+
+  get #disk(): string {
+    return join(this.#mounter === undefined ? "" : `/proc/${this.#mounter.pid}/root`, this.#directory.path);
   }
 
   async #configure(data: string): Promise<void> {
@@ -222,7 +257,7 @@ class Servers implements Postgres {
   }
 
   #dataOf(member: number): string {
-    return join(this.#directory.path, member === 0 ? "primary" : "replica");
+    return join(this.#disk, member === 0 ? "primary" : "replica");
   }
 }
 

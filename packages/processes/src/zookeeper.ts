@@ -1,5 +1,5 @@
 /** Starts Debian's ZooKeeper on this machine. Every write is synced by a majority (forceSync is its default). */
-import { mkdirSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { freePorts } from "@quipu/platform/process/free-port";
 import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
@@ -14,6 +14,8 @@ export interface ZooKeeperOptions {
   readonly java?: readonly string[];
   /** The minimum session timeout is two ticks. Default: 500, so that a dead connection is noticed within a second. */
   readonly tickMs?: number;
+  /** A running ZooKeeper. The members begin with a snapshot of the files of its first member. */
+  readonly copyOf?: LocalService | undefined;
 }
 
 const jar = "/usr/share/java/zookeeper.jar";
@@ -49,6 +51,7 @@ export async function startZooKeeper(options: ZooKeeperOptions = {}): Promise<Lo
     members: clientPorts.map((port, member) => {
       const data = path.join(directory.path, `${member + 1}`);
       mkdirSync(data);
+      if (options.copyOf !== undefined) copyFiles(options.copyOf, data);
       writeFileSync(path.join(data, "myid"), `${member + 1}\n`);
       const settings = [
         ...[`tickTime=${tickMs}`, "initLimit=20", "syncLimit=6", `dataDir=${data}`, `clientPort=${port}`],
@@ -70,6 +73,12 @@ export async function startZooKeeper(options: ZooKeeperOptions = {}): Promise<Lo
       };
     }),
   });
+}
+
+function copyFiles(original: LocalService, data: string): void {
+  original.pause(0);
+  cpSync(path.join(original.directory, "1", "version-2"), path.join(data, "version-2"), { recursive: true });
+  original.resume(0);
 }
 
 /**

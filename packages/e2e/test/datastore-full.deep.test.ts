@@ -1,0 +1,148 @@
+/** A real datastore runs out of room. Each refusal has a way out, and the test takes it. */
+import { randomBytes } from "node:crypto";
+import path from "node:path";
+import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import {
+  etcdMissing,
+  postgresMissing,
+  smallDiskMissing,
+  startEtcd,
+  startPostgres,
+  startZooKeeper,
+  zooKeeperMissing,
+} from "@quipu/processes";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
+import pg from "pg";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { admin, Books, Nodes, timeoutMs } from "./datastore-processes.ts";
+import { untilTestEnds } from "./datastore-services.ts";
+import { ask, datastoreFlags } from "./service-processes.ts";
+
+const root = temporaryDirectory();
+const patiently = { timeout: 2 * timeoutMs, interval: 100 };
+/** A sixteenth of a MiB, which PostgreSQL cannot compress. */
+const value = randomBytes(48 * 1024).toString("base64");
+const keysOf = (count: number): readonly string[] => Array.from({ length: count }, (_, at) => `kept:large:${at}`);
+
+async function connectionTo({ respPort }: ChildServer): Promise<RawConnection> {
+  const connection = await RawConnection.open(respPort);
+  onTestFinished(() => connection.close());
+  return connection;
+}
+
+/** Adds keys until one is refused. Resolves to those that were accepted, and the refusal. */
+async function fill(connection: RawConnection, mebibytesMax: number): Promise<[readonly string[], string]> {
+  const keys = keysOf(16 * mebibytesMax);
+  for (const [at, key] of keys.entries()) {
+    const reply = await connection.ask("SET", key, value);
+    if (reply instanceof RawError) return [keys.slice(0, at), reply.text];
+  }
+  return [keys, "no refusal"];
+}
+
+const noSmallDisk = postgresMissing() ?? (await smallDiskMissing());
+
+test.skipIf(noSmallDisk !== undefined)("the disk of PostgreSQL is full", { timeout: 5 * timeoutMs }, async () => {
+  const postgres = await untilTestEnds(startPostgres({ diskMebibytes: 128 }));
+  const [url = ""] = postgres.endpoints;
+  const nodes = await Nodes.create(url, 3, ["--shards", "3"]);
+  await nodes.start("n2");
+  const books = await Books.open(nodes);
+  await books.goOn();
+  const connection = await connectionTo(nodes.server("n1"));
+  await connection.ask("AUTH", admin.QUIPU_TOKEN);
+
+  // Its tables cannot grow. The callers of the books wait, and see no error.
+  let free = await postgres.fillDisk();
+  const [accepted, refusal] = await fill(connection, 4);
+  const advice = /No space left on device \(give the database more disk space/;
+  expect(refusal).toMatch(advice);
+  const status = async (): Promise<string> => (await runCli(["status", "--endpoint", nodes.endpoint], admin)).stdout;
+  await expect.poll(status, patiently).toMatch(advice);
+  expect(nodes.server("n1").log).toMatch(advice);
+  expect(await connection.ask("EXISTS", ...keysOf(accepted.length + 1))).toBe(accepted.length);
+  await free();
+  await books.goOn();
+  await nodes.untilReady("n1", "n2");
+
+  // It cannot begin another file of its WAL either, and crashes. All nodes are lost meanwhile.
+  const sql = new pg.Client(url).on("error", () => undefined);
+  await sql.connect();
+  free = await postgres.fillDisk();
+  await expect(async () => {
+    for (;;) await sql.query("SELECT pg_switch_wal(), pg_logical_emit_message(true, '', '')");
+  }).rejects.toThrow(/No space left on device|terminat/);
+  await nodes.lose("n1", "n2");
+  const starting = nodes.start("n3");
+  await expect.poll(() => nodes.server("n3").log, patiently).toContain("waiting for the datastore");
+  await free();
+  await postgres.kill(0);
+  await postgres.restart(0);
+  await starting;
+  await books.check();
+});
+
+const smallServices = [
+  {
+    ...{ scheme: "etcd", missing: etcdMissing(), roomMebibytes: 66 },
+    start: () => startEtcd({ arguments: [`--quota-backend-bytes=${128 * 2 ** 20}`] }),
+  },
+  {
+    ...{ scheme: "zookeeper", missing: zooKeeperMissing(), roomMebibytes: 166 },
+    start: () => startZooKeeper({ java: ["-Xmx1000m", "-XX:TieredStopAtLevel=1"], tickMs: 2_000 }),
+  },
+];
+const environment = { QUIPU_ETCD_QUOTA_MEBIBYTES: "128", QUIPU_ETCD_HISTORY_SECONDS: "1" };
+let starts = 0;
+
+async function startServer(...extraArguments: readonly string[]): Promise<ChildServer> {
+  const dataDirectory = path.join(root, `node-${++starts}`);
+  const server = await ChildServer.start({ dataDirectory, extraArguments, environment, startTimeoutMs: timeoutMs });
+  onTestFinished(async () => void (await server.stop("SIGKILL")));
+  return server;
+}
+
+for (const { scheme, missing, start, roomMebibytes } of smallServices) {
+  describe.skipIf(missing !== undefined)(scheme, { timeout: 5 * timeoutMs }, () => {
+    const startService = async (): Promise<string> =>
+      `${scheme}://127.0.0.1:${(await untilTestEnds(start())).ports[0]}/shop`;
+
+    test("refuses new keys before its own limit, and takes them again after deletions", async () => {
+      const flags = await datastoreFlags(await startService());
+      const first = await startServer(...flags, "--shards", "2");
+      expect(await ask(first, "INCR", "visits")).toBe(1);
+      const [keys, refusal] = await fill(await connectionTo(first), 1.5 * roomMebibytes);
+      expect(refusal).toMatch(/^OVERLOADED .* new keys, holds and idempotency keys are refused/);
+      expect(first.log).toContain("the datastore is nearly full");
+      expect(await ask(first, "INCR", "visits")).toBe(2);
+      await first.stop("SIGKILL");
+      const second = await startServer(...flags);
+      expect(await ask(second, "DEL", ...keys)).toBe(keys.length);
+      await expect.poll(() => second.log, patiently).toContain("the datastore has room again");
+      await expect.poll(() => ask(second, "SET", "new", value), patiently).toBe("OK");
+      expect(await ask(second, "INCR", "visits")).toBe(3);
+    });
+
+    test("refuses a switchover and a restore that do not fit, and stays usable", async () => {
+      const [url, own] = await Promise.all([startService(), startServer()]);
+      const [small, large] = [path.join(root, `small-${scheme}`), path.join(root, `large-${scheme}`)];
+      expect(await ask(own, "INCR", "visits")).toBe(1);
+      await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", small]);
+      await fill(await connectionTo(own), roomMebibytes + 2);
+      await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", large]);
+      const noRoom = new RegExp(`the data needs \\d+ MiB, and ${scheme}.* has room for ${roomMebibytes} MiB`, "i");
+      const standby = await startServer("--standby-of", own.httpUrl, ...(await datastoreFlags(url)));
+      const promotion = await runCli(["cluster", "promote-standby", "--force", "--endpoint", standby.httpUrl]);
+      expect(promotion.stderr).toMatch(noRoom);
+      expect(await ask(own, "INCR", "visits")).toBe(2);
+      await standby.stop("SIGKILL");
+
+      const restore = (from: string) => runCli(["restore", "--from", from, "--datastore", url], environment);
+      expect((await restore(large)).stderr).toMatch(noRoom);
+      expect(await restore(small)).toMatchObject({ code: 0 });
+      expect(await ask(await startServer(...(await datastoreFlags(url))), "GET", "visits")).toBe("1");
+    });
+  });
+}
