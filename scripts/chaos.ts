@@ -9,6 +9,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { parseArgs } from "node:util";
 import { formatTable } from "@quipu/platform/terminal/table";
+import { postgresMissing, startPostgres } from "@quipu/processes";
 import { checkHistory, drawTimeline, type HistoryOperation } from "@quipu/simulator";
 import { type ChaosResult, runChaos } from "@quipu/testkit/chaos/chaos";
 
@@ -16,7 +17,7 @@ import { type ChaosResult, runChaos } from "@quipu/testkit/chaos/chaos";
 const stepsMax = 20_000_000;
 
 function usage(problem: string): never {
-  console.error(`${problem}\nnpm run chaos -- [--minutes N] [--seed S] [--nodes 3]`);
+  console.error(`${problem}\nnpm run chaos -- [--minutes N] [--seed S] [--nodes 3] [--datastore]`);
   process.exit(2);
 }
 
@@ -24,6 +25,7 @@ interface Arguments {
   readonly minutes: number;
   readonly seed: number;
   readonly nodes: number;
+  readonly isInDatastore: boolean;
 }
 
 function readArguments(): Arguments {
@@ -33,6 +35,7 @@ function readArguments(): Arguments {
         minutes: { type: "string" },
         seed: { type: "string" },
         nodes: { type: "string" },
+        datastore: { type: "boolean" },
       },
     });
     const minutes = Number(values.minutes ?? 10);
@@ -40,8 +43,12 @@ function readArguments(): Arguments {
     const nodes = Number(values.nodes ?? 3);
     if (!(minutes > 0)) usage("--minutes: a number above 0");
     if (!Number.isSafeInteger(seed) || seed < 0) usage("--seed: a whole number, 0 or more");
-    if (![3, 5, 7].includes(nodes)) usage("--nodes: 3, 5 or 7");
-    return { minutes, seed, nodes };
+    const isInDatastore = values.datastore === true;
+    const sizes = isInDatastore ? [2, 3, 4, 5, 6, 7] : [3, 5, 7];
+    if (!sizes.includes(nodes)) usage(`--nodes: one of ${sizes.join(", ")}`);
+    const missing = isInDatastore ? postgresMissing() : undefined;
+    if (missing !== undefined) usage(`--datastore: ${missing}`);
+    return { minutes, seed, nodes, isInDatastore };
   } catch (error) {
     return usage((error as Error).message);
   }
@@ -79,7 +86,7 @@ function judge(history: readonly HistoryOperation[], directory: string): string 
   return `histories: ${verdict.type}: ${verdict.why}`;
 }
 
-const { minutes, seed, nodes } = readArguments();
+const { minutes, seed, nodes, isInDatastore } = readArguments();
 const directory = mkdtempSync(path.join(tmpdir(), "quipu-chaos-"));
 console.log(`chaos for ${minutes} minutes, seed ${seed}, ${nodes} nodes, data in ${directory}`);
 const lines: string[] = [];
@@ -87,7 +94,9 @@ const print = (line: string): void => {
   lines.push(line);
   console.log(line);
 };
-const result = await runChaos({ directory, seed, seconds: minutes * 60, nodes, print });
+const datastore = isInDatastore ? await startPostgres() : undefined;
+const result = await runChaos({ directory, seed, seconds: minutes * 60, nodes, datastore, print });
+await datastore?.stop();
 report(result);
 const verdict = judge(result.history, directory);
 const problems = [...result.problems, ...(verdict === undefined ? [] : [verdict])];
@@ -99,6 +108,8 @@ if (problems.length === 0) {
   writeFileSync(path.join(directory, "events.txt"), `${lines.join("\n")}\n`);
   for (const problem of problems) console.error(`PROBLEM: ${problem}`);
   console.error(`seed ${seed} FAILED; data, history.json and events.txt are in ${directory}`);
-  console.error(`again: npm run chaos -- --minutes ${minutes} --seed ${seed} --nodes ${nodes}`);
+  console.error(
+    `again: npm run chaos -- --minutes ${minutes} --seed ${seed} --nodes ${nodes}${isInDatastore ? " --datastore" : ""}`,
+  );
 }
 process.exit(problems.length === 0 ? 0 : 1);

@@ -108,7 +108,10 @@ export class LocalCluster {
     const index = this.#options.nodes + this.#joined++;
     const { firstPorts } = this.#options;
     const peerPort = firstPorts === undefined ? await freePort() : firstPorts.peer + index * portStep;
-    const peerArguments = this.#nodes.flatMap((node) => ["--join", `127.0.0.1:${node.peerPort}`]);
+    const peerArguments =
+      this.#options.datastore === undefined
+        ? this.#nodes.flatMap((node) => ["--join", `127.0.0.1:${node.peerPort}`])
+        : ["--advertise", "127.0.0.1"];
     const node = await prepareNode(this.#options, this.secretFile, {
       name: `n${index + 1}`,
       index,
@@ -205,18 +208,20 @@ interface Site {
   /** The node's index among all nodes that the cluster ever had. */
   readonly index: number;
   readonly peerPort: number;
-  /** The arguments that tell the node where its peers are. */
+  /** The arguments that tell the node where its peers are, or where they find it. */
   readonly peerArguments: readonly string[];
 }
 
-/** Returns the settings of a node that is started with --cluster-peers. */
+/** Returns the settings of a node that is started with --cluster-peers, or in a datastore. */
 function listedOthers(options: LocalClusterOptions, index: number, peerPorts: ReadonlyMap<string, number>): Site {
   const [name, peerPort] = [...peerPorts][index] as [string, number];
   // A node that joins later is not in the lists of the earlier ones.
   const known = [...peerPorts].slice(0, Math.max(options.initialMembers ?? options.nodes, index + 1));
-  const seen = known.map(
-    ([target, port]) => `${target}=${options.addressSeenBy?.(name, target, port) ?? `127.0.0.1:${port}`}`,
-  );
+  const addressOf = (target: string, port: number): string =>
+    options.addressSeenBy?.(name, target, port) ?? `127.0.0.1:${port}`;
+  if (options.datastore !== undefined)
+    return { name, index, peerPort, peerArguments: ["--advertise", addressOf(name, peerPort)] };
+  const seen = known.map(([target, port]) => `${target}=${addressOf(target, port)}`);
   return { name, index, peerPort, peerArguments: ["--cluster-peers", seen.join(",")] };
 }
 
@@ -240,9 +245,8 @@ async function prepareNode(
         }),
     extraArguments: [
       ...["--name", name, "--peer-port", String(peerPort)],
-      ...(datastore === undefined
-        ? ["--cluster-secret-file", secretFile, ...peerArguments]
-        : ["--advertise", "127.0.0.1"]),
+      ...(datastore === undefined ? ["--cluster-secret-file", secretFile] : []),
+      ...peerArguments,
       ...(options.extraArguments ?? []),
       ...(options.argumentsOf?.(name) ?? []),
     ],

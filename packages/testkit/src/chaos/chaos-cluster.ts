@@ -5,9 +5,9 @@
 import { rmSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import type { NodeStatus } from "@quipu/cluster";
+import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { ChildServer, isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
-import { freePort } from "@quipu/processes";
+import { freePort, type Postgres } from "@quipu/processes";
 import type { FaultCommand } from "../fault-node.ts";
 import { PeerProxy } from "./peer-proxy.ts";
 
@@ -21,6 +21,8 @@ const timeoutMs = 90_000;
 const pollMs = 50;
 
 export class ChaosCluster {
+  /** The datastore of the cluster. Undefined if it has an own log. */
+  readonly datastore: Postgres | undefined;
   readonly #cluster: LocalCluster;
   readonly #directory: string;
   readonly #proxies: ReadonlyMap<string, PeerProxy>;
@@ -31,7 +33,13 @@ export class ChaosCluster {
   /** Unexpected events: processes that ended by themselves. */
   readonly surprises: string[] = [];
 
-  private constructor(cluster: LocalCluster, directory: string, proxies: ReadonlyMap<string, PeerProxy>) {
+  private constructor(
+    cluster: LocalCluster,
+    directory: string,
+    proxies: ReadonlyMap<string, PeerProxy>,
+    datastore: Postgres | undefined,
+  ) {
+    this.datastore = datastore;
     this.#cluster = cluster;
     this.#directory = directory;
     this.#proxies = proxies;
@@ -40,7 +48,7 @@ export class ChaosCluster {
   /** Address of the added node's proxy, for the other nodes. */
   addedNodeAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
 
-  static async start(directory: string, nodes: number): Promise<ChaosCluster> {
+  static async start(directory: string, nodes: number, datastore?: Postgres): Promise<ChaosCluster> {
     const ports = new Map<string, number>();
     // One more than the initial members, for the added node.
     for (let index = 1; index <= nodes + 1; index++) ports.set(`n${index}`, await freePort());
@@ -50,7 +58,8 @@ export class ChaosCluster {
       nodes,
       program: [process.execPath, faultNode],
       startTimeoutMs: timeoutMs,
-      extraArguments: ["--checkpoint-seconds", "1"],
+      ...(datastore === undefined ? {} : { datastore: datastore.endpoints[0] as string }),
+      extraArguments: ["--checkpoint-seconds", "1", ...(datastore === undefined ? [] : ["--shards", "3"])],
       addressSeenBy: (_viewer, target, port) => {
         peerPorts.set(target, port);
         return `127.0.0.1:${ports.get(target) as number}`;
@@ -61,7 +70,7 @@ export class ChaosCluster {
     for (const [name, port] of peerPorts) {
       proxies.set(name, await PeerProxy.start(ports.get(name) as number, port));
     }
-    const chaos = new ChaosCluster(cluster, directory, proxies);
+    const chaos = new ChaosCluster(cluster, directory, proxies, datastore);
     await chaos.#prepareAddedNode(`n${nodes + 1}`, ports, peerPorts);
     try {
       await Promise.all(cluster.nodes.map((node) => chaos.restart(node)));
@@ -151,33 +160,38 @@ export class ChaosCluster {
     await Promise.all(this.nodes.filter(({ server }) => !server.isRunning).map((node) => this.restart(node)));
   }
 
-  /** Resolves when every initial member reports that all initial members are voters and ready. */
+  /** Resolves when every initial member reports that all initial members are ready, and voters if they have an own log. */
   async whenWhole(): Promise<void> {
     await this.until("a whole cluster", async () => {
       const statuses = await Promise.all(this.nodes.map((node) => this.status(node)));
       const clusters = statuses.map((status) => status?.cluster ?? undefined);
-      return clusters.every((cluster) => cluster !== undefined && isWhole(cluster, this.nodes.length))
-        ? true
-        : undefined;
+      return clusters.every((cluster) => cluster !== undefined && this.#isWhole(cluster)) ? true : undefined;
     });
   }
 
+  #isWhole(cluster: ClusterStatus): boolean {
+    if (this.datastore === undefined) return isWhole(cluster, this.nodes.length);
+    const ready = cluster.nodes.filter(({ isReady, state, isSuspected }) => isReady && !state && !isSuspected);
+    return ready.length === this.nodes.length && ready.length === cluster.nodes.length;
+  }
+
   /**
-   * Resolves to the state hash when all nodes have the same hash at the same position. No client may write meanwhile.
+   * Resolves to the state hashes of the shards when all replicas of each have the same hash at the same position. No client
+   * may write meanwhile.
    */
   async whenEqual(): Promise<string> {
     let last = "";
     return this.until(
       () => `one state on all nodes: ${last}`,
       async () => {
-        const shards = await Promise.all(this.nodes.map(async (node) => (await this.status(node))?.shards[0]));
-        last = shards.map((shard) => `${shard?.appliedPosition}: ${shard?.stateHash}`).join(", ");
-        const [first] = shards;
-        if (first === undefined || first.stateHash === null) return undefined;
-        const isSame = shards.every(
-          (shard) => shard?.appliedPosition === first.appliedPosition && shard.stateHash === first.stateHash,
-        );
-        return isSame ? first.stateHash : undefined;
+        const statuses = await Promise.all(this.nodes.map((node) => this.status(node)));
+        const replicas = statuses.flatMap((status) => status?.shards ?? []);
+        const states = replicas.map((each) => `shard ${each.shard} at ${each.appliedPosition}: ${each.stateHash}`);
+        last = states.join(", ");
+        const hashes = new Map(replicas.map(({ shard, stateHash }) => [shard, stateHash]));
+        const hasAll = this.datastore === undefined ? replicas.length >= this.nodes.length : hashes.size > 0;
+        const isKnown = hasAll && !statuses.includes(undefined) && ![...hashes.values()].includes(null);
+        return isKnown && new Set(states).size === hashes.size ? [...hashes.values()].join(" ") : undefined;
       },
     );
   }

@@ -3,6 +3,7 @@
  * all data must be exact. `npm run chaos` runs it for a long time, a test for a short time.
  */
 import { SeededRandom } from "@quipu/core";
+import type { Postgres } from "@quipu/processes";
 import { delay } from "../delay.ts";
 import { WriteGaps } from "../write-gaps.ts";
 import { ChaosCluster } from "./chaos-cluster.ts";
@@ -15,6 +16,8 @@ export interface ChaosOptions {
   readonly seed: number;
   readonly seconds: number;
   readonly nodes: number;
+  /** The datastore of the cluster; the caller stops it. By default, the cluster has an own log. */
+  readonly datastore?: Postgres | undefined;
   readonly print: (line: string) => void;
   /** The series of faults, instead of a random one. */
   readonly series?: readonly Fault[];
@@ -44,7 +47,7 @@ const progressMsMax = 60_000;
 
 /** Runs the chaos test. Failures after the cluster has started are returned in `problems`, not thrown. */
 export async function runChaos(options: ChaosOptions): Promise<ChaosResult> {
-  const cluster = await ChaosCluster.start(options.directory, options.nodes);
+  const cluster = await ChaosCluster.start(options.directory, options.nodes, options.datastore);
   const run = new ChaosRun(cluster, options);
   try {
     await run.run();
@@ -78,7 +81,8 @@ class ChaosRun {
     await this.#workload.start();
     const endMs = performance.now() + this.#options.seconds * 1000;
     for (let index = 0; ; index++) {
-      const fault = this.#options.series === undefined ? drawFault(this.#random) : this.#options.series[index];
+      const fault =
+        this.#options.series === undefined ? drawFault(this.#random, this.#cluster) : this.#options.series[index];
       if (fault === undefined || (this.#options.series === undefined && performance.now() > endMs)) break;
       await this.#happen(fault);
       if (this.#cluster.surprises.length > 0) break;

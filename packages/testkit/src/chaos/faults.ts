@@ -18,6 +18,8 @@ export interface Fault {
   readonly name: string;
   /** Relative frequency of this fault. */
   readonly weight: number;
+  /** The only kind of cluster that can have this fault. */
+  readonly only?: "own log" | "datastore";
   run(context: FaultContext): Promise<void>;
 }
 
@@ -39,19 +41,29 @@ export const faults: readonly Fault[] = [
   { name: "damaged links", weight: 2, run: damageLinks },
   { name: "two nodes do not hear each other", weight: 2, run: part },
   { name: "rolling restart", weight: 1, run: rollingRestart },
-  { name: "planned transfer", weight: 2, run: transfer },
-  { name: "wipe a node", weight: 2, run: wipe },
-  { name: "add and remove a node", weight: 1, run: addAndRemove },
-  { name: "full disk", weight: 2, run: fullDisk },
-  { name: "failing disk", weight: 2, run: failingDisk },
+  { name: "planned transfer", weight: 2, only: "own log", run: transfer },
+  { name: "wipe a node", weight: 2, only: "own log", run: wipe },
+  { name: "add and remove a node", weight: 1, only: "own log", run: addAndRemove },
+  { name: "full disk", weight: 2, only: "own log", run: fullDisk },
+  { name: "failing disk", weight: 2, only: "own log", run: failingDisk },
   { name: "shifted clock", weight: 2, run: shiftClock },
-  { name: "switch engine", weight: 3, run: switchEngine },
-  { name: "kill amid a switch", weight: 2, run: killAmidSwitch },
+  { name: "switch engine", weight: 3, only: "own log", run: switchEngine },
+  { name: "kill amid a switch", weight: 2, only: "own log", run: killAmidSwitch },
+  { name: "replace a node", weight: 3, only: "datastore", run: (context) => replace(context, [anyNode(context)]) },
+  {
+    name: "replace all nodes",
+    weight: 3,
+    only: "datastore",
+    run: (context) => replace(context, context.cluster.nodes),
+  },
+  { name: "kill the database", weight: 2, only: "datastore", run: killDatabase },
 ];
 
-export function drawFault(random: SeededRandom): Fault {
-  let left = random.below(faults.reduce((sum, { weight }) => sum + weight, 0));
-  for (const fault of faults) {
+export function drawFault(random: SeededRandom, { datastore }: ChaosCluster): Fault {
+  const kind = datastore === undefined ? "own log" : "datastore";
+  const possible = faults.filter(({ only = kind }) => only === kind);
+  let left = random.below(possible.reduce((sum, { weight }) => sum + weight, 0));
+  for (const fault of possible) {
     left -= fault.weight;
     if (left < 0) return fault;
   }
@@ -82,6 +94,21 @@ async function killAll({ cluster, note }: FaultContext): Promise<void> {
   note("kill -9 all nodes; start them");
   await Promise.all(cluster.nodes.map((node) => cluster.kill(node)));
   await Promise.all(cluster.nodes.map((node) => cluster.restart(node)));
+}
+
+async function replace({ cluster, note }: FaultContext, nodes: readonly LocalNode[]): Promise<void> {
+  note(`kill -9 ${nodes.map(({ name }) => name).join(", ")}; start anew on empty directories`);
+  await Promise.all(nodes.map((node) => cluster.kill(node)));
+  for (const node of nodes) cluster.wipe(node);
+  await Promise.all(nodes.map((node) => cluster.restart(node)));
+}
+
+async function killDatabase({ cluster, random, note }: FaultContext): Promise<void> {
+  const ms = between(random, 0, 8_000);
+  note(`PostgreSQL crashes, and starts again after ${ms} ms`);
+  await cluster.datastore?.kill(0);
+  await delay(ms);
+  await cluster.datastore?.restart(0);
 }
 
 async function pause({ random, note }: FaultContext, node: LocalNode): Promise<void> {
