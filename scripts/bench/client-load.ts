@@ -19,6 +19,7 @@ const { values } = parseArgs({
     keys: { type: "string", default: "1" },
     choice: { type: "string", default: "uniform" },
     seconds: { type: "string", default: "3" },
+    "warm-up": { type: "string", default: "0.5" },
     prefix: { type: "string", default: "bench" },
     /** Processes of the servers whose CPU time is measured, from the first call to the last reply. */
     pids: { type: "string", default: "" },
@@ -55,8 +56,7 @@ let acknowledged = 0;
 let unknown = 0;
 let refused = 0;
 let firstError: string | undefined;
-const warmUpMs = 500;
-const startMs = performance.now() + warmUpMs;
+const startMs = performance.now() + Number(values["warm-up"]) * 1000;
 const seconds = Number(values.seconds);
 const endMs = startMs + seconds * 1000;
 let counted = 0;

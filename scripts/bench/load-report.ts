@@ -29,6 +29,8 @@ export interface ClientLoad {
   readonly keys: number;
   readonly choice?: KeyChoice;
   readonly seconds: number;
+  /** The time before the measurement begins. By default, half a second. */
+  readonly warmUpSeconds?: number;
   /** The prefix of all keys. By default, each kind of load has its own. */
   readonly prefix?: string;
   /** Processes of the servers whose CPU time is measured. */
@@ -48,7 +50,7 @@ export async function runLoad(load: ClientLoad): Promise<LoadReport> {
     ...["--conditions=@quipu/source", "--import", "tsx", program],
     ...["--client", load.client, "--ports", load.ports.join(",")],
     ...["--callers", String(load.callers), "--keys", String(load.keys), "--choice", choice],
-    ...["--seconds", String(load.seconds), "--prefix", prefix],
+    ...["--seconds", String(load.seconds), "--warm-up", String(load.warmUpSeconds ?? 0.5), "--prefix", prefix],
     ...["--pids", (load.pids ?? []).join(",")],
   ]);
   const report = JSON.parse(stdout) as LoadReport;

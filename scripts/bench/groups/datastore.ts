@@ -18,13 +18,15 @@ import { jobsPerSecond } from "./budgets.ts";
 
 const callers = 64;
 const secondsPerRun = 3;
+/** A single caller needs this long for the few thousand calls after which V8 has compiled their code. */
+const aloneWarmUp = { warmUpSeconds: 8 };
 
 export async function benchmarkDatastore({ pairs, scale, nodes }: BenchOptions): Promise<void> {
   const seconds = secondsPerRun * scale;
   await onPostgres(async (postgres, start) => {
     const quipu = await start(nodes);
     const load = (client: ClientKind, { ports }: Peer, count: number, keys: number): Promise<LoadReport> =>
-      runLoad({ client, ports, callers: count, keys, choice: "zipf", seconds });
+      runLoad({ client, ports, callers: count, keys, choice: "zipf", seconds, ...(count === 1 ? aloneWarmUp : {}) });
     const compare = (count: number, keys: number, figure: "requestsPerSecond" | "p50Ms") =>
       interleaved(
         pairs,
