@@ -104,6 +104,14 @@ test("counters of a shard that is split off during the search get their windows"
   }
 });
 
+test("counters that a split separates after the search get their windows", async () => {
+  const { router, replicas, divide } = await splittingShard();
+  for (const replica of replicas) await submit(replica, { type: "adoptRules", database: null, list });
+  divide();
+  const { outcome } = await submit(router, { type: "enterWindows", database: 0, keys: ["api:a", "api:b"].map(bytes) });
+  expect(outcome).toMatchObject({ type: "integer", value: 2 });
+});
+
 test("a change of windows first completes an earlier one that is still in progress", async () => {
   const { router, clock, replicas } = await splittingShard();
   await submit(router, { type: "adoptRules", database: null, list });

@@ -76,6 +76,7 @@ export function sharesOf(operation: Operation, probed: Probed, isOnOneShard: boo
     case "exists":
     case "getMany":
     case "available":
+    case "enterWindows":
       return slotsOf(operation).length === 1 ? whole : shareByKey(operation);
     case "setMany":
       return slotsOf(operation).length === 1 ? whole : shareSetMany(operation, probed);
@@ -86,12 +87,12 @@ export function sharesOf(operation: Operation, probed: Probed, isOnOneShard: boo
   }
 }
 
-function shareByKey(operation: Variant<"delete" | "exists" | "getMany" | "available">): Shares {
+function shareByKey(operation: Variant<"delete" | "exists" | "getMany" | "available" | "enterWindows">): Shares {
   const { type, database, keys } = operation;
   // An MGET does not become GETs, which refuse hashes.
   const operations = keys.map((key) => ({ type, database, keys: [key] }));
   if (type === "getMany" || type === "available") return { operations, reply: { type: "lists" } };
-  return { operations, reply: { type: "sum", isWrite: type === "delete" } };
+  return { operations, reply: { type: "sum", isWrite: type !== "exists" } };
 }
 
 function shareSetMany({ database, pairs, ifNoneExists }: Variant<"setMany">, probed: Probed): Shares {
