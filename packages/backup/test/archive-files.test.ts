@@ -14,6 +14,7 @@ import {
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { isFullEffort } from "@quipu/processes/testing";
+import { RecordBuilder } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test } from "vitest";
@@ -171,6 +172,20 @@ test("a shard of which no node says how far it is archived is a problem, and not
   expect((await silent.since(backupOf(40), Infinity)).problems).toEqual([]);
   const half = await archive("half", [[8, 40]], [{ shard: 0, position: 40, untilMs: cutMs + 60_000 }]);
   expect((await half.since(backupOf(8, 8), Infinity)).problems).toEqual([unknown(1)]);
+});
+
+test("records that the backup has itself do not move its cut, because they may be void", async () => {
+  const builder = new RecordBuilder();
+  builder.add(0, Buffer.from("k"), 0, 1, 1);
+  const chunk = new ChunkBuilder();
+  chunk.record(lsn(9), builder.finish({ node: 1, incarnation: 1, number: 31 }, cutMs + 2_000));
+  const bytes = chunk.take();
+  const files = await archive("bridged", [], []);
+  await files.sink(1).write(0, { after: 8, end: 9 }, [bytes]);
+  async function* read(name: string): AsyncGenerator<Uint8Array, void> {
+    yield* name === "shard-0/log-0" ? [bytes] : nothing();
+  }
+  expect((await files.since({ ...backupOf(8), read }, Infinity)).later).toBeUndefined();
 });
 
 test("a directory that cannot be listed is an expected failure", async () => {

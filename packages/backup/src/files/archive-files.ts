@@ -248,7 +248,8 @@ export class ArchiveFiles {
       const problem = found.problem ?? (merge && lastChangesMissing(shard)) ?? (isUnknown ? unknown : undefined);
       const moments = complete.map(({ untilMs, isPassed }) => untilMs - (isPassed === true ? 0 : marginMs));
       // A reach only tells a node's current position, which lies after the gap.
-      if (found.problem !== undefined || isUnknown) moments.push((await this.#lastStampMs(chain)) - marginMs);
+      const isEstimated = (found.problem !== undefined || isUnknown) && end > (await endOfLogs(backup, shard));
+      if (isEstimated) moments.push((await this.#lastStampMs(chain)) - marginMs);
       const endMs = Math.max(description.cutMs, ...moments);
       // The log of the target makes up for the missing records, unless they split the shard or merge another into it.
       if (epoch + 1 === merge?.epoch) holes.push({ shard, afterMs: endMs, untilMs: merge.atMs });
@@ -500,7 +501,7 @@ function missingAfter(
 
 /**
  * Returns the highest timestamp of these records, or 0 if there are none. The log time of all later records is at least
- * this.
+ * this, unless that record was void. So it is only an estimate for an archive that has a problem.
  */
 async function lastStampMs(chunks: Chunks): Promise<number> {
   let stampMs = 0;
