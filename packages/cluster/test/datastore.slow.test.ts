@@ -383,6 +383,36 @@ describe("the datastore", () => {
     cluster.allFine();
   });
 
+  test("may drop the checkpoints of a merged shard while a new node reads them", async () => {
+    const cluster = new DatastoreCluster(2, { shards: 2 });
+    await cluster.startEach(1);
+    for (const shard of [0, 1]) await countTimes(cluster, 1, cluster.keyOf(shard), 40);
+    await cluster.run(2_000);
+    const [key, [older, newer]] = [cluster.keyOf(1), published(cluster, 1).checkpoints];
+    cluster.datastore.blobs.delete(`shard/1/${newer?.upload}/000000`);
+    const held = new Map<string, () => void>();
+    cluster.wrap = (service) => {
+      const get = service.blobs.get.bind(service.blobs);
+      service.blobs.get = async (name) => {
+        // Shard 0 keeps the node from being ready.
+        const shard = /^shard\/0\/.*0$/.test(name) ? "0" : name === `shard/1/${older?.upload}/000000` ? "1" : "";
+        if (shard !== "" && !held.has(shard)) await new Promise<void>((resolve) => held.set(shard, resolve));
+        return await get(name);
+      };
+      return service;
+    };
+    const started = cluster.start(2);
+    await cluster.until(() => held.size === 2);
+    await cluster.operate(1, { type: "mergeShards", shard: 1, into: 0 });
+    await cluster.until(() => blobsOf(cluster, "shard/1/").length === 0);
+    held.get("1")?.();
+    await cluster.run(100);
+    cluster.allFine();
+    held.get("0")?.();
+    await cluster.result(started);
+    expect(await cluster.count(2, key)).toMatch(/\b41$/);
+  });
+
   test("is not taken for a new one if its root was deleted", async () => {
     const cluster = new DatastoreCluster(2);
     await cluster.startEach(1);

@@ -159,7 +159,9 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     // A node that serves other shards goes on, and waits for the rows to come back.
     const endStartIfAllLost = (text: string): void => {
       const isStarting = registeredAs(this.topology.registry, this.member)?.state === "joining";
-      if (isStarting && published().every(({ upload }) => lost.has(upload)))
+      // The checkpoints of a merged shard are deleted on purpose.
+      const isNeeded = isStarting && this.topology.map?.hasEnded(shard) === false;
+      if (isNeeded && published().every(({ upload }) => lost.has(upload)))
         onFatal(new QuipuError("LOG_CORRUPT", `${datastore.service.description}, shard ${shard}: ${text}. ${putBack}`));
     };
     return new CheckpointLink({
