@@ -1,4 +1,5 @@
 /** Operators cancel a move, a split or a merge before its point of no return, and not afterwards. */
+import { lsn } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { announceSplit, type OperatedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test, vi } from "vitest";
@@ -63,4 +64,12 @@ test("a merge is cancelled while it copies, and can begin again", async () => {
   expect(await cluster.result(merged)).toContain("an operator cancelled it");
   expect(await count(cluster, 2)).toBe("1:2");
   expect(await cluster.operate(1, merge)).toContain("which has ended");
+});
+
+test("the log of a target does not jump after its merge is gone, because it may be the source of the next one", async () => {
+  const cluster = await started({ nodes: 3 });
+  const { log, segment } = cluster.host(1).up.logOf(1);
+  await cluster.result(log.reconfigure("raft", segment, lsn(2 ** 36 + 2)));
+  await cluster.run(1_000);
+  expect(log.chain().segments.map(({ jumpsTo }) => jumpsTo)).toEqual([undefined]);
 });

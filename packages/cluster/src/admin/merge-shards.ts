@@ -6,6 +6,7 @@ import { firstPositionAbove } from "../logs/log-beginning.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { Draft } from "../planner/draft.ts";
 import { lackOfRoomToMerge } from "../planner/merges.ts";
+import { newestBaseOf } from "../topology/chain-changes.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
 const pollMs = 20;
@@ -73,8 +74,7 @@ export async function requestMerge(
   const positions = await Promise.all(
     [source, target].map(async (shard) => {
       const { position } = await readNow(shards.handler(shard), { type: "databaseSize", database: 0 });
-      const segment = node.logOf(shard).segment;
-      return Math.max(position, segment?.jumpsTo ?? segment?.base ?? 0);
+      return Math.max(position, newestBaseOf(topology.state.chainOf(shard)));
     }),
   );
   // One more, because a jump must not look like the beginning of a log.

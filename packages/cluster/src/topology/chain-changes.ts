@@ -26,6 +26,12 @@ export function noGroupsOf(shard: number): ReservedGroups {
   return { from: firstGroupOf(shard) + 1, to: firstGroupOf(shard) };
 }
 
+/** Returns the position at which the newest segment of a chain begins, including one that is only announced. */
+export function newestBaseOf(chain: Chain | undefined): number {
+  const last = chain?.segments.at(-1);
+  return Math.max(last?.base ?? 0, last?.jumpsTo ?? 0, chain?.next?.jumpsTo ?? 0);
+}
+
 /** Returns the writes of a change of a shard's chain. Throws CONFLICT if the chain has to be computed again. */
 export function changeChain(state: TopologyState, change: ChainChange): TopologyWrites {
   const { shard } = change;
@@ -63,6 +69,13 @@ function enteringGroup(
   // A segment is dropped when the nodes of the placement have its content.
   if (chain.segments.length < (present?.segments.length ?? 0) && revision !== placement.revision)
     throw conflict(shard, "the shard has other nodes now");
+  // A late jump for a cancelled merge would overtake the target of a later merge of this shard.
+  const jumpsTo = present?.next === undefined ? chain.next?.jumpsTo : undefined;
+  if (
+    jumpsTo !== undefined &&
+    state.map?.merges.some(({ target, base }) => target === shard && base === jumpsTo) !== true
+  )
+    throw conflict(shard, "the merge for which it should jump is over");
   const known = [firstGroupOf(shard), ...(present === undefined ? [] : groupsOf(present))];
   const group = groupsOf(chain).find((each) => !known.includes(each));
   if (group === undefined) return undefined;

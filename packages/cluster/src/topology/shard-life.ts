@@ -32,6 +32,7 @@ import type { Chain } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import { groupsOf } from "../metadata/group-numbers.ts";
 import { toStoredMap } from "../metadata/stored-map.ts";
+import { newestBaseOf } from "./chain-changes.ts";
 import { isDeparting, isDraining } from "./node-registry.ts";
 import {
   ascending,
@@ -283,7 +284,8 @@ export function changeMerge(state: TopologyState, map: ShardMap, change: MergeCh
     if (refusal !== undefined) throw refuse(refusal);
     for (const shard of [source, target]) requireUntied(state, shard);
     // Another merge may have let one of the logs jump since `base` was computed.
-    if (map.lastMergeId !== change.lastMergeId) throw busy("another merge has just begun; retry");
+    if (map.lastMergeId !== change.lastMergeId || newestBaseOf(state.chainOf(source)) >= base)
+      throw busy("another merge has just begun; retry");
     return requireRoom(map.announceMerge(source, target, base));
   }
   const merge = map.merges.find(({ id }) => id === change.id);
