@@ -1,10 +1,18 @@
 /** Missing, foreign, shortened and changed files and manifests: each is named, and none gives a wrong answer. */
 import { crc32 } from "node:zlib";
+import { QuipuError } from "@quipu/core";
 import { stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
-import { describe, expect, test } from "vitest";
+import { assert, describe, expect, test } from "vitest";
 import { blockHeadBytes, pathOf, u32At } from "../src/format/state-file.ts";
-import { decodeManifest, encodeManifest, type Manifest, type StateFile, StateStore } from "../src/mod.ts";
+import {
+  decodeManifest,
+  encodeManifest,
+  type Manifest,
+  retainedFilesOf,
+  type StateFile,
+  StateStore,
+} from "../src/mod.ts";
 import { add, apply, disksIdle, expectNoLeaks, newDisk, requests, StoredShard } from "./stored-shard.ts";
 
 const retries = requests("a", 12);
@@ -131,6 +139,19 @@ describe("a block of retained entries", () => {
     const { machine } = await StoredShard.load(disk);
     damage(disk);
     expect(() => apply(machine, retries)).toThrow(`${path} is damaged at offset`);
+  });
+
+  test("that a good copy has replaced is compacted again, even if the shard is idle", async () => {
+    const shard = await StoredShard.load(sound.clone());
+    const [open] = retainedFilesOf(shard.machine);
+    assert(open !== undefined);
+    open.damage = new QuipuError("STORE_CORRUPT", "a bad bit");
+    await shard.write(requests("c", 12));
+    await shard.compact();
+    expect((await shard.manifest()).retained).toHaveLength(2);
+    open.damage = undefined;
+    await shard.compact();
+    expect((await shard.manifest()).retained).toHaveLength(1);
   });
 
   test("that is damaged is reported soon after a start, and no more when its entries have ended", async () => {

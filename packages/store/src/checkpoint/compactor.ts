@@ -84,6 +84,7 @@ export class Compactor {
   #scrubbedMs = -Infinity;
   #nextScrubMs: number;
   #nextReportMs = -Infinity;
+  #hasDamage = false;
 
   constructor(options: CompactorOptions) {
     this.#options = options;
@@ -138,7 +139,10 @@ export class Compactor {
     const nowMs = this.#options.clock.monotonicMs();
     if (this.#horizon === undefined) return;
     this.#scrubbing.mayHaveWork ||= nowMs >= this.#nextScrubMs;
-    this.#repairing.mayHaveWork = this.#report();
+    const hadDamage = this.#hasDamage;
+    this.#repairing.mayHaveWork = this.#hasDamage = this.#report();
+    // Compactions have skipped the damaged files.
+    if (hadDamage && !this.#hasDamage) this.stored(this.#horizon);
     for (const lane of this.#lanes) {
       if (!lane.mayHaveWork || nowMs < lane.notBeforeMs) continue;
       lane.running ??= this.#run(lane).finally(() => (lane.running = undefined));
