@@ -164,6 +164,8 @@ export class Writers implements StateTable {
     const node = new DataView(storeKey.buffer, storeKey.byteOffset).getUint32(storeKeyHeadBytes);
     if (this.#ids.has(numberOf(node, isRemote))) throw new DecodeError("key twice");
     const [incarnation, lastNumber] = [reader.u32(), reader.varint()];
-    this.#add({ node, isRemote, incarnation, lastNumber, successors: reader.remaining > 0 ? reader.u8() : 0 });
+    const successors = reader.remaining > 0 ? reader.u8() : undefined;
+    if (successors === 0) throw new DecodeError("a writer without successors has no byte for them");
+    this.#add({ node, isRemote, incarnation, lastNumber, successors: successors ?? 0 });
   }
 }
