@@ -232,18 +232,19 @@ export class Attempt {
    */
   async finish(decidedAtMs: number): Promise<AttemptResult> {
     const { tidying, transaction, once, protocol } = this.options;
-    let isEverywhere = true;
-    const finishOne = async (branch: Branch): Promise<void> => {
-      for (const result of await this.#finishBranch(branch, true, decidedAtMs)) {
-        if (result.type === "committed") this.take(result.outcomes);
-        else if (result.type !== "unknown") isEverywhere = false;
-      }
+    const finishOne = async (branch: Branch): Promise<boolean> => {
+      const results = await this.#finishBranch(branch, true, decidedAtMs);
+      for (const result of results) if (result.type === "committed") this.take(result.outcomes);
+      return results.every(({ type }) => type === "committed" || type === "unknown");
     };
     const all = this.#holders.map((branch) => ({ branch, finished: finishOne(branch) }));
-    await Promise.all(all.filter(({ branch }) => !branch.isReadOnly).map(({ finished }) => finished));
-    const result = this.#result();
-    void Promise.all(all.map(({ finished }) => finished)).then(() => {
-      if (!isEverywhere) return;
+    const written = await Promise.all(all.filter(({ branch }) => !branch.isReadOnly).map(({ finished }) => finished));
+    // Listings do not wait for reservations, and must not miss an acknowledged key.
+    const result = written.includes(false)
+      ? this.doubt("the transaction is committed, but a shard has not applied it yet")
+      : this.#result();
+    void Promise.all(all.map(({ finished }) => finished)).then((finished) => {
+      if (finished.includes(false)) return;
       const remembering = once === null && protocol === "two" ? [] : this.participants.slice(1);
       tidying.add({
         transaction,

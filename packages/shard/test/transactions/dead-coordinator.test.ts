@@ -60,6 +60,29 @@ const values = (shards: TestShards): string => keys.map((key) => shards.read(key
 const allOrNothing = ["1,1,1", "nil,nil,nil"];
 
 describe.each(["two", "three"] as const)("%s phases", (protocol) => {
+  test("a write is not acknowledged before every shard has it, because a listing would miss its keys", async () => {
+    const shards = testShards(keys.length);
+    const handler = (shard: number): ShardHandler => {
+      const inner = shards.handler(shard);
+      const submit: ShardHandler["submit"] = (caller, tag, request) => {
+        if (shard < 2 || request.type !== "write" || request.command.type !== "finish")
+          return inner.submit(caller, tag, request);
+        caller.fail(tag, new QuipuError("LOG_FULL", "no room"));
+        caller.flush();
+      };
+      return { submit, machine: inner.machine, stampNowMs: () => inner.stampNowMs() } as ShardHandler;
+    };
+    const coordinator = new Coordinator({
+      ...{ shards: { map: shards.map, handler }, clock: shards.clock, random: new SeededRandom(1), protocol },
+      identity: { node: 1, incarnation: 1 },
+    });
+    const pairs = keys.map((key) => ({ key: bytes(key), value: bytes("1") }));
+    const done = vi.fn();
+    coordinator.run({ type: "setMany", database: 0, pairs, ifNoneExists: false }, done);
+    await pass(shards, 11_000);
+    expect(JSON.stringify(done.mock.calls)).toContain("INDOUBT");
+  });
+
   test("if a coordinator dies after any of its steps, all reservations end within 2 s after the deadline", async () => {
     const ends = new Set<string>();
     for (let steps = 0; steps <= 12; steps++) {
