@@ -2,11 +2,17 @@
 import { statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { getHeapSpaceStatistics, getHeapStatistics } from "node:v8";
+import { controlGroupMemoryBytes } from "./control-group.ts";
+
+/** The limit of a container can change while it runs, and is read again after this time. */
+const limitKeptMs = 2_000;
+let limit = { bytes: 0, readMs: -Infinity };
 
 /** Returns the memory of the machine, or the limit of the container if that is lower. */
 export function machineMemoryBytes(): number {
-  // Without a limit, the value is 0 or a huge number.
-  return Math.min(totalmem(), process.constrainedMemory() || Infinity);
+  const readMs = performance.now();
+  if (readMs - limit.readMs >= limitKeptMs) limit = { bytes: Math.min(totalmem(), controlGroupMemoryBytes()), readMs };
+  return limit.bytes;
 }
 
 /** The most that the young generation takes of the heap's limit: three times the semi-space of bin/quipu. */
